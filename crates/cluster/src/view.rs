@@ -46,6 +46,8 @@ pub struct ClusterView {
     pub users: Arc<Users>,
     /// What is agreed on about that, as it was agreed on.
     pub access: Arc<Access>,
+    /// Bytes that databases may hold, by their numbers: these are caches.
+    pub bounds: BTreeMap<u8, u64>,
     /// The change of the ring, and whom it waits for.
     pub transition: TransitionView,
     /// Members, by Raft.
@@ -188,6 +190,7 @@ impl ClusterView {
             level: FeatureLevel::default(),
             users: Arc::default(),
             access: Arc::default(),
+            bounds: BTreeMap::new(),
             transition: TransitionView::default(),
             members: BTreeMap::new(),
             peers: BTreeMap::new(),

@@ -106,9 +106,10 @@ impl<'a> Call<'a> {
     pub(crate) fn count_to_pop(&self, at: usize) -> Result<usize, Refusal> {
         match self.len() - at {
             0 => Ok(1),
-            2 if self.is(at, "COUNT") => {
+            left @ 2.. if self.is(at, "COUNT") => {
                 let count = self.count(at + 1).ok().filter(|count| *count > 0);
-                Ok(count.ok_or("ERR count should be greater than 0")?)
+                let count = count.ok_or("ERR count should be greater than 0")?;
+                (left == 2).then_some(count).ok_or(SYNTAX_ERROR.into())
             }
             _ => Err(SYNTAX_ERROR.into()),
         }

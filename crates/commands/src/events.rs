@@ -31,6 +31,8 @@ pub enum Change {
     SortedSet = 1 << 7,
     /// `x`: its time was over.
     Expired = 1 << 8,
+    /// `e`: its database was beyond its bound.
+    Evicted = 1 << 9,
     /// `t`
     Stream = 1 << 10,
     /// `m`: it was read, and nothing was there. No part of `A`.
@@ -44,8 +46,8 @@ const BY_KEY: u16 = 1;
 /// `E`: on a channel for each event.
 const BY_EVENT: u16 = 1 << 1;
 
-/// The letters of `notify-keyspace-events` in the order in which Redis shows them. `e` and `d` tell
-/// of what does not happen here: evictions, and changes by modules.
+/// The letters of `notify-keyspace-events` in the order in which Redis shows them. `d` tells
+/// of what does not happen here: changes by modules.
 const LETTERS: [(char, u16); 15] = [
     ('g', Change::Generic as u16),
     ('$', Change::String as u16),
@@ -54,7 +56,7 @@ const LETTERS: [(char, u16); 15] = [
     ('h', Change::Hash as u16),
     ('z', Change::SortedSet as u16),
     ('x', Change::Expired as u16),
-    ('e', 1 << 9),
+    ('e', Change::Evicted as u16),
     ('t', Change::Stream as u16),
     ('d', 1 << 13),
     ('n', Change::New as u16),
@@ -238,7 +240,7 @@ impl Scene {
         }
     }
 
-    fn say(&mut self, key: &Bytes, change: Change, event: &str) {
+    pub(crate) fn say(&mut self, key: &Bytes, change: Change, event: &str) {
         let Teller { events, database } = self.teller;
         for message in events.messages(change, event, database, key) {
             self.hand_out(message);

@@ -33,6 +33,8 @@ impl Field {
 }
 
 impl Entry for Field {
+    const IS_SCATTERED: bool = true;
+
     fn put(&self, out: &mut BytesMut) {
         put_part(out, &self.name);
         put_part(out, &self.value);
@@ -45,6 +47,7 @@ impl Entry for Field {
         })
     }
 
+    #[inline]
     fn measure(bytes: &[u8]) -> Option<(usize, usize)> {
         let (name_taken, name) = measure_part(bytes)?;
         let (value_taken, value) = measure_part(&bytes[name_taken..])?;
@@ -166,12 +169,12 @@ impl Fields {
         }
     }
 
-    pub(crate) fn get(&self, name: &[u8]) -> Option<&Bytes> {
+    pub(crate) fn get(&self, name: &[u8]) -> Option<Bytes> {
         match self {
-            Fields::Few(few, _) => few.get(name),
+            Fields::Few(few, _) => few.get(name).cloned(),
             Fields::Many(tree) => {
                 let (_, field) = tree.find(&Field::mark_of(name))?;
-                Some(&field.value)
+                Some(field.value)
             }
         }
     }
@@ -207,10 +210,7 @@ impl Fields {
                 }
                 removed.is_some()
             }
-            Fields::Many(tree) => {
-                let place = tree.find(&Field::mark_of(name)).map(|(place, _)| place);
-                place.and_then(|place| tree.remove(place)).is_some()
-            }
+            Fields::Many(tree) => tree.take_out(&Field::mark_of(name)),
         }
     }
 

@@ -53,8 +53,8 @@ impl Hash {
     }
 }
 
-fn bulk(bytes: Option<&Bytes>) -> Reply {
-    bytes.map_or(Reply::Nil, |bytes| Reply::Bulk(bytes.clone()))
+fn bulk(bytes: Option<Bytes>) -> Reply {
+    bytes.map_or(Reply::Nil, Reply::Bulk)
 }
 
 fn put_all(call: &mut Call<'_>) -> Result<usize, super::Refusal> {
@@ -134,7 +134,7 @@ pub(crate) fn hstrlen(call: &mut Call<'_>) -> Outcome {
     let field = call.word(2);
     let hash = call.see::<Hash>(1)?;
     let value = hash.and_then(|hash| hash.fields.get(field));
-    count_of(value.map_or(0, Bytes::len))
+    count_of(value.map_or(0, |value| value.len()))
 }
 
 pub(crate) fn hexists(call: &mut Call<'_>) -> Outcome {
@@ -158,7 +158,7 @@ pub(crate) fn hdel(call: &mut Call<'_>) -> Outcome {
 pub(crate) fn hincrby(call: &mut Call<'_>) -> Outcome {
     let (field, change) = (call.word(2), call.integer(3)?);
     let hash = call.fill::<Hash>(1)?;
-    let old = hash.fields.get(field).map_or(Some(0), |old| integer(old));
+    let old = hash.fields.get(field).map_or(Some(0), |old| integer(&old));
     let old = old.ok_or("ERR hash value is not an integer")?;
     let sum = old.checked_add(change);
     let sum = sum.ok_or("ERR increment or decrement would overflow")?;
@@ -174,7 +174,8 @@ pub(crate) fn hincrbyfloat(call: &mut Call<'_>) -> Outcome {
         return Err("ERR value is NaN or Infinity".into());
     }
     let hash = call.fill::<Hash>(1)?;
-    let old = hash.fields.get(field).map_or(&b"0"[..], |old| old);
+    let old = hash.fields.get(field);
+    let old = old.as_deref().unwrap_or(b"0");
     let old = LongDouble::parse(old).ok_or("ERR hash value is not a float")?;
     let sum = old.sum(change);
     let sum = sum.ok_or("ERR increment would produce NaN or Infinity")?;

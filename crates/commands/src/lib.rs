@@ -13,7 +13,7 @@
 //! - `keys.rs`: commands on keys of any type, and on several; `strings.rs`: those on strings;
 //! - `hash.rs`, `list.rs`, `set.rs`, `sorted_set.rs`, `stream.rs`: a type each, with its form in
 //!   records;
-//! - `events.rs`: what is told of changes;
+//! - `events.rs`: what is told of changes; `eviction.rs`: keys that make room;
 //! - `sort.rs`: what is at other keys, in the order of a collection;
 //! - `geo.rs`: places on earth, as members of sorted sets;
 //! - `dump.rs`: what Redis serializes of each type;
@@ -29,6 +29,7 @@
 mod call;
 mod dump;
 mod events;
+mod eviction;
 mod fields;
 mod geo;
 pub mod glob;
@@ -45,6 +46,7 @@ mod sort;
 mod sorted_set;
 mod stream;
 mod strings;
+mod subcommands;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -55,11 +57,13 @@ use std::borrow::Cow;
 
 pub use dump::{dump_of_libraries, libraries_of_dump};
 pub use events::{Change, Events};
+pub use eviction::Eviction;
 pub use keys::{Wait, type_name};
-pub use pages::{PAGES_FROM, Sizes, Sweep, TreeName, is_in_pages, is_page};
+pub use pages::{PAGES_FROM, PageCache, Sizes, Sweep, TreeName, is_in_pages, is_page};
 pub use scene::{Found, Published, Scene, Stored};
-pub use show::{Elements, elements};
+pub use show::{Elements, bytes_in_pages, elements};
 pub use sort::check_sorted_slots;
+pub use stream::entries_added;
 pub use table::{COMMANDS, Keys, Spec, find};
 
 /// Why a command is refused, as its client hears it.

@@ -22,6 +22,8 @@ pub(crate) struct List {
 
 /// An element of a list.
 impl Entry for Bytes {
+    const IS_SCATTERED: bool = false;
+
     fn put(&self, out: &mut BytesMut) {
         put_part(out, self);
     }
@@ -234,6 +236,10 @@ fn pop_several(call: &mut Call<'_>, at: usize) -> Outcome {
     let (keys, next) = call.counted_keys(at)?;
     let side = side(call, next)?;
     let count = call.count_to_pop(next + 1)?;
+    // What stands before the number of keys is a timeout.
+    if at > 1 {
+        super::keys::check_timeout(call, 1)?;
+    }
     let popped = pop_first(call, keys, side, count)?;
     Ok(popped.map_or(Reply::NilArray, |(key, taken)| {
         Reply::Array(vec![key, Reply::Array(taken)])
@@ -245,7 +251,6 @@ pub(crate) fn lmpop(call: &mut Call<'_>) -> Outcome {
 }
 
 pub(crate) fn blmpop(call: &mut Call<'_>) -> Outcome {
-    super::keys::check_timeout(call, 1)?;
     pop_several(call, 2)
 }
 

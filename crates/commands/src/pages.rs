@@ -23,16 +23,16 @@
 //!    expired record that names it goes before the first page does: a clock that is set back would
 //!    find the collection damaged.
 
-use std::cell::RefCell;
-use std::collections::{BTreeSet, HashMap};
-use std::rc::Rc;
+mod shelf;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mds_types::slot::{slot_of, tag_of_slot};
-use mds_types::{Body, Collection, Hlc, NodeId, Version};
+use mds_types::{Body, Collection, Hlc, NodeId, Version, planted};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Scene;
+pub use shelf::PageCache;
+pub(crate) use shelf::Shelf;
 
 const WHOLE: u8 = 0;
 const PAGED: u8 = 1;
@@ -46,12 +46,11 @@ const NAME_BYTES: usize = 8 + 8 + 4;
 const NUMBER_BYTES: usize = 8;
 const PAGE_NAME_BYTES: usize = PAGES_FROM.len() + TAG_BYTES + 1 + NAME_BYTES + NUMBER_BYTES;
 
+/// Such a name.
+pub(crate) type PageName = [u8; PAGE_NAME_BYTES];
+
 /// The page that says whom a tree belongs to.
 const OWNER: u64 = 0;
-
-/// Pages that are asked for at once where nobody knows how far a command will look: so many, and
-/// twice as many as there are already.
-const AHEAD: usize = 4;
 
 /// From which length on collections are cut, and into what.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,8 +59,8 @@ pub struct Sizes {
     pub whole_bytes_max: usize,
     /// What is put into one page, unless a single element is longer.
     pub page_bytes_max: usize,
-    /// Changes that wait beside the links of one page, at most; half as many wait in the record. If
-    /// it is zero none do: each is written to its page at once.
+    /// The measure of the changes that wait beside the links of one page. If it is zero none do:
+    /// each is written to its page at once.
     pub late_bytes_max: usize,
 }
 
@@ -112,8 +111,13 @@ impl Home {
 
     /// What a page of it is called among the keys of its slot.
     pub(crate) fn page(&self, number: u64) -> Bytes {
+        Bytes::copy_from_slice(&self.name_of(number))
+    }
+
+    pub(crate) fn name_of(&self, number: u64) -> PageName {
         let (version, tree) = self.name;
-        let mut name = BytesMut::with_capacity(PAGE_NAME_BYTES);
+        let mut whole = [0; PAGE_NAME_BYTES];
+        let mut name = &mut whole[..];
         name.put_slice(PAGES_FROM);
         name.put_slice(&self.tag);
         name.put_u8(b'}');
@@ -121,7 +125,7 @@ impl Home {
         name.put_u64(version.node.0);
         name.put_u32(tree);
         name.put_u64(number);
-        name.freeze()
+        whole
     }
 
     /// The number for a new page.
@@ -202,7 +206,7 @@ impl Sweep {
         let is_alive = owner
             .as_ref()
             .is_some_and(|owner| scene.may_have(owner, |body| self.tree.is_in(body)));
-        if owner == self.owner && !is_alive {
+        if owner == self.owner && !is_alive || planted!(LivingTreeSwept) {
             owner.iter().for_each(|owner| scene.bury(owner));
             for page in &self.pages {
                 scene.replace(page, None);
@@ -217,95 +221,6 @@ pub fn is_in_pages(body: &Body) -> bool {
         Body::Collection(Collection::Page, _) => true,
         Body::Collection(_, bytes) => bytes.first() == Some(&PAGED),
         Body::Value(_) | Body::Tombstone => false,
-    }
-}
-
-/// The pages at hand, and those that were asked for in vain.
-#[derive(Clone, Default)]
-pub(crate) struct Shelf(Rc<RefCell<Pages>>);
-
-/// Where pages may be found that nobody has put here.
-type Lender = Box<dyn Fn(&Bytes) -> Option<Bytes>>;
-
-#[derive(Default)]
-struct Pages {
-    lender: Option<Lender>,
-    /// Pages that it has lent, and may lend.
-    lent: usize,
-    lent_max: usize,
-    there: HashMap<Bytes, Option<Bytes>>,
-    missing: BTreeSet<Bytes>,
-    /// One of those was lent by nobody.
-    is_short: bool,
-    /// One of them is not what its parent knows of it.
-    is_torn: bool,
-}
-
-impl Shelf {
-    pub(crate) fn put(&self, name: Bytes, page: Option<Bytes>) {
-        self.0.borrow_mut().there.insert(name, page);
-    }
-
-    pub(crate) fn set_lender(&self, lender: Lender, pages_max: usize) {
-        let pages = &mut *self.0.borrow_mut();
-        (pages.lender, pages.lent_max) = (Some(lender), pages_max);
-    }
-
-    pub(crate) fn lent(&self) -> usize {
-        self.0.borrow().lent
-    }
-
-    /// The page with this name and hash. If it is not here it is asked for.
-    pub(crate) fn read(&self, name: Bytes, hash: u64) -> Option<Bytes> {
-        let pages = &mut *self.0.borrow_mut();
-        let is_it = |page: &Bytes| xxh3_64(page) == hash;
-        match pages.there.get(&name) {
-            Some(page) => {
-                let page = page.clone().filter(is_it);
-                pages.is_torn |= page.is_none();
-                page
-            }
-            None => {
-                let lender = pages.lender.as_ref();
-                let lender = lender.filter(|_| pages.lent < pages.lent_max);
-                let lent = lender.and_then(|lend| lend(&name));
-                // Its hash says that it is the right one, wherever it comes from.
-                let lent = lent.filter(is_it);
-                match lent {
-                    Some(_) => pages.lent += 1,
-                    None => {
-                        pages.missing.insert(name);
-                        pages.is_short = true;
-                    }
-                }
-                lent
-            }
-        }
-    }
-
-    /// So many pages are missing that whoever looks through all should wait for these.
-    pub(crate) fn waits(&self) -> bool {
-        let pages = self.0.borrow();
-        pages.missing.len() >= AHEAD + 2 * pages.there.len()
-    }
-
-    pub(crate) fn take_missing(&self) -> BTreeSet<Bytes> {
-        std::mem::take(&mut self.0.borrow_mut().missing)
-    }
-
-    pub(crate) fn is_short(&self) -> bool {
-        self.0.borrow().is_short
-    }
-
-    pub(crate) fn is_torn(&self) -> bool {
-        self.0.borrow().is_torn
-    }
-}
-
-impl std::fmt::Debug for Shelf {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let pages = self.0.borrow();
-        write!(f, "{} pages", pages.there.len())
     }
 }
 

@@ -23,7 +23,14 @@ pub(crate) fn take_number(bytes: &mut Bytes) -> Option<u64> {
 }
 
 /// The number at the beginning of these bytes, and how many it takes.
+#[inline]
 pub(crate) fn number_at(bytes: &[u8]) -> Option<(u64, usize)> {
+    // Nearly all are lengths of elements, or places.
+    match *bytes {
+        [low @ ..0x80, ..] => return Some((low.into(), 1)),
+        [low, high @ ..0x80, ..] => return Some((u64::from(low & 0x7f) | u64::from(high) << 7, 2)),
+        _ => {}
+    }
     let mut number = 0;
     for (index, byte) in bytes.iter().enumerate().take(10) {
         number |= u64::from(byte & 0x7f) << (7 * index);
@@ -35,10 +42,26 @@ pub(crate) fn number_at(bytes: &[u8]) -> Option<(u64, usize)> {
 }
 
 /// How many of these bytes the element at their beginning takes, and its length.
+#[inline]
 pub(crate) fn measure_part(bytes: &[u8]) -> Option<(usize, usize)> {
     let (length, taken) = number_at(bytes)?;
     let length = usize::try_from(length).ok()?;
-    (length <= bytes.len() - taken).then_some((taken + length, length))
+    (length <= bytes.len() - taken).then(|| (taken + length, length))
+}
+
+/// As [`take_number`], of bytes that are only looked at.
+#[inline]
+pub(crate) fn read_number(bytes: &mut &[u8]) -> Option<u64> {
+    let (number, taken) = number_at(bytes)?;
+    *bytes = &bytes[taken..];
+    Some(number)
+}
+
+/// As [`take_part`], of bytes that are only looked at.
+#[inline]
+pub(crate) fn read_part<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = usize::try_from(read_number(bytes)?).ok()?;
+    bytes.split_off(..length)
 }
 
 pub(crate) fn put_part(out: &mut BytesMut, part: &[u8]) {

@@ -16,10 +16,11 @@ use indexmap::IndexMap;
 use mds_protocol::strings::Reply;
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Collection, Record, Version};
+use xxhash_rust::xxh3::xxh3_64;
 
-use super::call::{Call, wrong_number};
+use super::call::Call;
 use super::events::Teller;
-use super::pages::{Desk, Opened, Shelf, Sizes, is_page};
+use super::pages::{Desk, Opened, PageCache, PageName, Shelf, Sizes, is_page};
 use super::value::{Data, Form, Value};
 use super::{Refusal, WRONG_TYPE, strings, table};
 
@@ -191,7 +192,23 @@ impl Scene {
     /// Lets commands look into so many pages that nobody has put here, wherever these come from:
     /// what links to a page knows its hash.
     pub fn lend(&mut self, pages_max: usize, page: impl Fn(&Bytes) -> Option<Bytes> + 'static) {
-        self.shelf.set_lender(Box::new(page), pages_max);
+        let lender = move |name: &PageName| {
+            let page = page(&Bytes::copy_from_slice(name))?;
+            Some((xxh3_64(&page), page))
+        };
+        self.shelf.set_lender(Box::new(lender), pages_max);
+    }
+
+    /// As [`Scene::lend`], from a cache, which knows the hashes already.
+    pub fn lend_from(&mut self, pages_max: usize, cache: &PageCache) {
+        let cache = cache.clone();
+        let lender = move |name: &PageName| cache.get(name);
+        self.shelf.set_lender(Box::new(lender), pages_max);
+    }
+
+    /// The pages that commands wanted to look into, and that nobody has put here or lent.
+    pub fn pages_wanted(&self) -> Vec<Bytes> {
+        self.shelf.missing()
     }
 
     /// Into how many of these they have looked.
@@ -243,7 +260,7 @@ impl Scene {
                 ..Cell::default()
             };
         }
-        for name in self.shelf.take_missing() {
+        for name in self.shelf.missing() {
             self.index_of(&name);
         }
     }
@@ -281,9 +298,23 @@ impl Scene {
         cell.version.filter(|_| cell.value.is_some())
     }
 
+    /// The keys that were put here or asked for, without pages.
+    pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.cells.keys().filter(|key| !is_page(key))
+    }
+
     /// Whether something is at a key.
     pub fn is_there(&self, key: &[u8]) -> bool {
         self.cells.get(key).is_some_and(|cell| cell.value.is_some())
+    }
+
+    /// The length of the string at a key; zero if there is none.
+    pub fn string_bytes(&self, key: &[u8]) -> usize {
+        let value = self.cells.get(key).and_then(|cell| cell.value.as_ref());
+        match value.map(|value| &value.data) {
+            Some(Data::String(bytes)) => bytes.len(),
+            _ => 0,
+        }
     }
 
     /// Whether commands have changed anything.
@@ -384,9 +415,7 @@ impl Scene {
         let Some(spec) = words.first().and_then(|name| table::find(name)) else {
             return strings::run(self, words);
         };
-        if !spec.takes(words.len()) {
-            return Err(wrong_number(spec.name));
-        }
+        spec.check(words)?;
         if spec.writes() {
             self.check_write()?;
         }

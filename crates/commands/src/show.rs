@@ -1,15 +1,15 @@
 //! What a collection holds, for people and programs that speak no Redis.
 
 use bytes::Bytes;
-use mds_types::Collection;
+use mds_types::{Body, Collection};
 
 use super::hash::Hash;
 use super::list::List;
-use super::pages::{Opened, Shelf};
+use super::pages::{Opened, Shelf, is_in_pages};
 use super::set::Set;
 use super::sorted_set::SortedSet;
 use super::stream::Stream;
-use super::value::Form;
+use super::value::{Data, Form};
 
 /// The elements of a collection, in its order.
 #[derive(Clone, PartialEq, Debug)]
@@ -59,4 +59,17 @@ pub fn elements(collection: Collection, bytes: &Bytes) -> Option<Elements> {
     } else {
         Elements::Many(count)
     })
+}
+
+/// About how many bytes lie in the pages of what a record holds; none unless it is a long
+/// collection.
+pub fn bytes_in_pages(body: &Body) -> usize {
+    let (Body::Collection(collection, bytes), true) = (body, is_in_pages(body)) else {
+        return 0;
+    };
+    let mut data = Data::Closed(*collection, bytes.clone());
+    // The members of a sorted set lie in two trees.
+    let trees = 1 + usize::from(*collection == Collection::SortedSet);
+    data.open(&Shelf::default())
+        .map_or(0, |()| trees * data.bytes())
 }

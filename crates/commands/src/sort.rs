@@ -21,7 +21,7 @@ use super::value::Data;
 use super::{Refusal, Scene, WRONG_TYPE};
 
 impl Hash {
-    fn value_of(&self, field: &[u8]) -> Option<&Bytes> {
+    fn value_of(&self, field: &[u8]) -> Option<Bytes> {
         self.fields.get(field)
     }
 }
@@ -68,7 +68,7 @@ impl<'a> Pattern<'a> {
         }
         match self.field {
             // Where something else is, there is no such field.
-            Some(field) => scene.see::<Hash>(&key).ok()??.value_of(field).cloned(),
+            Some(field) => scene.see::<Hash>(&key).ok()??.value_of(field),
             None => match &scene.value(&key)?.data {
                 Data::String(bytes) => Some(bytes.clone()),
                 _ => None,

@@ -79,6 +79,8 @@ fn mark_of(score: f64, member: &[u8]) -> Bytes {
 }
 
 impl Entry for Scored {
+    const IS_SCATTERED: bool = true;
+
     fn put(&self, out: &mut BytesMut) {
         out.put_f64_le(self.0);
         put_part(out, &self.1);
@@ -90,6 +92,7 @@ impl Entry for Scored {
         Some((score, take_part(bytes)?))
     }
 
+    #[inline]
     fn measure(bytes: &[u8]) -> Option<(usize, usize)> {
         let (taken, length) = measure_part(bytes.get(size_of::<f64>()..)?)?;
         Some((
@@ -227,7 +230,7 @@ impl SortedSet {
             Index::Map(index) => index.get(member).copied(),
             Index::Tree(index) => {
                 let (_, found) = index.find(&Field::mark_of(member))?;
-                Some(score_in(found))
+                Some(score_in(&found))
             }
         }
     }
@@ -246,10 +249,7 @@ impl SortedSet {
     }
 
     fn remove_entry(&mut self, member: &[u8], score: f64) {
-        let found = self.entries.find(&mark_of(score, member));
-        if let Some(place) = found.map(|(place, _)| place) {
-            self.entries.remove(place);
-        }
+        self.entries.take_out(&mark_of(score, member));
     }
 
     fn remove(&mut self, member: &[u8], score: f64) {
@@ -262,12 +262,7 @@ impl SortedSet {
         match &mut self.index {
             Index::None(_) => {}
             Index::Map(index) => drop(index.remove(member)),
-            Index::Tree(index) => {
-                let found = index.find(&Field::mark_of(member));
-                if let Some(place) = found.map(|(place, _)| place) {
-                    index.remove(place);
-                }
-            }
+            Index::Tree(index) => drop(index.take_out(&Field::mark_of(member))),
         }
     }
 
@@ -487,6 +482,9 @@ pub(crate) fn zcard(call: &mut Call<'_>) -> Outcome {
 }
 
 fn rank(call: &mut Call<'_>, is_reverse: bool) -> Outcome {
+    if call.len() > 4 {
+        return Err(call.wrong_number());
+    }
     let with_score = call.len() == 4 && call.is(3, "WITHSCORE");
     if call.len() > 3 && !with_score {
         return Err(SYNTAX_ERROR.into());
@@ -610,6 +608,10 @@ fn pop_several(call: &mut Call<'_>, at: usize) -> Outcome {
         return Err(SYNTAX_ERROR.into());
     };
     let count = call.count_to_pop(next + 1)?;
+    // What stands before the number of keys is a timeout.
+    if at > 1 {
+        super::keys::check_timeout(call, 1)?;
+    }
     for key in keys {
         if let Some(taken) = take(call, key, end, count)? {
             let pairs = taken.into_iter().map(pair);
@@ -626,7 +628,6 @@ pub(crate) fn zmpop(call: &mut Call<'_>) -> Outcome {
 }
 
 pub(crate) fn bzmpop(call: &mut Call<'_>) -> Outcome {
-    super::keys::check_timeout(call, 1)?;
     pop_several(call, 2)
 }
 

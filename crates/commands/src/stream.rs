@@ -21,11 +21,12 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use mds_protocol::strings::Reply;
+use mds_types::{Body, Collection};
 
 pub(crate) use self::entries::{xadd, xdel, xlen, xrange, xread, xrevrange, xsetid, xtrim};
 pub(crate) use self::groups::{xack, xautoclaim, xclaim, xgroup, xpending, xreadgroup};
 pub(crate) use self::info::xinfo;
-use super::pages::{Desk, Opened, paged, whole};
+use super::pages::{Desk, Opened, Shelf, paged, whole};
 use super::part::{
     measure_part, number_at, part_bytes, put_number, put_part, take_number, take_part,
 };
@@ -115,6 +116,8 @@ fn digits(text: &str) -> Option<u64> {
 type StreamEntry = (Id, Vec<Bytes>);
 
 impl Entry for StreamEntry {
+    const IS_SCATTERED: bool = false;
+
     fn put(&self, out: &mut BytesMut) {
         self.0.put(out);
         put_number(out, self.1.len() as u64);
@@ -197,6 +200,16 @@ struct Pending {
 fn entry_reply(id: Id, fields: &[Bytes]) -> Reply {
     let fields = fields.iter().cloned().map(Reply::Bulk);
     Reply::Array(vec![id.reply(), Reply::Array(fields.collect())])
+}
+
+/// How many entries were ever added, if this is a stream.
+pub fn entries_added(body: &Body) -> Option<u64> {
+    let Body::Collection(Collection::Stream, bytes) = body else {
+        return None;
+    };
+    let bytes = &mut Opened::new(bytes.clone(), Shelf::default())?.bytes;
+    Id::take(bytes)?;
+    take_number(bytes)
 }
 
 impl Form for Stream {
@@ -326,12 +339,10 @@ impl Stream {
     }
 
     fn remove(&mut self, id: Id) -> bool {
-        let found = self.entries.find(&id.mark());
-        let place = found.map(|(place, _)| place);
-        place.and_then(|place| self.entries.remove(place)).is_some()
+        self.entries.take_out(&id.mark())
     }
 
-    fn fields_of(&self, id: Id) -> Option<&[Bytes]> {
+    fn fields_of(&self, id: Id) -> Option<Vec<Bytes>> {
         let (_, (_, fields)) = self.entries.find(&id.mark())?;
         Some(fields)
     }

@@ -22,7 +22,12 @@ pub(crate) fn run(scene: &mut Scene, words: &[Bytes]) -> Result<Reply, Refusal> 
     match StringCommand::parse(words) {
         Some(command) => scene.run_on_string(&command?),
         None => match MultiKeyCommand::parse(words) {
-            Some(command) => run_on_several(scene, &command?),
+            Some(command) => run_on_several(scene, &command?).map_err(|why| {
+                match why == WRONG_TYPE && words[0].eq_ignore_ascii_case(b"LCS") {
+                    true => "ERR The specified keys must contain string values".into(),
+                    false => why,
+                }
+            }),
             None => Err(unknown(words)),
         },
     }

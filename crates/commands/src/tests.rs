@@ -27,6 +27,7 @@ fn show(reply: &Reply) -> String {
     match reply {
         Reply::Ok => "OK".to_owned(),
         Reply::Status(text) => (*text).to_owned(),
+        Reply::Line(text) => text.escape_ascii().to_string(),
         Reply::Nil => "nil".to_owned(),
         Reply::NilArray => "nil[]".to_owned(),
         Reply::Integer(number) => number.to_string(),
@@ -609,4 +610,43 @@ fn an_expired_collection_goes_before_its_pages_do() {
     assert!(!bench.keys.contains_key(&pages[pages.len() - 1]));
     // The clock is set back.
     check_on(&mut bench, "LRANGE k 0 -1 -> []\nEXISTS k -> 0");
+}
+
+#[test]
+fn a_key_that_was_written_since_it_was_chosen_is_not_evicted() {
+    let version = |hlc| Version {
+        hlc: Hlc(hlc),
+        node: NodeId(1),
+    };
+    let mut scene = Scene::new(NOW_MS, BYTES_MAX, 0);
+    scene.tell(Events::parse("Ee").unwrap(), 3);
+    for (key, hlc) in [("old", 5), ("new", 6)] {
+        let found = Found {
+            body: Body::Value("v".into()),
+            expires_at_ms: None,
+            version: Some(version(hlc)),
+        };
+        scene.place(key.into(), Some(found));
+    }
+    let chosen = Eviction(vec![("old".into(), version(5)), ("new".into(), version(5))]);
+    assert_eq!(chosen.run(&mut scene), 1);
+    assert!(scene.is_there(b"new") && !scene.is_there(b"old"));
+    assert_eq!(scene.take_messages()[0].channel, "__keyevent@3__:evicted");
+}
+
+#[test]
+fn what_redis_7_2_does_otherwise_than_earlier_ones() {
+    check(
+        r#"XGROUP CREATE x g 0 MKSTREAM -> OK
+        XREADGROUP GROUP g idle STREAMS x > -> nil[]
+        XGROUP CREATECONSUMER x g idle -> 0
+        XCLAIM x g claiming 0 1 -> []
+        XGROUP CREATECONSUMER x g claiming -> 0
+        XADD x 5 a b -> "5-0"
+        XDEL x 5 -> 1
+        XSETID x 4 -> ERR The ID specified in XSETID is smaller than current max_deleted_entry_id
+        ZRANK z a WITHSCORE 0 -> ERR wrong number of arguments for 'zrank' command
+        BLMPOP x 1 l LEFT COUNT 0 -> ERR count should be greater than 0
+        LCS x y -> ERR The specified keys must contain string values"#,
+    );
 }

@@ -12,17 +12,22 @@
 //! ```
 //!
 //! What changes is not written to its page at once, but waits beside the link to it ([`late`]). So
-//! most changes of a long collection are stored with its own record alone.
+//! most changes of a long collection are stored with its own record alone. [`seek`] finds an entry
+//! among them, and [`pack`] decides what goes down to pages.
 //!
 //! **Invariants**
 //!
 //! 1. All leaves are equally deep.
 //! 2. In a tree that is sorted nothing behind a link lies before its `from`, and nothing behind an
-//!    earlier one lies there or beyond.
+//!    earlier one lies there or beyond. For the first link of a fork the link to that fork says so.
 //! 3. Pages are as long as they should be once [`Tree::pack`] is through, not before.
 
 mod entries;
 mod late;
+mod pack;
+mod seek;
+#[cfg(test)]
+mod tests;
 
 use std::cell::OnceCell;
 use std::cmp::Ordering;
@@ -32,9 +37,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use entries::Entries;
 use late::{Change, Late};
+use seek::{Spot, Written};
 
-use super::pages::{Desk, Home, Shelf};
-use super::part::{put_number, put_part, take_number, take_part};
+use super::pages::{Home, Shelf};
+use super::part::{put_number, put_part};
 
 const LEAF: u8 = 0;
 const FORK: u8 = 1;
@@ -46,14 +52,14 @@ const LEAF_ENTRIES_MAX: usize = 1024;
 /// Bytes of a link, but for its `from`, as a rule.
 const LINK_BYTES: usize = 20;
 
-/// A fork has so many links, however long they are: else trees would grow without end.
-const LINKS_MIN: usize = 4;
-
 /// So few entries are removed one by one: that is a late change for each.
 const CUT_ENTRIES_MIN: usize = 9;
 
 /// What such a tree holds.
 pub(crate) trait Entry: Clone + std::fmt::Debug {
+    /// Whether such entries come and go anywhere in their tree, and not at its ends as a rule.
+    const IS_SCATTERED: bool;
+
     fn put(&self, out: &mut BytesMut);
 
     /// Reads what [`Entry::put`] wrote.
@@ -87,6 +93,12 @@ pub(crate) struct Tree<E> {
 struct Pages {
     home: Option<Home>,
     shelf: Shelf,
+}
+
+impl Pages {
+    fn read(&self, number: u64, hash: u64) -> Option<Bytes> {
+        self.shelf.read(self.home.as_ref()?.name_of(number), hash)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -135,18 +147,16 @@ impl<E: Entry> Node<E> {
             FORK_WITH_LATE => true,
             _ => return None,
         };
-        let mut links = Vec::with_capacity(bytes.len() / (2 * LINK_BYTES));
-        while !bytes.is_empty() {
+        let (mut links, mut rest) = (Vec::new(), &bytes[..]);
+        while !rest.is_empty() {
+            let link = Written::read(&mut rest, has_late)?;
             links.push(Link {
-                page: Some(take_number(&mut bytes)?),
-                entries: usize::try_from(take_number(&mut bytes)?).ok()?,
-                bytes: usize::try_from(take_number(&mut bytes)?).ok()?,
-                hash: bytes.try_get_u64().ok()?,
-                from: take_part(&mut bytes)?,
-                late: match has_late {
-                    true => Late::take(&mut bytes)?,
-                    false => Late::default(),
-                },
+                page: Some(link.page),
+                entries: link.entries,
+                bytes: link.bytes,
+                hash: link.hash,
+                from: bytes.slice_ref(link.from),
+                late: Late::of(bytes.slice_ref(link.late)),
                 is_changed: false,
                 node: OnceCell::new(),
             });
@@ -340,8 +350,7 @@ impl<E: Entry> Link<E> {
 
     fn node(&self, pages: &Pages) -> &Node<E> {
         self.node.get_or_init(|| {
-            let page = pages.home.as_ref().zip(self.page);
-            let page = page.and_then(|(home, page)| pages.shelf.read(home.page(page), self.hash));
+            let page = self.page.and_then(|page| pages.read(page, self.hash));
             let mut node = page.and_then(Node::take).unwrap_or_default();
             for (place, change) in self.late.changes() {
                 node.change(place, &change);
@@ -470,27 +479,13 @@ impl<E: Entry> Tree<E> {
 
     /// How many entries lie before a mark.
     pub(crate) fn count_before(&self, mark: &[u8]) -> usize {
-        let (mut node, mut before) = (&self.top, 0);
-        loop {
-            let links = match node {
-                Node::Leaf(leaf) => return before + leaf.count_before(mark),
-                Node::Fork(links) => links,
-            };
-            let at = links.partition_point(|link| link.from[..] <= *mark);
-            let at = at.saturating_sub(1);
-            let Some(link) = links.get(at) else {
-                return before;
-            };
-            before += links[..at].iter().map(|link| link.entries).sum::<usize>();
-            node = link.node(&self.pages);
-        }
+        self.top.seek(&self.pages, mark).place
     }
 
     /// The entry with a mark, and its place.
-    pub(crate) fn find(&self, mark: &[u8]) -> Option<(usize, &E)> {
-        let place = self.count_before(mark);
-        let entry = self.get(place).filter(|one| one.cmp_mark(mark).is_eq())?;
-        Some((place, entry))
+    pub(crate) fn find(&self, mark: &[u8]) -> Option<(usize, E)> {
+        let Spot { place, entry } = self.top.seek(&self.pages, mark);
+        Some((place, entry?))
     }
 
     /// Puts an entry before the one at a place.
@@ -500,16 +495,23 @@ impl<E: Entry> Tree<E> {
 
     /// Puts an entry where it belongs; returns the one with the same mark, if there was one.
     pub(crate) fn put(&mut self, entry: E) -> Option<E> {
-        let mark = entry.mark();
-        let place = self.count_before(&mark);
-        if self
-            .get(place)
-            .is_some_and(|one| one.cmp_mark(&mark).is_eq())
-        {
-            return self.replace(place, entry);
-        }
-        self.insert(place, entry);
-        None
+        let Spot { place, entry: old } = self.top.seek(&self.pages, &entry.mark());
+        let change = match old.as_ref().map(E::bytes) {
+            Some(bytes) => Change::Replace { bytes, entry },
+            None => Change::Insert(entry),
+        };
+        self.change(place, &change);
+        old
+    }
+
+    /// Removes the entry with a mark; whether there was one.
+    pub(crate) fn take_out(&mut self, mark: &[u8]) -> bool {
+        let Some((place, entry)) = self.find(mark) else {
+            return false;
+        };
+        let bytes = entry.bytes();
+        self.change(place, &Change::Remove { bytes });
+        true
     }
 
     pub(crate) fn remove(&mut self, place: usize) -> Option<E> {
@@ -562,62 +564,9 @@ impl<E: Entry> Tree<E> {
         }
     }
 
-    // ---- storing ------------------------------------------------------------------------------
-
     /// Makes it one that shares no pages with the one that it is a copy of.
     pub(crate) fn detach(&mut self) {
         *self = Tree::of(self.iter().cloned().collect::<Vec<E>>());
-    }
-
-    /// Makes all that has changed ready to be stored. Returns whether the collection should lie
-    /// whole in its record: then its pages are no more.
-    pub(crate) fn pack(&mut self, desk: &mut Desk<'_>) -> bool {
-        let (entries, bytes) = self.top.extent();
-        if desk.is_whole(entries, bytes, self.pages.home.is_some()) {
-            if self.pages.home.is_some() {
-                self.detach();
-            }
-            return true;
-        }
-        self.pack_in_pages(desk);
-        false
-    }
-
-    /// Makes it ready to be stored in pages.
-    pub(crate) fn pack_in_pages(&mut self, desk: &mut Desk<'_>) {
-        self.pages.home = Some(desk.home_of(self.pages.home.take()));
-        let mut links = match std::mem::take(&mut self.top) {
-            Node::Fork(links) => links,
-            leaf => vec![Link::of(Bytes::new(), leaf)],
-        };
-        // Whoever reads any of it reads the record.
-        let late_bytes_max = desk.sizes.late_bytes_max / 2;
-        self.pages
-            .settle(&mut links, desk, late_bytes_max, (true, true));
-        // A top with one way down is none.
-        while let [link] = &mut links[..]
-            && matches!(link.node(&self.pages), Node::Fork(_))
-        {
-            self.pages.free(link, desk);
-            match link.node.take().map(|node| *node) {
-                Some(Node::Fork(below)) => links = below,
-                _ => break,
-            }
-            self.pages
-                .settle(&mut links, desk, late_bytes_max, (true, true));
-        }
-        loop {
-            let top = Link::of(Bytes::new(), Node::Fork(links));
-            let mut parts = Vec::new();
-            top.divide(desk.sizes.page_bytes_max, (true, true), &mut parts);
-            if parts.len() == 1 {
-                let top = parts.pop().and_then(|mut top| top.node.take());
-                self.top = top.map_or_else(Node::default, |top| *top);
-                return;
-            }
-            self.pages.store(&mut parts, desk);
-            links = parts;
-        }
     }
 }
 
@@ -684,196 +633,4 @@ impl<E: Entry> DoubleEndedIterator for Iter<'_, E> {
         }
         None
     }
-}
-
-impl Pages {
-    /// Gives all that has changed below a fork its page, but for so much that may wait beside these
-    /// links. `edges`: whether nothing lies before them, and behind them.
-    fn settle<E: Entry>(
-        &mut self,
-        links: &mut Vec<Link<E>>,
-        desk: &mut Desk<'_>,
-        late_bytes_max: usize,
-        (is_first, is_last): (bool, bool),
-    ) {
-        self.take_in(links, late_bytes_max);
-        if !links.iter().any(|link| link.is_changed) {
-            return;
-        }
-        let count = links.len();
-        for (index, link) in links.iter_mut().enumerate() {
-            let edges = (is_first && index == 0, is_last && index + 1 == count);
-            if link.is_changed
-                && let Some(Node::Fork(below)) = link.node.get_mut().map(|node| &mut **node)
-            {
-                self.settle(below, desk, desk.sizes.late_bytes_max, edges);
-            }
-        }
-        let mut joined: Vec<Link<E>> = Vec::with_capacity(count);
-        for link in links.drain(..) {
-            if link.entries == 0 {
-                self.free(&link, desk);
-                continue;
-            }
-            match joined.last_mut() {
-                Some(last) if last.may_join(&link, desk.sizes.page_bytes_max) => {
-                    self.free(&link, desk);
-                    last.join(self, link);
-                }
-                _ => joined.push(link),
-            }
-        }
-        let count = joined.len();
-        for (index, link) in joined.into_iter().enumerate() {
-            let edges = (is_first && index == 0, is_last && index + 1 == count);
-            link.divide(desk.sizes.page_bytes_max, edges, links);
-        }
-        self.store(links, desk);
-    }
-
-    /// Has pages take in their late changes, if there are too many beside these links: those with
-    /// most of them, since each page costs the same.
-    fn take_in<E: Entry>(&self, links: &mut [Link<E>], late_bytes_max: usize) {
-        let mut bytes: usize = links.iter().map(|link| link.late.bytes()).sum();
-        let mut longest: Vec<usize> = (0..links.len()).collect();
-        if bytes > late_bytes_max {
-            longest.sort_by_key(|index| std::cmp::Reverse(links[*index].late.bytes()));
-            for index in longest {
-                let late_bytes = links[index].late.bytes();
-                if bytes <= late_bytes_max / 2 || late_bytes == 0 {
-                    break;
-                }
-                bytes -= late_bytes;
-                links[index].node_mut(self);
-            }
-        }
-        // What is left of a tree that is empty is deleted.
-        for link in links.iter_mut().filter(|link| link.entries == 0) {
-            link.node_mut(self);
-        }
-    }
-
-    fn free<E>(&self, link: &Link<E>, desk: &mut Desk<'_>) {
-        if let Some((home, page)) = self.home.as_ref().zip(link.page) {
-            desk.free(home, page);
-        }
-    }
-
-    /// Writes the pages that have changed, and all below them was.
-    fn store<E: Entry>(&mut self, links: &mut [Link<E>], desk: &mut Desk<'_>) {
-        for link in links.iter_mut().filter(|link| link.is_changed) {
-            let (Some(home), Some(node)) = (&mut self.home, link.node.get()) else {
-                continue;
-            };
-            let mut page = BytesMut::with_capacity(node.page_bytes());
-            node.put(&mut page);
-            let number = *link.page.get_or_insert_with(|| home.new_page());
-            link.hash = desk.write(home, number, page.freeze());
-            link.is_changed = false;
-        }
-    }
-}
-
-impl<E: Entry> Link<E> {
-    /// Whether this and the next one are better one.
-    fn may_join(&self, next: &Link<E>, page_bytes_max: usize) -> bool {
-        if !self.is_changed && !next.is_changed {
-            return false;
-        }
-        let bytes = match (self.node.get(), next.node.get()) {
-            (Some(one), Some(other)) => one.own_bytes() + other.own_bytes(),
-            // Both are leaves if one is.
-            (Some(node), None) | (None, Some(node)) if matches!(**node, Node::Leaf(_)) => {
-                self.bytes + next.bytes
-            }
-            _ => return false,
-        };
-        bytes <= page_bytes_max / 2
-    }
-
-    fn join(&mut self, pages: &Pages, mut next: Link<E>) {
-        next.node(pages);
-        self.entries += next.entries;
-        self.bytes += next.bytes;
-        match (self.node_mut(pages), next.node.take().map(|node| *node)) {
-            (Node::Leaf(leaf), Some(Node::Leaf(other))) => leaf.append(&other),
-            (Node::Fork(links), Some(Node::Fork(other))) => links.extend(other),
-            _ => {}
-        }
-    }
-
-    /// Cuts it into as many as fit into pages. At the edges of a tree one stays full: there entries
-    /// come one behind the other.
-    fn divide(mut self, page_bytes_max: usize, edges: (bool, bool), parts: &mut Vec<Link<E>>) {
-        let own_bytes = self.node.get().map_or(0, |node| node.own_bytes());
-        if !self.is_changed || own_bytes <= page_bytes_max {
-            return parts.push(self);
-        }
-        let Some(node) = self.node.take() else {
-            return parts.push(self);
-        };
-        let (from, page, at) = (self.from, self.page, parts.len());
-        match *node {
-            Node::Leaf(mut entries) => {
-                let lengths = lengths_of(entries.sizes(), 1, page_bytes_max, edges);
-                let mut from = from;
-                for length in lengths {
-                    let others = entries.split_off(length);
-                    let next = between(entries.last(), others.first());
-                    let leaf = std::mem::replace(&mut entries, others);
-                    parts.push(Link::of(
-                        std::mem::replace(&mut from, next),
-                        Node::Leaf(leaf),
-                    ));
-                }
-            }
-            Node::Fork(mut links) => {
-                let sizes = links.iter().map(Link::own_bytes);
-                for length in lengths_of(sizes.collect(), LINKS_MIN, page_bytes_max, edges) {
-                    let others = links.split_off(length);
-                    let from = links
-                        .first()
-                        .map_or_else(Bytes::new, |link| link.from.clone());
-                    parts.push(Link::of(
-                        from,
-                        Node::Fork(std::mem::replace(&mut links, others)),
-                    ));
-                }
-                parts[at].from = from;
-            }
-        }
-        parts[at].page = page;
-    }
-}
-
-/// How many of these go into each part: `least` and more, but for the last part.
-fn lengths_of(
-    mut sizes: Vec<usize>,
-    least: usize,
-    page_bytes_max: usize,
-    (is_first, is_last): (bool, bool),
-) -> Vec<usize> {
-    let total: usize = sizes.iter().sum();
-    let most = match is_first == is_last {
-        true => total / (1 + total * 3 / 2 / page_bytes_max.max(1)).max(2) + 1,
-        false => page_bytes_max,
-    };
-    if is_first && !is_last {
-        sizes.reverse();
-    }
-    let (mut lengths, mut bytes) = (vec![0], 0);
-    for size in sizes {
-        match lengths.last_mut() {
-            Some(length) if *length < least || bytes + size <= most => *length += 1,
-            _ => {
-                lengths.push(1);
-                bytes = 0;
-            }
-        }
-        bytes += size;
-    }
-    if is_first && !is_last {
-        lengths.reverse();
-    }
-    lengths
 }

@@ -7,7 +7,7 @@
 //! cargo test -p mds-commands --test redis -- --ignored
 //! ```
 //!
-//! It empties database 6. Redis 7.0.15 was compared; what 7.2 does otherwise is in [`is_newer`].
+//! It empties database 6. It has to be Redis 7.2.
 
 #![allow(clippy::unwrap_used, reason = "this is a test")]
 
@@ -129,16 +129,6 @@ fn of_streams(mut below: impl FnMut(usize) -> usize) -> Vec<Bytes> {
     words.collect()
 }
 
-/// What Redis 7.2 has, and 7.0 has not.
-fn is_newer(words: &[Bytes]) -> bool {
-    let has = |option: &str| {
-        words
-            .iter()
-            .any(|word| word.eq_ignore_ascii_case(option.as_bytes()))
-    };
-    matches!(&words[0][..], b"ZRANK" | b"ZREVRANK") && (has("WITHSCORE") || words.len() > 3)
-}
-
 /// Our commands beside a Redis' own, in a database of it.
 struct Pair {
     redis: Redis,
@@ -204,9 +194,6 @@ impl Pair {
     /// Carries a command out on both sides, and notes if they differ.
     fn compare(&mut self, command: &[Bytes], is_set: bool) {
         let ours = self.run(command);
-        if is_newer(command) {
-            return;
-        }
         let [theirs] = self.redis.ask([command]);
         let (ours, theirs) = (plain(ours, is_set), plain(theirs, is_set));
         if ours != theirs {
@@ -622,7 +609,7 @@ fn dumps_are_taken_here_and_there() {
         pair.redis.ask([&fixed("DEL k")[..]]);
     }
     // All that it writes: strings, both forms of sets, hashes, sorted sets, lists, and streams.
-    for format in [0, 2, 4, 5, 11, 16, 17, 18, 19] {
+    for format in [0, 2, 4, 5, 11, 16, 17, 18, 20, 21] {
         assert!(formats[format] > 9, "{formats:?}");
     }
 }

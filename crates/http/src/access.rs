@@ -243,6 +243,8 @@ mod tests {
             ("GET /debug/pprof/profile", Some("MDS.PROFILE")),
             ("GET /v1/simulate?seed=1", Some("MDS.CHANGE")),
             ("GET /v1/digest", Some("MDS.VERIFY")),
+            ("GET /v1/databases", Some("MDS.STATUS")),
+            ("PUT /v1/databases/3", Some("MDS.CHANGE")),
             ("GET /v1/users", Some("ACL|LIST")),
             ("PUT /v1/users/a", Some("ACL|SETUSER")),
             ("DELETE /v1/users/a", Some("ACL|DELUSER")),

@@ -43,6 +43,7 @@
 mod access;
 mod admin;
 pub mod bodies;
+pub mod bounds;
 mod collections;
 mod conditions;
 mod counters;
@@ -82,7 +83,7 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
 use axum::response::Response;
-use axum::routing::{get, post};
+use axum::routing::{get, post, put};
 use mds_node::api::{Op, Outcome, Request as DataRequest, RequestError, RequestOptions};
 use mds_node::shell;
 use tokio::sync::Semaphore;
@@ -215,6 +216,8 @@ pub fn router(app: Arc<App>) -> Router {
             get(transition::status).post(transition::ask),
         )
         .route("/v1/reform", get(reform::look).post(reform::act))
+        .route("/v1/databases", get(bounds::list))
+        .route("/v1/databases/{number}", put(bounds::set))
         .route("/v1/users", get(users::list))
         .route(
             "/v1/users/{name}",

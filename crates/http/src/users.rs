@@ -83,7 +83,9 @@ async fn changed(app: &App, errand: Errand) -> Response {
     let name = match &errand {
         Errand::SetUser { name, .. } => name.clone(),
         Errand::DeleteUsers { names } => names.first().cloned().unwrap_or_default(),
-        Errand::LogIn { .. } | Errand::DrawPassword { .. } => Bytes::new(),
+        Errand::LogIn { .. } | Errand::SetBound { .. } | Errand::DrawPassword { .. } => {
+            Bytes::new()
+        }
     };
     let name = String::from_utf8_lossy(&name).into_owned();
     match app.database.run_errand(errand).await {

@@ -350,6 +350,11 @@ pub trait Submit {
         drop(message);
     }
 
+    /// Keys that this node has evicted from databases with a bound.
+    fn evicted_keys(&self) -> u64 {
+        0
+    }
+
     /// What clients are told of changes of keys.
     fn events(&self) -> Events {
         Events::NONE

@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use mds_access::{User, Users};
+use mds_types::NodeId;
 
 use crate::api::{Now, Outcome, RequestError, Submit, Tag};
-use crate::wire::Publish;
+use crate::wire::{News, Publish};
 
 /// A client of which nothing is heard for so long is asked, by the system, whether its machine is
 /// still there; as Redis does.
@@ -41,6 +42,13 @@ pub enum Errand {
         /// Their names.
         names: Vec<Bytes>,
     },
+    /// To give a database a bound, or take it away.
+    SetBound {
+        /// Its number.
+        database: u8,
+        /// What it may hold; none: all that is written.
+        bytes_max: Option<u64>,
+    },
     /// A password that nobody can guess.
     DrawPassword {
         /// How many bits it has.
@@ -55,6 +63,7 @@ impl fmt::Debug for Errand {
             Errand::LogIn { .. } => "LogIn",
             Errand::SetUser { .. } => "SetUser",
             Errand::DeleteUsers { .. } => "DeleteUsers",
+            Errand::SetBound { .. } => "SetBound",
             Errand::DrawPassword { .. } => "DrawPassword",
         })
     }
@@ -65,7 +74,7 @@ impl fmt::Debug for Errand {
 pub enum ErrandDone {
     /// The password was right: who it is.
     LoggedIn(Arc<User>),
-    /// The user is as it was to be.
+    /// The user, or the bound, is as it was to be.
     Changed,
     /// So many of them are gone.
     Deleted(usize),
@@ -109,6 +118,21 @@ pub trait Frontend {
     /// A client of another node has published something.
     fn on_published(&mut self, message: &Publish) {
         let _ = message;
+    }
+
+    /// What the front-end has to tell those of other nodes since the last call.
+    fn take_news(&mut self) -> Vec<News> {
+        Vec::new()
+    }
+
+    /// All that it has to tell, for a node that may have missed something.
+    fn all_news(&self) -> Vec<News> {
+        Vec::new()
+    }
+
+    /// The front-end of another node tells something.
+    fn on_news(&mut self, from: NodeId, news: News) {
+        drop((from, news));
     }
 
     /// Who may do what has changed.

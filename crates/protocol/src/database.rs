@@ -34,10 +34,18 @@ pub const fn prefix(database: u8) -> [u8; PREFIX_BYTES] {
 
 /// What a key of a database is called in the cluster.
 pub fn key_in(database: u8, key: &[u8]) -> Bytes {
+    let database = mds_types::planted!(DatabasesMixed => database & !1, else database);
     let mut inner = BytesMut::with_capacity(PREFIX_BYTES + key.len());
     inner.put_slice(&prefix(database));
     inner.put_slice(key);
     inner.freeze()
+}
+
+/// A key in front of a database's first one, which may be empty.
+pub fn before_keys(database: u8) -> Bytes {
+    let mut key = prefix(database);
+    key[PREFIX_BYTES - 1] -= 1;
+    Bytes::copy_from_slice(&key)
 }
 
 /// The database that a key of the cluster belongs to, if it belongs to any.

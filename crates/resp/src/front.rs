@@ -9,7 +9,7 @@
 //! Requests complete in any order; replies leave in the order of the commands. Each command has a
 //! slot in its connection; a reply that comes early waits in it. A command that would race with one
 //! before it (same key, one of them writes) waits until that is done, and the commands behind it
-//! too ([`Hazards`](super::hazards)).
+//! too ([`Hazards`](super::hazards)); changes of one key in a row go [together](super::series).
 //!
 //! # Bounds
 //!
@@ -31,8 +31,9 @@ use mds_node::api::{
     FRONT_RESP, Now, Op, Outcome, Request, RequestError, RequestOptions, Submit, Tag,
 };
 use mds_node::front::{Errand, ErrandDone, ErrandError, Frontend};
-use mds_node::wire::Publish;
+use mds_node::wire::{News, Publish};
 use mds_script::Watched;
+use mds_types::NodeId;
 
 use super::action::{Action, Then};
 use super::answer::Answer;
@@ -44,6 +45,7 @@ use super::hazards::Access;
 use super::jobs::Job;
 use super::reply::{Protocol, Reply};
 use super::running::RunningJob;
+use super::series::{Joinable, Series};
 use super::settings::ClientSettings;
 use super::slab::{Key, Slab};
 use super::space::Space;
@@ -97,6 +99,8 @@ pub(super) enum Pending {
         access: Access,
         then: Then,
     },
+    /// Several commands as one.
+    Series(Series),
     /// A part of what a job asked.
     Part { job: Key, part: u32 },
 }
@@ -162,11 +166,16 @@ impl RespFront {
             let Some(conn) = self.conns.get_mut(key) else {
                 return;
             };
-            if may_start(conn, &action) {
-                self.start(now, key, action, core);
-            } else {
+            if !may_start(conn, &action) {
                 conn.stalled = Some(action);
                 break;
+            }
+            match (!conn.input.is_empty())
+                .then(|| Joinable::of(&action))
+                .flatten()
+            {
+                Some(first) => self.start_series(now, key, first, core),
+                None => self.start(now, key, action, core),
             }
         }
         self.command.clear();
@@ -174,7 +183,7 @@ impl RespFront {
     }
 
     /// What the next command of a connection wants done.
-    fn next_action(&mut self, now: Now, key: Key, core: &dyn Submit) -> Option<Action> {
+    pub(super) fn next_action(&mut self, now: Now, key: Key, core: &dyn Submit) -> Option<Action> {
         let conn = self.conns.get_mut(key)?;
         if conn.ending
             || conn.is_waiting_for_errand
@@ -220,6 +229,7 @@ impl RespFront {
         let Some(conn) = self.conns.get_mut(key) else {
             return;
         };
+        let space = conn.space;
         match action {
             Action::Answer(answer) => answer_now(conn, &mut self.shared, now, answer),
             Action::Quit => {
@@ -237,7 +247,6 @@ impl RespFront {
                 then,
             } => {
                 conn.hazards.enter(std::slice::from_ref(&name), access);
-                let space = conn.space;
                 let pending = Pending::Single {
                     conn: key,
                     slot: conn.reserve_slot(),
@@ -252,7 +261,7 @@ impl RespFront {
             Action::Exec(queue, replicas) => match commands::execute(now, conn, *queue, replicas) {
                 Execution::Ask(action) => self.start(now, key, *action, core),
                 Execution::Done(said, messages) => {
-                    let said = self.publish_among(said, messages, core);
+                    let said = self.publish_among(space, said, messages, core);
                     self.reply_now(now, key, said);
                 }
             },
@@ -262,7 +271,7 @@ impl RespFront {
                 }
             }
             Action::Publish(message) => {
-                let count = self.publish(message, core);
+                let count = self.publish(space, message, core);
                 self.reply_now(now, key, Reply::Integer(count));
             }
             Action::ChooseEvents(events) => {
@@ -397,7 +406,7 @@ pub(super) fn submit(
 }
 
 /// The version that an answer lets the client know of.
-fn version_of(result: &Result<Outcome, RequestError>) -> Option<mds_types::Version> {
+pub(super) fn version_of(result: &Result<Outcome, RequestError>) -> Option<mds_types::Version> {
     match result {
         Ok(Outcome::Read { version, .. }) => *version,
         Ok(Outcome::Written { version, .. } | Outcome::Updated { version, .. }) => Some(*version),
@@ -479,7 +488,8 @@ impl Frontend for RespFront {
                 if !messages.is_empty()
                     && let Answer::Written(said, replicas) = answer
                 {
-                    answer = Answer::Written(self.publish_among(said, messages, core), replicas);
+                    answer =
+                        Answer::Written(self.publish_among(space, said, messages, core), replicas);
                 }
                 if let Some(conn) = self.conns.get_mut(key) {
                     let (shared, keys) = (&mut self.shared, std::slice::from_ref(&name));
@@ -487,6 +497,7 @@ impl Frontend for RespFront {
                 }
                 self.resume(now, key, core);
             }
+            Pending::Series(series) => self.end_series(now, &series, result, core),
             Pending::Part { job, part } => {
                 let Some(running) = self.jobs.get_mut(job) else {
                     return;
@@ -595,6 +606,18 @@ impl Frontend for RespFront {
 
     fn on_published(&mut self, message: &Publish) {
         self.hand_out(message);
+    }
+
+    fn take_news(&mut self) -> Vec<News> {
+        self.shared.take_news()
+    }
+
+    fn all_news(&self) -> Vec<News> {
+        self.shared.all_news()
+    }
+
+    fn on_news(&mut self, from: NodeId, news: News) {
+        self.shared.on_news(from, news);
     }
 
     fn take_dirty(&mut self) -> Vec<u64> {

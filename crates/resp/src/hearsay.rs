@@ -15,9 +15,12 @@ use super::tracking::invalidate;
 const INVALIDATE_CHANNEL: &[u8] = b"__redis__:invalidate";
 
 impl RespFront {
-    /// Publishes a message, and says how many clients of this node hear it.
-    pub(super) fn publish(&mut self, message: Publish, core: &mut dyn Submit) -> i64 {
-        let count = self.hand_out(&message);
+    /// Publishes a message, and says how many clients hear it: of all nodes, where these are a
+    /// single Redis.
+    pub(super) fn publish(&mut self, space: Space, message: Publish, core: &mut dyn Submit) -> i64 {
+        let others = self.shared.audiences_beside(space, core);
+        let elsewhere: usize = others.map(|audience| audience.hearers(&message)).sum();
+        let count = self.hand_out(&message) + elsewhere as i64;
         core.publish(message);
         count
     }
@@ -52,7 +55,7 @@ impl RespFront {
                 message: said.message,
                 is_sharded: said.is_sharded,
             };
-            self.publish(message, core);
+            self.publish(space, message, core);
         }
     }
 
@@ -87,6 +90,7 @@ impl RespFront {
     /// its replies.
     pub(super) fn publish_among(
         &mut self,
+        space: Space,
         said: Reply,
         messages: Vec<(usize, Publish)>,
         core: &mut dyn Submit,
@@ -95,7 +99,7 @@ impl RespFront {
             return said;
         };
         for (place, message) in messages {
-            let count = self.publish(message, core);
+            let count = self.publish(space, message, core);
             replies.insert(place.min(replies.len()), Reply::Integer(count));
         }
         Reply::Array(replies)

@@ -1,7 +1,7 @@
 //! The scripts that this node was given, by their hashes.
 //!
-//! Each node keeps its own, as each node of a Redis Cluster does. Who names one that a node does
-//! not have is told so, and sends the text.
+//! Each node keeps its own, and [hears](super::news) of those that were loaded at others. Who names
+//! one that a node does not have is told so, and sends the text.
 
 use std::collections::BTreeMap;
 
@@ -28,6 +28,8 @@ pub(super) struct KnownScripts {
 struct Known {
     text: Bytes,
     used: u64,
+    /// It came by `SCRIPT LOAD`: its client may never send it again.
+    is_loaded: bool,
 }
 
 impl KnownScripts {
@@ -42,6 +44,7 @@ impl KnownScripts {
                 // It must not hold on to what else its client has sent.
                 text: Bytes::copy_from_slice(text),
                 used: self.uses,
+                is_loaded: false,
             };
             self.scripts.insert(hash.clone(), known);
             while self.bytes > SCRIPTS_BYTES_MAX {
@@ -54,6 +57,31 @@ impl KnownScripts {
             }
         }
         hash
+    }
+
+    /// As [`KnownScripts::add`], for one that all nodes are to know.
+    pub(super) fn load(&mut self, text: &Bytes) -> String {
+        let hash = self.add(text);
+        if let Some(known) = self.scripts.get_mut(&hash) {
+            known.is_loaded = true;
+        }
+        hash
+    }
+
+    /// So many bytes of these, the latest in use first.
+    pub(super) fn loaded(&self, bytes_max: usize) -> Vec<Bytes> {
+        let latest = self
+            .used
+            .values()
+            .rev()
+            .filter_map(|hash| self.scripts.get(hash));
+        let texts = latest
+            .filter(|known| known.is_loaded)
+            .scan(bytes_max, |left, known| {
+                *left = left.checked_sub(known.text.len() + OVERHEAD_BYTES)?;
+                Some(known.text.clone())
+            });
+        texts.collect()
     }
 
     /// The text of a script that is about to be used.

@@ -23,6 +23,8 @@ pub enum Protocol {
 pub enum Reply {
     /// A short word such as `OK`.
     Simple(&'static str),
+    /// Such a word that a script has made. It has no line breaks.
+    Line(Bytes),
     /// An error: its code, such as `ERR`, and a text. Line breaks in it become spaces.
     Error(Cow<'static, str>),
     /// A number.
@@ -58,6 +60,7 @@ impl From<strings::Reply> for Reply {
         match reply {
             strings::Reply::Ok => Reply::OK,
             strings::Reply::Status(text) => Reply::Simple(text),
+            strings::Reply::Line(text) => Reply::Line(text),
             strings::Reply::Nil => Reply::Null,
             strings::Reply::NilArray => Reply::NullArray,
             strings::Reply::Integer(number) => Reply::Integer(number),
@@ -103,6 +106,7 @@ impl Reply {
         let resp3 = protocol == Protocol::Resp3;
         match self {
             Reply::Simple(word) => put_line(out, b'+', word.as_bytes()),
+            Reply::Line(word) => put_line(out, b'+', word),
             Reply::Error(text) => put_error(out, text),
             Reply::Integer(number) => put_number(out, b':', *number),
             Reply::Bulk(bytes) => put_bulk(out, b'$', bytes),

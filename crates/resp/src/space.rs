@@ -6,7 +6,9 @@
 
 use bytes::Bytes;
 use mds_node::api::{Op, Outcome};
-use mds_protocol::database::{LIBRARIES, PREFIX_BYTES, client_key, database_of, key_in, prefix};
+use mds_protocol::database::{
+    LIBRARIES, PREFIX_BYTES, before_keys, client_key, database_of, key_in, prefix,
+};
 use mds_types::Record;
 use mds_types::slot::partition_of;
 
@@ -80,7 +82,7 @@ impl Space {
             },
             Op::Scan { after, limit, .. } => Op::Scan {
                 partition: partition_of(&prefix(number), partition_count),
-                after: Some(after.map_or_else(|| before(number), |after| inner(&after))),
+                after: Some(after.map_or_else(|| before_keys(number), |after| inner(&after))),
                 limit,
             },
             Op::Count { .. } => Op::Count {
@@ -140,13 +142,6 @@ fn of_databases(op: Op) -> Op {
         },
         op => op,
     }
-}
-
-/// A key in front of a database's first one, which may be empty.
-fn before(database: u8) -> Bytes {
-    let mut key = prefix(database);
-    key[PREFIX_BYTES - 1] -= 1;
-    Bytes::copy_from_slice(&key)
 }
 
 /// Behind all keys of a database.

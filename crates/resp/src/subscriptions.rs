@@ -11,7 +11,7 @@ use mds_commands::glob;
 /// What one client listens to, at most.
 pub const SUBSCRIPTIONS_MAX: usize = 65_536;
 
-/// How a client listens.
+/// How a client listens. Nodes tell each other by the place in this list.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Way {
     /// To a channel.
@@ -30,6 +30,8 @@ pub(super) type Names = BTreeSet<(Way, Bytes)>;
 pub(super) struct Subscriptions {
     listeners: BTreeMap<(Way, Bytes), BTreeSet<u64>>,
     patterns: usize,
+    /// What other nodes have not been told of yet.
+    changed: Names,
 }
 
 impl Subscriptions {
@@ -39,6 +41,7 @@ impl Subscriptions {
             self.patterns += 1;
         }
         listeners.insert(conn);
+        self.changed.insert((way, name.clone()));
     }
 
     pub(super) fn remove(&mut self, conn: u64, way: Way, name: &Bytes) {
@@ -47,10 +50,16 @@ impl Subscriptions {
             return;
         };
         listeners.remove(&conn);
+        self.changed.insert(name.clone());
         if listeners.is_empty() {
             self.listeners.remove(&name);
             self.patterns -= usize::from(way == Way::Pattern);
         }
+    }
+
+    /// What more or fewer listen to since the last call.
+    pub(super) fn take_changed(&mut self) -> Names {
+        std::mem::take(&mut self.changed)
     }
 
     /// How many clients listen to exactly this.

@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use mds_commands::{Scene, Sweep, find};
+use mds_commands::{Eviction, Scene, Spec, Sweep, find};
 use mds_protocol::strings::{MultiKeyCommand, Reply, StringCommand};
 
-use super::{Script, Transaction};
+use super::{Allowance, Script, Transaction};
 
 /// A command, or several as one.
 #[derive(Clone, Debug)]
@@ -21,6 +21,8 @@ pub enum Command {
     Transaction(Box<Transaction>),
     /// What nodes do by themselves: no words say it.
     Sweep(Box<Sweep>),
+    /// Keys make room in a database with a bound: nodes do that by themselves.
+    Eviction(Eviction),
 }
 
 impl Command {
@@ -53,7 +55,9 @@ impl Command {
     pub fn is_versioned(&self) -> bool {
         match self {
             Command::Single(command) => command.is_versioned(),
-            Command::Other(_) | Command::Script(_) | Command::Sweep(_) => false,
+            Command::Other(_) | Command::Script(_) | Command::Sweep(_) | Command::Eviction(_) => {
+                false
+            }
             Command::Transaction(transaction) => transaction.is_watching(),
         }
     }
@@ -66,7 +70,34 @@ impl Command {
                 let spec = words.first().and_then(|name| find(name));
                 spec.is_none_or(|spec| !matches!(spec.group, "hash" | "set"))
             }
-            Command::Script(_) | Command::Transaction(_) | Command::Sweep(_) => true,
+            Command::Script(_)
+            | Command::Transaction(_)
+            | Command::Sweep(_)
+            | Command::Eviction(_) => true,
+        }
+    }
+
+    /// Whether it may use keys that it does not name.
+    pub fn finds_keys(&self) -> bool {
+        match self {
+            Command::Script(script) => script.finds_keys(),
+            Command::Transaction(transaction) => transaction.finds_keys(),
+            Command::Other(words) => may_find_keys(words),
+            Command::Single(_) | Command::Sweep(_) | Command::Eviction(_) => false,
+        }
+    }
+
+    /// As [`Command::run_in_words`]. None: it needs a greater allowance, and has changed nothing.
+    pub fn run_within(
+        &self,
+        words: &[Bytes],
+        scene: &mut Scene,
+        allowance: &mut Allowance,
+    ) -> Option<Reply> {
+        match self {
+            Command::Script(script) => script.run_within(scene, allowance),
+            Command::Transaction(transaction) => transaction.run_within(scene, allowance),
+            _ => Some(self.run_in_words(words, scene)),
         }
     }
 
@@ -86,6 +117,7 @@ impl Command {
             Command::Other(words) => scene.run(words),
             Command::Script(script) => return script.run(scene),
             Command::Transaction(transaction) => return transaction.run(scene),
+            Command::Eviction(eviction) => return Reply::length(eviction.run(scene)),
             Command::Sweep(sweep) => {
                 sweep.run(scene);
                 return Reply::Ok;
@@ -93,4 +125,13 @@ impl Command {
         };
         outcome.unwrap_or_else(Reply::Error)
     }
+}
+
+/// Whether a command of this name may use keys that it does not name.
+pub(crate) fn may_find_keys(words: &[Bytes]) -> bool {
+    Script::is_one(words)
+        || words
+            .first()
+            .and_then(|name| find(name))
+            .is_some_and(Spec::finds_keys)
 }

@@ -1,6 +1,7 @@
 //! A Lua state in which one script after the other runs, none of which notices the others.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -13,21 +14,29 @@ use mlua::chunk::ChunkMode;
 use mlua::{
     Function, HookTriggers, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Value, VmState,
 };
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::failure::{LIBRARY, SCRIPT, place, plain, refusal, stopped, text_of};
 use super::library::{Function as Registered, is_name};
-use super::meter::{INSTRUCTIONS_PER_LOOK, Meter};
+use super::listings::Listings;
+use super::meter::{Allowance, INSTRUCTIONS_PER_LOOK, Meter};
 use super::random::Random;
 use super::values::{self, REPLY_BYTES_MAX, REPLY_ITEMS_MAX, Room};
 use super::{bits, json, msgpack, redis, sha1_hex, structs, text};
 
-/// Memory that a script may take, all in all: nothing is given back before it has ended.
-pub const MEMORY_BYTES_MAX: usize = 96 * 1024 * 1024;
+/// Texts that are kept compiled, at most; beyond that all are compiled anew.
+const COMPILED_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// What each of them counts for beside its length.
+const COMPILED_BYTES_MORE: usize = 512;
+
+/// Garbage is collected while a script runs whenever it has taken so much more.
+const GROWTH_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Garbage that may lie around between scripts.
 const GARBAGE_BYTES_MAX: usize = 512 * 1024;
 
-/// A state that has grown beyond this is not used again.
+/// A state with more than this is not used again.
 const STATE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// What Lua says when it gets no more; it reports that to nobody.
@@ -41,10 +50,15 @@ pub(crate) struct Host {
     pub(crate) scene: Rc<RefCell<Scene>>,
     pub(crate) meter: Rc<Meter>,
     pub(crate) random: Rc<Random>,
-    /// What stands for an absent value in the replies of commands.
-    pub(crate) null: Rc<RefCell<Value>>,
+    /// The script wants the replies of commands as RESP 3 has them.
+    pub(crate) is_resp3: Rc<Cell<bool>>,
+    /// Memory that the state took when garbage was last collected.
+    live_bytes: Rc<Cell<usize>>,
     /// Whose rights commands need; none: nobody's.
     pub(crate) user: Rc<RefCell<Option<Arc<User>>>>,
+    pub(crate) listings: Rc<RefCell<Option<Arc<Listings>>>>,
+    /// The script was broken off for want of a listing, with this error.
+    pub(crate) unlisted: Rc<Cell<Option<String>>>,
     /// What errors call the script: a function by its name, any other by its hash.
     name: Rc<RefCell<Bytes>>,
 }
@@ -57,8 +71,11 @@ pub(crate) struct Engine {
     start_function: Function,
     /// Only has it register them.
     load: Function,
-    /// Memory that the state takes before the first script.
-    fresh_bytes: usize,
+    /// Texts with what they were compiled to, by what errors call them and their hashes.
+    compiled: HashMap<(&'static str, u64), (Bytes, Function)>,
+    compiled_bytes: usize,
+    /// Memory that the state takes between scripts, without garbage.
+    rest_bytes: usize,
 }
 
 /// A script's text and what it was given.
@@ -70,6 +87,7 @@ pub(crate) struct Task<'a> {
     pub(crate) arguments: &'a [Bytes],
     /// Whose rights its commands need; none: nobody's.
     pub(crate) user: Option<&'a Arc<User>>,
+    pub(crate) listings: Option<&'a Arc<Listings>>,
 }
 
 impl Engine {
@@ -79,7 +97,7 @@ impl Engine {
         // What scripts allocate bounds what they can do between two looks at the meter.
         lua.gc_stop();
         let host = Host::default();
-        host.meter.begin();
+        host.meter.begin(Allowance::MODEST);
         let globals = lua.globals();
         let libraries = lua.create_table()?;
         for name in ["table", "string", "math"] {
@@ -100,33 +118,48 @@ impl Engine {
         let prelude = lua.load(PRELUDE).set_name("=prelude").into_function()?;
         let (start, start_function, load) =
             prelude.call((globals, libraries, host_functions(&lua, &host)?))?;
-        let meter = host.meter.clone();
+        let own = host.clone();
         let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_LOOK);
-        lua.set_global_hook(triggers, move |_, _| {
-            meter.look().map_err(stopped)?;
+        lua.set_global_hook(triggers, move |lua, _| {
+            let steps = INSTRUCTIONS_PER_LOOK as usize;
+            own.meter.charge(steps).map_err(stopped)?;
+            if lua.used_memory() > own.live_bytes.get() + GROWTH_BYTES_MAX {
+                own.live_bytes.set(collect(lua)?);
+            }
             Ok(VmState::Continue)
         })?;
-        lua.gc_collect()?;
-        lua.gc_stop();
-        let fresh_bytes = lua.used_memory();
+        let rest_bytes = collect(&lua)?;
         Ok(Engine {
             lua,
             host,
             start,
             start_function,
             load,
-            fresh_bytes,
+            compiled: HashMap::new(),
+            compiled_bytes: 0,
+            rest_bytes,
         })
     }
 
-    /// Runs a script on a scene. What it has written there counts only if it ends well.
-    pub(crate) fn run(&mut self, task: &Task<'_>, scene: &mut Scene) -> Result<Reply, Refusal> {
+    /// Runs a script on a scene. What it has written there counts only if it ends well. None: it
+    /// needs a greater allowance.
+    pub(crate) fn run(
+        &mut self,
+        task: &Task<'_>,
+        scene: &mut Scene,
+        allowance: &mut Allowance,
+    ) -> Option<Result<Reply, Refusal>> {
+        let script = match task.function {
+            Some(_) => self.compile_library(task.text),
+            None => self.compile(task.text),
+        };
         let host = &self.host;
-        host.meter.begin();
+        host.meter.begin(*allowance);
         host.random.seed(scene.random().draw() as u32);
-        host.null.replace(Value::Boolean(false));
+        host.is_resp3.set(false);
         host.scene.replace(std::mem::take(scene));
         host.user.replace(task.user.cloned());
+        host.listings.replace(task.listings.cloned());
         host.name.replace(match task.function {
             Some(name) => name.clone(),
             None => task.text.clone(),
@@ -135,30 +168,30 @@ impl Engine {
             items: REPLY_ITEMS_MAX,
             bytes: REPLY_BYTES_MAX,
         };
-        let outcome = self.returned(task, room);
+        let outcome = script.and_then(|script| self.returned(script, task, room));
+        *allowance = host.meter.rest();
         *scene = host.scene.take();
         host.name.take();
+        host.listings.take();
+        if let Some(why) = host.unlisted.take() {
+            return Some(Err(why.into()));
+        }
         match host.meter.why_stopped() {
-            Some(why) => Err(why.into()),
-            None => outcome.map_err(|why| values::on_one_line(why.as_bytes())),
+            Some(why) => allowance.is_last.then_some(Err(why.into())),
+            None => Some(outcome.map_err(|why| values::on_one_line(why.as_bytes()))),
         }
     }
 
     /// What the client hears, or why nothing was done.
-    fn returned(&self, task: &Task<'_>, mut room: Room) -> Result<Reply, String> {
+    fn returned(&self, script: Function, task: &Task<'_>, mut room: Room) -> Result<Reply, String> {
         let out_of_memory = |error: Error| {
             if matches!(error, Error::MemoryError(_)) {
                 self.host.meter.exhaust();
             }
             format!("ERR {}", text_of(&error))
         };
-        self.lua
-            .set_memory_limit(self.lua.used_memory() + MEMORY_BYTES_MAX)
+        self.limit_memory(self.host.meter.rest())
             .map_err(out_of_memory)?;
-        let script = match task.function {
-            Some(_) => self.compile_library(task.text)?,
-            None => self.compile(task.text)?,
-        };
         let strings = |strings: &[Bytes]| {
             let strings = strings.iter().map(|string| self.lua.create_string(string));
             self.lua
@@ -175,11 +208,14 @@ impl Engine {
             None => self.start.call::<MultiValue>((script, keys, arguments)),
         };
         let returned = returned.map_err(out_of_memory)?;
+        // Looking at what it has returned must not fail for want of the last few bytes.
+        self.limit_memory(Allowance::MODEST)
+            .map_err(out_of_memory)?;
         let value = returned.get(1).unwrap_or(&Value::Nil);
         match returned.front() {
             Some(Value::Boolean(true)) => Ok(room.reply_of(value, 0)?),
             _ => Err(match value {
-                Value::String(why) if *why == NO_MEMORY => {
+                why if is_no_memory(why) => {
                     self.host.meter.exhaust();
                     NO_MEMORY.to_owned()
                 }
@@ -189,16 +225,24 @@ impl Engine {
         }
     }
 
+    fn limit_memory(&self, allowance: Allowance) -> mlua::Result<()> {
+        let used_bytes = self.lua.used_memory();
+        self.host.live_bytes.set(used_bytes);
+        self.lua
+            .set_memory_limit(used_bytes + allowance.memory_bytes)?;
+        Ok(())
+    }
+
     /// Reads a script's text.
     ///
     /// # Errors
     /// What is wrong with it.
-    pub(crate) fn compile(&self, text: &[u8]) -> Result<Function, String> {
+    pub(crate) fn compile(&mut self, text: &[u8]) -> Result<Function, String> {
         let function = self.function_of(text, SCRIPT);
         function.map_err(|why| format!("ERR Error compiling script (new function): {why}"))
     }
 
-    fn compile_library(&self, text: &[u8]) -> Result<Function, String> {
+    fn compile_library(&mut self, text: &[u8]) -> Result<Function, String> {
         let function = self.function_of(text, LIBRARY);
         function.map_err(|why| format!("ERR Error compiling function: {why}"))
     }
@@ -208,9 +252,8 @@ impl Engine {
     /// # Errors
     /// What is wrong with it.
     pub(crate) fn functions(&mut self, library: &[u8]) -> Result<Vec<Registered>, String> {
-        self.host.meter.begin();
-        let memory = self.lua.used_memory() + MEMORY_BYTES_MAX;
-        let limited = self.lua.set_memory_limit(memory);
+        self.host.meter.begin(Allowance::MODEST);
+        let limited = self.limit_memory(Allowance::MODEST);
         limited.map_err(|error| format!("ERR {}", text_of(&error)))?;
         let library = self.compile_library(library)?;
         let registered = self
@@ -236,7 +279,25 @@ impl Engine {
         functions.map_err(|error| format!("ERR {}", text_of(&error)))
     }
 
-    fn function_of(&self, text: &[u8], chunk: &str) -> Result<Function, String> {
+    /// Scripts cannot change what a text was compiled to, and each run gives it a scope of its own.
+    fn function_of(&mut self, text: &[u8], chunk: &'static str) -> Result<Function, String> {
+        let name = (chunk, xxh3_64(text));
+        if let Some((_, function)) = self.compiled.get(&name).filter(|(known, _)| known == text) {
+            return Ok(function.clone());
+        }
+        let function = self.read(text, chunk);
+        let function = function.map_err(|error| text_of(&error).into_owned())?;
+        if self.compiled_bytes > COMPILED_BYTES_MAX {
+            (self.compiled, self.compiled_bytes) = Default::default();
+        }
+        self.compiled_bytes += text.len() + COMPILED_BYTES_MORE;
+        self.compiled
+            .insert(name, (Bytes::copy_from_slice(text), function.clone()));
+        Ok(function)
+    }
+
+    fn read(&self, text: &[u8], chunk: &str) -> mlua::Result<Function> {
+        self.limit_memory(Allowance::MODEST)?;
         // Lines keep their numbers without a first one like `#!lua`.
         let text = match text.strip_prefix(b"#!") {
             Some(rest) => rest
@@ -246,20 +307,29 @@ impl Engine {
             None => text,
         };
         let chunk = self.lua.load(text).set_name(chunk);
-        let function = chunk.set_mode(ChunkMode::Text).into_function();
-        function.map_err(|error| text_of(&error).into_owned())
+        chunk.set_mode(ChunkMode::Text).into_function()
     }
 
-    /// Whether the next script can run here, once what this one has left is cleared away.
-    pub(crate) fn is_fit(&self) -> bool {
-        let garbage = self.lua.used_memory().saturating_sub(self.fresh_bytes);
+    /// Clears away what scripts have left, if that is much. Whether the next one can run here.
+    pub(crate) fn tidy(&mut self) -> bool {
+        let garbage = self.lua.used_memory().saturating_sub(self.rest_bytes);
         if garbage < GARBAGE_BYTES_MAX {
             return true;
         }
-        let is_collected = garbage < STATE_BYTES_MAX && self.lua.gc_collect().is_ok();
-        self.lua.gc_stop();
-        is_collected && !self.host.meter.is_stopped()
+        if garbage >= STATE_BYTES_MAX || self.limit_memory(Allowance::MODEST).is_err() {
+            return false;
+        }
+        collect(&self.lua)
+            .map(|bytes| self.rest_bytes = bytes)
+            .is_ok()
     }
+}
+
+/// Collects all garbage, this once. Returns the bytes that are left.
+fn collect(lua: &Lua) -> mlua::Result<usize> {
+    lua.gc_collect()?;
+    lua.gc_stop();
+    Ok(lua.used_memory())
 }
 
 /// What the prelude needs of the host.
@@ -284,26 +354,39 @@ fn host_functions(lua: &Lua, host: &Host) -> mlua::Result<mlua::Table> {
         lua.create_function(move |_, ()| Ok(meter.is_stopped()))?,
     )?;
     let meter = host.meter.clone();
-    let exhaust = lua.create_function(move |_, ()| {
-        meter.exhaust();
-        Ok(())
-    })?;
-    table.raw_set("exhaust", exhaust)?;
+    let charge = move |_: &Lua, steps: usize| meter.charge(steps).map_err(stopped);
+    table.raw_set("charge", lua.create_function(charge)?)?;
+    table.raw_set("instructions_per_look", INSTRUCTIONS_PER_LOOK)?;
+    table.raw_set("script_bytes_max", super::SCRIPT_BYTES_MAX)?;
     let meter = host.meter.clone();
-    let charge_sort = lua.create_function(move |_, length: usize| {
-        let comparisons = length * (usize::BITS - length.leading_zeros()) as usize;
-        meter.charge(comparisons).map_err(stopped)
-    })?;
-    table.raw_set("charge_sort", charge_sort)?;
-    table.raw_set("plain", lua.create_function(plain)?)?;
-    let name = host.name.clone();
-    let report = move |lua: &Lua, problem: Value| report(lua, &name.borrow(), problem);
+    // Every error comes by here that anybody catches: nobody goes on after memory has run out.
+    let caught = move |lua: &Lua, problem: Value| {
+        let problem = plain(lua, problem);
+        if problem.as_ref().map_or(true, is_no_memory) {
+            meter.exhaust();
+        }
+        problem
+    };
+    table.raw_set("caught", lua.create_function(caught)?)?;
+    let own = host.clone();
+    let report = move |lua: &Lua, problem: Value| {
+        let report = plain(lua, problem).ok().filter(|it| !is_no_memory(it));
+        let report = report.and_then(|problem| last_words(lua, &own.name.borrow(), problem).ok());
+        if report.is_none() {
+            own.meter.exhaust();
+        }
+        Ok(report)
+    };
     table.raw_set("report", lua.create_function(report)?)?;
     let explain = |lua: &Lua, problem: Value| lua.create_string(explained(lua, problem)?);
     table.raw_set("explain", lua.create_function(explain)?)?;
     let is_valid = |_: &Lua, name: LuaString| Ok(is_name(&name.as_bytes()));
     table.raw_set("is_name", lua.create_function(is_valid)?)?;
     Ok(table)
+}
+
+fn is_no_memory(problem: &Value) -> bool {
+    matches!(problem, Value::String(why) if *why == NO_MEMORY)
 }
 
 /// What an error says.
@@ -322,7 +405,7 @@ fn explained(lua: &Lua, problem: Value) -> mlua::Result<Vec<u8>> {
 }
 
 /// The last words of a script that has raised an error, as Redis puts them.
-fn report(lua: &Lua, name: &[u8], problem: Value) -> mlua::Result<LuaString> {
+fn last_words(lua: &Lua, name: &[u8], problem: Value) -> mlua::Result<LuaString> {
     let text = explained(lua, problem)?;
     let place = match place(lua) {
         Some((SCRIPT, line)) => format!(" script: {}, on {SCRIPT}:{line}.", sha1_hex(name)),

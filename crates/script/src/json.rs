@@ -14,6 +14,9 @@ const DEPTH_MAX: usize = 128;
 /// A list may have so many places, or twice as many as items: further gaps are taken for a mistake.
 const PLACES_SAFE: usize = 10;
 
+/// What a byte of text may take once it is decoded, about.
+const DECODED_BYTES: usize = 16;
+
 pub(crate) fn library(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     library.raw_set("null", Value::NULL)?;
@@ -29,6 +32,7 @@ pub(crate) fn library(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Table> {
     let decode = lua.create_function(move |lua, text: LuaString| {
         let text = text.as_bytes();
         meter.charge(text.len() / 4).map_err(stopped)?;
+        meter.fit(text.len() * DECODED_BYTES).map_err(stopped)?;
         match serde_json::from_slice(&text) {
             Ok(value) => to_lua(lua, value),
             Err(error) => Err(failure(lua, &format!("this is not JSON: {error}"))),
@@ -73,6 +77,7 @@ impl Encoder<'_> {
 
     fn write(&self, text: &mut Vec<u8>, value: &Value, depth: usize) -> mlua::Result<()> {
         self.meter.charge(10).map_err(stopped)?;
+        self.meter.fit(text.len()).map_err(stopped)?;
         match value {
             Value::Nil => text.extend(b"null"),
             value if *value == Value::NULL => text.extend(b"null"),

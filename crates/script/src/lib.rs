@@ -4,15 +4,15 @@
 //! runs on a copy, and only what it leaves there in the end is written. So a script that fails has
 //! done nothing, and a vote may run it as often as it must ([`Script::run`]).
 //!
-//! Nobody can see anything of a script that ran before in the same state. None takes longer than
-//! [`STEPS_MAX`], whatever it tries: its instructions are counted, and so is what library functions
+//! Nobody can see anything of a script that ran before in the same state. None takes more than its
+//! [`Allowance`], whatever it tries: its instructions are counted, and so is what library functions
 //! do. Time is an argument, and `math.random` begins anew with each run.
 //!
 //! - `script.rs`: a script as a command;
 //! - `library.rs`: libraries of functions, each of which runs as a script does;
 //! - `transaction.rs`: what `MULTI` collects, as a command;
 //! - `engine.rs` and `prelude.lua`: the state that it runs in, and what it sees there;
-//! - `redis.rs`: what it can call;
+//! - `redis.rs`: what it can call; `listings.rs`: `KEYS` and `SCAN` among that;
 //! - `meter.rs`: the bound on its steps.
 
 mod bits;
@@ -21,11 +21,13 @@ mod engine;
 mod failure;
 mod json;
 mod library;
+mod listings;
 mod meter;
 mod msgpack;
 mod number;
 mod pattern;
 mod random;
+mod reach;
 mod redis;
 mod script;
 mod structs;
@@ -37,9 +39,9 @@ mod values;
 mod words;
 
 pub use command::Command;
-pub use engine::MEMORY_BYTES_MAX;
 pub use library::{Function, LIBRARIES_MAX, Libraries, Library, Policy};
-pub use meter::{STEPS_MAX, TIME_MAX, limit_time};
+pub use listings::Listings;
+pub use meter::{Allowance, MEMORY_BYTES_MAX, STEPS_MAX, TIME_MAX, limit_time};
 pub use script::{SCRIPT_BYTES_MAX, Script, check};
 pub use transaction::{COMMANDS_MAX, Transaction, Watched};
 pub use values::{REPLY_BYTES_MAX, REPLY_DEPTH_MAX, REPLY_ITEMS_MAX};

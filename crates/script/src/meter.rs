@@ -1,30 +1,87 @@
-//! What a script may use up, counted in steps.
+//! What scripts may use up.
 //!
-//! A script runs on the thread that serves all requests, so it has to end soon. Steps are counted
-//! rather than time, so that it ends at the same place in each run. Where single steps are slow,
-//! because they work on long strings, a clock ends it too, if the thread has one.
+//! Steps are counted rather than time, so that a script ends at the same place in each run. Where
+//! single steps are slow, because they work on long strings, a clock ends it too, if the thread has
+//! one.
+//!
+//! A script has no effect but on its scene. So it is tried with a [brief](Allowance::BRIEF)
+//! allowance where others wait for the thread, and if that is too little it begins anew elsewhere.
 
 use std::cell::Cell;
 use std::time::Duration;
 
-/// Steps of a script: its instructions, and what library functions count for. They take some ten
-/// milliseconds.
-pub const STEPS_MAX: usize = 1_000_000;
+use mds_protocol::strings::Reply;
 
-/// Processor time of a script, where there is a clock.
-pub const TIME_MAX: Duration = Duration::from_millis(25);
+/// Steps of a script: its instructions, and what library functions count for.
+pub const STEPS_MAX: usize = 200_000_000;
+
+/// Time of a script, where there is a clock. Replicas leave a vote its keys for a little longer.
+pub const TIME_MAX: Duration = Duration::from_secs(1);
+
+/// Memory that a script may take.
+pub const MEMORY_BYTES_MAX: usize = 96 * 1024 * 1024;
 
 /// Instructions between two looks at the meter.
 pub(crate) const INSTRUCTIONS_PER_LOOK: u32 = 250;
+
+/// Steps that a script may go on for once it has missed a key. It will run again; until then it
+/// may name more keys, or wait for ever for what it cannot see.
+const BLIND_STEPS_MAX: usize = 2_000_000;
 
 thread_local! {
     static CLOCK: Cell<Option<fn() -> Duration>> = const { Cell::new(None) };
 }
 
-/// Has this thread's scripts ended after [`TIME_MAX`] too. `clock` tells how long
-/// the thread has run.
+/// Has this thread's scripts ended when their time is over, too: by this clock.
 pub fn limit_time(clock: fn() -> Duration) {
     CLOCK.set(Some(clock));
+}
+
+/// What a command's scripts may use up together.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Allowance {
+    steps: usize,
+    time: Duration,
+    /// When that is over. Most scripts end before anybody has asked the clock.
+    ends_at: Option<Duration>,
+    pub(crate) memory_bytes: usize,
+    /// There is no greater one: a script that needs more has failed.
+    pub(crate) is_last: bool,
+}
+
+impl Allowance {
+    /// For a thread that serves others too. Locks, limiters and queues need a tenth of it.
+    pub const BRIEF: Allowance = Allowance {
+        steps: 30_000,
+        time: Duration::from_micros(700),
+        ends_at: None,
+        memory_bytes: 512 * 1024,
+        is_last: false,
+    };
+
+    /// For a command that has others with the same keys waiting for it, and for loading a library.
+    pub const MODEST: Allowance = Allowance {
+        steps: 1_000_000,
+        time: Duration::from_millis(25),
+        memory_bytes: MEMORY_BYTES_MAX,
+        ..Allowance::BRIEF
+    };
+
+    /// All that a script can get, if it has to end within so much time.
+    pub fn full(time: Duration) -> Allowance {
+        let time = time.min(TIME_MAX);
+        Allowance {
+            steps: (STEPS_MAX as u128 * time.as_micros() / TIME_MAX.as_micros()) as usize,
+            time,
+            is_last: true,
+            ..Allowance::MODEST
+        }
+    }
+}
+
+/// Runs a command with the greatest allowance, with which each has an answer.
+pub(crate) fn with_all(run: impl FnOnce(&mut Allowance) -> Option<Reply>) -> Reply {
+    run(&mut Allowance::full(TIME_MAX)).unwrap_or(Reply::Nil)
 }
 
 /// Why a script was stopped.
@@ -42,42 +99,83 @@ pub(crate) struct Stopped;
 /// Counts the steps of one script at a time.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
+    allowance: Cell<Allowance>,
     left: Cell<usize>,
-    ends_at: Cell<Option<Duration>>,
+    /// The clock is asked when no more steps than these are left.
+    look_at: Cell<usize>,
     stop: Cell<Option<Reason>>,
 }
 
 impl Meter {
     /// A script begins.
-    pub(crate) fn begin(&self) {
-        self.left.set(STEPS_MAX);
-        let clock = CLOCK.get();
-        self.ends_at.set(clock.map(|clock| clock() + TIME_MAX));
+    pub(crate) fn begin(&self, allowance: Allowance) {
+        self.allowance.set(allowance);
+        self.left.set(allowance.steps);
+        self.look_later();
         self.stop.set(None);
+    }
+
+    /// What it has left over.
+    pub(crate) fn rest(&self) -> Allowance {
+        let steps = self.left.get();
+        Allowance {
+            steps,
+            ..self.allowance.get()
+        }
     }
 
     /// Takes these steps off.
     pub(crate) fn charge(&self, steps: usize) -> Result<(), Stopped> {
         match self.left.get().checked_sub(steps) {
-            Some(left) if !self.is_stopped() => {
-                self.left.set(left);
-                Ok(())
-            }
-            _ => {
-                self.end_for(Reason::Steps);
-                Err(Stopped)
-            }
+            Some(left) => self.left.set(left),
+            None => self.end_for(Reason::Steps),
+        }
+        if self.left.get() <= self.look_at.get() {
+            self.look_at_clock();
+        }
+        match self.is_stopped() {
+            true => Err(Stopped),
+            false => Ok(()),
         }
     }
 
-    /// Some instructions are done.
-    pub(crate) fn look(&self) -> Result<(), Stopped> {
-        if let (Some(clock), Some(end)) = (CLOCK.get(), self.ends_at.get())
-            && clock() >= end
-        {
+    fn look_at_clock(&self) {
+        self.look_later();
+        let Some(now) = CLOCK.get().map(|clock| clock()) else {
+            return;
+        };
+        let mut allowance = self.allowance.get();
+        if now >= *allowance.ends_at.get_or_insert(now + allowance.time) {
             self.end_for(Reason::Time);
         }
-        self.charge(INSTRUCTIONS_PER_LOOK as usize)
+        self.allowance.set(allowance);
+    }
+
+    fn look_later(&self) {
+        let steps = INSTRUCTIONS_PER_LOOK as usize;
+        self.look_at.set(self.left.get().saturating_sub(steps));
+    }
+
+    /// A function is about to take so much memory outside of Lua, until it returns.
+    pub(crate) fn fit(&self, bytes: usize) -> Result<(), Stopped> {
+        if bytes > self.allowance.get().memory_bytes {
+            self.exhaust();
+        }
+        self.charge(0)
+    }
+
+    /// So much stays on the scene.
+    pub(crate) fn hold(&self, bytes: usize) -> Result<(), Stopped> {
+        self.fit(bytes)?;
+        let mut allowance = self.allowance.get();
+        allowance.memory_bytes -= bytes;
+        self.allowance.set(allowance);
+        Ok(())
+    }
+
+    /// The script has missed a key, or a page.
+    pub(crate) fn go_on_blind(&self) {
+        self.left.set(self.left.get().min(BLIND_STEPS_MAX));
     }
 
     /// There is no memory left for the script.

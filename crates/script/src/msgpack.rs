@@ -65,6 +65,7 @@ pub(crate) fn library(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Table> {
 
 fn write(meter: &Meter, out: &mut Vec<u8>, value: &Value, depth: usize) -> mlua::Result<()> {
     meter.charge(10).map_err(stopped)?;
+    meter.fit(out.len()).map_err(stopped)?;
     // Nothing fails that writes to memory.
     let written = match value {
         Value::Boolean(value) => encode::write_bool(out, *value).map(drop),

@@ -366,7 +366,7 @@ mod tests {
             Err(why) => return why.to_owned(),
         };
         let meter = Meter::default();
-        meter.begin();
+        meter.begin(crate::Allowance::MODEST);
         for start in 0..=text.len() {
             let matched = pattern.match_at(text.as_bytes(), start, &meter);
             if let Some((end, captures)) = matched.expect("in time") {
@@ -422,7 +422,7 @@ mod tests {
         items.push(Item::Balanced(b'x', b'y'));
         let pattern = Pattern { items, ..pattern };
         let meter = Meter::default();
-        meter.begin();
+        meter.begin(crate::Allowance::MODEST);
         let text = [b'a'; 30_000];
         assert!(pattern.match_at(&text, 0, &meter).is_err());
         assert!(meter.is_stopped());

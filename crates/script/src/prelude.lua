@@ -37,17 +37,19 @@ function builtins.unpack(list, ...)
 end
 
 -- Nobody may catch that the script is stopped.
-local function settle(is_done, problem, ...)
-    if is_done then
-        return true, problem, ...
-    end
-    if problem == 'not enough memory' then
-        host.exhaust()
-    end
+local function caught(problem)
+    problem = host.caught(problem)
     if host.is_stopped() then
         error('stopped', 0)
     end
-    problem = host.plain(problem)
+    return problem
+end
+
+local function settle(is_done, ...)
+    if is_done then
+        return true, ...
+    end
+    local problem = caught((...))
     if type(problem) == 'table' and type(rawget(problem, 'err')) == 'string' then
         problem = problem.err
     end
@@ -60,15 +62,74 @@ end
 
 function builtins.xpcall(call, handler)
     return settle(raw_xpcall(call, function(problem)
+        problem = host.caught(problem)
         if host.is_stopped() then
             return problem
         end
-        return handler(host.plain(problem))
+        return handler(problem)
     end))
 end
 
 function builtins.collectgarbage()
     return 0
+end
+
+builtins.gcinfo = builtins.collectgarbage
+
+-- Each coroutine counts its instructions by itself, and may end before its first look at the meter.
+local coroutine = globals.coroutine
+local raw_create, raw_resume = coroutine.create, coroutine.resume
+libraries.coroutine = coroutine
+
+function coroutine.create(call)
+    host.charge(host.instructions_per_look)
+    return raw_create(call)
+end
+
+local function resumed(is_done, ...)
+    if is_done then
+        return true, ...
+    end
+    return false, caught((...))
+end
+
+function coroutine.resume(...)
+    return resumed(raw_resume(...))
+end
+
+local function yielded(is_done, ...)
+    if not is_done then
+        error((...), 0)
+    end
+    return ...
+end
+
+function coroutine.wrap(call)
+    local thread = coroutine.create(call)
+    return function(...)
+        return yielded(resumed(raw_resume(thread, ...)))
+    end
+end
+
+-- The globals of the script that runs.
+local current
+
+-- Text only: Lua 5.1 does not check compiled code well enough.
+local raw_loadstring = globals.loadstring
+function builtins.loadstring(text, name)
+    if type(text) ~= 'string' then
+        error("bad argument #1 to 'loadstring' (string expected, got " .. type(text) .. ')', 2)
+    elseif text:byte() == 27 then
+        return nil, 'attempt to load a binary chunk'
+    elseif #text > host.script_bytes_max then
+        return nil, 'the text is longer than a script may be'
+    end
+    host.charge(4 * #text)
+    local chunk, problem = raw_loadstring(text, name)
+    if not chunk then
+        return nil, caught(problem)
+    end
+    return setfenv(chunk, current)
 end
 
 libraries.redis.call = host.call_or_raise
@@ -78,10 +139,10 @@ function libraries.redis.pcall(...)
     return problem or reply
 end
 
-local sort = libraries.table.sort
+local sort, frexp = libraries.table.sort, libraries.math.frexp
 function libraries.table.sort(list, is_less)
     if type(list) == 'table' then
-        host.charge_sort(#list)
+        host.charge(#list * select(2, frexp(#list)))
     end
     return sort(list, is_less)
 end
@@ -235,7 +296,8 @@ local function load(library)
         end
         return redis
     end
-    setfenv(library, setmetatable(own, scope_of_own))
+    current = setmetatable(own, scope_of_own)
+    setfenv(library, current)
     library()
     -- Its functions see what scripts do.
     scope_of_own.__index = scope.__index
@@ -243,25 +305,34 @@ local function load(library)
     return functions, by_name
 end
 
+-- A compiled text is kept for its next run, and must not hold on to anything of this one.
+local nothing = {}
+local function ended(text, ...)
+    current = nil
+    setfenv(text, nothing)
+    return ...
+end
+
+local behind_redis = behind.redis
 local function start(script, keys, arguments)
-    local own = { KEYS = keys, ARGV = arguments }
-    own._G = own
-    setfenv(script, setmetatable(own, scope))
-    return raw_xpcall(script, host.report)
+    current = { KEYS = keys, ARGV = arguments, redis = setmetatable({}, behind_redis), _G = false }
+    current._G = current
+    setfenv(script, setmetatable(current, scope))
+    return ended(script, raw_xpcall(script, host.report))
 end
 
 local function start_function(library, keys, arguments, name)
-    return raw_xpcall(function()
+    return ended(library, raw_xpcall(function()
         local _, by_name = load(library)
         return by_name[name:lower()].callback(keys, arguments)
-    end, host.report)
+    end, host.report))
 end
 
 -- The functions of a library, or nothing and why it has none.
 local function functions_of(library)
-    local is_done, functions = raw_xpcall(function()
+    local is_done, functions = ended(library, raw_xpcall(function()
         return (load(library))
-    end, host.explain)
+    end, host.explain))
     if is_done then
         return functions
     end

@@ -2,11 +2,14 @@
 
 use bytes::Bytes;
 use mds_access::Asked;
-use mds_commands::Published;
+use mds_commands::{Published, Refusal, Scene, find};
+use mds_protocol::strings::Reply;
 use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
 use super::engine::Host;
 use super::failure::{refusal, stopped};
+use super::listings::Unanswered;
+use super::meter::Stopped;
 use super::{number, sha1_hex, values};
 
 /// What scripts are told of the version.
@@ -18,6 +21,9 @@ const LOG_STEPS: usize = 10_000;
 
 /// Bytes of such a line, at most.
 const LOG_BYTES_MAX: usize = 1024;
+
+/// What a word of a command takes beside its bytes, where it is kept.
+const WORD_BYTES: usize = 32;
 
 pub(crate) fn library(lua: &Lua, host: &Host) -> mlua::Result<Table> {
     let redis = lua.create_table()?;
@@ -53,11 +59,11 @@ pub(crate) fn library(lua: &Lua, host: &Host) -> mlua::Result<Table> {
         Ok(sha1_hex(&text.as_bytes()))
     })?;
     redis.raw_set("sha1hex", sha1hex)?;
-    let null = host.null.clone();
+    let is_resp3 = host.is_resp3.clone();
     let setresp = lua.create_function(move |_, version: Option<i64>| {
-        null.replace(match version {
-            Some(2) => Value::Boolean(false),
-            Some(3) => Value::Nil,
+        is_resp3.set(match version {
+            Some(2) => false,
+            Some(3) => true,
             _ => return Err(refusal("ERR RESP version must be 2 or 3.")),
         });
         Ok(())
@@ -107,6 +113,10 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
     if words.is_empty() {
         return error("ERR Please specify at least one argument for this redis lib call");
     }
+    // Before they are copied: one long string may be all of them.
+    let texts = words.iter().filter_map(Value::as_string);
+    let bytes = texts.map(|text| text.as_bytes().len()).sum::<usize>() + words.len() * WORD_BYTES;
+    host.meter.fit(bytes).map_err(stopped)?;
     let mut command = Vec::with_capacity(words.len());
     for word in &words {
         command.push(match word {
@@ -138,6 +148,7 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
         let [_, channel, message] = &command[..] else {
             return error("ERR Wrong number of args calling Redis command from script");
         };
+        host.meter.hold(bytes).map_err(stopped)?;
         let published = Published {
             channel: channel.clone(),
             message: message.clone(),
@@ -149,15 +160,59 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
             Err(why) => error(&why),
         };
     }
-    match scene.run(&command) {
-        Ok(reply) => Ok((values::to_lua(lua, reply, &host.null.borrow())?, Value::Nil)),
-        Err(why) if why.starts_with("ERR unknown command") => error(UNKNOWN),
+    let length = |scene: &Scene| command.get(1).map_or(0, |key| scene.string_bytes(key));
+    let (changes, before) = (scene.changes(), length(&scene));
+    let outcome = match &name[..] {
+        b"keys" | b"scan" => list(host, &command, &mut scene).map_err(stopped)?,
+        _ => scene.run(&command),
+    };
+    if scene.changes() > changes {
+        // A few words make a long value, as those of `SETRANGE` do.
+        let grown = length(&scene).saturating_sub(before);
+        host.meter.hold(grown.max(bytes)).map_err(stopped)?;
+    }
+    if !scene.missing().is_empty() || scene.is_short_of_pages() {
+        host.meter.go_on_blind();
+    }
+    match outcome {
+        Ok(reply) => Ok((values::to_lua(lua, reply, host.is_resp3.get())?, Value::Nil)),
+        // What a command finds wrong by itself it says in its own words.
+        Err(why) if find(&name).is_some_and(|spec| spec.check(&command).is_ok()) => error(&why),
+        Err(why)
+            if why.starts_with("ERR unknown command") || why.starts_with("ERR unknown sub") =>
+        {
+            error(UNKNOWN)
+        }
         Err(why) if why.starts_with("ERR wrong number of arguments for") => {
             error("ERR Wrong number of args calling Redis command from script")
         }
         Err(why) => error(&why),
     }
 }
+
+fn list(
+    host: &Host,
+    command: &[Bytes],
+    scene: &mut Scene,
+) -> Result<Result<Reply, Refusal>, Stopped> {
+    let Some(listings) = &*host.listings.borrow() else {
+        return Ok(Err(NO_LISTINGS.into()));
+    };
+    host.meter.charge(listings.steps(scene))?;
+    match listings.answer(command, scene) {
+        Ok(reply) => Ok(Ok(reply)),
+        Err(Unanswered::Refused(why)) => Ok(Err(why)),
+        Err(Unanswered::Unlisted(why)) => {
+            host.unlisted.set(Some(why));
+            // So that nobody catches it.
+            host.meter.exhaust();
+            Err(Stopped)
+        }
+    }
+}
+
+const NO_LISTINGS: &str = "ERR KEYS and SCAN can be called only on the port for a single Redis, by \
+    a script that has their name in its text and is no function, nor part of a transaction";
 
 const UNKNOWN: &str = "ERR Unknown Redis command called from script";
 

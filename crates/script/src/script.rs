@@ -7,8 +7,11 @@ use bytes::Bytes;
 use mds_access::User;
 use mds_commands::Scene;
 use mds_protocol::strings::Reply;
+use mds_types::planted;
 
 use super::engine::{Engine, Task};
+use super::listings::{LISTED, Listings, names_one};
+use super::meter::{Allowance, with_all};
 use super::words::{number, number_of};
 
 /// Length of a script, at most.
@@ -20,6 +23,7 @@ const SCRIPT: &str = "mds.eval";
 const SCRIPT_TO_READ: &str = "mds.eval_ro";
 const FUNCTION: &str = "mds.fcall";
 const FUNCTION_TO_READ: &str = "mds.fcall_ro";
+const NAMES: [&str; 4] = [SCRIPT, SCRIPT_TO_READ, FUNCTION, FUNCTION_TO_READ];
 
 /// What stands before a script whose client may not do everything: behind it the name of the user,
 /// and the line that says what it may do.
@@ -41,6 +45,8 @@ pub struct Script {
     is_read_only: bool,
     /// Whose rights its commands need, unless these are all that there are.
     user: Option<Arc<User>>,
+    /// None: nobody would list keys for it.
+    listings: Option<Arc<Listings>>,
 }
 
 impl Script {
@@ -62,6 +68,7 @@ impl Script {
             arguments,
             function: None,
             user: None,
+            listings: None,
         })
     }
 
@@ -79,6 +86,7 @@ impl Script {
             function: Some(function),
             is_read_only: false,
             user: None,
+            listings: None,
         }
     }
 
@@ -90,6 +98,23 @@ impl Script {
             user: user.cloned(),
             ..self
         }
+    }
+
+    /// Whether it may use keys that it was not given.
+    pub(crate) fn finds_keys(&self) -> bool {
+        !super::reach::keeps_to_its_keys(&self.text)
+    }
+
+    /// Whether its text names `KEYS` or `SCAN` as commands.
+    pub fn may_list(&self) -> bool {
+        names_one(&self.text)
+    }
+
+    /// The same script, which is told of these keys. For others see [`Listings::wanted_by`].
+    #[must_use]
+    pub fn with_listings(self, listings: Listings) -> Script {
+        let listings = Some(Arc::new(listings));
+        Script { listings, ..self }
     }
 
     /// The same script, which may not write.
@@ -124,14 +149,36 @@ impl Script {
             let sign = Bytes::from_static(AS_USER.as_bytes());
             [sign, user.name.clone().into(), user.describe().into()]
         });
-        let head = as_user.chain([name]).chain(self.function.clone());
+        let listed = self.listings.iter().flat_map(|listings| listings.words());
+        let head = listed
+            .chain(as_user)
+            .chain([name])
+            .chain(self.function.clone());
         let head = head.chain([self.text.clone(), number(self.keys.len() as u64)]);
         let words = head.chain(self.keys.iter().cloned());
         words.chain(self.arguments.iter().cloned()).collect()
     }
 
+    /// Whether these are such words.
+    pub(crate) fn is_one(words: &[Bytes]) -> bool {
+        words.first().is_some_and(|first| {
+            [AS_USER, LISTED]
+                .iter()
+                .chain(&NAMES)
+                .any(|name| first == name)
+        })
+    }
+
     /// Reads such words. `None`: they are not a script's.
     pub(crate) fn parse(words: &[Bytes]) -> Option<Result<Script, String>> {
+        let Some((listings, script)) = Listings::parse(words) else {
+            return Script::parse_with_user(words);
+        };
+        let script = Script::parse_with_user(script)?;
+        Some(script.map(|script| script.with_listings(listings)))
+    }
+
+    fn parse_with_user(words: &[Bytes]) -> Option<Result<Script, String>> {
         let [sign, name, line, script @ ..] = words else {
             return Script::parse_bare(words);
         };
@@ -146,8 +193,7 @@ impl Script {
 
     fn parse_bare(words: &[Bytes]) -> Option<Result<Script, String>> {
         let (name, words) = words.split_first()?;
-        let names = [SCRIPT, SCRIPT_TO_READ, FUNCTION, FUNCTION_TO_READ];
-        let name = names.into_iter().find(|known| name == known)?;
+        let name = NAMES.into_iter().find(|known| name == known)?;
         let (function, words) = match (name, words) {
             (FUNCTION | FUNCTION_TO_READ, [function, rest @ ..]) => (Some(function), rest),
             _ => (None, words),
@@ -175,22 +221,28 @@ impl Script {
 
     /// Runs it. If it fails it has changed nothing.
     pub fn run(&self, scene: &mut Scene) -> Reply {
+        with_all(|allowance| self.run_within(scene, allowance))
+    }
+
+    /// None: it needs a greater allowance, and has changed nothing.
+    pub(crate) fn run_within(&self, scene: &mut Scene, allowance: &mut Allowance) -> Option<Reply> {
         let task = Task {
             text: &self.text,
             function: self.function.as_ref(),
             keys: &self.keys,
             arguments: &self.arguments,
             user: self.user.as_ref(),
+            listings: self.listings.as_ref(),
         };
         scene.begin_step();
         scene.set_read_only(self.is_read_only);
-        let outcome = match with_engine(|engine| engine.run(&task, scene)) {
+        let outcome = match with_engine(|engine| engine.run(&task, scene, allowance)) {
             Ok(outcome) => outcome,
-            Err(why) => Err(why.into()),
+            Err(why) => Some(Err(why.into())),
         };
         scene.set_read_only(false);
-        scene.end_step(outcome.is_ok());
-        outcome.unwrap_or_else(Reply::Error)
+        scene.end_step(matches!(outcome, Some(Ok(_))) || planted!(FailedScriptKept));
+        Some(outcome?.unwrap_or_else(Reply::Error))
     }
 }
 
@@ -210,7 +262,7 @@ pub(crate) fn with_engine<T>(task: impl FnOnce(&mut Engine) -> T) -> Result<T, S
         None => Engine::new().map_err(|error| format!("ERR no script can be run: {error}"))?,
     };
     let outcome = task(&mut engine);
-    if engine.is_fit() {
+    if engine.tidy() {
         ENGINE.set(Some(engine));
     }
     Ok(outcome)

@@ -164,6 +164,7 @@ impl<'a> Format<'a> {
         let mut given = (2..).zip(values.iter().map(Some).chain(std::iter::repeat(None)));
         while let Some(field) = self.next(out.len())? {
             meter.charge(VALUE_STEPS).map_err(stopped)?;
+            meter.fit(out.len()).map_err(stopped)?;
             out.resize(out.len() + field.gap, 0);
             match field.kind {
                 Kind::Padding => out.push(0),

@@ -8,7 +8,7 @@ use mds_commands::{Found, Scene, Stored};
 use mds_protocol::strings::{Change, Reply, Value};
 use mds_types::Body;
 
-use super::{Command, SCRIPT_BYTES_MAX, Script, check, limit_time};
+use super::{Allowance, Command, SCRIPT_BYTES_MAX, Script, Transaction, check, limit_time};
 
 const NOW_MS: u64 = 1_700_000_000_123;
 const BYTES_MAX: usize = 1 << 20;
@@ -170,6 +170,7 @@ fn nothing_is_left_for_the_next_script() {
         "rawset(_G, 'own', 1) rawset(string, 'own', 1)",
         "math.randomseed(7) return math.random()",
         "redis.setresp(3)",
+        "loadstring([[rawset(_G, 'own', 1) string.own = 1]])()",
         "getmetatable('').__index = nil",
         "setmetatable(_G, nil)",
         "setmetatable(string, {__index = {}})",
@@ -192,21 +193,8 @@ fn nothing_is_left_for_the_next_script() {
 #[test]
 fn there_is_no_way_out() {
     for name in [
-        "os",
-        "io",
-        "load",
-        "loadstring",
-        "loadfile",
-        "dofile",
-        "require",
-        "package",
-        "debug",
-        "newproxy",
-        "getfenv",
-        "setfenv",
-        "coroutine",
-        "print",
-        "module",
+        "os", "io", "load", "loadfile", "dofile", "require", "package", "debug", "newproxy",
+        "getfenv", "setfenv", "print", "module",
     ] {
         let why = error(&format!("return {name}"));
         assert!(
@@ -216,6 +204,8 @@ fn there_is_no_way_out() {
     }
     assert!(error("own = 1").contains("Attempt to modify a readonly table"));
     assert!(error("return string.dump(function() end)").contains("nil value"));
+    assert!(error("return loadstring('return os')()").contains("nonexistent global"));
+    assert!(error(r"assert(loadstring('\27LuaQ'))").contains("binary chunk"));
     let bytecode = Script::new(Bytes::from_static(b"\x1bLuaQ"), Vec::new(), Vec::new());
     let said = bytecode.expect("short enough").answer(NOW_MS, None);
     assert!(matches!(said, Reply::Error(_)), "{said:?}");
@@ -232,6 +222,12 @@ fn whatever_a_script_tries_it_is_stopped() {
     limit_time(clock);
     for endless in [
         "while true do end",
+        "while true do coroutine.resume(coroutine.create(function() while true do end end)) end",
+        "while true do pcall(coroutine.wrap(function() while true do end end)) end",
+        "local function f() for _ = 1, 2 do coroutine.resume(coroutine.create(f)) end end f()",
+        "while true do pcall(loadstring('while true do end')) end",
+        "local t = {('x'):rep(1e6)} for _ = 1, 14 do t = {t, t} end return cjson.encode(t)",
+        "for i = 1, 1e9 do redis.call('setrange', i, 1e6, 'x') end",
         "while true do pcall(function() while true do end end) end",
         "local f = function() while true do end end while true do xpcall(f, f) end",
         "local function f() return pcall(f) end while true do f() end",
@@ -248,7 +244,11 @@ fn whatever_a_script_tries_it_is_stopped() {
         "local t = {} for i = 1, 5e4 do t[i] = i % 7 end while true do table.sort(t) end",
         "while true do redis.log(redis.LOG_DEBUG, 'again') end",
     ] {
-        let why = error(endless);
+        let within = |mut allowance| {
+            script(endless, &[]).run_within(&mut Scene::new(NOW_MS, BYTES_MAX, 0), &mut allowance)
+        };
+        assert_eq!(within(Allowance::BRIEF), None, "{endless}");
+        let why = format!("{:?}", within(Allowance::full(Duration::from_millis(50))));
         assert!(
             why.contains("was stopped, and wrote nothing"),
             "{endless}: {why}"
@@ -418,4 +418,63 @@ fn messagepack_is_packed_and_unpacked() {
         let said = says(&format!("return {{cmsgpack.unpack({broken})}}"));
         assert!(matches!(said, Reply::Error(_)), "{broken}: {said:?}");
     }
+}
+
+/// Else the answer would depend on the thread that it runs on.
+#[test]
+fn no_script_sees_that_a_brief_allowance_is_too_little() {
+    let grow = "function() local s = 'x' for _ = 1, 21 do s = s .. s end return #s end";
+    for text in [
+        format!("return ({grow})()"),
+        format!("return select(2, pcall({grow}))"),
+        format!("return select(2, xpcall({grow}, function() return 0 end))"),
+        format!("return select(2, coroutine.resume(coroutine.create({grow})))"),
+        format!("return select(2, pcall(coroutine.wrap({grow})))"),
+        "return #select(2, pcall(redis.call, 'get', KEYS[1]))".to_owned(),
+        "return #redis.call('get', KEYS[1])".to_owned(),
+    ] {
+        let mut scene = Scene::new(NOW_MS, 1 << 22, 0);
+        scene.place("key".into(), None);
+        scene
+            .run(&["SET".into(), "key".into(), vec![0; 1 << 21].into()])
+            .unwrap();
+        let script = script(&text, &[]);
+        assert_eq!(
+            script.run_within(&mut scene, &mut { Allowance::BRIEF }),
+            None,
+            "{text}"
+        );
+        assert_eq!(script.run(&mut scene), Reply::Integer(1 << 21), "{text}");
+    }
+}
+
+#[test]
+fn the_scripts_of_a_transaction_share_one_allowance() {
+    let count = script(
+        "for _ = 1, 2000 do end return redis.call('incr', KEYS[1])",
+        &[],
+    );
+    let all = Transaction::new(vec![count.words().to_vec(); 100], Vec::new());
+    let mut scene = Scene::new(NOW_MS, BYTES_MAX, 0);
+    scene.place("key".into(), None);
+    assert_eq!(all.run_within(&mut scene, &mut { Allowance::BRIEF }), None);
+    assert_eq!(
+        all.run(&mut scene),
+        Reply::Array((1..=100).map(Reply::Integer).collect())
+    );
+}
+
+#[test]
+fn garbage_does_not_count_as_memory() {
+    let text = "local s, n = ('x'):rep(1e5), 0 for i = 1, 2000 do n = #(i .. s) end return n";
+    assert_eq!(reply(text), Reply::Integer(100_004));
+}
+
+#[test]
+fn coroutines_yield_what_commands_answer() {
+    let text = "local next = coroutine.wrap(function()
+        while true do coroutine.yield(redis.call('incr', KEYS[1])) end
+    end)
+    return next() + next() + loadstring('return #KEYS')()";
+    assert_eq!(reply(text), Reply::Integer(4));
 }

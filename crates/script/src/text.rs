@@ -158,6 +158,7 @@ fn substitute(
             (count, end) = (count + 1, matched_end);
             replace(lua, &mut result, &text, (at, end), &captures, &by)?;
             meter.charge(result.len() / 65_536).map_err(stopped)?;
+            meter.fit(result.len()).map_err(stopped)?;
             if result.len() > STRING_BYTES_MAX {
                 return Err(failure(lua, "resulting string too large"));
             }
@@ -248,6 +249,7 @@ fn repeat(lua: &Lua, meter: &Meter, (text, times): (LuaString, i64)) -> mlua::Re
         Some(0) => lua.create_string(""),
         Some(length) if length <= STRING_BYTES_MAX => {
             meter.charge(length / 64).map_err(stopped)?;
+            meter.fit(length).map_err(stopped)?;
             lua.create_string(text.repeat(times))
         }
         _ => Err(failure(lua, "resulting string too large")),

@@ -5,10 +5,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_commands::Scene;
 use mds_protocol::strings::Reply;
-use mds_types::{Hlc, NodeId, Version};
+use mds_types::{Hlc, NodeId, Version, planted};
 
+use super::command::may_find_keys;
+use super::meter::{Allowance, with_all};
 use super::words::{number, number_of};
-use super::{Command, REPLY_BYTES_MAX, STEPS_MAX};
+use super::{Command, REPLY_BYTES_MAX};
+
+/// Steps that its commands may count for, without what scripts do.
+const STEPS_MAX: usize = 1_000_000;
 
 /// Commands of a transaction, at most.
 pub const COMMANDS_MAX: usize = 10_000;
@@ -82,24 +87,40 @@ impl Transaction {
     /// Carries its commands out. What its client hears is a list, or nothing if something else was
     /// watched.
     pub fn run(&self, scene: &mut Scene) -> Reply {
+        with_all(|allowance| self.run_within(scene, allowance))
+    }
+
+    /// Whether one of its commands may use keys that it does not name.
+    pub(crate) fn finds_keys(&self) -> bool {
+        self.commands.iter().any(|words| may_find_keys(words))
+    }
+
+    /// None: its scripts need a greater allowance, and nothing has changed.
+    pub(crate) fn run_within(&self, scene: &mut Scene, allowance: &mut Allowance) -> Option<Reply> {
         let is_as_watched = |(key, watched): &(Bytes, Watched)| match watched {
             Watched::Absent => !scene.is_there(key),
-            Watched::Version(version) => scene.version(key) == Some(*version),
+            Watched::Version(version) => {
+                scene.version(key) == Some(*version) || planted!(WatchSeesNoVersion)
+            }
         };
         if !self.watched.iter().all(is_as_watched) {
-            return Reply::NilArray;
+            return Some(Reply::NilArray);
         }
         scene.begin_step();
-        let outcome = self.run_all(scene);
-        scene.end_step(outcome.is_ok());
+        let outcome = self.run_all(scene, allowance);
+        scene.end_step(matches!(outcome, Ok(Some(_))));
         match outcome {
-            Ok(replies) => Reply::Array(replies),
-            Err(why) => Reply::Error(why.into()),
+            Ok(replies) => replies.map(Reply::Array),
+            Err(why) => Some(Reply::Error(why.into())),
         }
     }
 
     /// One that fails leaves the others.
-    fn run_all(&self, scene: &mut Scene) -> Result<Vec<Reply>, &'static str> {
+    fn run_all(
+        &self,
+        scene: &mut Scene,
+        allowance: &mut Allowance,
+    ) -> Result<Option<Vec<Reply>>, &'static str> {
         let (mut steps, mut bytes) = (0, 0);
         let mut replies = Vec::with_capacity(self.commands.len());
         for command in &self.commands {
@@ -108,7 +129,10 @@ impl Transaction {
                 return Err("ERR the transaction was stopped, and wrote nothing: it is too long");
             }
             let reply = match Command::parse(command) {
-                Some(Ok(parsed)) => parsed.run_in_words(command, scene),
+                Some(Ok(parsed)) => match parsed.run_within(command, scene, allowance) {
+                    Some(reply) => reply,
+                    None => return Ok(None),
+                },
                 Some(Err(why)) => Reply::Error(why.into()),
                 None => Reply::Error("ERR a command that no transaction takes".into()),
             };
@@ -118,7 +142,7 @@ impl Transaction {
             }
             replies.push(reply);
         }
-        Ok(replies)
+        Ok(Some(replies))
     }
 }
 
@@ -156,7 +180,7 @@ fn bytes_of(reply: &Reply) -> usize {
             .sum()
     };
     match reply {
-        Reply::Bulk(bytes) | Reply::Double(bytes) => bytes.len(),
+        Reply::Bulk(bytes) | Reply::Double(bytes) | Reply::Line(bytes) => bytes.len(),
         Reply::Error(text) => text.len(),
         Reply::Array(replies) | Reply::Set(replies) => replies.iter().map(bytes_of).sum(),
         Reply::Map(entries) | Reply::Pairs(entries) | Reply::ByKey(entries) => pairs(entries),

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use mds_protocol::strings::Reply;
+use mds_protocol::strings::{Reply, parse_double};
 use mlua::{Lua, Table, Value};
 
 /// Lists within lists that a script may return.
@@ -15,33 +15,53 @@ pub const REPLY_ITEMS_MAX: usize = 100_000;
 /// Bytes of all strings that a script returns, at most.
 pub const REPLY_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// What a command answers, for the script, as RESP 2 has it. `null`: what stands for an absent
-/// value.
-pub(crate) fn to_lua(lua: &Lua, reply: Reply, null: &Value) -> mlua::Result<Value> {
-    let status = |text| lua.create_table_from([("ok", text)]).map(Value::Table);
+/// What a command answers, for the script, as RESP 2 has it or RESP 3.
+pub(crate) fn to_lua(lua: &Lua, reply: Reply, is_resp3: bool) -> mlua::Result<Value> {
+    let named = |name, value: Value| lua.create_table_from([(name, value)]).map(Value::Table);
+    let status = |text: &[u8]| named("ok", Value::String(lua.create_string(text)?));
+    let in_twos = |pairs: Vec<(Reply, Reply)>| -> Vec<Reply> {
+        let pairs = pairs.into_iter();
+        pairs
+            .map(|(one, other)| Reply::Array(vec![one, other]))
+            .collect()
+    };
     let list = |replies: Vec<Reply>| -> mlua::Result<Value> {
         let table = lua.create_table_with_capacity(replies.len(), 0)?;
         for (index, reply) in (1..).zip(replies) {
-            table.raw_set(index, to_lua(lua, reply, null)?)?;
+            table.raw_set(index, to_lua(lua, reply, is_resp3)?)?;
         }
         Ok(Value::Table(table))
     };
     Ok(match reply {
-        Reply::Ok => status("OK")?,
-        Reply::Status(text) => status(text)?,
-        Reply::Nil | Reply::NilArray => null.clone(),
+        Reply::Nil | Reply::NilArray if is_resp3 => Value::Nil,
+        Reply::Double(text) if is_resp3 => named(
+            "double",
+            Value::Number(parse_double(&text).unwrap_or(f64::NAN)),
+        )?,
+        Reply::Pairs(pairs) if is_resp3 => list(in_twos(pairs))?,
+        Reply::Map(pairs) | Reply::ByKey(pairs) if is_resp3 => {
+            let map = lua.create_table()?;
+            for (name, value) in pairs {
+                map.raw_set(to_lua(lua, name, true)?, to_lua(lua, value, true)?)?;
+            }
+            named("map", Value::Table(map))?
+        }
+        Reply::Set(members) if is_resp3 => {
+            let set = lua.create_table()?;
+            for member in members {
+                set.raw_set(to_lua(lua, member, true)?, true)?;
+            }
+            named("set", Value::Table(set))?
+        }
+        Reply::Ok => status(b"OK")?,
+        Reply::Status(text) => status(text.as_bytes())?,
+        Reply::Line(text) => status(&text)?,
+        Reply::Nil | Reply::NilArray => Value::Boolean(false),
         Reply::Integer(number) => Value::Number(number as f64),
         Reply::Bulk(bytes) | Reply::Double(bytes) => Value::String(lua.create_string(bytes)?),
         Reply::Error(text) => Value::Table(error(lua, &text)?),
         Reply::Array(replies) | Reply::Set(replies) => list(replies)?,
-        Reply::ByKey(pairs) => {
-            let pairs = pairs.into_iter();
-            list(
-                pairs
-                    .map(|(key, value)| Reply::Array(vec![key, value]))
-                    .collect(),
-            )?
-        }
+        Reply::ByKey(pairs) => list(in_twos(pairs))?,
         Reply::Map(pairs) | Reply::Pairs(pairs) => {
             let both = pairs.into_iter().flat_map(|(one, other)| [one, other]);
             list(both.collect())?
@@ -109,11 +129,32 @@ impl Room {
         if let Some(text) = named("ok") {
             return Ok(match &*text.as_bytes() {
                 b"OK" => Reply::Ok,
-                other => Reply::Bulk(self.bytes_of(other)?),
+                other => Reply::line(&self.bytes_of(other)?),
             });
+        }
+        match table.raw_get("double") {
+            Ok(Value::Number(number)) => return Ok(Reply::double(number)),
+            Ok(Value::Integer(number)) => return Ok(Reply::double(number as f64)),
+            _ => {}
+        }
+        let inner = |name| table.raw_get::<Option<Table>>(name).ok().flatten();
+        let verbatim = inner("verbatim_string").and_then(|it| it.raw_get("string").ok());
+        if let Some(text) = named("big_number").or(verbatim) {
+            return Ok(Reply::Bulk(self.bytes_of(&text.as_bytes())?));
         }
         if depth >= REPLY_DEPTH_MAX {
             return Err("ERR the reply of the script has too many lists within lists");
+        }
+        if let Some(map) = inner("map") {
+            let mut reply = |value| self.reply_of(&value, depth + 1);
+            let pairs = map.pairs().flatten();
+            let pairs = pairs.map(|(name, value)| Ok((reply(name)?, reply(value)?)));
+            return pairs.collect::<Result<_, _>>().map(Reply::Map);
+        }
+        if let Some(set) = inner("set") {
+            let members = set.pairs::<Value, Value>().flatten();
+            let members = members.map(|(member, _)| self.reply_of(&member, depth + 1));
+            return members.collect::<Result<_, _>>().map(Reply::Set);
         }
         let mut replies = Vec::new();
         for index in 1.. {

@@ -7,7 +7,7 @@
 //! cargo test -p mds-script --test redis -- --ignored
 //! ```
 //!
-//! It empties database 7. Redis 7.0.15 was compared.
+//! It empties database 7. Redis 7.2.11 was compared.
 
 #![allow(clippy::unwrap_used, reason = "this is a test")]
 

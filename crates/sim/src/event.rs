@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_node::api::{Outcome, Request, RequestError};
+use mds_node::core::LongRun;
 use mds_node::store_io::{MergeResult, ReadQuery, StoreDone, Ticket};
 use mds_types::NodeId;
 
@@ -100,6 +101,8 @@ pub(crate) enum NodeEvent {
     StoreIdle { seq: u64 },
     /// The thread that walks answers a question of anti-entropy.
     Walk(Box<(Ticket, ReadQuery)>),
+    /// A thread for scripts gets to these.
+    LongRun(Box<LongRun>),
     /// The flusher works.
     Flush,
     /// The control loop works off its inputs.
@@ -261,6 +264,7 @@ impl NodeEvent {
                 bytes.extend_from_slice(&question.0.id.to_le_bytes());
                 "walk"
             }
+            NodeEvent::LongRun(_) => "long run",
             NodeEvent::Flush => "flush",
             NodeEvent::ControlTurn => "control turn",
             NodeEvent::ControlTimer => "control timer",

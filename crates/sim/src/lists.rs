@@ -48,6 +48,11 @@ const MOVE_GREATEST_BY_HAND: &str = "local element = redis.call('ZPOPMAX', KEYS[
 if element[1] then redis.call('ZADD', KEYS[2], 50, element[1]) end
 return element[1]";
 
+/// Has a script go on, once it has done all, for longer than the thread of a core allows.
+fn dawdling(script: &str) -> String {
+    format!("local said = (function() {script} end)() for _ = 1, 31000 do end return said")
+}
+
 /// Scores are below this.
 const SCORES: u64 = 100;
 
@@ -144,6 +149,11 @@ fn heard(answer: Answer) -> Heard {
     match answer {
         Answer::None => Heard::Nothing,
         Answer::Refused => Heard::Refused,
+        // Too little of its time was left for a script.
+        Answer::Is(Outcome::Updated {
+            reply: Reply::Error(why),
+            ..
+        }) if why.contains("was stopped, and wrote nothing") => Heard::Refused,
         Answer::Is(Outcome::Updated { reply, .. }) => match elements(&reply) {
             Ok(elements) => Heard::Elements(elements),
             Err(what) => Heard::Nonsense(what),
@@ -286,7 +296,12 @@ impl Lists {
         let keys = vec![key(list), key(1 - list)];
         let words = match &commands[..] {
             [text] if text.contains("redis.call") => {
-                let script = Script::new(text.clone().into(), keys.clone(), Vec::new());
+                let text = if number.is_multiple_of(3) {
+                    dawdling(text)
+                } else {
+                    text.clone()
+                };
+                let script = Script::new(text.into(), keys.clone(), Vec::new());
                 script.map_or_else(|_| Vec::new().into(), |script| script.words())
             }
             [command] => words(command).into(),
@@ -297,7 +312,11 @@ impl Lists {
         };
         // A command on one list is a vote on one key.
         let is_on_both = commands.len() > 1 || deed == Deed::Move || deed == take(1, None);
-        let keys = keys.into_iter().take(if is_on_both { 2 } else { 1 });
+        // So is a script at first that has to find the other one by itself.
+        let is_unnamed = commands[0].contains("redis.call") && number.is_multiple_of(4);
+        let keys = keys
+            .into_iter()
+            .take(if is_on_both && !is_unnamed { 2 } else { 1 });
         let op = Op::Update {
             keys: keys.collect(),
             words,

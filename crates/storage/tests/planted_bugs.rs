@@ -8,8 +8,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_storage::disk::FaultyDisk;
 use mds_storage::engine::MemoryEngine;
-use mds_storage::store::{Ask, FsyncPolicy, Merged, Purpose, Settlement, Store, StoreOptions};
-use mds_types::mutation::{Mutation, switch};
+use mds_storage::store::{
+    Ask, Asked, FsyncPolicy, Merged, Purpose, Settlement, Store, StoreOptions,
+};
+use mds_types::mutation::{Mutation, assert_noticed, switch};
 use mds_types::{Body, Epoch, Hlc, NodeId, PartitionId, Record, Version};
 
 fn record(epoch: u64, body: Body) -> Record {
@@ -258,4 +260,28 @@ fn keys_that_are_not_tied_as_they_should_be_are_noticed() {
         switch(None);
         assert_ne!(found, sound, "{bug:?} would not be noticed");
     }
+}
+
+/// Whoever has stored a result may store the next one right behind it, without asking. A vote of
+/// another node with a ballot in between would be overwritten unseen.
+#[test]
+fn no_vote_comes_between_a_result_and_its_successor() {
+    assert_noticed(Mutation::NothingReserved, || {
+        let (disk, engine) = (Arc::new(FaultyDisk::new(1)), Arc::new(MemoryEngine::new()));
+        let mut store = Store::open(disk, engine, StoreOptions::default()).unwrap();
+        let result = record(1, Body::Value(Bytes::from_static(b"value")));
+        let ask = Ask {
+            keys: vec![result.key.clone()],
+            ballot: Version {
+                node: NodeId(2),
+                ..result.version
+            },
+            epoch: Epoch(1),
+            wants_lineage: false,
+        };
+        store
+            .merge_for(&[(Purpose::Vote { base: None }, result)])
+            .unwrap();
+        usize::from(matches!(store.ask(&[ask]).unwrap()[0], Asked::Holds { .. }))
+    });
 }

@@ -33,8 +33,17 @@ impl FeatureLevel {
     /// What changes in a long collection may wait beside the links to its pages.
     pub const LATE_CHANGES: FeatureLevel = FeatureLevel::SURVEYS;
 
+    /// Databases may have a bound, and are caches then.
+    pub const BOUNDS: FeatureLevel = FeatureLevel(4);
+
+    /// A key's first replica wakes clients who wait also for what the votes of others store.
+    pub const WAKING_REPLICAS: FeatureLevel = FeatureLevel::BOUNDS;
+
+    /// Scripts may list keys.
+    pub const LISTINGS: FeatureLevel = FeatureLevel::BOUNDS;
+
     /// What this version knows.
-    pub const KNOWN: FeatureLevel = FeatureLevel::SURVEYS;
+    pub const KNOWN: FeatureLevel = FeatureLevel::BOUNDS;
 }
 
 impl fmt::Display for FeatureLevel {

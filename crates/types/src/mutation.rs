@@ -167,11 +167,32 @@ pub enum Mutation {
     /// an acknowledgement, and lets in what other wrong clocks have stamped. Each alone is made up
     /// for by the others.
     WrongClockBelieved,
+
+    // Collections, transactions and scripts.
+    /// A page is used whatever its hash is.
+    PageBelieved,
+    /// Of what an undecided vote on several keys has stored, each key is taken up or passed over by
+    /// itself.
+    PassedOverByKey,
+    /// Several keys are read once, each at a moment of its own, and taken for a snapshot.
+    LooksOnce,
+    /// What a script publishes goes out before its result is stored.
+    PublishedBeforeStored,
+    /// What a script has written stays although it has failed, or is to run again.
+    FailedScriptKept,
+    /// `WATCH` does not notice that a key was written.
+    WatchSeesNoVersion,
+    /// Pages are swept away without a last look at their collection.
+    LivingTreeSwept,
+    /// What commands came to in their trial run is stored, whatever the promises have found.
+    TrialBelieved,
+    /// Database 1 lies where database 0 does.
+    DatabasesMixed,
 }
 
 impl Mutation {
     /// All planted bugs.
-    pub const ALL: [Mutation; 71] = [
+    pub const ALL: [Mutation; 80] = [
         Mutation::StampInSeconds,
         Mutation::ClockMarkForgotten,
         Mutation::MergeByArrival,
@@ -243,6 +264,15 @@ impl Mutation {
         Mutation::ReleaseForgetsPromise,
         Mutation::EmptiedStays,
         Mutation::WrongClockBelieved,
+        Mutation::PageBelieved,
+        Mutation::PassedOverByKey,
+        Mutation::LooksOnce,
+        Mutation::PublishedBeforeStored,
+        Mutation::FailedScriptKept,
+        Mutation::WatchSeesNoVersion,
+        Mutation::LivingTreeSwept,
+        Mutation::TrialBelieved,
+        Mutation::DatabasesMixed,
     ];
 
     /// Whether a run of the simulator can show it. What cannot be shown there is caught by a test
@@ -255,6 +285,7 @@ impl Mutation {
             // does; the others a crash, or a late message, within the milliseconds of a vote.
             Mutation::RebuildResurrects
                 | Mutation::PromiseForgotten
+                | Mutation::NothingReserved
                 | Mutation::SideForgotten
                 | Mutation::BuiltUponForgotten
                 | Mutation::PlainPassesTie
@@ -275,6 +306,17 @@ impl Mutation {
                 | Mutation::DismissesNothing
                 | Mutation::WrongClockBelieved
                 | Mutation::DraftBelieved
+                | Mutation::PassedOverByKey
+                | Mutation::PageBelieved
+                | Mutation::TrialBelieved
+                | Mutation::LivingTreeSwept
+                | Mutation::PublishedBeforeStored
+                // `crates/resp/src/tests/planted.rs` has these: simulated clients do not come
+                // through the front-end.
+                | Mutation::LooksOnce
+                | Mutation::WatchSeesNoVersion
+                | Mutation::FailedScriptKept
+                | Mutation::DatabasesMixed
         )
     }
 }
@@ -336,4 +378,17 @@ macro_rules! planted {
 pub fn switch(mutation: Option<Mutation>) {
     let number = mutation.map_or(0, |mutation| mutation as u8);
     ON.set(number);
+}
+
+/// For tests. `harm` counts what clients must not see.
+///
+/// # Panics
+/// Unless that is nothing without the bug, and something with it.
+#[cfg(feature = "mutations")]
+pub fn assert_noticed(bug: Mutation, harm: impl Fn() -> usize) {
+    assert_eq!(harm(), 0, "without {bug:?}");
+    switch(Some(bug));
+    let done = harm();
+    switch(None);
+    assert!(done > 0, "{bug:?} would not be noticed");
 }

@@ -160,6 +160,13 @@ pub enum RingRequest {
         /// The line that describes it from now on; none: it is removed.
         becomes: Option<String>,
     },
+    /// Give a database a bound, or take it away. It goes that way too.
+    SetBound {
+        /// Its number.
+        database: u8,
+        /// What it may hold; none: all that is written.
+        bytes_max: Option<u64>,
+    },
 }
 
 /// The answer to an administrator.

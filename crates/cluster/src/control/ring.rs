@@ -267,6 +267,18 @@ fn command_for(
                 forced: *forced,
             });
         }
+        &RingRequest::SetBound {
+            database,
+            bytes_max,
+        } => {
+            if state.level < FeatureLevel::BOUNDS {
+                return Err("not all members know bounds yet".to_owned());
+            }
+            return Ok(Command::SetBound {
+                database,
+                bytes_max,
+            });
+        }
         RingRequest::SetUser { name, was, becomes } => {
             if state.level < FeatureLevel::USERS {
                 return Err(NO_USERS_YET.to_owned());

@@ -307,6 +307,11 @@ pub(crate) fn xsetid(call: &mut Call<'_>) -> Outcome {
         at += 2;
     }
     let stream = call.edit::<Stream>(1)?.ok_or("ERR no such key")?;
+    if last < stream.greatest_deleted {
+        return Err(
+            "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id".into(),
+        );
+    }
     if let Some((newest, _)) = stream.entries.last() {
         if last < *newest {
             return Err(
@@ -366,11 +371,16 @@ pub(super) fn reading<'a>(call: &Call<'a>) -> Result<Reading<'a>, Refusal> {
         } else if more > 0 && call.is(at, "STREAMS") {
             let rest = call.rest(at + 1);
             if rest.len() % 2 == 1 {
-                return Err(
-                    "ERR Unbalanced XREAD list of streams: for each stream key an ID or \
-                    '$' must be specified."
-                        .into(),
-                );
+                let (name, sign) = if of_group {
+                    ("xreadgroup", '>')
+                } else {
+                    ("xread", '$')
+                };
+                return Err(format!(
+                    "ERR Unbalanced '{name}' list of streams: for each stream key an ID or \
+                    '{sign}' must be specified."
+                )
+                .into());
             }
             (reading.keys, reading.ids) = rest.split_at(rest.len() / 2);
             break;

@@ -9,6 +9,7 @@ use super::entries::{bound, id, read_reply, reading};
 use super::{Consumer, Group, Id, Pending, Stream, entry_reply};
 use crate::Refusal;
 use crate::call::{Call, NOT_AN_INTEGER, Outcome, SYNTAX_ERROR, count_of, flag, help};
+use crate::subcommands::wrong_options;
 
 /// Entries that `XAUTOCLAIM` takes, unless it says how many.
 const CLAIMED: usize = 100;
@@ -18,6 +19,9 @@ const CLAIMED_MAX: usize = i64::MAX as usize / 16;
 
 /// Entries that it looks at for each that it may take.
 const LOOKED_AT: usize = 10;
+
+/// That a consumer has asked in vain is stored no more often than this.
+const SEEN_GRAIN_MS: u64 = 1_000;
 
 const NEEDS_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE \
     you may want to use the MKSTREAM option to create an empty stream automatically.";
@@ -32,6 +36,16 @@ fn no_group(key: &Bytes, group: &Bytes) -> Refusal {
 }
 
 impl Group {
+    /// A consumer asks, and may get nothing. Whether that alone is to be stored.
+    fn greet(&mut self, name: &Bytes, now_ms: u64) -> bool {
+        let known = self.consumers.get(name);
+        let is_news = known.is_none_or(|it| now_ms.saturating_sub(it.seen_ms) >= SEEN_GRAIN_MS);
+        if is_news {
+            self.see(name, now_ms);
+        }
+        is_news
+    }
+
     /// The consumer is there, and was just heard of.
     fn see(&mut self, name: &Bytes, now_ms: u64) -> &mut Consumer {
         let consumer = self.consumers.entry(name.clone()).or_default();
@@ -60,21 +74,6 @@ fn entries_read(call: &Call<'_>, index: usize) -> Result<Option<u64>, Refusal> {
 
 pub(crate) fn xgroup(call: &mut Call<'_>) -> Outcome {
     let subcommand = String::from_utf8_lossy(call.word(1)).to_ascii_uppercase();
-    let words = match &subcommand[..] {
-        "CREATE" => 5..=8,
-        "SETID" => 5..=7,
-        "DESTROY" => 4..=4,
-        "CREATECONSUMER" | "DELCONSUMER" => 5..=5,
-        "HELP" => 2..=2,
-        _ => {
-            let name = String::from_utf8_lossy(call.word(1));
-            return Err(format!("ERR unknown subcommand '{name}'. Try XGROUP HELP.").into());
-        }
-    };
-    if !words.contains(&call.len()) {
-        let name = subcommand.to_lowercase();
-        return Err(format!("ERR wrong number of arguments for 'xgroup|{name}' command").into());
-    }
     if subcommand == "HELP" {
         return help(&[
             "XGROUP <subcommand>. Subcommands are:",
@@ -97,7 +96,7 @@ pub(crate) fn xgroup(call: &mut Call<'_>) -> Outcome {
                 read = entries_read(call, at + 1)?;
                 at += 2;
             } else {
-                return Err(SYNTAX_ERROR.into());
+                return Err(wrong_options("XGROUP", call.word(1)));
             }
         }
     }
@@ -242,7 +241,7 @@ fn deliver_again(
             Some(fields) => {
                 pending.delivered_ms = now_ms;
                 pending.deliveries += 1;
-                entry_reply(*id, fields)
+                entry_reply(*id, &fields)
             }
             None => Reply::Array(vec![id.reply(), Reply::NilArray]),
         });
@@ -286,13 +285,20 @@ pub(crate) fn xreadgroup(call: &mut Call<'_>) -> Outcome {
         let Some(stream) = call.scene.edit::<Stream>(key)? else {
             continue;
         };
+        let is_news = stream
+            .groups
+            .get_mut(group)
+            .is_some_and(|it| it.greet(consumer, now_ms));
         let (who, count) = ((group, consumer), reading.count);
         let replies = match after {
             None => deliver(stream, who, count, reading.needs_no_ack, now_ms),
             Some(after) => deliver_again(stream, who, after, count, now_ms),
         };
-        if after.is_some() || !replies.is_empty() {
+        let is_read = after.is_some() || !replies.is_empty();
+        if is_read || is_news {
             call.scene.changed(key);
+        }
+        if is_read {
             read.push((Reply::Bulk(key.clone()), Reply::Array(replies)));
         }
     }
@@ -479,7 +485,7 @@ pub(crate) fn xclaim(call: &mut Call<'_>) -> Outcome {
         }
         at += 1;
     }
-    let mut is_changed = last > group.last;
+    let mut is_changed = group.greet(&claim.consumer, now_ms) || last > group.last;
     group.last = group.last.max(last);
     let mut replies = Vec::new();
     let stream = call.edit::<Stream>(1)?.ok_or(NOT_AN_INTEGER)?;
@@ -502,7 +508,7 @@ pub(crate) fn xclaim(call: &mut Call<'_>) -> Outcome {
         });
         claim.take(pending);
         is_changed = true;
-        replies.push(claim.reply(id, fields));
+        replies.push(claim.reply(id, &fields));
     }
     let name = call.word(2).clone();
     if is_changed && let Some(stream) = call.edit::<Stream>(1)? {
@@ -538,6 +544,7 @@ pub(crate) fn xautoclaim(call: &mut Call<'_>) -> Outcome {
         }
     }
     let mut group = group_of(call)?;
+    let is_news = group.greet(&claim.consumer, now_ms);
     let looked_at = count.saturating_mul(LOOKED_AT);
     let pending = group.pending.range(first..).map(|(id, _)| *id);
     let mut ids = pending
@@ -569,11 +576,11 @@ pub(crate) fn xautoclaim(call: &mut Call<'_>) -> Outcome {
         };
         claim.take(pending);
         group.see(&claim.consumer, now_ms).active_ms = Some(now_ms);
-        replies.push(claim.reply(id, fields));
+        replies.push(claim.reply(id, &fields));
         count -= 1;
     };
     let name = call.word(2).clone();
-    if !(replies.is_empty() && gone.is_empty())
+    if (is_news || !replies.is_empty() || !gone.is_empty())
         && let Some(stream) = call.edit::<Stream>(1)?
     {
         stream.groups.insert(name, group);

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use mds_protocol::strings::Reply;
 
 use super::{Group, Id, Stream, entry_reply};
-use crate::call::{Call, Outcome, SYNTAX_ERROR, help};
+use crate::call::{Call, Outcome, help};
+use crate::subcommands::wrong_options;
 
 /// Entries that `XINFO STREAM FULL` shows, unless it says how many.
 const SHOWN: usize = 10;
@@ -87,6 +88,8 @@ fn whole_group(stream: &Stream, (name, group): (&Bytes, &Group), count: usize) -
 }
 
 fn stream_info(call: &mut Call<'_>) -> Outcome {
+    // Before the options, as Redis does.
+    call.see::<Stream>(2)?.ok_or("ERR no such key")?;
     let full = match call.len() {
         3 => None,
         4 if call.is(3, "FULL") => Some(SHOWN),
@@ -94,7 +97,7 @@ fn stream_info(call: &mut Call<'_>) -> Outcome {
             let count = usize::try_from(call.integer(5)?).unwrap_or(SHOWN);
             Some(if count == 0 { usize::MAX } else { count })
         }
-        _ => return Err(SYNTAX_ERROR.into()),
+        _ => return Err(wrong_options("XINFO", call.word(1))),
     };
     let stream = call.see::<Stream>(2)?.ok_or("ERR no such key")?;
     let mut told = head(stream);
@@ -158,28 +161,15 @@ fn consumers_info(call: &mut Call<'_>) -> Outcome {
 }
 
 pub(crate) fn xinfo(call: &mut Call<'_>) -> Outcome {
-    let subcommand = String::from_utf8_lossy(call.word(1)).to_ascii_lowercase();
-    let (is_enough, run): (bool, fn(&mut Call<'_>) -> Outcome) = match &subcommand[..] {
-        "stream" => (call.len() >= 3, stream_info),
-        "groups" => (call.len() == 3, groups_info),
-        "consumers" => (call.len() == 4, consumers_info),
-        "help" => (call.len() == 2, |_| {
-            help(&[
-                "XINFO <subcommand>. Subcommands are:",
-                "CONSUMERS <key> <group>  who reads in a group",
-                "GROUPS <key>  the groups of a stream",
-                "STREAM <key> [FULL [COUNT <count>]]  what there is to know of a stream",
-            ])
-        }),
-        _ => {
-            let name = String::from_utf8_lossy(call.word(1));
-            return Err(format!("ERR unknown subcommand '{name}'. Try XINFO HELP.").into());
-        }
-    };
-    match is_enough {
-        true => run(call),
-        false => {
-            Err(format!("ERR wrong number of arguments for 'xinfo|{subcommand}' command").into())
-        }
+    match &call.word(1).to_ascii_lowercase()[..] {
+        b"stream" => stream_info(call),
+        b"groups" => groups_info(call),
+        b"consumers" => consumers_info(call),
+        _ => help(&[
+            "XINFO <subcommand>. Subcommands are:",
+            "CONSUMERS <key> <group>  who reads in a group",
+            "GROUPS <key>  the groups of a stream",
+            "STREAM <key> [FULL [COUNT <count>]]  what there is to know of a stream",
+        ]),
     }
 }

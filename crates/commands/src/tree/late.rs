@@ -18,7 +18,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::Entry;
-use crate::part::{put_number, take_number, take_part};
+use crate::part::{put_number, read_number, take_number};
 
 /// What happens to the entry at a place.
 #[derive(Clone, Debug)]
@@ -103,10 +103,49 @@ impl Late {
         out.put_slice(&self.added);
     }
 
-    pub(super) fn take(bytes: &mut Bytes) -> Option<Late> {
-        Some(Late {
-            stored: take_part(bytes)?,
-            added: BytesMut::new(),
-        })
+    /// Those that were stored so.
+    pub(super) fn of(stored: Bytes) -> Late {
+        let added = BytesMut::new();
+        Late { stored, added }
     }
+
+    /// All of them as they are written, the earlier ones first.
+    pub(super) fn parts(&self) -> [&[u8]; 2] {
+        [&self.stored, &self.added]
+    }
+}
+
+/// Which [`Change`] it is.
+#[derive(Clone, Copy)]
+pub(super) enum Kind {
+    Insert,
+    Remove,
+    Replace,
+}
+
+/// A change whose entry was not decoded.
+pub(super) struct Skimmed<'a> {
+    pub(super) place: usize,
+    pub(super) kind: Kind,
+    pub(super) entry: &'a [u8],
+}
+
+/// Goes through changes as they are written. Ends early where they are damaged.
+pub(super) fn skim<E: Entry>(mut late: &[u8]) -> impl Iterator<Item = Skimmed<'_>> {
+    std::iter::from_fn(move || {
+        let head = read_number(&mut late)?;
+        let kind = *[Kind::Insert, Kind::Remove, Kind::Replace].get(head as usize & 3)?;
+        if let Kind::Remove | Kind::Replace = kind {
+            read_number(&mut late)?;
+        }
+        let length = match kind {
+            Kind::Insert | Kind::Replace => E::measure(late)?.0,
+            Kind::Remove => 0,
+        };
+        Some(Skimmed {
+            place: usize::try_from(head >> 2).ok()?,
+            kind,
+            entry: late.split_off(..length)?,
+        })
+    })
 }

@@ -393,6 +393,15 @@ impl Database for FakeDatabase {
                 let gone = names.all(|name| access.users.remove(&text(name)).is_some());
                 ErrandDone::Deleted(usize::from(gone))
             }
+            Errand::SetBound {
+                database,
+                bytes_max,
+            } => {
+                let bounds = &mut Arc::make_mut(&mut state.view).bounds;
+                bounds.remove(&database);
+                bounds.extend(bytes_max.map(|bytes| (database, bytes)));
+                ErrandDone::Changed
+            }
             Errand::DrawPassword { .. } => ErrandDone::Drawn("4".to_owned()),
         };
         let view = Arc::make_mut(&mut state.view);

@@ -12,14 +12,16 @@
 //! 2. What came between the answer that there was nothing and the waiting is not missed: the
 //!    answer's version tells.
 //! 3. One result wakes a bounded number, those that have waited for longest first. Each of them
-//!    that leaves something stores a result itself, which wakes the next.
+//!    that leaves something stores a result itself, which wakes the next. Entries of a stream are
+//!    for all of its readers and groups, and wake them all.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use mds_protocol::strings::Reply;
-use mds_types::Version;
+use mds_types::{Body, Collection, Record, Version};
 
+use super::lately::Lately;
 use super::update::{Deed, Errand};
 use super::vote::Caller;
 use super::{Core, Pending};
@@ -30,6 +32,9 @@ const WOKEN_MAX: usize = 16;
 
 /// Clients that wait at a node for keys of its own, at most; further ones are refused.
 const WAITING_MAX: usize = 32 * 1024;
+
+/// How long it may take from the answer that there was nothing until its client waits here.
+const CAME_NS: u64 = 200_000_000;
 
 /// One that waits.
 pub(super) struct AwaitOp {
@@ -44,6 +49,8 @@ pub(super) struct Awaits {
     by_key: BTreeMap<(Bytes, u64), u64>,
     waiting: usize,
     next_turn: u64,
+    /// What the votes of other nodes have left at keys.
+    came: Lately<Version>,
 }
 
 impl Core {
@@ -72,8 +79,12 @@ impl Core {
         let Deed::Await(seen) = errand.deed else {
             return;
         };
+        self.homes.keep_here(now, &errand.keys);
         let mut keys = errand.keys.iter();
-        if self.is_draining || keys.any(|key| self.results.has_since(key, seen)) {
+        let has_come = |key: &Bytes| {
+            self.results.has_since(key, seen) || self.awaits.came.of(now, key) > Some(seen)
+        };
+        if self.is_draining || keys.any(has_come) {
             return self.tell(now, &errand);
         }
         if self.awaits.waiting >= WAITING_MAX {
@@ -103,8 +114,36 @@ impl Core {
 
     /// A vote has left something at a key.
     pub(super) fn wake(&mut self, now: Now, key: Bytes) {
-        let waiting = self.awaits.by_key.range((key.clone(), 0)..=(key, u64::MAX));
-        let woken: Vec<u64> = waiting.take(WOKEN_MAX).map(|(_, id)| *id).collect();
+        self.wake_first(now, &key, WOKEN_MAX);
+    }
+
+    /// What has happened to a key concerns all that wait for it.
+    pub(super) fn wake_all(&mut self, now: Now, key: &Bytes) {
+        self.wake_first(now, key, WAITING_MAX);
+    }
+
+    /// The vote of another node stores this here.
+    pub(super) fn wake_for_other(&mut self, now: Now, record: &Record) {
+        let most = match record.body {
+            Body::Collection(Collection::List | Collection::SortedSet, _) => WOKEN_MAX,
+            Body::Collection(Collection::Stream, _) => WAITING_MAX,
+            _ => return,
+        };
+        self.awaits
+            .came
+            .note(&record.key, record.version, now.mono_ns + CAME_NS);
+        self.wake_first(now, &record.key, most);
+    }
+
+    fn wake_first(&mut self, now: Now, key: &Bytes, most: usize) {
+        if self.awaits.waiting == 0 {
+            return;
+        }
+        let waiting = self
+            .awaits
+            .by_key
+            .range((key.clone(), 0)..=(key.clone(), u64::MAX));
+        let woken: Vec<u64> = waiting.take(most).map(|(_, id)| *id).collect();
         for id in woken {
             self.end_await(now, id);
         }

@@ -5,16 +5,22 @@
 //! and what comes before what, is said here.
 
 use bytes::{Bytes, BytesMut};
+use mds_types::NodeId;
 
-use super::{Core, Inquiry, LinkId};
+use super::{Core, Inquiry, LinkId, LongRun};
 use crate::api::{Now, Outcome, RequestError, Tag};
 use crate::store_io::{ReadQuery, StoreBatch, Ticket};
-use crate::wire::Publish;
+use crate::wire::{News, Publish};
 
 /// Whoever drives a core: takes what leaves it at the end of a turn.
 pub trait Driver {
     /// Questions for the store's reader. Each is answered by [`Core::on_read_done`], now or later.
     fn read(&mut self, core: &mut Core, now: Now, questions: Vec<(Ticket, ReadQuery)>);
+
+    /// Commands for another thread. Each run is answered by [`Core::on_long_run`], now or later.
+    fn run(&mut self, core: &mut Core, now: Now, run: LongRun) {
+        core.on_long_run(now, run.run(now));
+    }
 
     /// Answers for front-ends, which may submit further requests at once.
     fn answer(
@@ -27,6 +33,21 @@ pub trait Driver {
     /// Messages of clients of other nodes, for those that listen here.
     fn publish(&mut self, messages: Vec<Publish>) {
         drop(messages);
+    }
+
+    /// What the front-end has to tell those of other nodes since the last call.
+    fn take_news(&mut self) -> Vec<News> {
+        Vec::new()
+    }
+
+    /// All that it has to tell, for a node that may have missed something.
+    fn all_news(&self) -> Vec<News> {
+        Vec::new()
+    }
+
+    /// The front-end of another node tells something.
+    fn hear(&mut self, from: NodeId, news: News) {
+        drop((from, news));
     }
 
     /// Other nodes ask how this one is. Each is answered by [`Core::describe`], now or later.
@@ -67,6 +88,9 @@ impl Core {
             driver.read(self, now, questions);
             self.settle(now);
         }
+        for run in std::mem::take(&mut self.long_runs) {
+            driver.run(self, now, run);
+        }
         let answers = std::mem::take(&mut self.done);
         if !answers.is_empty() {
             driver.answer(self, now, answers);
@@ -75,6 +99,7 @@ impl Core {
         if !messages.is_empty() {
             driver.publish(messages);
         }
+        self.carry_news(now, driver);
         let inquiries = std::mem::take(&mut self.inquiries);
         if !inquiries.is_empty() {
             driver.describe(self, inquiries);
@@ -101,6 +126,7 @@ impl Core {
             || !self.local_replies.is_empty()
             || !self.store.reads.is_empty()
             || !self.done.is_empty()
+            || !self.long_runs.is_empty()
             || self.turns.is_next_due()
     }
 }

@@ -400,6 +400,12 @@ impl Core {
             Message::Update(update) => self.on_update(now, link, update),
             Message::Publish(message) => self.on_publish(message),
             Message::Telling(telling) => self.on_telling(telling),
+            Message::News(news) => {
+                let from = self.links.peer(link);
+                self.courier
+                    .heard
+                    .extend(from.map(|(from, _)| (from, news)));
+            }
             Message::Trace(Trace { id, since }) => {
                 let requests = self.take_traces(now, since);
                 let reply = TraceReply { id, requests };

@@ -9,19 +9,22 @@
 //!
 //! **Invariants**
 //!
-//! 1. Only commands come to be held here that leave no elements for clients who wait: those wait at
-//!    the first replica, which would not hear of it.
+//! 1. Clients who wait for elements do so at the first replica. Commands that may leave some are
+//!    held elsewhere only if that wakes them for what it stores as a replica.
 //! 2. Once somebody else has written a key, or votes on it, its commands go to the first replica
 //!    again, also if there are always some here that wait.
+//! 3. A key that is used together with others, or waited for, is not given over: votes on it would
+//!    be held at two nodes, and be in each other's way.
 
 use std::collections::HashSet;
 
 use bytes::Bytes;
 use mds_script::Command;
-use mds_types::NodeId;
+use mds_types::{FeatureLevel, NodeId, Version};
 
+use super::lately::Lately;
 use super::links::Links;
-use super::vote::{Caller, Motion};
+use super::vote::{Caller, Motion, is_page};
 use super::{Core, LinkId};
 use crate::api::Now;
 use crate::wire::{Message, Yours};
@@ -33,10 +36,24 @@ const KEYS_MAX: usize = 64 * 1024;
 /// Keys longer than this stay where they are.
 const KEY_BYTES_MAX: usize = 256;
 
+/// How long a key stays with its first replica after it was needed there.
+const KEPT_NS: u64 = 10_000_000_000;
+
 /// Keys whose next votes are to be held here.
 #[derive(Default)]
 pub(super) struct Homes {
     keys: HashSet<Bytes>,
+    /// Keys that are not to be given over.
+    kept: Lately<()>,
+}
+
+impl Homes {
+    /// These keys are not given over for a while.
+    pub(super) fn keep_here<'a>(&mut self, now: Now, keys: impl IntoIterator<Item = &'a Bytes>) {
+        for key in keys {
+            self.kept.note(key, (), now.mono_ns + KEPT_NS);
+        }
+    }
 }
 
 /// The one other node that all commands of a vote came from.
@@ -57,9 +74,21 @@ pub(super) fn sole_asker(motions: &[Motion], links: &Links) -> Option<(LinkId, N
 }
 
 impl Core {
+    /// A vote asks this replica for promises. Pages aside, it may be on several keys.
+    pub(super) fn note_joint(&mut self, now: Now, keys: &[Bytes], ballot: Version) {
+        let named = keys.iter().filter(|key| !is_page(key));
+        if keys.len() == 1 || named.clone().nth(1).is_none() {
+            return;
+        }
+        match ballot.node == self.view.me {
+            true => self.homes.keep_here(now, named),
+            false => named.for_each(|key| self.results.overtake(key)),
+        }
+    }
+
     /// Leaves the votes on a key to a node.
-    pub(super) fn give_over(&mut self, link: LinkId, key: &Bytes) {
-        if key.len() <= KEY_BYTES_MAX {
+    pub(super) fn give_over(&mut self, now: Now, link: LinkId, key: &Bytes) {
+        if key.len() <= KEY_BYTES_MAX && self.homes.kept.of(now, key).is_none() {
             let yours = Yours { key: key.clone() };
             self.links.reply(link, &Message::Yours(yours));
         }
@@ -75,7 +104,8 @@ impl Core {
 
     /// Whether a command's vote is to be held here, although this may not be the first replica.
     pub(super) fn is_at_home(&mut self, now: Now, keys: &[Bytes], command: &Command) -> bool {
-        let ([key], false) = (keys, command.may_leave_elements()) else {
+        let is_heard = self.view.level >= FeatureLevel::WAKING_REPLICAS;
+        let ([key], true) = (keys, is_heard || !command.may_leave_elements()) else {
             return false;
         };
         let is_here = self.homes.keys.remove(key)

@@ -207,9 +207,9 @@ impl Links {
     }
 
     /// Says something to a peer that needs no answer, if it takes it now.
-    pub(crate) fn tell(&mut self, peer: NodeId, message: &Message) {
-        // Who cannot be reached does not hear it.
-        let _ = self.hand(peer, message, false);
+    /// False: it cannot be reached, or takes too little, and does not hear it.
+    pub(crate) fn tell(&mut self, peer: NodeId, message: &Message) -> bool {
+        self.hand(peer, message, false).is_ok()
     }
 
     fn hand(

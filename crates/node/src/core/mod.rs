@@ -21,6 +21,8 @@
 //!   queue, elsewhere over the wire;
 //! - [`anti_entropy`]: compares closed epochs with the other replicas, repairs, copies partitions;
 //! - [`notices`]: what clients are told of changes of keys; [`publish`]: how messages spread;
+//!   [`news`]: what else front-ends tell each other;
+//! - [`bounds`]: databases that are caches;
 //! - [`hinting`]: delivers what other nodes missed;
 //! - [`survey`]: what each replica has, and how each node is, for those who only look; [`trace`]:
 //!   what becomes of single requests;
@@ -43,13 +45,16 @@
 
 mod anti_entropy;
 mod awaits;
+mod bounds;
 mod condition;
 mod config;
 mod driver;
 mod exchange;
 mod hinting;
 mod homes;
+mod lately;
 mod links;
+mod news;
 mod notices;
 mod outbox;
 mod publish;
@@ -79,6 +84,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use mds_cluster::{ClusterView, Standing};
+use mds_commands::PageCache;
 use mds_protocol::placement::Placement;
 use mds_storage::store::Ledger;
 use mds_types::slot::partition_of;
@@ -94,17 +100,20 @@ pub use outbox::STORE_BACKLOG_MAX;
 pub use stats::{CoreStats, LATENCY_BUCKETS, LatencyHistogram, Outcomes};
 pub use survey::Inquiry;
 pub use turns::{LARGE_VALUE_BYTES, TURN_WAIT_MS_MAX};
+pub use vote::{LongRun, LongRunDone};
 
 use crate::api::{Now, Outcome, Request, RequestError, Tag};
 use crate::store_io::{LedgerOrder, ReadAnswer, ReadQuery, StoreDone, Ticket};
 use crate::wire::{self, Message, Status, WireError};
 use anti_entropy::AntiEntropy;
 use awaits::Awaits;
+use bounds::Bounds;
 use condition::Judgement;
 use exchange::{ReplicaReply, ReplicaRequest};
 use hinting::Hinting;
 use homes::Homes;
 use links::Links;
+use news::Courier;
 use notices::Notices;
 use outbox::Outbox;
 use pulse::Pulse;
@@ -125,6 +134,10 @@ use tests::trio;
 /// An epoch this far behind the present one is closed: no client's write of it is taken any more.
 pub const CLOSED_BEHIND: u64 = 2;
 
+/// Pages of long collections that are kept for the next votes: a million and a half fields of 40
+/// bytes. Others are read from this node's replica.
+const PAGE_CACHE_BYTES_MAX: usize = 96 * 1024 * 1024;
+
 /// An operation in flight at its coordinator. Those of anti-entropy are its own.
 enum Pending {
     Write(write::WriteOp),
@@ -135,6 +148,8 @@ enum Pending {
     Vote(Box<vote::VoteOp>),
     Await(Box<awaits::AwaitOp>),
     Sweep(Box<sweep::SweepOp>),
+    /// A page of the walk through this database, which has a bound.
+    Stocktaking(u8),
     Survey(Box<survey::SurveyOp>),
 }
 
@@ -171,8 +186,13 @@ pub struct Core {
     awaits: Awaits,
     homes: Homes,
     results: Results,
+    pages: PageCache,
+    /// For another thread, at the end of the turn.
+    long_runs: Vec<LongRun>,
     rivals: Rivals,
     notices: Notices,
+    courier: Courier,
+    bounds: Bounds,
     hinting: Hinting,
     sync: AntiEntropy,
     store: Outbox,
@@ -218,8 +238,12 @@ impl Core {
             awaits: Awaits::default(),
             homes: Homes::default(),
             results: Results::default(),
+            pages: PageCache::new(PAGE_CACHE_BYTES_MAX),
+            long_runs: Vec::new(),
             rivals: Rivals::default(),
             notices,
+            courier: Courier::default(),
+            bounds: Bounds::default(),
             hinting: Hinting::default(),
             sync: AntiEntropy::default(),
             is_store_open: false,
@@ -240,6 +264,12 @@ impl Core {
     /// Takes a new view of the cluster.
     pub fn on_view(&mut self, view: Arc<ClusterView>) {
         self.pulse.stir();
+        let gone = self
+            .view
+            .members
+            .keys()
+            .filter(|node| !view.members.contains_key(node));
+        gone.for_each(|node| self.courier.forget(*node));
         let epoch_before = self.view.epoch;
         let floors_before = std::mem::replace(&mut self.view, view).floors.clone();
         self.rings.adopt(self.view.rings.clone());
@@ -284,6 +314,7 @@ impl Core {
         let link = self.links.open(now.mono_ns, peer, direction);
         if direction == Direction::Dialled {
             self.tell_choice(peer);
+            self.courier.meet(peer);
         }
         link
     }
@@ -419,6 +450,8 @@ impl Core {
             self.tick_votes(now);
             self.tick_sweeper(now);
             self.tick_notices(now);
+            self.tick_news(now);
+            self.tick_bounds(now);
             self.tick_anti_entropy(now);
             self.tick_condition(now);
             self.settle_pulse(now.mono_ns);
@@ -529,6 +562,7 @@ impl Core {
             hint_backlog_bytes: self.store.hint_bytes_unanswered() as u64,
             link_backlog_bytes: self.links.greatest_backlog() as u64,
             scrub: self.sync.scrub_stats(),
+            bounded_bytes: self.bounds.bytes(),
             ..self.stats
         }
     }
@@ -623,6 +657,9 @@ impl Core {
             (Some(Pending::Vote(_)), ReplicaReply::Asked(answer)) => {
                 self.on_asked_reply(now, id, from, answer);
             }
+            (Some(Pending::Vote(_)), ReplicaReply::Get(_, reading)) if from == self.view.me => {
+                self.on_fetched(now, id, reading.record);
+            }
             (Some(Pending::Read(_)), ReplicaReply::Newer(..)) => {
                 self.on_repair_outrun(now, id, from);
             }
@@ -650,6 +687,9 @@ impl Core {
             }
             (Some(Pending::HintDelivery(_)), ReplicaReply::Put(status)) => {
                 self.on_hint_reply(now, id, status);
+            }
+            (Some(Pending::Stocktaking(_)), ReplicaReply::Page(status, page)) => {
+                self.on_stock(now, id, (status == Status::Ok).then_some(page));
             }
             (Some(Pending::Sweep(_)), reply) => self.on_swept_reply(now, id, reply),
             (Some(Pending::Survey(_)), ReplicaReply::Get(status, reading)) => {
@@ -689,7 +729,8 @@ impl Core {
                     Pending::HintDelivery(_)
                     | Pending::Update(_)
                     | Pending::Await(_)
-                    | Pending::Sweep(_),
+                    | Pending::Sweep(_)
+                    | Pending::Stocktaking(_),
                 )
                 | None => {}
             }
@@ -708,6 +749,7 @@ impl Core {
             Some(Pending::Vote(_)) => self.on_vote_deadline(now, id),
             Some(Pending::Await(_)) => self.end_await(now, id),
             Some(Pending::Sweep(_)) => self.end_sweep(id),
+            Some(Pending::Stocktaking(_)) => self.on_stock(now, id, None),
             Some(Pending::Survey(_)) => self.end_survey(id),
             None => {}
         }

@@ -75,16 +75,22 @@ impl Core {
                 self.stats.replica_puts += 1;
                 self.results.forget(&record.key);
                 self.note_end(&record);
+                self.bounds.note_write(&record, now);
+                self.wake_all(now, &record.key);
                 self.store.merge(ticket, purpose_of(purpose), record);
                 return;
             }
             ReplicaRequest::Store { keys, records } => {
                 self.stats.replica_puts += 1;
-                records.iter().for_each(|(_, record)| self.note_end(record));
+                for (_, record) in &records {
+                    self.note_end(record);
+                    self.bounds.note_write(record, now);
+                }
                 if !matches!(reply_to, ReplyTo::Me) {
                     for (_, record) in &records {
                         self.results.forget(&record.key);
                         self.updates.overwrite(&record.key);
+                        self.wake_for_other(now, record);
                     }
                 }
                 let vote = records
@@ -92,7 +98,7 @@ impl Core {
                     .map(|(_, first)| (first.version, first.epoch));
                 let Some((ballot, epoch)) = vote else { return };
                 self.rivals
-                    .end(records.iter().map(|(_, record)| &record.key), ballot);
+                    .end(now, records.iter().map(|(_, record)| &record.key), ballot);
                 let purpose = |base| mds_storage::store::Purpose::Vote { base };
                 let records = records.into_iter();
                 let mut records = records.map(|(base, record)| (purpose(base), record));
@@ -119,13 +125,15 @@ impl Core {
                 word,
             } => {
                 if matches!(word, VoteWord::Over | VoteWord::Decided) {
-                    self.rivals.end(&keys, ballot);
+                    self.rivals.end(now, &keys, ballot);
                     let is_decided = word == VoteWord::Decided;
                     return self.store.end_vote(keys, ballot, is_decided);
                 }
                 self.stats.replica_gets += 1;
                 self.updates.note_vote(now, &keys);
                 self.rivals.begin(now, &keys, ballot);
+                self.note_joint(now, &keys, ballot);
+                keys.iter().for_each(|key| self.bounds.note_read(key, now));
                 let ask = Ask {
                     keys,
                     ballot,
@@ -137,6 +145,7 @@ impl Core {
             }
             ReplicaRequest::Get { key } => {
                 self.stats.replica_gets += 1;
+                self.bounds.note_read(&key, now);
                 ReadQuery::Get { key }
             }
             ReplicaRequest::Page {
@@ -170,14 +179,13 @@ impl Core {
         if version < self.rings.rings().accepted_from && !planted!(StaleRingServed) {
             return Err(Status::StaleTopology);
         }
-        let is_no_key = |key: &Bytes| key.is_empty() || key.len() > KEY_BYTES_MAX;
         let partition = match request {
             ReplicaRequest::Put { record, .. } => self.partition_of(&record.key),
-            ReplicaRequest::Get { key } if is_no_key(key) => return Err(Status::Malformed),
+            ReplicaRequest::Get { key } if !is_key(key) => return Err(Status::Malformed),
             ReplicaRequest::Get { key } => self.partition_of(key),
             ReplicaRequest::Ask { keys, .. } => {
                 let partition = self.partition_of(keys.first().ok_or(Status::Malformed)?);
-                let is_right = |key| !is_no_key(key) && self.partition_of(key) == partition;
+                let is_right = |key: &Bytes| is_key(key) && self.partition_of(key) == partition;
                 if !keys.iter().all(is_right) || !keys.is_sorted() {
                     return Err(Status::Malformed);
                 }
@@ -191,7 +199,7 @@ impl Core {
                     record.version == first.version
                         && (keys.is_empty() || keys.binary_search(&record.key).is_ok())
                 };
-                let is_there = |key| !is_no_key(key) && self.partition_of(key) == partition;
+                let is_there = |key: &Bytes| is_key(key) && self.partition_of(key) == partition;
                 if keys.is_empty() && records.len() != 1
                     || !keys.is_sorted()
                     || !keys.iter().all(is_there)
@@ -402,6 +410,11 @@ impl Core {
         };
         self.answer(ticket.reply_to, ticket.id, reply);
     }
+}
+
+/// Whether replicas take it for a key.
+pub(super) fn is_key(key: &[u8]) -> bool {
+    (1..=KEY_BYTES_MAX).contains(&key.len())
 }
 
 fn purpose_of(purpose: Purpose) -> mds_storage::store::Purpose {

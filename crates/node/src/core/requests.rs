@@ -65,6 +65,10 @@ impl Submit for Core {
         self.is_fit(node)
     }
 
+    fn evicted_keys(&self) -> u64 {
+        self.stats.evicted_keys
+    }
+
     fn events(&self) -> Events {
         self.notices.events()
     }
@@ -299,6 +303,7 @@ impl Core {
             Pending::HintDelivery(_)
             | Pending::Await(_)
             | Pending::Sweep(_)
+            | Pending::Stocktaking(_)
             | Pending::Survey(_) => false,
         };
         let waiting = self.pending.values().filter(is_waited_for).count();
@@ -336,6 +341,7 @@ impl Core {
                 Some(Pending::Vote(_)) => self.end_vote(now, id, Err(leaving())),
                 Some(Pending::Await(_)) => self.end_await(now, id),
                 Some(Pending::Sweep(_)) => self.end_sweep(id),
+                Some(Pending::Stocktaking(_)) => self.on_stock(now, id, None),
                 Some(Pending::Survey(_)) => self.end_survey(id),
                 None => {}
             }

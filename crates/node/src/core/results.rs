@@ -12,16 +12,14 @@
 //! 1. Each result is gone on from once.
 //! 2. What is gone on from was stored by a majority, in each ring of one version.
 //!
-//! What is left of long collections stays to be seen, and with it the pages that votes have looked
-//! into: the next ones need not ask for these, since a page's hash says that it is the right one.
+//! Records of long collections stay to be seen when they were gone on from, and so do those that
+//! scripts on several keys have only read: trial runs go by them.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_commands::is_in_pages;
 use mds_types::{Body, NodeId, Record, TopologyVersion, Version};
-use parking_lot::Mutex;
 
 /// Bytes of one of the two generations, at most: two of a hundred thousand counters each.
 const GENERATION_BYTES_MAX: usize = 24 * 1024 * 1024;
@@ -32,7 +30,10 @@ const ENTRY_BYTES: usize = 150;
 /// A value up to this size is copied: it must not hold on to all that came in with it.
 const COPIED_BYTES_MAX: usize = 4 * 1024;
 
-/// What a vote has stored, or a page that it has seen.
+/// A longer record that was only read is not worth a copy.
+const LEARNT_BYTES_MAX: usize = 64 * 1024;
+
+/// What a vote has stored, or has seen.
 #[derive(Clone)]
 pub(super) struct Stored {
     pub(super) record: Record,
@@ -44,20 +45,16 @@ pub(super) struct Stored {
     is_taken: bool,
 }
 
-/// See the module's chapter. What is here can be lent to whoever runs commands.
-#[derive(Clone, Default)]
-pub(super) struct Results(Arc<Mutex<Kept>>);
-
-/// Nobody goes through the keys, so that their order does not matter.
+/// See the module's chapter. Nobody goes through the keys, so that their order does not matter.
 #[derive(Default)]
-struct Kept {
+pub(super) struct Results {
     young: HashMap<Bytes, Stored>,
     /// Those from before the young ones had grown to their size.
     old: HashMap<Bytes, Stored>,
     young_bytes: usize,
 }
 
-impl Kept {
+impl Results {
     fn get(&self, key: &[u8]) -> Option<&Stored> {
         self.young.get(key).or_else(|| self.old.get(key))
     }
@@ -80,9 +77,7 @@ impl Kept {
         self.young_bytes += bytes;
         self.young.insert(stored.record.key.clone(), stored);
     }
-}
 
-impl Results {
     /// A vote's result is on a majority.
     pub(super) fn keep(
         &mut self,
@@ -96,9 +91,8 @@ impl Results {
         {
             *value = Bytes::copy_from_slice(value);
         }
-        let kept = &mut *self.0.lock();
-        kept.remove(&record.key);
-        kept.insert(Stored {
+        self.remove(&record.key);
+        self.insert(Stored {
             ring,
             asked_by,
             is_taken: false,
@@ -106,86 +100,70 @@ impl Results {
         });
     }
 
-    /// A vote has looked into this page of a long collection.
-    pub(super) fn learn(&mut self, page: &Record, ring: TopologyVersion) {
-        let kept = &mut *self.0.lock();
-        let known = kept.get(&page.key).map(|stored| stored.record.version);
-        let Body::Collection(collection, bytes) = &page.body else {
-            return;
-        };
-        if known >= Some(page.version) {
+    /// A vote has found this on a majority.
+    pub(super) fn learn(&mut self, found: &Record, ring: TopologyVersion) {
+        let known = self.peek(&found.key).map(|known| known.version);
+        if known >= Some(found.version) || found.encoded_len() > LEARNT_BYTES_MAX {
             return;
         }
-        kept.remove(&page.key);
+        self.remove(&found.key);
         // It must not hold on to all that came in with it.
-        let copy = Record {
-            key: Bytes::copy_from_slice(&page.key),
-            body: Body::Collection(*collection, Bytes::copy_from_slice(bytes)),
-            ..*page
-        };
-        kept.insert(Stored {
+        let mut record = found.clone();
+        record.key = Bytes::copy_from_slice(&record.key);
+        if let Body::Value(bytes) | Body::Collection(_, bytes) = &mut record.body {
+            *bytes = Bytes::copy_from_slice(bytes);
+        }
+        self.insert(Stored {
             ring,
             asked_by: None,
             is_taken: true,
-            record: copy,
+            record,
         });
     }
 
     /// The latest result on a key, if this node has stored it, for the one vote that goes on from
     /// it.
     pub(super) fn take(&mut self, key: &[u8]) -> Option<Stored> {
-        let kept = &mut *self.0.lock();
-        if !is_in_pages(&kept.get(key)?.record.body) {
-            return kept.remove(key).filter(|stored| !stored.is_taken);
+        if !is_in_pages(&self.get(key)?.record.body) {
+            return self.remove(key).filter(|stored| !stored.is_taken);
         }
-        let stored = kept.young.get_mut(key);
-        let stored = stored.or_else(|| kept.old.get_mut(key))?;
+        let stored = self.young.get_mut(key);
+        let stored = stored.or_else(|| self.old.get_mut(key))?;
         let is_taken = std::mem::replace(&mut stored.is_taken, true);
         (!is_taken).then(|| stored.clone())
     }
 
     /// Whether this node may go on from its latest result on a key.
     pub(super) fn is_latest(&self, key: &[u8]) -> bool {
-        self.0
-            .lock()
-            .get(key)
-            .is_some_and(|stored| !stored.is_taken)
+        self.get(key).is_some_and(|stored| !stored.is_taken)
     }
 
     /// The latest result on a key that this node knows of. It may have been overwritten.
-    pub(super) fn see(&self, key: &[u8]) -> Option<Record> {
-        let kept = &mut *self.0.lock();
-        if let Some(stored) = kept.old.remove(key) {
-            // What is still looked at stays.
-            kept.insert(stored);
-        }
-        kept.young.get(key).map(|stored| stored.record.clone())
+    pub(super) fn peek(&self, key: &[u8]) -> Option<&Record> {
+        self.get(key).map(|stored| &stored.record)
     }
 
     /// A vote on several keys reads this one. It answers with the greatest version of them all, so
     /// the next result must not be stamped right behind this key's own: that would look older than
     /// what clients who wait for the key have seen.
     pub(super) fn overtake(&mut self, key: &[u8]) {
-        let kept = &mut *self.0.lock();
-        let stored = kept.young.get_mut(key);
-        if let Some(stored) = stored.or_else(|| kept.old.get_mut(key)) {
+        let stored = self.young.get_mut(key);
+        if let Some(stored) = stored.or_else(|| self.old.get_mut(key)) {
             stored.is_taken = true;
         }
     }
 
     /// Whether this node has stored something at a key since this version.
     pub(super) fn has_since(&self, key: &[u8], version: Version) -> bool {
-        let kept = self.0.lock();
-        kept.get(key).is_some_and(|stored| {
+        self.get(key).is_some_and(|stored| {
             stored.record.version > version && stored.record.body != Body::Tombstone
         })
     }
 
     /// Somebody has written the key.
     pub(super) fn forget(&mut self, key: &[u8]) {
-        let kept = &mut *self.0.lock();
-        if !kept.young.is_empty() || !kept.old.is_empty() {
-            kept.remove(key);
+        if !self.young.is_empty() || !self.old.is_empty() {
+            self.remove(key);
         }
     }
 }
@@ -210,34 +188,22 @@ mod tests {
     }
 
     #[test]
-    fn what_is_looked_at_stays() {
-        let mut results = Results::default();
-        for number in 0..5 * GENERATION_BYTES_MAX / 1_000_000 {
-            let key = format!("key {number}");
-            results.keep(record(&key, 1_000_000), TopologyVersion(1), None);
-            assert!(results.see(b"key 0").is_some());
-        }
-        assert!(results.see(b"key 1").is_none());
-    }
-
-    #[test]
     fn the_latest_results_are_kept_within_a_limit_and_each_is_taken_once() {
         let mut results = Results::default();
         let ring = TopologyVersion(1);
         let count = 3 * GENERATION_BYTES_MAX / 1_000_000;
         for number in 0..count {
             results.keep(record(&format!("key {number}"), 1_000_000), ring, None);
-            assert!(results.0.lock().young_bytes <= GENERATION_BYTES_MAX);
+            assert!(results.young_bytes <= GENERATION_BYTES_MAX);
         }
         assert!(results.take(b"key 0").is_none(), "it was the oldest");
         let last = format!("key {}", count - 1);
         assert_eq!(results.take(last.as_bytes()).unwrap().ring, ring);
         assert!(results.take(last.as_bytes()).is_none());
-        let length = |kept: &Kept| kept.young.len() + kept.old.len();
-        let kept = length(&results.0.lock());
+        let kept = results.young.len() + results.old.len();
         assert!((count / 3..count).contains(&kept), "{kept}");
 
-        // Pages that were only seen are no results; of two the newer one stays.
+        // Records that were only seen are no results; of two the newer one stays.
         let page = |hlc, bytes: &'static [u8]| Record {
             version: Version {
                 hlc: Hlc(hlc),
@@ -248,7 +214,7 @@ mod tests {
         };
         results.learn(&page(8, b"new"), ring);
         results.learn(&page(7, b"old"), ring);
-        assert_eq!(results.see(b"page"), Some(page(8, b"new")));
+        assert_eq!(results.peek(b"page"), Some(&page(8, b"new")));
         assert!(!results.is_latest(b"page") && results.take(b"page").is_none());
 
         results.keep(record("written", 10), ring, None);

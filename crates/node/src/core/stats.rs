@@ -76,6 +76,10 @@ pub struct CoreStats {
     pub updates: Outcomes,
     /// Votes held on keys.
     pub votes: u64,
+    /// Keys evicted from databases with a bound.
+    pub evicted_keys: u64,
+    /// What those databases hold whose bound this node keeps.
+    pub bounded_bytes: u64,
     /// Scan and count requests.
     pub scans: Outcomes,
     /// Operations in flight as coordinator.

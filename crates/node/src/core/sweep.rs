@@ -10,8 +10,6 @@
 //!    so nothing can come between the look and the deed ([`Sweep`]).
 //! 2. One question is in flight at a time, and one vote: clients hardly notice.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use mds_commands::{PAGES_FROM, Sweep, TreeName};
 use mds_protocol::database::{DATABASE_COUNT, client_key, database_of, key_in};
@@ -20,8 +18,8 @@ use mds_types::slot::partition_of;
 use mds_types::{Body, Collection, FeatureLevel, PartitionId, Record};
 
 use super::exchange::{ReplicaReply, ReplicaRequest};
-use super::update::{Deed, Errand};
-use super::vote::{Caller, Motion};
+use super::update::Errand;
+use super::vote::Caller;
 use super::{Core, Pending};
 use crate::api::Now;
 use crate::wire::Status;
@@ -255,32 +253,20 @@ impl Core {
         keys.sort_unstable();
         keys.dedup();
         self.sweeper.next_at_ns = now.mono_ns + VOTE_NS;
-        let errand = Errand {
-            caller: Caller::Nobody,
-            keys: keys.clone(),
-            deed: Deed::Command(Arc::new([])),
-            deadline_ns: now.mono_ns + PATIENCE_NS,
-            write_quorum: 0,
-            sent: Vec::new(),
-        };
+        let errand = Errand::of_node(Caller::Nobody, keys, now.mono_ns + PATIENCE_NS);
         let sweep = Sweep {
             tree: tree.name.clone(),
             owner: tree.owner.clone(),
             pages,
         };
-        let motion = Motion {
-            errand,
-            command: Some(Command::Sweep(Box::new(sweep))),
-            bytes: 0,
-        };
-        if let Some(start) = self.updates.queue.enter(&keys, motion) {
-            self.begin_vote(now, start.keys, start.commands);
-        }
+        self.enqueue(now, errand, Some(Command::Sweep(Box::new(sweep))));
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use mds_commands::Sizes;
     use mds_protocol::strings::Reply;
     use mds_types::random::SplitMix64;
@@ -417,7 +403,7 @@ mod tests {
     fn whoever_wants_too_much_at_once_hears_so_through_any_node() {
         let mut trio = with_small_pages();
         let words: Vec<Bytes> = ["RPUSH", "queue"].map(Bytes::from).to_vec();
-        let jobs = (0..40_000).map(|number| format!("job-{number:05}-with-some-words").into());
+        let jobs = (0..100_000).map(|number| format!("job-{number:05}-with-some-words").into());
         for part in jobs.collect::<Vec<Bytes>>().chunks(5_000) {
             let push = Op::Update {
                 keys: vec!["queue".into()],
@@ -426,12 +412,12 @@ mod tests {
             assert!(trio.ask_for(1, push).is_ok());
         }
         for number in 1..=3 {
-            let refused = trio.command(number, "LREM queue 1 job-39999-with-some-words");
+            let refused = trio.command(number, "LREM queue 1 job-99999-with-some-words");
             let refused = refused.unwrap_err().to_string();
             assert!(refused.contains("in smaller steps"), "{refused}");
         }
         let popped = trio.command(2, "RPOP queue");
-        assert_eq!(popped, Ok(Reply::Bulk("job-39999-with-some-words".into())));
+        assert_eq!(popped, Ok(Reply::Bulk("job-99999-with-some-words".into())));
     }
 
     #[test]

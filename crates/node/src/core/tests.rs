@@ -1,6 +1,8 @@
 //! What clients see of three cores, and what lies on their disks.
 
+mod bounds;
 mod clocks;
+mod collections;
 mod condition;
 mod drafts;
 mod homes;
@@ -8,6 +10,7 @@ mod notices;
 #[cfg(feature = "mutations")]
 mod planted;
 mod retries;
+mod scripts;
 mod survey;
 mod trace;
 pub(super) mod trio;

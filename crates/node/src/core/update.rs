@@ -138,6 +138,18 @@ impl Errand {
         }
     }
 
+    /// One that this node does by itself: no words say it.
+    pub(super) fn of_node(caller: Caller, keys: Vec<Bytes>, deadline_ns: u64) -> Errand {
+        Errand {
+            caller,
+            keys,
+            deed: Deed::Command(Arc::new([])),
+            deadline_ns,
+            write_quorum: 0,
+            sent: Vec::new(),
+        }
+    }
+
     /// A client's, that was not sent before.
     pub(super) fn of_client(
         now: Now,
@@ -292,7 +304,7 @@ impl Core {
         let is_at_home = self.is_at_home(now, &keys, &command);
         let errand = Errand::of_client(now, tag, keys, deed, deadline_ns);
         match is_at_home {
-            true => self.put_to_vote(now, errand),
+            true => self.enqueue(now, errand, Some(command)),
             false => self.hand_over(now, errand),
         }
         Ok(())
@@ -311,7 +323,7 @@ impl Core {
         if keys.len() > KEYS_MAX {
             return refuse("a command can use 8192 keys, not more");
         }
-        if keys.iter().any(|key| slot_of(key) != slot_of(first)) {
+        if keys[1..].iter().any(|key| slot_of(key) != slot_of(first)) {
             return refuse("keys that are used together have to be in one slot");
         }
         if self.view.level < FeatureLevel::VOTES {
@@ -504,6 +516,11 @@ impl Core {
                 }
             },
         };
+        self.enqueue(now, errand, command);
+    }
+
+    /// Puts a command to that vote whose words are read already.
+    pub(super) fn enqueue(&mut self, now: Now, errand: Errand, command: Option<Command>) {
         let bytes = errand.deed.bytes();
         if self.pending_bytes + bytes > self.config.pending_bytes_max {
             let error = RequestError::Overloaded("too many bytes in flight");

@@ -15,16 +15,22 @@
 //! A plain write that too many replicas have refused comes to the vote on its key too. There its
 //! first version is found to have taken effect, or proved dead; only then it is written anew.
 //!
-//! [`asking`] gets the promises, [`judge`] says what follows from them, [`storing`] stores that,
+//! [`trial`] finds the keys, [`asking`] gets the promises, [`running`] runs the commands, with the
+//! help of other threads ([`aside`]), [`judge`] says what follows, [`storing`] stores that,
 //! [`answering`] tells the clients, [`drafts`] serves those whose command was with a node that is
 //! gone, and [`rivals`] has nodes take turns; each file names its invariants.
 
 mod answering;
+mod aside;
 mod asking;
 mod drafts;
 mod judge;
 mod rivals;
+mod running;
 mod storing;
+mod trial;
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use mds_commands::Published;
@@ -39,9 +45,11 @@ use super::update::Errand;
 use super::write::unavailable;
 use super::{Core, LinkId, Pending, Replicas};
 use crate::api::{Now, RequestError, Tag};
+pub use aside::{LongRun, LongRunDone};
 pub(super) use drafts::Drafts;
-use judge::Ahead;
+pub(super) use judge::is_page;
 pub(super) use rivals::Rivals;
+use trial::Trial;
 
 /// The first pause before a vote that was outbid tries again, nanoseconds; it doubles.
 const PAUSE_NS_MIN: u64 = 500_000;
@@ -82,6 +90,8 @@ pub(super) enum Caller {
         /// It wants to know the answer before the result is stored.
         takes_drafts: bool,
     },
+    /// This node, to keep a database within its bound.
+    Bound(u8),
     /// This node does it by itself.
     Nobody,
 }
@@ -166,6 +176,8 @@ pub(super) struct Answers {
     latest: usize,
     /// What their scripts hand out once it is decided.
     messages: Vec<Published>,
+    /// Keys of streams that have got entries, or are gone: news for all who wait there.
+    streams: Vec<Bytes>,
 }
 
 /// A result that was sent, and what its commands were answered with.
@@ -243,7 +255,16 @@ pub(super) struct VoteOp {
     pauses: u32,
     /// The vote of another node that it has let end before this try.
     yielded_to: Option<Version>,
-    ahead: Option<Ahead>,
+    is_tried_out: bool,
+    trial: Option<Box<Trial>>,
+    /// Commands that it tries to answer, at most: more were too much together.
+    batch_max: usize,
+    /// The first of them takes too long for this thread.
+    is_long: bool,
+    /// Pages that it has read from this node's replica.
+    fetched: BTreeSet<Bytes>,
+    /// How many answers of other threads it waits for.
+    awaited: usize,
     /// What is there is stored again, also if all replicas have it.
     is_anew: bool,
     /// The one other node that the commands of the vote before came from.
@@ -252,6 +273,31 @@ pub(super) struct VoteOp {
 }
 
 impl VoteOp {
+    fn new(keys: Vec<Bytes>, ring: TopologyVersion, deadline_ns: u64) -> VoteOp {
+        VoteOp {
+            name: None,
+            keys,
+            held: Vec::new(),
+            motions: Vec::new(),
+            replicas: Replicas::default(),
+            ring,
+            deadline_ns,
+            attempts: Vec::new(),
+            top: Hlc(0),
+            pauses: 0,
+            yielded_to: None,
+            is_tried_out: false,
+            trial: None,
+            batch_max: usize::MAX,
+            is_long: false,
+            fetched: BTreeSet::new(),
+            awaited: 0,
+            is_anew: false,
+            asked_before: None,
+            phase: Phase::Resting,
+        }
+    }
+
     /// Whether its clients have all been answered.
     pub(super) fn is_answered(&self) -> bool {
         matches!(self.phase, Phase::Spreading { .. })
@@ -285,48 +331,55 @@ impl Core {
         let deadline_ns = motions.iter().map(|motion| motion.errand.deadline_ns).max();
         let deadline_ns = deadline_ns.unwrap_or(now.mono_ns + self.timeout_ns(None));
         let op = VoteOp {
-            name: None,
             held: keys.clone(),
-            keys,
             motions,
-            replicas: Replicas::default(),
-            ring: self.rings.version(),
-            deadline_ns,
-            attempts: Vec::new(),
-            top: Hlc(0),
-            pauses: 0,
-            yielded_to: None,
-            ahead: None,
             is_anew,
-            asked_before: None,
-            phase: Phase::Resting,
+            ..VoteOp::new(keys, self.rings.version(), deadline_ns)
         };
         self.stats.votes += 1;
         self.make_room(now);
         let id = self.pending.insert(Pending::Vote(Box::new(op)));
         self.deadlines.insert(deadline_ns, id);
-        if !self.yields(now, id) && !self.go_on(now, id) {
+        if !self.yields(now, id) {
+            self.open_vote(now, id);
+        }
+    }
+
+    /// The first try of a vote.
+    fn open_vote(&mut self, now: Now, id: u64) {
+        let pages = self.try_out(now, id);
+        if !pages.is_empty() {
+            self.fetch_pages(id, pages);
+        } else if !self.go_on(now, id) {
             self.ask_for_promises(now, id);
         }
     }
 
-    /// Somebody else was faster, or too few can say what is: pauses, and begins anew. Under another
-    /// number, so that what is still on its way counts for nothing.
-    fn rest(&mut self, now: Now, id: u64) {
+    /// Ends a try of a vote. The next one has another number, which is returned, so that what is
+    /// still on its way counts for nothing.
+    fn end_try(&mut self, id: u64) -> Option<u64> {
         let Some(Pending::Vote(mut op)) = self.pending.remove(id) else {
-            return;
+            return None;
         };
-        op.phase = Phase::Resting;
-        op.pauses += 1;
-        op.yielded_to = None;
-        let longest_ns = longest_pause_ns(op.pauses);
+        (op.phase, op.yielded_to, op.trial, op.awaited) = (Phase::Resting, None, None, 0);
         let deadline_ns = op.deadline_ns;
-        // Two votes must not meet again and again: nodes draw different pauses, and each a new one.
-        let seed = self.view.me.0 ^ now.mono_ns ^ self.stats.votes;
-        let drawn = mds_types::random::SplitMix64::new(seed).below(longest_ns);
         let id = self.pending.insert(Pending::Vote(op));
         self.deadlines.insert(deadline_ns, id);
-        self.hedges.insert(now.mono_ns + PAUSE_NS_MIN + drawn, id);
+        Some(id)
+    }
+
+    /// Somebody else was faster, or too few can say what is: pauses, and begins anew.
+    fn rest(&mut self, now: Now, id: u64) {
+        let Some(Pending::Vote(op)) = self.pending.get_mut(id) else {
+            return;
+        };
+        op.pauses += 1;
+        // Two votes must not meet again and again: nodes draw different pauses, and each a new one.
+        let seed = self.view.me.0 ^ now.mono_ns ^ self.stats.votes;
+        let drawn = mds_types::random::SplitMix64::new(seed).below(longest_pause_ns(op.pauses));
+        if let Some(id) = self.end_try(id) {
+            self.hedges.insert(now.mono_ns + PAUSE_NS_MIN + drawn, id);
+        }
     }
 
     /// The pause of a vote is over, or its patience.
@@ -354,6 +407,7 @@ impl Core {
             return;
         };
         match &mut op.phase {
+            Phase::Asking(_) if op.awaited > 0 => {}
             Phase::Asking(asking) => {
                 asking.fail(index);
                 self.settle_promises(now, id);
@@ -374,6 +428,9 @@ impl Core {
         let needs = self.rings.vote_needs(&op.replicas);
         let error = match &op.phase {
             Phase::Spreading { .. } => return self.end_spreading(id),
+            _ if op.awaited > 0 => {
+                RequestError::Overloaded("scripts, or reads of pages, take too long")
+            }
             Phase::Asking(asking) => unavailable(asking.quorums[0].shortfall()),
             _ => unavailable(needs.shortfall(ReplicaSet::EMPTY)),
         };

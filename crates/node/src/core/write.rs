@@ -847,7 +847,7 @@ impl Core {
                 },
                 verdict,
             )) => self.finish_kind(now, started_ns, kind, tag, verdict),
-            Some((Caller::Client { .. } | Caller::Nobody, _)) | None => {}
+            Some((Caller::Client { .. } | Caller::Nobody | Caller::Bound(_), _)) | None => {}
         }
         if let Some(record) = written {
             self.tell_of_write(&record);

@@ -1,4 +1,4 @@
-//! Logins, and changes of users: what takes longer than a turn of the data thread may.
+//! Logins, and changes of users and bounds: what takes longer than a turn of the data thread may.
 //!
 //! A password is checked by a slow hash, one at a time and on a thread of its own, so that no
 //! number of logins takes the processors from those who are served. Whoever has logged in before
@@ -82,6 +82,13 @@ impl AccessDesk {
                 self.change(&name, Some(words)).await?;
                 Ok(ErrandDone::Changed)
             }
+            Errand::SetBound {
+                database,
+                bytes_max,
+            } => {
+                self.bound(database, bytes_max).await?;
+                Ok(ErrandDone::Changed)
+            }
             Errand::DeleteUsers { names } => {
                 let mut deleted = 0;
                 for name in names {
@@ -141,9 +148,8 @@ impl AccessDesk {
     async fn change(&self, name: &str, words: Option<Vec<String>>) -> Result<bool, ErrandError> {
         // A cluster that was born a moment ago agrees on that in the next. If not, whoever leads
         // says why.
-        let mut view = self.view.clone();
-        let knows_users = view.wait_for(|view| view.level >= FeatureLevel::USERS);
-        let _ = tokio::time::timeout(KNOWN_WITHIN, knows_users).await;
+        self.comes_to(|view| view.level >= FeatureLevel::USERS)
+            .await;
         for _ in 0..TRIES_MAX {
             let view = self.view.borrow().clone();
             let was = view.access.users.get(name).cloned();
@@ -167,7 +173,8 @@ impl AccessDesk {
             };
             match self.agree(ask).await {
                 Ok(()) => {
-                    self.await_user(name, becomes.as_ref()).await;
+                    self.comes_to(|view| view.access.users.get(name) == becomes.as_ref())
+                        .await;
                     return Ok(true);
                 }
                 Err(why) if why == USER_CHANGED => {
@@ -195,6 +202,26 @@ impl AccessDesk {
         changed.await?.map_err(|error| refused(&error.to_string()))
     }
 
+    async fn bound(&self, database: u8, bytes_max: Option<u64>) -> Result<(), ErrandError> {
+        // A leader of an older version could not even read the request.
+        if !self
+            .comes_to(|view| view.level >= FeatureLevel::BOUNDS)
+            .await
+        {
+            return Err(refused(
+                "not all members know bounds yet: upgrade the older ones",
+            ));
+        }
+        let ask = RingRequest::SetBound {
+            database,
+            bytes_max,
+        };
+        self.agree(ask).await.map_err(|why| refused(&why))?;
+        self.comes_to(|view| view.bounds.get(&database).copied() == bytes_max)
+            .await;
+        Ok(())
+    }
+
     async fn agree(&self, ask: RingRequest) -> Result<(), String> {
         let random = random_bytes().map_err(|error| error.to_string())?;
         let request = AdminRequest::Ring {
@@ -213,11 +240,11 @@ impl AccessDesk {
         }
     }
 
-    async fn await_user(&self, name: &str, line: Option<&String>) {
+    /// Waits a moment for this node to know something. What is agreed on holds in any case.
+    async fn comes_to(&self, is_known: impl Fn(&ClusterView) -> bool) -> bool {
         let mut view = self.view.clone();
-        let known = view.wait_for(|view| view.access.users.get(name) == line);
-        // The change is agreed on in any case.
-        let _ = tokio::time::timeout(KNOWN_WITHIN, known).await;
+        let known = tokio::time::timeout(KNOWN_WITHIN, view.wait_for(|view| is_known(view)));
+        matches!(known.await, Ok(Ok(_)))
     }
 }
 

@@ -288,6 +288,8 @@ async fn client_task(shared: Rc<DataLoop>, conn: u64, outlet: Rc<Outlet>) {
     outlet.end();
     shared.front.borrow_mut().close(conn);
     shared.clients.borrow_mut().remove(&conn);
+    // Other nodes are told if it has listened.
+    shared.schedule_flush();
     shared.turned.notify_one();
 }
 

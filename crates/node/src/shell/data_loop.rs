@@ -37,10 +37,11 @@ use super::outputs::Outputs;
 use super::peers::{self, AcceptedPeer, OpenLink};
 use super::protection::Protection;
 use super::read_thread::{AnswerQueue, ReadThreads};
+use super::script_threads::ScriptThreads;
 use super::store_thread::DoneQueue;
 use crate::api::{FRONT_HTTP, Now, Outcome, Request, RequestError, Submit, Tag};
 use crate::core::{
-    Condition, Core, CoreStats, Driver as _, Inquiry, LinkId, RingReport, SyncReport,
+    Condition, Core, CoreStats, Driver as _, Inquiry, LinkId, LongRunDone, RingReport, SyncReport,
 };
 use crate::front::Frontend;
 use crate::handshake::HelloMaker;
@@ -129,6 +130,7 @@ pub(super) struct DataLoop {
     pub(super) core: RefCell<Core>,
     pub(super) front: RefCell<Box<dyn Frontend>>,
     pub(super) store: RefCell<Option<OpenStore>>,
+    pub(super) scripts: RefCell<ScriptThreads>,
     pub(super) clients: RefCell<BTreeMap<u64, Client>>,
     pub(super) links: RefCell<BTreeMap<LinkId, OpenLink>>,
     pub(super) calls: RefCell<BTreeMap<u64, oneshot::Sender<Result<Outcome, RequestError>>>>,
@@ -164,10 +166,12 @@ pub(super) struct DataLoop {
 pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
     parts.requests.join();
     mds_script::limit_time(processor_time);
+    let (run_done, runs_done) = mpsc::unbounded_channel();
     let shared = Rc::new(DataLoop {
         core: RefCell::new(parts.core),
         front: RefCell::new((parts.front)()),
         store: RefCell::new(None),
+        scripts: RefCell::new(ScriptThreads::new(run_done)),
         clients: RefCell::default(),
         links: RefCell::default(),
         calls: RefCell::default(),
@@ -196,6 +200,7 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
     essential.spawn_local(timer_task(shared.clone()));
     essential.spawn_local(store_task(shared.clone(), parts.store_done));
     essential.spawn_local(read_task(shared.clone()));
+    essential.spawn_local(script_task(shared.clone(), runs_done));
     for port in parts.clients {
         essential.spawn_local(door_task(shared.clone(), port, parts.clients_max));
     }
@@ -462,6 +467,13 @@ async fn read_task(shared: Rc<DataLoop>) {
             core.on_read_done(now, ticket, &query, answer);
         }
         drop(core);
+        shared.schedule_flush();
+    }
+}
+
+async fn script_task(shared: Rc<DataLoop>, mut runs: mpsc::UnboundedReceiver<LongRunDone>) {
+    while let Some(done) = runs.recv().await {
+        shared.core.borrow_mut().on_long_run(clock::now(), done);
         shared.schedule_flush();
     }
 }

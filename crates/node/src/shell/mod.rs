@@ -27,6 +27,7 @@ mod outputs;
 mod peers;
 mod protection;
 mod read_thread;
+mod script_threads;
 mod store_thread;
 mod transport;
 

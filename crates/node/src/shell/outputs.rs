@@ -4,12 +4,13 @@
 use std::rc::Rc;
 
 use bytes::BytesMut;
+use mds_types::NodeId;
 
 use super::data_loop::DataLoop;
 use crate::api::{FRONT_HTTP, Now, Outcome, RequestError, Tag};
-use crate::core::{Core, Driver, Inquiry, LinkId};
+use crate::core::{Core, Driver, Inquiry, LinkId, LongRun};
 use crate::store_io::{ReadQuery, StoreBatch, Ticket, read_in_memory};
-use crate::wire::Publish;
+use crate::wire::{News, Publish};
 
 /// Where the core's outputs go: sockets, the store's threads, and who asked.
 pub(super) struct Outputs<'a>(pub(super) &'a Rc<DataLoop>);
@@ -36,6 +37,10 @@ impl Driver for Outputs<'_> {
         }
     }
 
+    fn run(&mut self, _: &mut Core, _: Now, run: LongRun) {
+        self.0.scripts.borrow_mut().run(run);
+    }
+
     fn answer(
         &mut self,
         core: &mut Core,
@@ -59,6 +64,18 @@ impl Driver for Outputs<'_> {
         for message in &messages {
             front.on_published(message);
         }
+    }
+
+    fn take_news(&mut self) -> Vec<News> {
+        self.0.front.borrow_mut().take_news()
+    }
+
+    fn all_news(&self) -> Vec<News> {
+        self.0.front.borrow().all_news()
+    }
+
+    fn hear(&mut self, from: NodeId, news: News) {
+        self.0.front.borrow_mut().on_news(from, news);
     }
 
     fn describe(&mut self, _: &mut Core, inquiries: Vec<Inquiry>) {

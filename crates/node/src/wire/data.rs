@@ -252,6 +252,37 @@ pub struct Telling {
     pub since_us: u64,
 }
 
+/// What the front-end of a node tells those of the others. It has no answer.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct News {
+    /// What was told of listeners before holds no more.
+    #[prost(bool, tag = "1")]
+    pub begins: bool,
+    /// How many listen to these from now on.
+    #[prost(message, repeated, tag = "2")]
+    pub listeners: Vec<Listeners>,
+    /// All scripts are to be forgotten.
+    #[prost(bool, tag = "3")]
+    pub forgets_scripts: bool,
+    /// The texts of scripts that were loaded.
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub scripts: Vec<Bytes>,
+}
+
+/// The clients of a node that listen to one name.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Listeners {
+    /// 0: it is a channel; 1: a pattern; 2: a sharded channel.
+    #[prost(uint32, tag = "1")]
+    pub way: u32,
+    /// The name.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub name: Bytes,
+    /// How many they are.
+    #[prost(uint32, tag = "3")]
+    pub count: u32,
+}
+
 /// How are you? What the answer says is between the front-ends of the two nodes.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
 pub struct Describe {

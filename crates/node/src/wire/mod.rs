@@ -35,8 +35,8 @@ use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub use data::{
-    Describe, Description, Get, GetReply, Ping, Pong, Publish, Purpose, Put, PutReply, Scan,
-    ScanReply, Status, Telling,
+    Describe, Description, Get, GetReply, Listeners, News, Ping, Pong, Publish, Purpose, Put,
+    PutReply, Scan, ScanReply, Status, Telling,
 };
 pub use sync::{
     EpochRow, Fetch, FetchReply, Hashes, HashesReply, Range, RangeReply, RootItem, RootReply,
@@ -146,6 +146,7 @@ messages! {
     31 => TraceReply,
     32 => Draft,
     33 => Yours,
+    34 => News,
 }
 
 /// Bytes of a message's frame.

@@ -427,6 +427,16 @@ fn one_of_each() -> Vec<Message> {
             reply: bytes("r"),
         }),
         Message::Yours(Yours { key: bytes("k") }),
+        Message::News(News {
+            begins: true,
+            listeners: vec![Listeners {
+                way: 1,
+                name: bytes("c"),
+                count: 2,
+            }],
+            forgets_scripts: true,
+            scripts: vec![bytes("s")],
+        }),
         Message::Publish(Publish {
             channel: bytes("c"),
             message: bytes("m"),
@@ -504,7 +514,7 @@ fn every_message_keeps_its_bytes() {
 }
 
 /// Kind and body of each message in [`one_of_each`].
-const PAYLOADS: [&str; 33] = [
+const PAYLOADS: [&str; 34] = [
     "0108011002180320022a0172",
     "02080110011802",
     "0308011002180322016b",
@@ -533,6 +543,7 @@ const PAYLOADS: [&str; 33] = [
     "18080110021a01771a01782003280430053806400748085009580162016b6a050a017610017204080510067801",
     "2008011002180320042a016b320172",
     "210a016b",
+    "2208011207080112016318021801220173",
     "1a0a016312016d1801",
     "1b08071008",
     "1c0801110200000000000000",

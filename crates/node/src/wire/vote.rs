@@ -333,6 +333,7 @@ pub(crate) fn encode_reply(reply: &Reply, out: &mut BytesMut) {
     match reply {
         Reply::Ok => out.put_u8(b'+'),
         Reply::Status(text) => put_bytes(out, b's', text.as_bytes()),
+        Reply::Line(text) => put_bytes(out, b's', text),
         Reply::Nil => out.put_u8(b'_'),
         Reply::NilArray => out.put_u8(b'!'),
         Reply::Integer(number) => {
@@ -395,11 +396,11 @@ fn decode_within(bytes: &mut Bytes, depth: usize) -> Option<Reply> {
     })
 }
 
-/// Simple strings that commands answer with. One of a later version comes as any string does.
+/// Simple strings that commands answer with. Scripts have others.
 fn status_of(text: &Bytes) -> Reply {
     const KNOWN: [&str; 9] = [
         "PONG", "QUEUED", "none", "string", "hash", "list", "set", "zset", "stream",
     ];
     let known = KNOWN.iter().find(|known| known.as_bytes() == text);
-    known.map_or_else(|| Reply::Bulk(text.clone()), |known| Reply::Status(known))
+    known.map_or_else(|| Reply::line(text), |known| Reply::Status(known))
 }

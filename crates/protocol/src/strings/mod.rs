@@ -75,6 +75,8 @@ pub enum Reply {
     Ok,
     /// Another simple string.
     Status(&'static str),
+    /// A simple string that a script has made: see [`Reply::line`].
+    Line(Bytes),
     /// No value.
     Nil,
     /// Nothing in the place of a list.
@@ -108,6 +110,12 @@ impl Reply {
     /// A floating-point number.
     pub fn double(number: f64) -> Reply {
         Reply::Double(double_text(number).into())
+    }
+
+    /// A simple string of any text: line breaks become spaces.
+    pub fn line(text: &[u8]) -> Reply {
+        let plain = |byte: &u8| if b"\r\n".contains(byte) { b' ' } else { *byte };
+        Reply::Line(text.iter().map(plain).collect())
     }
 
     /// A string that is always the same.

@@ -130,8 +130,8 @@ fn same_reply(ours: &Reply, theirs: &Reply) -> bool {
     }
 }
 
-/// Two differences are on purpose. Redis 7.0 does not read the range of `BITCOUNT` and `BITPOS` if
-/// nothing is there, and 7.2 does. And where a command has two mistakes, Redis may name the offset
+/// Two differences are on purpose. Redis 7.2 does not read the range of `BITCOUNT` and `BITPOS` if
+/// nothing is there. And where a command has two mistakes, Redis may name the offset
 /// that is too great for any value, and we the other one.
 fn is_known(words: &[Bytes], before: Option<&Value>, replies: [&Reply; 2]) -> bool {
     match replies {

@@ -187,6 +187,13 @@ pub enum Command {
         /// The line that describes it from now on; none: it is removed.
         becomes: Option<String>,
     },
+    /// Gives a database a bound, or takes it away. Only once [`FeatureLevel::BOUNDS`] is in force.
+    SetBound {
+        /// Its number.
+        database: u8,
+        /// What it may hold; none: all that is written.
+        bytes_max: Option<u64>,
+    },
 }
 
 impl fmt::Display for Command {
@@ -214,6 +221,13 @@ impl fmt::Display for Command {
             Command::Exclude { node, .. } => write!(f, "exclude {node}"),
             Command::RemoveMember { node } => write!(f, "remove member {node}"),
             Command::RaiseLevel { to } => write!(f, "feature level {to}"),
+            Command::SetBound {
+                database,
+                bytes_max,
+            } => match bytes_max {
+                Some(bytes) => write!(f, "bound database {database} to {bytes} bytes"),
+                None => write!(f, "lift the bound of database {database}"),
+            },
             // What is kept of passwords is for no log.
             Command::SetUser { name, becomes, .. } => match becomes {
                 Some(_) => write!(f, "set user {name:?}"),

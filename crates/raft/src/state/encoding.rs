@@ -28,6 +28,9 @@ pub(super) const STATE_FORMAT_4: u8 = 4;
 /// Format 4 with the users behind it. Only where there is anything, for the same reason.
 pub(super) const STATE_FORMAT_5: u8 = 5;
 
+/// Format 5 with the bounds of databases behind it. Only where there are any.
+pub(super) const STATE_FORMAT_6: u8 = 6;
+
 /// What format 1 held.
 #[derive(Serialize, Deserialize)]
 pub(super) struct StateFormat1 {
@@ -55,6 +58,11 @@ impl ClusterState {
     /// # Errors
     /// Never for a state that `apply` built; the encoder's type says otherwise.
     pub fn encode(&self) -> Result<Vec<u8>, postcard::Error> {
+        if !self.bounds.is_empty() {
+            let bytes = postcard::to_extend(self, vec![STATE_FORMAT_6])?;
+            let behind = (&self.past, self.level, &self.access, &self.bounds);
+            return postcard::to_extend(&behind, bytes);
+        }
         if !self.access.is_default() {
             let bytes = postcard::to_extend(self, vec![STATE_FORMAT_5])?;
             return postcard::to_extend(&(&self.past, self.level, &self.access), bytes);
@@ -100,6 +108,17 @@ impl ClusterState {
                     past,
                     level,
                     access,
+                    ..state
+                })
+            }
+            Some((&STATE_FORMAT_6, rest)) => {
+                let (state, rest) = first(rest)?;
+                let (past, level, access, bounds) = whole(rest)?;
+                sound(ClusterState {
+                    past,
+                    level,
+                    access,
+                    bounds,
                     ..state
                 })
             }

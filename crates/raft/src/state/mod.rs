@@ -88,6 +88,10 @@ pub struct ClusterState {
     /// Who may log in. Encoded behind the others, if there is anything.
     #[serde(skip)]
     pub access: Access,
+    /// Bytes that databases may hold, by their numbers. Encoded behind the others, if there are
+    /// any.
+    #[serde(skip)]
+    pub bounds: BTreeMap<u8, u64>,
 }
 
 impl ClusterState {
@@ -128,6 +132,16 @@ impl ClusterState {
                     self.access.is_guarded = true;
                 }
                 self.level = self.level.max(*to);
+                Response::Done
+            }
+            Command::SetBound {
+                database,
+                bytes_max,
+            } => {
+                match bytes_max {
+                    Some(bytes) => self.bounds.insert(*database, *bytes),
+                    None => self.bounds.remove(database),
+                };
                 Response::Done
             }
             Command::SetUser { name, was, becomes } => {

@@ -219,6 +219,10 @@ fn commands() -> impl Strategy<Value = Command> {
         (0u32..4).prop_map(|to| Command::RaiseLevel {
             to: FeatureLevel(to)
         }),
+        (0u8..2, any::<Option<u64>>()).prop_map(|(database, bytes_max)| Command::SetBound {
+            database,
+            bytes_max,
+        }),
         (0u8..3, line(), line()).prop_map(|(name, was, becomes)| Command::SetUser {
             name: name.to_string(),
             was,
@@ -333,6 +337,7 @@ proptest! {
         }
         let bytes = anew.encode().unwrap();
         let format = match anew.level {
+            _ if !anew.bounds.is_empty() => encoding::STATE_FORMAT_6,
             _ if anew.access != Access::default() => encoding::STATE_FORMAT_5,
             FeatureLevel(0) => encoding::STATE_FORMAT_3,
             _ => encoding::STATE_FORMAT_4,
@@ -344,7 +349,7 @@ proptest! {
     #[test]
     fn any_bytes_decode_or_are_refused(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let _ = ClusterState::decode(&bytes);
-        for format in encoding::STATE_FORMAT_2..=encoding::STATE_FORMAT_5 {
+        for format in encoding::STATE_FORMAT_2..=encoding::STATE_FORMAT_6 {
             let mut framed = vec![format];
             framed.extend_from_slice(&bytes);
             let _ = ClusterState::decode(&framed);

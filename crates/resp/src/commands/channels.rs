@@ -1,6 +1,7 @@
 //! `SUBSCRIBE`, `PUBLISH` and their kin.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use mds_node::wire::Publish;
@@ -167,10 +168,15 @@ pub(super) fn refusal(call: &Call<'_>, name: &'static str) -> Option<String> {
 
 pub(super) fn pubsub(call: &mut Call<'_>) -> Planned {
     let subscriptions = &call.shared.subscriptions;
+    let others = || call.shared.audiences_beside(call.conn.space, call.core);
+    let all = |way| -> BTreeSet<&Bytes> {
+        let elsewhere = others().flat_map(|audience| audience.names(way));
+        subscriptions.names(way).chain(elsewhere).collect()
+    };
     let names = |call: &Call<'_>, way| -> Planned {
         call.expect_len(2..=3)?;
         let pattern = (call.len() == 3).then(|| call.arg(2));
-        let names = subscriptions.names(way);
+        let names = all(way).into_iter();
         let names = names.filter(|name| pattern.is_none_or(|it| glob::matches(it, name)));
         reply(Reply::Array(names.cloned().map(Reply::Bulk).collect()))
     };
@@ -178,7 +184,8 @@ pub(super) fn pubsub(call: &mut Call<'_>) -> Planned {
         let mut counts = Vec::new();
         for index in 2..call.len() {
             let name = Bytes::copy_from_slice(call.arg(index));
-            let count = subscriptions.count(way, &name) as i64;
+            let elsewhere: usize = others().map(|audience| audience.count(way, &name)).sum();
+            let count = (subscriptions.count(way, &name) + elsewhere) as i64;
             counts.extend([Reply::Bulk(name), Reply::Integer(count)]);
         }
         reply(Reply::Array(counts))
@@ -190,12 +197,12 @@ pub(super) fn pubsub(call: &mut Call<'_>) -> Planned {
         b"SHARDNUMSUB" => counts(call, Way::Sharded),
         b"NUMPAT" => {
             call.expect_len(2..=2)?;
-            reply(Reply::Integer(subscriptions.pattern_count() as i64))
+            reply(Reply::Integer(all(Way::Pattern).len() as i64))
         }
         b"HELP" => {
             call.expect_len(2..=2)?;
             help(&[
-                "PUBSUB <subcommand>, about the clients of this node. Subcommands are:",
+                "PUBSUB <subcommand>. Subcommands are:",
                 "CHANNELS [<pattern>]  channels that somebody listens to",
                 "NUMPAT  patterns that somebody listens to",
                 "NUMSUB [<channel> ...]  how many listen to each",

@@ -133,6 +133,16 @@ fn failed(name: &str, why: &str) -> Cow<'static, str> {
     format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}").into()
 }
 
+/// The bound of the client's database, and what Redis calls the way in which it is kept.
+pub(super) fn maxmemory(call: &Call<'_>) -> (u64, &'static str) {
+    let bound = call
+        .conn
+        .space
+        .database()
+        .and_then(|database| call.view.bounds.get(&database));
+    bound.map_or((0, "noeviction"), |bytes| (*bytes, "allkeys-lru"))
+}
+
 fn settings(call: &Call<'_>) -> [(&'static str, String); 16] {
     let text = |text: &str| text.to_owned();
     let clients = &call.shared.settings;
@@ -140,6 +150,7 @@ fn settings(call: &Call<'_>) -> [(&'static str, String); 16] {
         true => ("yes", 1),
         false => ("no", DATABASE_COUNT),
     };
+    let (bound, policy) = maxmemory(call);
     let idle_s = clients
         .idle_max
         .map_or(0, |max| max.as_millis().div_ceil(1_000));
@@ -149,9 +160,9 @@ fn settings(call: &Call<'_>) -> [(&'static str, String); 16] {
         ("databases", databases.to_string()),
         ("latency-monitor-threshold", text("0")),
         ("maxclients", clients.clients_max.to_string()),
-        ("maxmemory", text("0")),
+        ("maxmemory", bound.to_string()),
         ("maxmemory-clients", clients.untaken_bytes_max.to_string()),
-        ("maxmemory-policy", text("noeviction")),
+        ("maxmemory-policy", text(policy)),
         (NOTIFY, call.core.events().to_string()),
         ("proto-max-bulk-len", BULK_BYTES_MAX.to_string()),
         // Only what a slow hash makes of it is kept.

@@ -202,7 +202,7 @@ pub(super) fn client(call: &mut Call<'_>) -> Planned {
             call.expect_len(2..=2)?;
             ok()
         }
-        // Nothing is evicted here, and no key has a last access: these are true already.
+        // No client is evicted here. Where a database has a bound, each read counts as a use.
         b"NO-EVICT" | b"NO-TOUCH" => {
             call.expect_len(3..=3)?;
             match call.is(2, "ON") || call.is(2, "OFF") {

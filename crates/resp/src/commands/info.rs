@@ -134,11 +134,13 @@ fn memory(call: &Call<'_>) -> String {
             let _ = write!(text, "{name}:{bytes}\n{name}_human:{}\n", human(bytes));
         }
     }
+    let (bound, policy) = super::config::maxmemory(call);
     let clients = call.shared.untaken_bytes;
     let _ = write!(
         text,
-        "maxmemory:0\nmaxmemory_human:0B\nmaxmemory_policy:noeviction\n\
-         mem_clients_normal:{clients}\n"
+        "maxmemory:{bound}\nmaxmemory_human:{}\nmaxmemory_policy:{policy}\n\
+         mem_clients_normal:{clients}\n",
+        human(bound)
     );
     text
 }
@@ -159,7 +161,8 @@ fn stats(call: &Call<'_>) -> String {
         "total_connections_received:{}\ntotal_commands_processed:{}\n\
          instantaneous_ops_per_sec:{commands}\ntotal_net_input_bytes:{}\n\
          total_net_output_bytes:{}\ninstantaneous_input_kbps:{:.2}\n\
-         instantaneous_output_kbps:{:.2}\nevicted_keys:0\nkeyspace_hits:{}\nkeyspace_misses:{}\n\
+         instantaneous_output_kbps:{:.2}\nevicted_keys:{}\n\
+         keyspace_hits:{}\nkeyspace_misses:{}\n\
          pubsub_channels:{}\npubsub_patterns:{}\npubsubshard_channels:{}\ntotal_error_replies:{}\n",
         shared.connections,
         shared.commands,
@@ -167,6 +170,7 @@ fn stats(call: &Call<'_>) -> String {
         tally.output_bytes,
         input as f64 / 1024.0,
         output as f64 / 1024.0,
+        call.core.evicted_keys(),
         tally.hits,
         tally.misses,
         shared.subscriptions.names(Way::Channel).count(),

@@ -6,16 +6,17 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use mds_commands::{Scene, Spec, Wait, find};
-use mds_node::api::Op;
+use mds_commands::{Scene, Wait, find};
+use mds_node::api::{Now, Op};
 use mds_protocol::strings::{MultiKeyCommand, StringCommand};
-use mds_script::Command;
+use mds_script::{Allowance, Command};
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::slot::slot_of;
 
 use super::strings::words_of;
 use super::{Access, Action, Call, Planned, SYNTAX_ERROR, Then, reply};
 use crate::jobs::{Blocked, Job, Snapshot};
+use crate::reply::Reply;
 
 /// What Redis Cluster says of keys that it cannot use together.
 pub(super) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
@@ -63,12 +64,32 @@ pub(super) fn run(call: &mut Call<'_>) -> Planned {
     }
     match writes {
         true => Ok(vote(
+            command.finds_keys(),
             keys,
             words,
             Then::Updated(call.view.replicas_of_vote()),
         )),
         false => Ok(read(command, keys, words)),
     }
+}
+
+/// Runs a script or a transaction that names no keys.
+///
+/// # Errors
+/// The keys of a vote for it, if it asks for some, publishes, or takes long.
+pub(crate) fn run_without_keys(now: Now, command: &Command) -> Result<Reply, Vec<Bytes>> {
+    let mut scene = Scene::new(now.wall_ms(), VALUE_BYTES_MAX, now.mono_ns);
+    let said = command.run_within(&[], &mut scene, &mut { Allowance::BRIEF });
+    if !scene.missing().is_empty() {
+        return Err(scene.missing().to_vec());
+    }
+    let said = said.filter(|_| scene.take_messages().is_empty());
+    said.map(Reply::from).ok_or_else(|| vec![idle_key(now)])
+}
+
+/// A key that nobody else uses, for a vote that has no other.
+pub(crate) fn idle_key(now: Now) -> Bytes {
+    format!("\0script:{}", now.mono_ns).into()
 }
 
 /// Refuses what a Redis Cluster would.
@@ -96,18 +117,17 @@ pub(super) fn check_found(call: &Call<'_>, words: &[Bytes]) -> Result<(), Cow<'s
     }
 }
 
-/// Whether a command may use keys that it does not name.
-fn finds_keys(words: &[Bytes]) -> bool {
-    let spec = words.first().and_then(|name| find(name));
-    spec.is_some_and(Spec::finds_keys)
-}
-
-/// A vote on these keys.
-pub(super) fn vote(keys: Vec<Bytes>, words: std::sync::Arc<[Bytes]>, then: Then) -> Action {
+/// A vote on these keys, and on others if the command finds any.
+pub(super) fn vote(
+    finds_keys: bool,
+    keys: Vec<Bytes>,
+    words: std::sync::Arc<[Bytes]>,
+    then: Then,
+) -> Action {
     Action::Ask {
         key: keys[0].clone(),
         access: match keys.len() {
-            1 if !finds_keys(&words) => Access::ReadWrite,
+            1 if !finds_keys => Access::ReadWrite,
             _ => Access::Everything,
         },
         op: Op::Update { keys, words },
@@ -117,12 +137,8 @@ pub(super) fn vote(keys: Vec<Bytes>, words: std::sync::Arc<[Bytes]>, then: Then)
 
 /// A command that only reads these keys.
 pub(super) fn read(command: Command, keys: Vec<Bytes>, words: std::sync::Arc<[Bytes]>) -> Action {
-    let finds_keys = match &command {
-        Command::Script(_) | Command::Transaction(_) => true,
-        Command::Single(_) | Command::Other(_) | Command::Sweep(_) => finds_keys(&words),
-    };
     match &keys[..] {
-        [key] if matches!(command, Command::Single(_)) && !finds_keys => Action::Ask {
+        [key] if matches!(command, Command::Single(_)) => Action::Ask {
             op: Op::Get { key: key.clone() },
             key: key.clone(),
             access: Access::Read,

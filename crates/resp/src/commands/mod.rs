@@ -36,13 +36,15 @@ mod transactions;
 mod tuning;
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_access::Users;
 use mds_cluster::ClusterView;
 use mds_node::api::{Change, Now, Op, Submit};
+use mds_node::wire::News;
+use mds_types::NodeId;
 use mds_types::TopologyVersion;
 use mds_types::random::SplitMix64;
 
@@ -55,6 +57,7 @@ use super::cursors::Cursors;
 use super::hazards::Access;
 use super::jobs::{Gather, GatherKind, Job};
 use super::known_scripts::KnownScripts;
+use super::news::Audience;
 use super::refusals::{Refusal, Refusals};
 use super::reply::Reply;
 use super::routing::Map;
@@ -69,7 +72,7 @@ pub(crate) use channels::{Listening, forget_listener, listen};
 pub(super) use clients::{Which, client_line};
 pub(crate) use connection::greeting;
 pub(crate) use info::with_keyspace;
-pub(crate) use keyed::{check_one_slot, each_once};
+pub(crate) use keyed::{check_one_slot, each_once, idle_key, run_without_keys};
 pub(crate) use object::Question;
 pub(crate) use transactions::{Execution, Queue, Watch, begin_watch, execute};
 
@@ -86,6 +89,10 @@ pub(super) struct Shared {
     pub(super) cursors: Cursors,
     pub(super) scripts: KnownScripts,
     pub(super) subscriptions: Subscriptions,
+    /// Who listens at other nodes.
+    pub(super) audiences: BTreeMap<NodeId, Audience>,
+    /// What these are to be told of scripts.
+    pub(super) news: Vec<News>,
     pub(super) keyspaces: Keyspaces,
     pub(super) tally: Tally,
     /// Commands, bytes that came and bytes that went, in a second.
@@ -148,6 +155,8 @@ impl Shared {
             cursors: Cursors::default(),
             scripts: KnownScripts::default(),
             subscriptions: Subscriptions::default(),
+            audiences: BTreeMap::new(),
+            news: Vec::new(),
             keyspaces: Keyspaces::default(),
             tally: Tally::new(table::all().len()),
             rates: [Rate::default(); 3],

@@ -1,7 +1,7 @@
 //! What `OBJECT` and `MEMORY` tell of a value: tools ask it of every key that they show.
 
 use bytes::Bytes;
-use mds_commands::{Found, Scene};
+use mds_commands::{Found, Scene, bytes_in_pages};
 use mds_node::api::Now;
 use mds_types::Body;
 use mds_types::limits::{KEY_BYTES_MAX, RECORD_BYTES_MAX, VALUE_BYTES_MAX};
@@ -26,7 +26,7 @@ pub(crate) enum Question {
     IdleSeconds,
     Frequency,
     References,
-    /// The bytes that its record takes on each replica, its key's among them.
+    /// The bytes that its record and its pages take on each replica, its key's among them.
     Bytes,
 }
 
@@ -48,11 +48,14 @@ impl Question {
             Question::Frequency => Reply::Error(NO_FREQUENCY.into()),
             Question::References => Reply::Integer(1),
             Question::Bytes => {
+                let paged_bytes = found
+                    .as_ref()
+                    .map_or(0, |found| bytes_in_pages(&found.body));
                 let value_bytes = match found.map(|found| found.body) {
                     Some(Body::Value(bytes) | Body::Collection(_, bytes)) => bytes.len(),
                     _ => 0,
                 };
-                Reply::Integer((key.len() + value_bytes + HEADER_BYTES_MAX) as i64)
+                Reply::Integer((key.len() + value_bytes + paged_bytes + HEADER_BYTES_MAX) as i64)
             }
         }
     }

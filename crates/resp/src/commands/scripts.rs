@@ -1,12 +1,13 @@
 //! Scripts: `EVAL` and its kin, and `SCRIPT`.
 
 use bytes::Bytes;
-use mds_commands::Scene;
+use mds_node::wire::News;
 use mds_script::{Command, Script};
-use mds_types::limits::VALUE_BYTES_MAX;
+use mds_types::FeatureLevel;
 
 use super::object::help;
-use super::{Call, Planned, Then, keyed, ok, reply};
+use super::{Action, Call, Planned, Then, keyed, ok, reply};
+use crate::jobs::{Job, Listing};
 use crate::reply::Reply;
 
 /// The text of the script whose hash is given.
@@ -54,25 +55,27 @@ pub(super) fn script_of(call: &mut Call<'_>) -> Result<Script, std::borrow::Cow<
 /// Runs a script: in a vote on its keys, or, if it does not write, on what is read there.
 pub(super) fn eval(call: &mut Call<'_>) -> Planned {
     let script = script_of(call)?;
+    let can_list = !call.is_cluster() && call.view.level >= FeatureLevel::LISTINGS;
+    if can_list && script.may_list() {
+        let listing = Listing::new(script, call.view.replicas_of_vote());
+        return Ok(Action::Run(Box::new(Job::Listing(Box::new(listing)))));
+    }
     let words = script.words();
     let mut keys = keyed::each_once(script.keys().to_vec());
     let is_read = script.is_read();
     let command = Command::Script(Box::new(script));
     if keys.is_empty() {
-        // Without keys it is over at once, unless it asks for some.
-        let mut scene = Scene::new(call.now.wall_ms(), VALUE_BYTES_MAX, call.now.mono_ns);
-        let said = command.run(&mut scene);
-        keys = scene.missing().to_vec();
-        if keys.is_empty() {
-            return reply(said.into());
-        }
+        keys = match keyed::run_without_keys(call.now, &command) {
+            Ok(said) => return reply(said),
+            Err(keys) => keys,
+        };
         keyed::check_slots(call, &keys)?;
     }
     match is_read {
         true => Ok(keyed::read(command, keys, words)),
         false => {
             let then = Then::Updated(call.view.replicas_of_vote());
-            Ok(keyed::vote(keys, words, then))
+            Ok(keyed::vote(command.finds_keys(), keys, words, then))
         }
     }
 }
@@ -82,7 +85,11 @@ pub(super) fn script(call: &mut Call<'_>) -> Planned {
         call.expect_len(3..=3)?;
         let text = call.command.share(2);
         mds_script::check(&text)?;
-        reply(Reply::string(call.shared.scripts.add(&text)))
+        call.shared.news.push(News {
+            scripts: vec![text.clone()],
+            ..News::default()
+        });
+        reply(Reply::string(call.shared.scripts.load(&text)))
     } else if call.is(1, "EXISTS") {
         call.expect_len(3..)?;
         let hashes = call.command.args_from(2).map(hash_of);
@@ -94,19 +101,23 @@ pub(super) fn script(call: &mut Call<'_>) -> Planned {
             return Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into());
         }
         call.shared.scripts.forget_all();
+        call.shared.news.push(News {
+            forgets_scripts: true,
+            ..News::default()
+        });
         ok()
     } else if call.is(1, "KILL") {
         call.expect_len(2..=2)?;
-        // None runs for longer than a moment.
+        // None runs for longer than a second.
         Err("NOTBUSY No scripts in execution right now.".into())
     } else if call.is(1, "HELP") {
         call.expect_len(2..=2)?;
         help(&[
             "SCRIPT <subcommand>. Subcommands are:",
             "EXISTS <sha1> [<sha1> ...]  which scripts this node knows",
-            "FLUSH [ASYNC|SYNC]  has this node forget all scripts",
+            "FLUSH [ASYNC|SYNC]  has all nodes forget all scripts",
             "KILL  an error: scripts end by themselves",
-            "LOAD <script>  has this node know a script; answers its SHA-1",
+            "LOAD <script>  has all nodes know a script; answers its SHA-1",
         ])
     } else {
         call.unknown_subcommand()

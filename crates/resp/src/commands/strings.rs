@@ -73,7 +73,7 @@ pub(super) fn single(call: &mut Call<'_>) -> Planned {
     let words = words_of(call);
     let keys = vec![words.get(1).cloned().unwrap_or_default()];
     let then = Then::Updated(call.view.replicas_of_vote());
-    Ok(keyed::vote(keys, words, then))
+    Ok(keyed::vote(false, keys, words, then))
 }
 
 pub(super) fn pfcount(call: &mut Call<'_>) -> Planned {

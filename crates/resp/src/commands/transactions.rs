@@ -5,11 +5,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use mds_commands::Scene;
 use mds_node::api::Now;
 use mds_node::wire::Publish;
 use mds_script::{COMMANDS_MAX, Command, Transaction, Watched};
-use mds_types::limits::VALUE_BYTES_MAX;
 
 use super::table::Spec;
 use super::{Action, Call, Planned, Then, channels, keyed, ok, reply, scripts};
@@ -119,6 +117,7 @@ pub(super) fn enqueue(call: &mut Call<'_>, spec: &Spec) -> Planned {
         _ => {
             let words = (0..call.len()).map(|it| call.command.share(it));
             let words: Vec<Bytes> = words.collect();
+            mds_commands::find(&words[0]).map_or(Ok(()), |spec| spec.check(&words))?;
             let (keys, writes) = keyed::keys_of(&words);
             keyed::check_found(call, &words)?;
             (words, keys, writes)
@@ -194,17 +193,20 @@ pub(crate) fn execute(now: Now, conn: &mut Conn, queue: Queue, replicas: u8) -> 
     let command = Command::Transaction(Box::new(transaction));
     if keys.is_empty() {
         // A script among them may ask for keys that nobody has named.
-        let mut scene = Scene::new(now.wall_ms(), VALUE_BYTES_MAX, now.mono_ns);
-        let said = command.run(&mut scene);
-        keys.extend(scene.missing().iter().cloned());
-        if keys.is_empty() {
-            return Execution::Done(said.into(), queue.messages);
+        match keyed::run_without_keys(now, &command) {
+            Ok(said) => return Execution::Done(said, queue.messages),
+            Err(found) => keys.extend(found),
         }
     }
     let keys: Vec<Bytes> = keys.into_iter().collect();
     Execution::Ask(Box::new(
         match queue.writes || is_watching || !queue.messages.is_empty() {
-            true => keyed::vote(keys, words, Then::Executed(replicas, queue.messages)),
+            true => keyed::vote(
+                command.finds_keys(),
+                keys,
+                words,
+                Then::Executed(replicas, queue.messages),
+            ),
             false => keyed::read(command, keys, words),
         },
     ))

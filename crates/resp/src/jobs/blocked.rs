@@ -142,6 +142,8 @@ impl Blocked {
                 let is_passed_over = self.passes_over(&reply);
                 let is_nothing = is_passed_over || matches!(reply, Said::Nil | Said::NilArray);
                 if !is_passed_over {
+                    // Whose time is over hears that there is no list, `BLMOVE` too.
+                    let reply = if is_nothing { Said::NilArray } else { reply };
                     self.answer = Some(Answer::Written(reply.into(), self.replicas));
                 }
                 if is_nothing && left_ns != Some(0) {

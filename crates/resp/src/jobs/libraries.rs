@@ -8,12 +8,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_access::User;
-use mds_commands::Scene;
 use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_protocol::database::LIBRARIES;
 use mds_protocol::strings::Reply as Said;
 use mds_script::{Command, Libraries, Policy, Script, Transaction, Watched};
-use mds_types::limits::VALUE_BYTES_MAX;
 
 use super::snapshot::Snapshot;
 use super::{failed, unexpected};
@@ -237,14 +235,10 @@ impl OnLibraries {
         let mut keys = crate::commands::each_once(script.keys().to_vec());
         let command = Command::Script(Box::new(script));
         if keys.is_empty() {
-            // Without keys it is over at once, unless it asks for some.
-            let now = self.now;
-            let mut scene = Scene::new(now.wall_ms(), VALUE_BYTES_MAX, now.mono_ns);
-            let said = command.run(&mut scene);
-            keys = scene.missing().to_vec();
-            if keys.is_empty() {
-                return Ok(Some(Answer::Reply(said.into())));
-            }
+            keys = match crate::commands::run_without_keys(self.now, &command) {
+                Ok(said) => return Ok(Some(Answer::Reply(said))),
+                Err(keys) => keys,
+            };
             if call.is_cluster {
                 crate::commands::check_one_slot(&keys)?;
             }

@@ -13,6 +13,7 @@ mod blocked;
 mod census;
 mod gather;
 mod libraries;
+mod listing;
 mod scan;
 mod snapshot;
 mod walk;
@@ -32,6 +33,7 @@ pub(super) use census::Census;
 pub use gather::GATHER_IN_FLIGHT_MAX;
 pub(super) use gather::{Gather, GatherKind};
 pub(super) use libraries::{Call as FunctionCall, OnLibraries, Task as LibraryTask};
+pub(super) use listing::Listing;
 pub use scan::SCAN_PAGES_MAX;
 pub(super) use scan::{RandomKey, Scan, ScanFrom};
 pub use snapshot::COMBINED_BYTES_MAX;
@@ -48,6 +50,8 @@ pub(super) enum Job {
     Blocked(Blocked),
     /// One that needs to know the libraries of functions.
     Libraries(OnLibraries),
+    /// A script that may ask which keys there are.
+    Listing(Box<Listing>),
     /// Reads of some keys, as if at one moment.
     Snapshot(Snapshot),
     /// All partitions, several at a time.
@@ -80,6 +84,7 @@ impl Job {
             Job::Census(_) => Some((&[], Access::Read)),
             Job::Blocked(_)
             | Job::Libraries(_)
+            | Job::Listing(_)
             | Job::Walk(_)
             | Job::Scan(_)
             | Job::RandomKey(_) => None,
@@ -122,6 +127,7 @@ impl Job {
             Job::Snapshot(snapshot) => snapshot.start(now, wanted),
             Job::Blocked(blocked) => blocked.start(now, wanted),
             Job::Libraries(libraries) => libraries.start(now, wanted),
+            Job::Listing(listing) => listing.start(now, wanted),
             Job::Walk(walk) => walk.start(wanted),
             Job::Scan(scan) => wanted.push((0, scan.next_page())),
             Job::RandomKey(random) => wanted.push((0, random.next_page())),
@@ -142,6 +148,7 @@ impl Job {
             Job::Snapshot(snapshot) => snapshot.on_done(part, result, wanted),
             Job::Blocked(blocked) => blocked.on_done(now, result, wanted),
             Job::Libraries(libraries) => libraries.on_done(now, part, result, wanted),
+            Job::Listing(listing) => listing.on_done(now, result, wanted),
             Job::Walk(walk) => walk.on_done(part, result, wanted),
             Job::Scan(scan) => wanted.extend(scan.on_done(result).map(|op| (0, op))),
             Job::RandomKey(random) => wanted.extend(random.on_done(result).map(|op| (0, op))),
@@ -162,6 +169,7 @@ impl Job {
             Job::Snapshot(snapshot) => reply_only(snapshot.finish()),
             Job::Blocked(blocked) => reply_only(blocked.finish()),
             Job::Libraries(libraries) => reply_only(libraries.finish()),
+            Job::Listing(listing) => reply_only(listing.finish()),
             Job::Walk(walk) => reply_only(Answer::Reply(walk.finish())),
             Job::Scan(scan) => scan.finish(),
             Job::RandomKey(random) => reply_only(Answer::Reply(random.finish())),

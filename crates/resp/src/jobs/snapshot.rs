@@ -3,7 +3,8 @@
 //! Each key is read by itself, so two of them are seen at two moments. All are read twice: if every
 //! version is the same again, then between the last read of the first round and the first of the
 //! second nothing had changed, and that is the moment. Keys that are written all the time are put
-//! to a vote in the end, which always finds one.
+//! to a vote in the end, which always finds one. So are scripts that take long: votes have threads
+//! for these.
 //!
 //! Long collections lie in pages, of which only some are needed: these are read when the command
 //! has asked for them. One replica is enough for that, since what leads to a page knows its hash.
@@ -13,12 +14,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::{Found, Scene, Spec, find, is_page};
+use mds_commands::{Found, Scene, is_page};
 use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_protocol::strings::Reply as Said;
-use mds_script::Command;
-use mds_types::Version;
+use mds_script::{Allowance, Command};
 use mds_types::limits::VALUE_BYTES_MAX;
+use mds_types::{Version, planted};
 
 use super::gather::GATHER_IN_FLIGHT_MAX;
 use super::{failed, unexpected};
@@ -31,6 +32,9 @@ pub const COMBINED_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// Rounds of reads, at most, before a vote is held.
 const ROUNDS_MAX: usize = 6;
+
+/// Whoever is overtaken by writes again, having read no more pages than these, joins their votes.
+const VOTED_PAGES_MAX: usize = 64;
 
 /// One such command.
 #[derive(Debug)]
@@ -81,9 +85,7 @@ impl Snapshot {
 
     /// The keys that it names; none if it may read any.
     pub(super) fn keys(&self) -> Option<&[Bytes]> {
-        let spec = self.words.first().and_then(|name| find(name));
-        let finds_keys = spec.is_some_and(Spec::finds_keys);
-        (!finds_keys).then(|| &self.keys[..self.said])
+        (!self.command.finds_keys()).then(|| &self.keys[..self.said])
     }
 
     /// The key of a part that is read for the first time.
@@ -116,14 +118,21 @@ impl Snapshot {
     }
 
     fn end_round(&mut self, wanted: &mut Vec<(u32, Op)>) {
-        let is_one_moment = self.named == 1 || self.before == self.versions[..self.named];
+        let is_one_moment =
+            self.named == 1 || self.before == self.versions[..self.named] || planted!(LooksOnce);
         if is_one_moment {
             let seed = self.now.mono_ns;
             let mut scene = Scene::new(self.now.wall_ms(), VALUE_BYTES_MAX, seed);
             for (key, found) in self.keys.iter().zip(&self.found) {
                 scene.place(key.clone(), found.clone());
             }
-            let said = self.command.run(&mut scene);
+            let mut allowance = Allowance::BRIEF;
+            let Some(said) = self
+                .command
+                .run_within(&self.words, &mut scene, &mut allowance)
+            else {
+                return self.vote(wanted);
+            };
             scene.settle();
             let missing = scene.missing();
             if missing.is_empty() && !scene.is_torn() {
@@ -137,6 +146,11 @@ impl Snapshot {
                 self.versions.resize(self.keys.len(), None);
                 return self.want_more(wanted);
             }
+            let (named, pages) = self.versions.split_at(self.named);
+            let is_overtaken = scene.is_torn() && pages.iter().max() > named.iter().max();
+            if is_overtaken && pages.len() <= VOTED_PAGES_MAX && self.rounds > 0 {
+                return self.vote(wanted);
+            }
             // It has looked at others too.
             let others = missing.iter().filter(|key| !is_page(key));
             let others: Vec<Bytes> = others.cloned().collect();
@@ -146,10 +160,7 @@ impl Snapshot {
         }
         self.rounds += 1;
         if self.rounds >= ROUNDS_MAX {
-            self.is_voted = true;
-            self.running = 1;
-            let (keys, words) = (self.keys[..self.named].to_vec(), self.words.clone());
-            return wanted.push((0, Op::Update { keys, words }));
+            return self.vote(wanted);
         }
         self.versions.truncate(self.named);
         self.before = std::mem::take(&mut self.versions);
@@ -158,6 +169,12 @@ impl Snapshot {
         self.versions = vec![None; self.named];
         (self.next, self.bytes) = (0, 0);
         self.want_more(wanted);
+    }
+
+    fn vote(&mut self, wanted: &mut Vec<(u32, Op)>) {
+        (self.is_voted, self.running) = (true, 1);
+        let (keys, words) = (self.keys[..self.named].to_vec(), self.words.clone());
+        wanted.push((0, Op::Update { keys, words }));
     }
 
     pub(super) fn on_done(

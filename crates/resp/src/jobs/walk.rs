@@ -52,7 +52,7 @@ pub(crate) struct Walk {
     next_partition: u32,
     end: u32,
     lanes: Vec<Lane>,
-    keys: Vec<Reply>,
+    keys: Vec<Bytes>,
     count: u64,
     error: Option<Reply>,
 }
@@ -161,7 +161,7 @@ impl Walk {
                 WalkKind::Size => {}
                 WalkKind::Keys(pattern) => {
                     if glob::matches(pattern, &record.key) {
-                        self.keys.push(Reply::Bulk(record.key));
+                        self.keys.push(record.key);
                     }
                 }
                 WalkKind::Delete | WalkKind::DeleteDatabases => {
@@ -173,7 +173,7 @@ impl Walk {
                 }
                 WalkKind::KeysInSlot(slot, most) => {
                     if slot_of(&record.key) == *slot && self.keys.len() < *most {
-                        self.keys.push(Reply::Bulk(record.key));
+                        self.keys.push(record.key);
                     }
                 }
             }
@@ -184,13 +184,20 @@ impl Walk {
         }
     }
 
+    /// The keys that it has collected, or its error.
+    pub(super) fn into_keys(self) -> Result<Vec<Bytes>, Reply> {
+        self.error.map_or(Ok(self.keys), Err)
+    }
+
     pub(super) fn finish(self) -> Reply {
         match (self.error, self.kind) {
             (Some(error), _) => error,
             (None, WalkKind::Size | WalkKind::CountInSlot(_)) => {
                 Reply::Integer(i64::try_from(self.count).unwrap_or(i64::MAX))
             }
-            (None, WalkKind::Keys(_) | WalkKind::KeysInSlot(..)) => Reply::Array(self.keys),
+            (None, WalkKind::Keys(_) | WalkKind::KeysInSlot(..)) => {
+                Reply::Array(self.keys.into_iter().map(Reply::Bulk).collect())
+            }
             (None, WalkKind::Delete | WalkKind::DeleteDatabases) => Reply::OK,
         }
     }

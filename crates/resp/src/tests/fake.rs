@@ -77,6 +77,7 @@ impl FakeCore {
                     .filter(|name| agreed.remove(&text(name)).is_some());
                 ErrandDone::Deleted(gone.count())
             }
+            Errand::SetBound { .. } => panic!("no command asks for it"),
             Errand::DrawPassword { bits } => ErrandDone::Drawn("4".repeat(bits.div_ceil(4))),
         };
         view.users = Arc::new(Users::new(&*agreed));

@@ -3,8 +3,11 @@
 mod blocked;
 mod fake;
 mod pipelines;
+#[cfg(feature = "mutations")]
+mod planted;
 mod scans;
 mod scripts;
+mod single;
 mod strangers;
 mod tracking;
 
@@ -27,6 +30,14 @@ struct Client {
 impl Client {
     fn new() -> Client {
         Client::with_settings(ClientSettings::default())
+    }
+
+    /// At the port for a single Redis, of a cluster that knows all features.
+    fn single() -> Client {
+        let mut client = Client::new();
+        std::sync::Arc::make_mut(&mut client.core.view).level = mds_types::FeatureLevel::KNOWN;
+        client.front.open_single(CONN, "192.0.2.1:5555".to_owned());
+        client
     }
 
     fn with_settings(settings: ClientSettings) -> Client {

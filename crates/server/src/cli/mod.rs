@@ -10,6 +10,7 @@ mod bench;
 mod cert;
 mod cluster;
 mod data;
+mod database;
 mod epochs;
 mod headline;
 mod healthcheck;
@@ -302,6 +303,16 @@ Examples:
 
 docs/http.md lists parameters, acts and events (\"Simulations\").")]
     Simulate(simulate::SimulateArgs),
+    /// Make a database of the single Redis a cache with a bound, or see which are
+    #[command(after_help = "\
+A database with a bound deletes the keys that were not used for longest, of any type, whenever it \
+holds more. All others keep what they are given: queues and sessions belong there.
+
+Examples:
+  mydatastore database
+  mydatastore database 3 --bytes-max 10GB
+  mydatastore database 3 --unbounded")]
+    Database(database::DatabaseArgs),
     /// Who may do what: users, their passwords and rules
     #[command(after_help = "\
 Rules are Redis' own: `on` `off`; `~PATTERN` for keys, `%R~` to read only; `&PATTERN` for \
@@ -418,6 +429,7 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Profile(args) => profile::profile(&args),
         #[cfg(feature = "simulator")]
         Command::Simulate(args) => simulate::simulate(&args),
+        Command::Database(args) => database::database(&args),
         Command::User(args) => user::user(&args),
         Command::Cert(args) => cert::cert(&args),
         Command::Completion(args) => manual::completion(&args),
@@ -497,6 +509,9 @@ mod tests {
             "transition abort",
             "lab add-node --dir d",
             "lab remove-node 4",
+            "database --json",
+            "database 3 --bytes-max 1.5GiB",
+            "database 15 --unbounded",
             "user list --json",
             "user set --new-password alice ~* -@all +get",
             "--user admin user delete alice --node a:1",

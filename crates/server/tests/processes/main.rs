@@ -23,5 +23,6 @@ mod ring_changes;
 mod scripts;
 mod scrub;
 mod secure;
+mod single;
 mod votes;
 mod watching;

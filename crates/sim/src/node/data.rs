@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use mds_cluster::ClusterView;
 use mds_node::api::{FRONT_HTTP, Op, Request, Submit, Tag};
-use mds_node::core::{Core, Direction, LinkId};
+use mds_node::core::{Core, Direction, LinkId, LongRun};
 use mds_node::handshake::{Answer, Channel, HANDSHAKE_TIMEOUT, HelloMaker, Pauses, check};
 use mds_node::store_io::{ReadQuery, Ticket, read};
 use mds_storage::pace::Unpaced;
@@ -157,6 +157,13 @@ impl Process {
         }
         let now = self.clock.at(env.now_ns);
         self.data.core.on_read_done(now, ticket, query, answer);
+        self.schedule_end_of_turn(env);
+    }
+
+    /// A thread for scripts runs these.
+    pub(super) fn run_long(&mut self, run: LongRun, env: &mut Env) {
+        let now = self.clock.at(env.now_ns);
+        self.data.core.on_long_run(now, run.run(now));
         self.schedule_end_of_turn(env);
     }
 

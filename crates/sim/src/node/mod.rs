@@ -439,6 +439,7 @@ impl Process {
             NodeEvent::StoreDone(done) => self.on_store_done(*done, env),
             NodeEvent::StoreIdle { seq } => self.on_store_idle(seq, env),
             NodeEvent::Walk(question) => self.walk(question.0, &question.1, env),
+            NodeEvent::LongRun(run) => self.run_long(*run, env),
             NodeEvent::Flush => self.flush(env),
             NodeEvent::ControlTurn | NodeEvent::ControlTimer => self.control_turn(env),
             NodeEvent::ControlSync => self.control_sync(env),

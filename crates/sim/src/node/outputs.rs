@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use mds_node::api::{Now, Outcome, RequestError, Tag};
-use mds_node::core::{Core, Driver, LinkId};
+use mds_node::core::{Core, Driver, LinkId, LongRun};
 use mds_node::store_io::{ReadQuery, StoreBatch, Ticket, read};
 use mds_storage::pace::Unpaced;
 use mds_storage::store::StoreReader;
@@ -48,6 +48,12 @@ impl Driver for Outputs<'_> {
             }
             core.on_read_done(now, ticket, &query, answer);
         }
+    }
+
+    fn run(&mut self, _: &mut Core, _: Now, run: LongRun) {
+        let delay_ns = self.env.some_ns(100_000, 100 * MILLISECOND_NS);
+        self.env
+            .node_after(delay_ns, self.name, NodeEvent::LongRun(Box::new(run)));
     }
 
     fn answer(&mut self, _: &mut Core, _: Now, answers: Vec<(Tag, Result<Outcome, RequestError>)>) {

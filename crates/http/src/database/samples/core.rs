@@ -23,6 +23,8 @@ pub(super) fn core_samples(core: &CoreStats) -> Vec<Sample> {
     samples.extend(samples! {
         gauge "pending_requests" = core.pending, "Requests being coordinated now.";
         counter "votes" = core.votes, "Votes held on keys.";
+        counter "evicted_keys" = core.evicted_keys, "Keys evicted from databases with a bound.";
+        gauge "bounded_bytes" = core.bounded_bytes, "In databases whose bound this node keeps.";
         counter "replica_writes" = core.replica_puts, "Records stored on behalf of coordinators.";
         counter "replica_reads" = core.replica_gets, "Reads answered on behalf of coordinators.";
         counter "replica_refusals" = core.replica_refusals, "Requests refused as a replica.";

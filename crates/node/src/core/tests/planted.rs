@@ -1,25 +1,22 @@
 //! Planted bugs that take a certain order of messages, which hardly any run of the simulator has:
 //! `cargo test -p mds-node --features mutations --lib planted`.
 
+use mds_commands::{Sweep, TreeName};
 use mds_protocol::quorum::ReadQuorum;
 use mds_protocol::strings::Reply;
+use mds_script::Command;
 use mds_storage::store::Purpose;
-use mds_types::mutation::{Mutation, switch};
+use mds_types::mutation::{Mutation, assert_noticed};
 use mds_types::{Body, FeatureLevel, Hlc, Record};
 
+use super::collections::{counted_on_old_pages, fill, knowing_all};
 use super::drafts::orphaned;
+use super::scripts::eval;
 use super::votes::{KEYS, STEPS_MAX, cut_short, read, replicas, transaction, update, voting};
 use super::*;
+use crate::core::update::Errand;
+use crate::core::vote::Caller;
 use crate::store_io::StoreQueue;
-
-/// `harm` counts what clients must not see: nothing, unless the bug is there.
-fn assert_noticed(bug: Mutation, harm: impl Fn() -> usize) {
-    assert_eq!(harm(), 0, "without {bug:?}");
-    switch(Some(bug));
-    let done = harm();
-    switch(None);
-    assert!(done > 0, "{bug:?} would not be noticed");
-}
 
 #[test]
 fn half_of_what_an_undecided_vote_has_stored_does_not_spread() {
@@ -68,9 +65,15 @@ fn what_a_vote_has_only_read_is_read_by_all_after_it() {
 }
 
 /// Has one node's store take a value that no other hears of, as a coordinator that died left it.
-fn store_alone(trio: &mut Trio, number: u64, value: &'static str, after_us: u64) {
+fn store_alone(
+    trio: &mut Trio,
+    number: u64,
+    key: &'static str,
+    value: &'static str,
+    after_us: u64,
+) {
     let record = Record {
-        key: Bytes::from_static(b"k"),
+        key: key.into(),
         version: Version {
             hlc: Hlc::from_physical_us(trio.now.wall_us + after_us),
             node: id(number),
@@ -91,8 +94,8 @@ fn a_reader_hears_what_a_majority_has() {
             trio.put(1, "k", "before").unwrap();
             trio.pass_ms(50);
             let [first, second, third] = replicas(&mut trio, "k");
-            store_alone(&mut trio, first, "one", 10);
-            store_alone(&mut trio, third, "other", 20);
+            store_alone(&mut trio, first, "k", "one", 10);
+            store_alone(&mut trio, third, "k", "other", 20);
             let tag = trio.submit(first, get("k"), RequestOptions::default());
             for _ in 0..*steps {
                 trio.step();
@@ -169,5 +172,86 @@ fn a_replica_that_has_settled_a_deletion_is_believed() {
         // It has collected the tombstone.
         quorum.answer_settled(1, None, Epoch(2));
         usize::from(quorum.newest().is_some())
+    });
+}
+
+#[test]
+fn what_a_node_knows_of_a_collection_may_be_old() {
+    for bug in [Mutation::PageBelieved, Mutation::TrialBelieved] {
+        assert_noticed(bug, || {
+            usize::from(counted_on_old_pages() != Ok(Reply::Integer(8)))
+        });
+    }
+}
+
+#[test]
+fn nobody_hears_of_what_is_not_stored_yet() {
+    assert_noticed(Mutation::PublishedBeforeStored, || {
+        let mut trio = voting();
+        let tell = "redis.call('set', KEYS[1], 1) redis.call('publish', 'news', 1)";
+        trio.submit(1, eval(tell, &["k"]), RequestOptions::default());
+        while trio.heard.values().all(Vec::is_empty) {
+            trio.step_for_us(200);
+        }
+        usize::from(trio.stored("k").iter().flatten().count() < 2)
+    });
+}
+
+/// The sweeper's own replica may have missed that a collection has the tree.
+#[test]
+fn pages_that_only_seemed_to_be_dead_stay() {
+    assert_noticed(Mutation::LivingTreeSwept, || {
+        let mut trio = knowing_all();
+        let [first, ..] = replicas(&mut trio, "h");
+        fill(&mut trio, first, 7);
+        let (now, node) = (trio.now, trio.node(first));
+        let records = node
+            .io
+            .store()
+            .reader()
+            .scan(node.core.partition_of(b"h"), None, 1_000);
+        let keys: Vec<Bytes> = records.unwrap().into_iter().map(|one| one.key).collect();
+        let sweep = Sweep {
+            tree: TreeName::of_page(&keys[0]).unwrap().0,
+            owner: Some("h".into()),
+            pages: keys[..keys.len() - 1].to_vec(),
+        };
+        let errand = Errand::of_node(Caller::Nobody, keys, now.mono_ns + 1_000_000_000);
+        node.core
+            .enqueue(now, errand, Some(Command::Sweep(Box::new(sweep))));
+        usize::from(trio.command(first, "HINCRBY h field-9 1") != Ok(Reply::Integer(8)))
+    });
+}
+
+/// One replica has the result of a vote on both keys, another one something newer at one of them.
+#[test]
+fn what_one_replica_has_of_an_undecided_vote_counts_for_all_keys_or_none() {
+    assert_noticed(Mutation::PassedOverByKey, || {
+        let is_torn = |steps: &usize| {
+            let mut trio = voting();
+            trio.ask_for(1, transaction(&KEYS, "SET {t}a 1;SET {t}b 1"))
+                .unwrap();
+            let [first, second, third] = replicas(&mut trio, KEYS[0]);
+            trio.lost.insert((id(first), id(third)));
+            trio.submit(
+                first,
+                transaction(&KEYS, "INCR {t}a;INCR {t}b"),
+                RequestOptions::default(),
+            );
+            for _ in 0..*steps {
+                trio.step();
+            }
+            trio.kill(first);
+            trio.run();
+            trio.restart(first);
+            trio.learn_of(first, FeatureLevel::VOTES);
+            trio.pass_ms(100);
+            store_alone(&mut trio, third, KEYS[0], "9", 0);
+            trio.lost.clear();
+            trio.revive(first);
+            let both = trio.ask_for(second, transaction(&KEYS, "GET {t}a;GET {t}b"));
+            both.unwrap() == Reply::Array(vec![Reply::text("2"), Reply::text("1")])
+        };
+        (0..STEPS_MAX).filter(is_torn).count()
     });
 }

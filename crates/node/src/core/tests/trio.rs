@@ -29,6 +29,8 @@ pub(in super::super) struct TestNode {
     pub(in super::super) engine: MemoryEngine,
     /// While set, what is for the store waits in its queue: a store that takes its time.
     pub(in super::super) is_store_slow: bool,
+    /// While there is this list, long runs wait in it.
+    pub(in super::super) long_runs: Option<Vec<LongRun>>,
 }
 
 /// Three nodes and the wires between them.
@@ -115,6 +117,7 @@ impl TestNode {
 struct Outputs<'a> {
     reader: StoreReader,
     queue: &'a mut StoreQueue,
+    long_runs: &'a mut Option<Vec<LongRun>>,
     answers: &'a mut BTreeMap<u64, Result<Outcome, RequestError>>,
     heard: &'a mut Vec<String>,
     is_any: bool,
@@ -134,6 +137,13 @@ impl Driver for Outputs<'_> {
         for (tag, result) in answers {
             let before = self.answers.insert(tag.id, result);
             assert!(before.is_none(), "answered twice");
+        }
+    }
+
+    fn run(&mut self, core: &mut Core, now: Now, run: LongRun) {
+        match self.long_runs {
+            Some(waiting) => waiting.push(run),
+            None => core.on_long_run(now, run.run(now)),
         }
     }
 
@@ -203,6 +213,7 @@ impl Trio {
                     disk,
                     engine,
                     is_store_slow: false,
+                    long_runs: None,
                 },
             );
         }
@@ -308,6 +319,7 @@ impl Trio {
         let mut outputs = Outputs {
             reader: node.io.store().reader(),
             queue: &mut node.queue,
+            long_runs: &mut node.long_runs,
             answers: &mut self.answers,
             heard,
             is_any: false,

@@ -2,6 +2,9 @@
 //!
 //! **Invariant**: "nothing was done" is said only if no result was ever sent.
 
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
 use mds_protocol::strings::Reply;
 use mds_types::{Hlc, Version};
 
@@ -65,6 +68,9 @@ impl Core {
                 for message in std::mem::take(&mut answers.messages) {
                     self.publish_for_all(message);
                 }
+                for key in &answers.streams {
+                    self.wake_all(now, key);
+                }
                 let replies = std::mem::take(&mut answers.replies);
                 for (index, (motion, reply)) in motions.into_iter().zip(replies).enumerate() {
                     let version = answers.version(index, stored);
@@ -76,10 +82,15 @@ impl Core {
             Err(_) if was_sent => self.refuse(now, motions, &RequestError::Undecided),
             Err(error) => self.refuse(now, motions, &error),
         }
-        match others.is_empty() {
-            true => self.leave_keys(now, held),
-            false => self.begin_vote(now, held, others),
+        if others.is_empty() {
+            return self.leave_keys(now, held);
         }
+        // They keep the keys that they name, and none that those before them have found.
+        let named = others.iter().flat_map(|other| &other.errand.keys);
+        let named: BTreeSet<Bytes> = named.cloned().collect();
+        let found = held.into_iter().filter(|key| !named.contains(key));
+        self.leave_keys(now, found.collect());
+        self.begin_vote(now, named.into_iter().collect(), others);
     }
 
     /// Tells whoever has asked for a command what it came to.
@@ -108,6 +119,7 @@ impl Core {
                 self.finish_kind(now, started_ns, kind, tag, result);
             }
             Caller::Peer { link, id, .. } => self.reply_to_update(link, id, result),
+            Caller::Bound(database) => self.on_evicted(now, database, result.ok()),
             Caller::Nobody => {}
         }
     }

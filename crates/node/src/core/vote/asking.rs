@@ -6,10 +6,12 @@
 
 use bytes::Bytes;
 use mds_commands::is_in_pages;
+use mds_protocol::database::client_key;
 use mds_protocol::quorum::{Outcome as Quorum, VoteQuorum};
-use mds_types::{Epoch, NodeId, Record, Version};
+use mds_types::{Epoch, NodeId, Version, planted};
 
-use super::judge::{Limits, Verdict, is_page};
+use super::judge::{Verdict, is_page};
+use super::running::Ran;
 use super::{Asking, Phase};
 use crate::api::{Now, RequestError};
 use crate::core::exchange::{AskRefusal, Promises, ReplicaRequest, VoteWord};
@@ -28,7 +30,6 @@ const TOO_MUCH: &str = "the values at these keys are too long to be used togethe
 impl Core {
     /// Asks all replicas, under a new ballot.
     pub(super) fn ask_for_promises(&mut self, now: Now, id: u64) {
-        let limits = self.vote_limits(now);
         let Some(Pending::Vote(op)) = self.pending.get(id) else {
             return;
         };
@@ -51,8 +52,9 @@ impl Core {
             && op.name.is_none()
         {
             op.name = Some(ballot);
-            if op.ahead.is_none() {
-                self.look_ahead(id, limits);
+            if !op.is_tried_out && op.attempts.is_empty() {
+                // Pages that it lacks are read when the promises are there.
+                self.try_out(now, id);
             }
         }
         let Some(Pending::Vote(op)) = self.pending.get(id) else {
@@ -112,7 +114,7 @@ impl Core {
         let Some(Pending::Vote(op)) = self.pending.get_mut(id) else {
             return;
         };
-        let Phase::Asking(asking) = &mut op.phase else {
+        let (Phase::Asking(asking), 0) = (&mut op.phase, op.awaited) else {
             return;
         };
         let Some(index) = op.replicas.index_of(from) else {
@@ -126,7 +128,7 @@ impl Core {
                         // Readable all the same: it was accepted when the clocks stood otherwise.
                         let _ = self.clock.observe(time_us, record.version.hlc);
                     }
-                    if promises.were_tied {
+                    if promises.were_tied && !planted!(PassedOverByKey) {
                         quorum.pass_over_nothing();
                     }
                     quorum.promise(index, held);
@@ -134,7 +136,8 @@ impl Core {
             }
             Ok(_) => asking.fail(index),
             Err(refusal) if !refusal.tied_to.is_empty() => {
-                return self.widen(now, id, refusal.tied_to);
+                self.add_keys(id, refusal.tied_to);
+                return self.rest(now, id);
             }
             Err(refusal) => {
                 if refusal.status == Status::Outvoted {
@@ -148,33 +151,16 @@ impl Core {
         self.settle_promises(now, id);
     }
 
-    /// Has a vote be on the pages that it will need, if this node has lately stored these.
-    pub(super) fn look_ahead(&mut self, id: u64, limits: Limits) {
-        let Some(Pending::Vote(op)) = self.pending.get(id) else {
-            return;
-        };
-        let known = op.keys.iter().map(|key| self.results.see(key));
-        let known: Vec<Option<Record>> = known.collect();
-        if known
-            .iter()
-            .flatten()
-            .any(|record| is_in_pages(&record.body))
-        {
-            let (pages, ahead) = op.look_ahead(&known, &self.results, limits);
-            self.add_keys(id, pages);
-            if let Some(Pending::Vote(op)) = self.pending.get_mut(id) {
-                op.ahead = ahead;
-            }
+    /// Its commands need these keys too: a vote begins anew. Nobody was in its way, so it does not
+    /// pause.
+    fn widen(&mut self, now: Now, id: u64, keys: Vec<Bytes>) {
+        self.add_keys(id, keys);
+        if let Some(id) = self.end_try(id) {
+            self.on_rested(now, id);
         }
     }
 
-    /// A vote has to be on these keys too: it begins anew.
-    fn widen(&mut self, now: Now, id: u64, keys: Vec<Bytes>) {
-        self.add_keys(id, keys);
-        self.rest(now, id);
-    }
-
-    fn add_keys(&mut self, id: u64, keys: Vec<Bytes>) {
+    pub(super) fn add_keys(&mut self, id: u64, keys: Vec<Bytes>) {
         let Some(Pending::Vote(op)) = self.pending.get_mut(id) else {
             return;
         };
@@ -190,12 +176,17 @@ impl Core {
     }
 
     pub(super) fn settle_promises(&mut self, now: Now, id: u64) {
+        self.settle_promises_with(now, id, None);
+    }
+
+    /// `ran_aside`: what the commands have come to on another thread.
+    pub(super) fn settle_promises_with(&mut self, now: Now, id: u64, ran_aside: Option<Ran>) {
         let version = self.rings.version();
         let limits = self.vote_limits(now);
         let Some(Pending::Vote(op)) = self.pending.get(id) else {
             return;
         };
-        let Phase::Asking(asking) = &op.phase else {
+        let (Phase::Asking(asking), 0) = (&op.phase, op.awaited) else {
             return;
         };
         let (ballot, epoch) = (asking.ballot, asking.epoch);
@@ -225,12 +216,15 @@ impl Core {
         if is_waiting && now.mono_ns < asking.patient_until_ns && !is_agreed {
             return self.hedges.insert(asking.patient_until_ns, id);
         }
-        let verdict = op.judge(asking, is_waiting, limits, &self.results);
+        let verdict = op.judge(asking, is_waiting, limits, &self.pages, ran_aside);
         if let Verdict::Known(..) | Verdict::Store(_) = &verdict {
-            let pages = op.keys.iter().zip(&asking.quorums);
-            for (_, page) in pages.filter(|(key, _)| is_page(key)) {
-                if let Some(page) = page.found() {
-                    self.results.learn(page, version);
+            let may_find_keys = op.may_find_keys();
+            let agreed = asking.quorums.iter().filter(|it| it.is_on_majority());
+            for found in agreed.filter_map(VoteQuorum::found) {
+                if op.fetched.contains(&found.key) {
+                    self.pages.put(&client_key(&found.key), found.value());
+                } else if !is_page(&found.key) && (may_find_keys || is_in_pages(&found.body)) {
+                    self.results.learn(found, version);
                 }
             }
         }
@@ -243,8 +237,32 @@ impl Core {
             }
             Verdict::Store(made) => self.store_result(now, id, (ballot, epoch), made),
             Verdict::Widen(keys) => self.widen(now, id, keys),
-            Verdict::Refuse(error) => self.give_up(now, id, error),
+            Verdict::Fetch(pages) => self.fetch_pages(id, pages),
+            Verdict::RunAside => self.run_aside(now, id),
+            Verdict::Refuse(error) => self.single_out(now, id, error),
         }
+    }
+
+    /// A vote's commands cannot be done together. None of them is refused for what others ask: it
+    /// tries half as many, until it is the first one alone.
+    fn single_out(&mut self, now: Now, id: u64, error: RequestError) {
+        let Some(Pending::Vote(op)) = self.pending.get_mut(id) else {
+            return;
+        };
+        (op.batch_max, op.trial) = (op.batch().len() / 2, None);
+        if op.batch_max > 0 {
+            return self.settle_promises(now, id);
+        }
+        // Where results were sent, all commands have to find out what became of these.
+        let others = match op.attempts.is_empty() && !op.motions.is_empty() {
+            true => op.motions.split_off(1),
+            false => Vec::new(),
+        };
+        self.release(&others);
+        for other in others {
+            self.enqueue(now, other.errand, other.command);
+        }
+        self.give_up(now, id, error);
     }
 
     /// Ends a vote that has stored nothing for its clients. Where the keys were tied before, it

@@ -9,23 +9,24 @@
 //! 2. Where keys were tied, all of them are stored again, also those that were only read.
 
 use bytes::Bytes;
-use mds_commands::{Events, Found, Scene, Sizes, Stored, is_in_pages};
-use mds_protocol::database::{client_key, database_of, key_in};
+use mds_commands::PageCache;
+use mds_protocol::database::client_key;
 use mds_protocol::quorum::{Fate, VoteQuorum};
-use mds_protocol::strings::Reply;
-use mds_script::Command;
 use mds_types::slot::slot_of;
-use mds_types::{Body, FeatureLevel, Record, Version, planted};
+use mds_types::{Body, Record, Version, planted};
 
-use super::{Answers, Asking, JOINT_BYTES_MAX, KEYS_MAX, Motion, Refused, VoteOp};
-use crate::api::{Now, RequestError};
-use crate::core::Core;
-use crate::core::results::Results;
-use crate::core::update::{Deed, Errand};
+use super::running::{Before, LENT_PAGES_MAX, Limits, Made, Part, Ran};
+use super::{Answers, Asking, JOINT_BYTES_MAX, KEYS_MAX, Refused, VoteOp};
+use crate::api::RequestError;
+use crate::core::update::Errand;
 
-/// Pages of long collections that one vote looks into or changes, at most: replicas tell of them in
-/// one frame.
+/// Pages of long collections that one vote is on, at most: replicas tell of them in one frame.
 const PAGES_MAX: usize = 3_000;
+
+const TOO_MANY_PAGES: &str =
+    "this would look at, or change, too much of a long collection at once: do it in smaller steps";
+
+const DAMAGED: &str = "the value at this key is damaged: a part of it is not what it should be";
 
 /// What commands may make of several keys together, at most. It is less, so that whoever takes up
 /// what was left of several votes has room for all.
@@ -41,82 +42,12 @@ pub(super) enum Verdict {
     Store(Made),
     /// Commands have asked for these keys too.
     Widen(Vec<Bytes>),
+    /// They have to look into these pages, which this node's replica may have.
+    Fetch(Vec<Bytes>),
+    /// They take too long for this thread.
+    RunAside,
     /// Nothing can be done.
     Refuse(RequestError),
-}
-
-/// What is to be stored at a key.
-pub(super) struct Part {
-    pub(super) key: usize,
-    pub(super) body: Body,
-    pub(super) expires_at_ms: Option<u64>,
-    /// What it was computed from, unless it only overwrites.
-    pub(super) base: Option<Version>,
-}
-
-impl Part {
-    fn of(key: usize, stored: Stored, base: Option<Version>) -> Option<Part> {
-        let Stored {
-            body,
-            expires_at_ms,
-        } = stored;
-        let is_left_out = planted!(EmptiedStays) && body == Body::Tombstone;
-        (!is_left_out).then_some(Part {
-            key,
-            body,
-            expires_at_ms,
-            base,
-        })
-    }
-}
-
-/// What commands have made of records.
-pub(super) struct Made {
-    pub(super) parts: Vec<Part>,
-    pub(super) answers: Answers,
-    pub(super) missing: Vec<Bytes>,
-    /// Pages that were at hand, beside those that the vote is on.
-    pub(super) pages_lent: usize,
-}
-
-/// What commands come to if this node has the latest results on all their keys. To look into long
-/// collections takes time: if the promises say that it has, that was not for nothing.
-pub(super) struct Ahead {
-    /// The versions of those results, but for pages: the others know what these hold.
-    upon: Vec<(Bytes, Version)>,
-    /// What is to be stored: of each key.
-    stored: Vec<(Bytes, Stored)>,
-    is_blind: bool,
-    answers: Answers,
-}
-
-/// What commands have made of a scene.
-struct Outcome {
-    scene: Scene,
-    answers: Answers,
-    /// None of them has looked at what was there.
-    is_blind: bool,
-}
-
-/// What is known of a command when it comes to a vote.
-enum Before<'a> {
-    /// It was never done, and never will be but by this vote.
-    Nothing,
-    /// It has taken effect, and its client hears this.
-    Done(&'a Reply),
-    /// Those that have promised cannot tell.
-    Unknown,
-}
-
-/// What limits commands: the time, the length of a value, and what is drawn by lot; and what is
-/// told of them.
-#[derive(Clone, Copy)]
-pub(super) struct Limits {
-    pub(super) wall_ms: u64,
-    pub(super) value_bytes_max: usize,
-    pub(super) seed: u64,
-    pub(super) sizes: Sizes,
-    pub(super) events: Events,
 }
 
 impl VoteOp {
@@ -130,11 +61,11 @@ impl VoteOp {
     }
 
     /// What became of a command in earlier tries.
-    fn before<'a>(&self, asking: &Asking, errand: &'a Errand) -> Before<'a> {
+    fn before(&self, asking: &Asking, errand: &Errand) -> Before {
         let mut before = Before::Nothing;
         for sent in &errand.sent {
             match self.fate(asking, &sent.key, &sent.refused) {
-                Fate::Done => return Before::Done(&sent.reply),
+                Fate::Done => return Before::Done(sent.reply.clone()),
                 Fate::Dead => {}
                 Fate::Unknown => before = Before::Unknown,
             }
@@ -142,13 +73,23 @@ impl VoteOp {
         before
     }
 
-    /// What follows from the promises. `is_waiting`: there may be more of them.
+    /// That of each command.
+    pub(super) fn befores(&self, asking: &Asking) -> Vec<Before> {
+        let motions = self.motions.iter();
+        motions
+            .map(|motion| self.before(asking, &motion.errand))
+            .collect()
+    }
+
+    /// What follows from the promises. `is_waiting`: there may be more of them. `ran_aside`: what
+    /// the commands have come to on these very promises, on another thread.
     pub(super) fn judge(
         &self,
         asking: &Asking,
         is_waiting: bool,
         limits: Limits,
-        results: &Results,
+        pages: &PageCache,
+        ran_aside: Option<Ran>,
     ) -> Verdict {
         let found: Vec<Option<&Record>> = asking.quorums.iter().map(VoteQuorum::found).collect();
         let version = found.iter().flatten().map(|found| found.version).max();
@@ -179,12 +120,7 @@ impl VoteOp {
             let parts = copies(&[]);
             match parts.is_empty() {
                 true => Verdict::Known(answers, version),
-                false => Verdict::Store(Made {
-                    parts,
-                    answers,
-                    missing: Vec::new(),
-                    pages_lent: 0,
-                }),
+                false => Verdict::Store(Made { parts, answers }),
             }
         };
         let mut is_uncertain = false;
@@ -197,21 +133,23 @@ impl VoteOp {
                 Fate::Unknown => is_uncertain = true,
             }
         }
-        let is_unknown =
-            |motion: &Motion| matches!(self.before(asking, &motion.errand), Before::Unknown);
-        if is_uncertain || is_waiting && self.motions.iter().any(is_unknown) {
+        let before = self.befores(asking);
+        if is_uncertain || is_waiting && before.iter().any(|it| matches!(it, Before::Unknown)) {
             return Verdict::Wait;
         }
         let mut made = match self.foreseen(&found) {
             Some(made) => made,
-            None => match self.apply(&found, limits, Some(asking), results) {
-                Ok(made) => made,
-                Err(error) => return Verdict::Refuse(error),
-            },
+            None => {
+                let ran = ran_aside.or_else(|| self.run_here(&found, &before, limits, pages));
+                let Some(ran) = ran else {
+                    return Verdict::RunAside;
+                };
+                if let Some(verdict) = self.lacking(&ran) {
+                    return verdict;
+                }
+                ran.made(&self.keys, &found)
+            }
         };
-        if !made.missing.is_empty() {
-            return self.widened(made.missing, made.pages_lent);
-        }
         let bytes = made.parts.iter().map(|part| match &part.body {
             Body::Value(bytes) | Body::Collection(_, bytes) => bytes.len(),
             Body::Tombstone => 0,
@@ -249,234 +187,43 @@ impl VoteOp {
         Verdict::Store(made)
     }
 
-    /// What follows if commands ask for keys that the vote is not on: their clients' names.
-    fn widened(&self, missing: Vec<Bytes>, pages_lent: usize) -> Verdict {
-        let first = &self.keys[0];
-        let inner = |key: Bytes| match database_of(first) {
-            Some(database) => key_in(database, &key),
-            None => key,
-        };
-        let missing: Vec<Bytes> = missing.into_iter().map(inner).collect();
-        if missing.iter().any(|key| slot_of(key) != slot_of(first)) {
-            let why = "Script attempted to access a non local key in a cluster node";
-            return Verdict::Refuse(RequestError::BadRequest(why.to_owned()));
+    /// What follows if commands had not all that they need. None: they had.
+    pub(super) fn lacking(&self, ran: &Ran) -> Option<Verdict> {
+        let refuse = |why: &str| Some(Verdict::Refuse(RequestError::BadRequest(why.to_owned())));
+        let missing = &ran.missing;
+        if ran.is_torn {
+            return refuse(DAMAGED);
         }
-        if self.keys.len() + missing.len() > KEYS_MAX {
-            let why = format!("a command can use {KEYS_MAX} keys, not more");
-            return Verdict::Refuse(RequestError::BadRequest(why));
-        }
-        let pages = self.keys.iter().chain(&missing);
-        if pages.filter(|key| is_page(key)).count() + pages_lent > PAGES_MAX {
-            let why = "this would look at, or change, too much of a long collection at once: do it \
-                in smaller steps";
-            return Verdict::Refuse(RequestError::BadRequest(why.to_owned()));
-        }
-        Verdict::Widen(missing)
-    }
-
-    /// Applies all commands to what was found, one after the other. Time is that of the node which
-    /// holds the vote: all updates of a key are judged by one clock, as long as one node holds
-    /// them. `asking`: the promises that say what became of earlier tries, if there were any.
-    ///
-    /// # Errors
-    /// If a collection is not what its own record says of its pages.
-    pub(super) fn apply(
-        &self,
-        found: &[Option<&Record>],
-        limits: Limits,
-        asking: Option<&Asking>,
-        results: &Results,
-    ) -> Result<Made, RequestError> {
-        let scene = self.scene(limits, found, results);
-        let outcome = self.run(scene, asking);
-        let scene = outcome.scene;
-        if scene.is_torn() {
-            let why = "the value at this key is damaged: a part of it is not what it should be";
-            return Err(RequestError::BadRequest(why.to_owned()));
-        }
-        let (missing, pages_lent) = (scene.missing().to_vec(), scene.pages_lent());
-        let results = scene.into_results().enumerate();
-        let parts = results.filter_map(|(key, (_, stored))| {
-            let base = found.get(key)?.map(|found| found.version);
-            Part::of(key, stored?, base.filter(|_| !outcome.is_blind))
-        });
-        Ok(Made {
-            parts: parts.collect(),
-            answers: outcome.answers,
-            missing,
-            pages_lent,
-        })
-    }
-
-    /// Runs all commands, one after the other.
-    fn run(&self, mut scene: Scene, asking: Option<&Asking>) -> Outcome {
-        let mut replies = Vec::with_capacity(self.motions.len());
-        let (mut is_blind, mut latest) = (true, 0);
-        for motion in &self.motions {
-            let before = asking.map(|asking| self.before(asking, &motion.errand));
-            match (before, &motion.errand.deed) {
-                (Some(Before::Done(reply)), _) => {
-                    replies.push(Some(reply.clone()));
-                    continue;
-                }
-                (Some(Before::Unknown), _) | (_, Deed::Learn) => {
-                    replies.push(None);
-                    continue;
-                }
-                (Some(Before::Nothing) | None, _) => {}
-            }
-            let changes = scene.changes();
-            let reply = match (&motion.command, &motion.errand.deed) {
-                (Some(command), Deed::Command(words)) => {
-                    is_blind &= command.is_blind();
-                    command.run_in_words(words, &mut scene)
-                }
-                // Each plain write has a version of its own, later than all that its client has
-                // seen.
-                _ => {
-                    let stored = motion.errand.deed.stored();
-                    scene.write_plainly(&client_key(&motion.errand.keys[0]), stored);
-                    Reply::Ok
-                }
-            };
-            replies.push(Some(reply));
-            if scene.changes() == changes {
-                continue;
-            }
-            latest = replies.len() - 1;
-            // The others get a vote, and a version, of their own.
-            if motion.command.as_ref().is_some_and(Command::is_versioned) {
-                break;
-            }
-        }
-        scene.settle();
-        let answers = Answers {
-            replies,
-            latest,
-            messages: scene.take_messages(),
-        };
-        Outcome {
-            scene,
-            answers,
-            is_blind,
-        }
-    }
-
-    /// What its commands have come to already, if that was computed from what was found. None if
-    /// their clients have heard that nothing is done: the vote goes on without them then.
-    pub(super) fn foreseen(&self, found: &[Option<&Record>]) -> Option<Made> {
-        let ahead = self.ahead.as_ref().filter(|_| !self.motions.is_empty())?;
-        let place = |key: &Bytes| self.keys.binary_search(key).ok();
-        let version = |key: usize| found[key].map(|found| found.version);
-        let is_as_found = |(key, upon): &(Bytes, Version)| {
-            place(key).is_some_and(|key| version(key) == Some(*upon))
-        };
-        if !self.attempts.is_empty() || !ahead.upon.iter().all(is_as_found) {
+        if missing.is_empty() {
             return None;
         }
-        let mut parts = Vec::with_capacity(ahead.stored.len());
-        for (key, stored) in &ahead.stored {
-            let key = place(key)?;
-            let base = version(key).filter(|_| !ahead.is_blind);
-            parts.extend(Part::of(key, stored.clone(), base));
+        if ran.pages_lent >= LENT_PAGES_MAX {
+            return refuse(TOO_MANY_PAGES);
         }
-        Some(Made {
-            parts,
-            answers: ahead.answers.clone(),
-            missing: Vec::new(),
-            pages_lent: 0,
-        })
-    }
-
-    /// What was found at its keys, for commands. Other pages come from `results`.
-    fn scene(&self, limits: Limits, found: &[Option<&Record>], results: &Results) -> Scene {
-        let mut scene = Scene::new(limits.wall_ms, limits.value_bytes_max, limits.seed);
-        scene.set_vote(self.name.unwrap_or_default(), limits.sizes);
-        let database = database_of(&self.keys[0]);
-        scene.tell(limits.events, database.unwrap_or(0));
-        for (key, found) in self.keys.iter().zip(found) {
-            scene.place_or_bury(client_key(key), found.map(Found::of));
+        let unread = ran
+            .pages_wanted
+            .iter()
+            .filter(|page| !self.fetched.contains(*page));
+        let unread: Vec<Bytes> = unread.cloned().collect();
+        if !unread.is_empty() {
+            return Some(Verdict::Fetch(unread));
         }
-        let mut found = found.iter().flatten();
-        if found.any(|record| is_in_pages(&record.body)) {
-            let results = results.clone();
-            scene.lend(PAGES_MAX, move |page| {
-                let page = match database {
-                    Some(database) => results.see(&key_in(database, page)),
-                    None => results.see(page),
-                };
-                page.and_then(|record| record.value().cloned())
-            });
+        let slot = slot_of(&self.keys[0]);
+        if missing.iter().any(|key| slot_of(key) != slot) {
+            return refuse("Script attempted to access a non local key in a cluster node");
         }
-        scene
-    }
-
-    /// The pages that its commands will need, as far as the latest results tell, which may be old;
-    /// and what they come to if these are not.
-    pub(super) fn look_ahead(
-        &self,
-        known: &[Option<Record>],
-        results: &Results,
-        limits: Limits,
-    ) -> (Vec<Bytes>, Option<Ahead>) {
-        let found: Vec<Option<&Record>> = known.iter().map(Option::as_ref).collect();
-        let scene = self.scene(limits, &found, results);
-        let database = database_of(&self.keys[0]);
-        let outcome = self.run(scene, None);
-        let scene = outcome.scene;
-        if self.name.is_none() && scene.names_trees() {
-            // They will have others.
-            return (Vec::new(), None);
+        let pages = self.keys.iter().chain(missing);
+        if pages.filter(|key| is_page(key)).count() > PAGES_MAX {
+            return refuse(TOO_MANY_PAGES);
         }
-        let Verdict::Widen(mut pages) = self.widened(scene.missing().to_vec(), scene.pages_lent())
-        else {
-            // It will find out.
-            return (Vec::new(), None);
-        };
-        let count = pages.len();
-        pages.retain(is_page);
-        let upon = self.keys.iter().zip(known).map(|(key, known)| {
-            let known = known.as_ref()?;
-            Some((key.clone(), known.version))
-        });
-        let was_tried = self.motions.iter().any(|one| !one.errand.sent.is_empty());
-        let is_certain = !was_tried && !scene.is_short_of_pages() && pages.len() == count;
-        let upon = upon.collect::<Option<Vec<_>>>().filter(|_| is_certain);
-        let ahead = upon.map(|upon| {
-            let name = |key: Bytes| match database {
-                Some(database) => key_in(database, &key),
-                None => key,
-            };
-            let results = scene.into_results();
-            let stored = results.filter_map(|(key, stored)| Some((name(key), stored?)));
-            Ahead {
-                upon,
-                stored: stored.collect(),
-                is_blind: outcome.is_blind,
-                answers: outcome.answers,
-            }
-        });
-        (pages, ahead)
+        if self.keys.len() + missing.len() > KEYS_MAX {
+            return refuse(&format!("a command can use {KEYS_MAX} keys, not more"));
+        }
+        Some(Verdict::Widen(missing.clone()))
     }
 }
 
 /// Whether a key, as the cluster knows it, is a page of a long collection.
-pub(super) fn is_page(key: &Bytes) -> bool {
+pub(in crate::core) fn is_page(key: &Bytes) -> bool {
     mds_commands::is_page(&client_key(key))
-}
-
-impl Core {
-    pub(super) fn vote_limits(&self, now: Now) -> Limits {
-        let mut sizes = self.config.collections;
-        if self.view.level < FeatureLevel::LATE_CHANGES {
-            sizes.late_bytes_max = 0;
-        }
-        Limits {
-            wall_ms: now.wall_ms(),
-            value_bytes_max: self.config.value_bytes_max,
-            seed: self.view.me.0 ^ now.mono_ns ^ self.stats.votes.rotate_left(32),
-            sizes,
-            events: self.notices.events(),
-        }
-    }
 }

@@ -14,47 +14,25 @@
 
 use bytes::Bytes;
 use mds_types::{NodeId, Version};
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::{PAUSE_NS_MIN, Phase};
 use crate::api::Now;
+use crate::core::lately::Lately;
 use crate::core::{Core, Pending};
 
 /// How long a vote is let end, at most, nanoseconds.
 const YIELD_NS_MAX: u64 = 50_000_000;
 
-/// Keys are told apart by hash, into so many places; two that share one merely wait for each other.
-const PLACES: usize = 256;
-
-/// The latest vote that has begun on the keys of a place.
-#[derive(Clone, Copy, Default)]
-struct Begun {
-    ballot: Version,
-    /// It is over, or let end no longer, from then on.
-    until_ns: u64,
-}
-
-/// The votes that this node has seen as a replica.
-pub(in crate::core) struct Rivals([Begun; PLACES]);
-
-impl Default for Rivals {
-    fn default() -> Rivals {
-        Rivals([Begun::default(); PLACES])
-    }
-}
+/// The ballots of votes that this node, as a replica, has seen begin and not end.
+#[derive(Default)]
+pub(in crate::core) struct Rivals(Lately<Version>);
 
 impl Rivals {
-    fn place(&mut self, key: &[u8]) -> &mut Begun {
-        &mut self.0[xxh3_64(key) as usize % PLACES]
-    }
-
     /// Somebody asks for promises.
     pub(in crate::core) fn begin(&mut self, now: Now, keys: &[Bytes], ballot: Version) {
         for key in keys {
-            let begun = self.place(key);
-            if ballot > begun.ballot || begun.until_ns <= now.mono_ns {
-                let until_ns = now.mono_ns + YIELD_NS_MAX;
-                *begun = Begun { ballot, until_ns };
+            if Some(ballot) > self.0.of(now, key) {
+                self.0.note(key, ballot, now.mono_ns + YIELD_NS_MAX);
             }
         }
     }
@@ -62,22 +40,21 @@ impl Rivals {
     /// A vote's result has come, or it needs none.
     pub(in crate::core) fn end<'a>(
         &mut self,
+        now: Now,
         keys: impl IntoIterator<Item = &'a Bytes>,
         ballot: Version,
     ) {
         for key in keys {
-            let begun = self.place(key);
-            if ballot >= begun.ballot {
-                begun.until_ns = 0;
+            if self.0.of(now, key).is_some_and(|begun| ballot >= begun) {
+                self.0.note(key, ballot, 0);
             }
         }
     }
 
     /// The latest vote of another node that is under way on any of these keys.
-    fn latest(&mut self, now: Now, keys: &[Bytes], me: NodeId) -> Option<Version> {
-        let begun = keys.iter().map(|key| *self.place(key));
-        let others = begun.filter(|one| one.until_ns > now.mono_ns && one.ballot.node != me);
-        others.map(|one| one.ballot).max()
+    fn latest(&self, now: Now, keys: &[Bytes], me: NodeId) -> Option<Version> {
+        let begun = keys.iter().filter_map(|key| self.0.of(now, key));
+        begun.filter(|ballot| ballot.node != me).max()
     }
 }
 

@@ -6,10 +6,12 @@
 
 use bytes::Bytes;
 use mds_commands::is_in_pages;
+use mds_protocol::database::client_key;
 use mds_protocol::quorum::{Outcome as Quorum, ReplicaSet, Tried, WriteQuorum};
-use mds_types::{Body, Epoch, Hlc, NodeId, Record, Version};
+use mds_types::{Body, Epoch, Hlc, NodeId, Record, Version, planted};
 
-use super::judge::{Made, is_page};
+use super::judge::is_page;
+use super::running::Made;
 use super::{Attempt, JOINT_BYTES_MAX, Motion, Phase, Refused, VoteOp};
 use crate::api::{Now, RequestError};
 use crate::core::exchange::{Encoded, VoteWord};
@@ -64,25 +66,22 @@ impl Core {
         if !may_stamp || !is_of_now || op.motions.is_empty() || !op.motions.iter().all(is_command) {
             return false;
         }
-        let is_in_pages = is_in_pages(&latest.record.body);
-        if is_in_pages {
-            self.look_ahead(id, limits);
-        }
-        let Some(Pending::Vote(op)) = self.pending.get(id) else {
+        let Some(Pending::Vote(op)) = self.pending.get_mut(id) else {
             return false;
         };
         let found = [Some(&latest.record)];
-        let made = match is_in_pages {
-            // Where pages are to be written too, all have to be asked.
-            true if op.keys.len() > 1 => None,
-            true => op.foreseen(&found),
-            false => op.apply(&found, limits, None, &self.results).ok(),
+        let made = if is_in_pages(&latest.record.body) {
+            op.foreseen(&found)
+        } else {
+            let ran = op.run_here(&found, &[], limits, &self.pages);
+            op.is_long = ran.is_none();
+            let ran = ran.filter(|ran| ran.missing.is_empty());
+            ran.map(|ran| ran.made(&op.keys, &found))
         };
-        let Some(made) = made else { return false };
         // That nothing changes has to be true of what a majority has now.
-        if made.parts.is_empty() || !made.missing.is_empty() {
+        let Some(made) = made.filter(|made| !made.parts.is_empty()) else {
             return false;
-        }
+        };
         let version = Version {
             hlc,
             node: self.view.me,
@@ -140,6 +139,9 @@ impl Core {
             return self.give_up(now, id, unavailable(needs.shortfall(usable)));
         }
         let answers = made.answers;
+        planted!(PublishedBeforeStored => for message in answers.messages.clone() {
+            self.publish_for_all(message);
+        });
         if let Some(first) = records.first() {
             self.promise_answers(id, first, &answers);
         }
@@ -262,7 +264,7 @@ impl Core {
                     self.pending_bytes += bytes;
                     self.conclude(now, *op, Ok((answers, version)));
                     if let Some((link, key)) = given_over {
-                        self.give_over(link, &key);
+                        self.give_over(now, link, &key);
                     }
                     came.into_iter().for_each(|key| self.wake(now, key));
                     self.settle_write(now, id);
@@ -274,7 +276,10 @@ impl Core {
                 let bytes = records.iter().map(Record::encoded_len).sum();
                 self.pending_bytes += bytes;
                 for record in &records {
-                    self.results.keep(record.clone(), op.ring, None);
+                    match is_page(&record.key) {
+                        true => self.pages.put(&client_key(&record.key), record.value()),
+                        false => self.results.keep(record.clone(), op.ring, None),
+                    }
                 }
                 let came = records
                     .iter()
@@ -282,25 +287,13 @@ impl Core {
                 let came: Vec<Bytes> = came.map(|record| record.key.clone()).collect();
                 let only_read = op.only_read(&records);
                 let spreading = VoteOp {
-                    name: None,
-                    keys: op.keys.clone(),
-                    held: Vec::new(),
-                    motions: Vec::new(),
                     replicas: op.replicas,
-                    ring: op.ring,
-                    deadline_ns: op.deadline_ns,
-                    attempts: Vec::new(),
-                    top: op.top,
-                    pauses: 0,
-                    yielded_to: None,
-                    ahead: None,
-                    is_anew: false,
-                    asked_before: None,
                     phase: Phase::Spreading {
                         records,
                         bytes,
                         quorum,
                     },
+                    ..VoteOp::new(op.keys.clone(), op.ring, op.deadline_ns)
                 };
                 let op = std::mem::replace(&mut **op, spreading);
                 self.say_to_replicas(now, id, version, VoteWord::Decided);

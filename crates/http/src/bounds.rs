@@ -1,0 +1,84 @@
+//! `/v1/databases`: which databases of the single Redis are caches, and how much these may hold.
+
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use bytes::Bytes;
+use mds_node::front::Errand;
+use mds_protocol::database::DATABASE_COUNT;
+use serde::{Deserialize, Serialize};
+
+use super::{Shared, reply};
+
+/// The smallest bound. Whoever says less has forgotten the unit, or means "none" by zero.
+pub const BOUND_BYTES_MIN: u64 = 100_000;
+
+/// One database.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DatabaseBody {
+    /// Its number.
+    pub database: u8,
+    /// Beyond this, keys are evicted; none: nothing ever is.
+    pub bytes_max: Option<u64>,
+}
+
+/// All databases.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DatabasesBody {
+    /// In the order of their numbers.
+    pub databases: Vec<DatabaseBody>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Wanted {
+    /// It has to be said, also if it is null.
+    #[serde(deserialize_with = "Option::deserialize")]
+    bytes_max: Option<u64>,
+}
+
+pub(super) async fn list(State(app): Shared) -> Response {
+    let view = app.database.view();
+    let body = |database| DatabaseBody {
+        database,
+        bytes_max: view.bounds.get(&database).copied(),
+    };
+    let databases = (0..DATABASE_COUNT).map(body).collect();
+    reply::json(StatusCode::OK, &DatabasesBody { databases })
+}
+
+pub(super) async fn set(State(app): Shared, Path(number): Path<String>, body: Bytes) -> Response {
+    let Some(database) = number.parse().ok().filter(|it| *it < DATABASE_COUNT) else {
+        let why = format!("there is no database {number:?}: they are 0 to 15");
+        return reply::error(StatusCode::NOT_FOUND, why);
+    };
+    let bytes_max = match serde_json::from_slice(&body) {
+        Ok(Wanted { bytes_max }) => bytes_max,
+        Err(error) => {
+            let form = r#"{"bytes_max": 1000000000} or {"bytes_max": null}"#;
+            return *reply::bad_request(format!("the body has to be like {form}: {error}"));
+        }
+    };
+    if let Some(bytes @ ..BOUND_BYTES_MIN) = bytes_max {
+        return *reply::bad_request(format!(
+            "a bound of {bytes} bytes would evict nearly all: the least is {BOUND_BYTES_MIN}"
+        ));
+    }
+    match app
+        .database
+        .run_errand(Errand::SetBound {
+            database,
+            bytes_max,
+        })
+        .await
+    {
+        Ok(_) => reply::json(
+            StatusCode::OK,
+            &DatabaseBody {
+                database,
+                bytes_max,
+            },
+        ),
+        Err(error) => reply::error(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
+    }
+}

@@ -1,0 +1,84 @@
+//! The threads for scripts that take long. They are started when the first one comes.
+//!
+//! What waits for them is bounded by the votes in flight. A run whose time is over by then ends at
+//! its first look at the meter.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::mpsc::UnboundedSender;
+
+use super::clock;
+use crate::core::{LongRun, LongRunDone};
+
+/// So many scripts that never end leave no room for one that would.
+const THREADS: usize = 4;
+
+/// Lua's parser, `pcall` and coroutines go 200 levels deep.
+const STACK_BYTES: usize = 8 * 1024 * 1024;
+
+/// How long a script keeps its processor while others may want it.
+const SLICE_NS: u64 = 200_000;
+
+/// See the module's chapter. They end when this is gone.
+pub(super) struct ScriptThreads {
+    runs: Option<Sender<LongRun>>,
+    done: UnboundedSender<LongRunDone>,
+}
+
+impl ScriptThreads {
+    pub(super) fn new(done: UnboundedSender<LongRunDone>) -> ScriptThreads {
+        ScriptThreads { runs: None, done }
+    }
+
+    /// Hands a run over. Where there is no thread for it, its vote ends at its deadline.
+    pub(super) fn run(&mut self, run: LongRun) {
+        let runs = self.runs.get_or_insert_with(|| spawn(&self.done));
+        if runs.send(run).is_err() {
+            self.runs = None;
+        }
+    }
+}
+
+fn spawn(done: &UnboundedSender<LongRunDone>) -> Sender<LongRun> {
+    let (runs, waiting) = channel();
+    let waiting = Arc::new(Mutex::new(waiting));
+    for _ in 0..THREADS {
+        let (waiting, done) = (waiting.clone(), done.clone());
+        let thread = std::thread::Builder::new().name("mds-script".to_owned());
+        if let Err(error) = thread
+            .stack_size(STACK_BYTES)
+            .spawn(move || work(&waiting, &done))
+        {
+            tracing::error!(%error, "no thread for scripts that take long can be started");
+        }
+    }
+    runs
+}
+
+fn work(waiting: &Mutex<Receiver<LongRun>>, done: &UnboundedSender<LongRunDone>) {
+    mds_script::limit_time(give_way);
+    loop {
+        let Ok(run) = waiting.lock().recv() else {
+            return;
+        };
+        if done.send(run.run(clock::now())).is_err() {
+            return;
+        }
+    }
+}
+
+/// The clock of these threads. It has them offer their processor to others now and then: else a
+/// request would wait for the end of a script's time slice at each of its steps.
+fn give_way() -> Duration {
+    thread_local!(static OFFERED_NS: Cell<u64> = const { Cell::new(0) });
+    let now_ns = clock::now().mono_ns;
+    if now_ns >= OFFERED_NS.get() + SLICE_NS {
+        std::thread::yield_now();
+        OFFERED_NS.set(clock::now().mono_ns);
+    }
+    Duration::from_nanos(now_ns)
+}

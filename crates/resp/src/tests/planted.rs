@@ -1,0 +1,46 @@
+//! Planted bugs that only clients of this front-end can see:
+//! `cargo test -p mds-resp --features mutations --lib planted`.
+
+use mds_types::mutation::{Mutation, assert_noticed};
+
+use super::*;
+
+#[test]
+fn transactions_scripts_and_databases_keep_apart_what_they_must() {
+    for (bug, commands, last) in [
+        (
+            Mutation::WatchSeesNoVersion,
+            "set k 1;watch k;set k 1;multi;incr k;exec",
+            "*-1",
+        ),
+        (
+            Mutation::FailedScriptKept,
+            r#"eval "redis.call('incr', 'k') error()" 0;exists k"#,
+            ":0",
+        ),
+        (Mutation::DatabasesMixed, "set k 1;select 1;exists k", ":0"),
+    ] {
+        assert_noticed(bug, || {
+            let said = Client::single().text(&commands.replace(';', "\r\n"));
+            usize::from(said.lines().last() != Some(last))
+        });
+    }
+}
+
+#[test]
+fn no_write_comes_between_the_keys_of_a_read() {
+    assert_noticed(Mutation::LooksOnce, || {
+        let mut client = Client::single();
+        client.text("mset a old b old");
+        client.send(b"mget a b\r\n");
+        client.answer_one(0);
+        client.front.open_single(CONN + 1, String::new());
+        let write = &mut BytesMut::from("mset a new b new\r\n");
+        client
+            .front
+            .on_bytes(client.now, CONN + 1, write, &mut client.core);
+        client.answer_one(1);
+        let said = client.text("ping");
+        usize::from(said.contains("old") && said.contains("new"))
+    });
+}

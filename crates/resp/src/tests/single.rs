@@ -1,0 +1,102 @@
+//! What software expects of a single Redis: pipelines in order, and scripts that may do anything.
+
+use mds_node::api::{Op, RequestError};
+
+use super::*;
+
+impl Client {
+    /// Sends commands with `;` between them at once, and has the latest request answered first.
+    fn pipeline(&mut self, commands: &str) -> String {
+        self.send((commands.replace(';', "\r\n") + "\r\n").as_bytes());
+        while self.answer_one(self.core.waiting.len().saturating_sub(1)) {}
+        let said = String::from_utf8(self.output()).unwrap();
+        said.trim_end().replace("\r\n", " ")
+    }
+
+    fn votes(&self) -> usize {
+        self.core
+            .log
+            .iter()
+            .filter(|it| matches!(it.op, Op::Update { .. }))
+            .count()
+    }
+}
+
+#[test]
+fn changes_of_one_key_in_a_row_share_a_vote_and_each_has_its_answer() {
+    let mut client = Client::single();
+    let said =
+        client.pipeline("hset h a x;hincrby h a 1;hincrby h b 5;select 1;hincrby h b 1;hlen h");
+    assert_eq!(said, ":1 -ERR hash value is not an integer :5 +OK :1 :1");
+    assert_eq!(client.votes(), 2);
+    let counts: Vec<String> = (1..=5_000).map(|count| format!(":{count}")).collect();
+    assert_eq!(
+        client.pipeline(&vec!["incr n"; 5_000].join(";")),
+        counts.join(" ")
+    );
+    assert!((4..20).contains(&client.votes()), "{}", client.votes());
+    client
+        .core
+        .failures
+        .push_back(RequestError::Overloaded("x"));
+    assert_eq!(
+        client.pipeline("incr m;incr m;get m"),
+        "-BUSY overloaded: x -BUSY overloaded: x $-1"
+    );
+}
+
+#[test]
+fn a_script_is_not_overtaken_at_keys_that_it_does_not_name() {
+    let write = r#"eval "return redis.call('incr', KEYS[1] .. 'x')" 1 k"#;
+    assert_eq!(
+        Client::single().pipeline(&format!("{write};get kx")),
+        ":1 $1 1"
+    );
+}
+
+#[test]
+fn a_script_without_keys_may_publish_and_take_long() {
+    let mut client = Client::single();
+    client.pipeline("hello 3;subscribe news");
+    let said = client.pipeline(r#"eval "redis.call('publish', 'news', 'hello')" 0"#);
+    assert!(said.contains("message $4 news $5 hello"), "{said}");
+    for name in ["eval", "eval_ro"] {
+        let votes = client.votes();
+        let long = format!(r#"{name} "for _ = 1, 2e6 do end return {{ok = 'DONE'}}" 0"#);
+        assert_eq!(client.pipeline(&long), "+DONE");
+        assert_eq!(
+            client.votes(),
+            votes + 1,
+            "it ran on the thread of all clients"
+        );
+    }
+}
+
+#[test]
+fn a_script_lists_keys_with_what_it_has_done_itself_and_takes_effect_once() {
+    let mut client = Client::single();
+    client.pipeline("mset a:1 x a:2 x b x;rpush a:3 x");
+    let script = "redis.call('incr', 'a:runs') redis.call('del', 'a:1') \
+        local _, lists = pcall(redis.call, 'SCAN', 0, 'COUNT', 5, 'TYPE', 'list') \
+        return {lists, redis.call('keys', ARGV[1])}";
+    let said = client.pipeline(&format!(r#"eval "{script}" 0 a:*;get a:runs"#));
+    assert_eq!(said, "*2 *2 $1 0 *1 $3 a:3 *3 $3 a:2 $3 a:3 $6 a:runs $1 1");
+    let flush = r#"eval "return redis.call('del', unpack(redis.call('keys', 'a:*')))" 0;keys *"#;
+    assert_eq!(client.pipeline(flush), ":3 *1 $1 b");
+    let endless = r#"eval "for i = 1, 1e9 do redis.call('keys', i) end" 0"#;
+    assert!(client.pipeline(endless).contains("64 patterns"));
+    assert!(
+        Client::new()
+            .pipeline(flush)
+            .contains("only on the port for a single Redis")
+    );
+}
+
+#[test]
+fn a_wrong_subcommand_breaks_a_transaction_off() {
+    let said = Client::single().pipeline("multi;xgroup destroy x;exec");
+    assert!(
+        said.contains("'xgroup|destroy' command -EXECABORT"),
+        "{said}"
+    );
+}
