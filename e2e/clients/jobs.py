@@ -3,10 +3,14 @@
 
     python3 e2e/clients/jobs.py BINARY [--kill 2,3] [--only rq,celery] [--seconds 100]
 
-A lab runs with BINARY. RQ and Celery, with their default settings, push jobs through node 1 and take them from
+A lab runs with BINARY. Six queues, with their default settings, push jobs through node 1 and take them from
 there, while the nodes of --kill are killed in turn, every 20 seconds, and started again. A worker that ends is
 started again too, as a service would be. Each job notes its number; at the end these are held against the numbers
-that were pushed. Needs `pip install rq 'celery[redis]'`.
+that were pushed.
+
+RQ and Celery need `pip install rq 'celery[redis]'`; BullMQ its package in NODE_PATH; Sidekiq 6 and Laravel Debian's
+ruby-sidekiq, php-redis, php-illuminate-queue and php-illuminate-redis; Asynq needs Go. The programs in `queues/` are
+given ROLE PORT FILE: `work` notes the numbers of jobs in the file, `push` answers each number that it reads.
 """
 
 from __future__ import annotations
@@ -16,6 +20,7 @@ import collections
 import itertools
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -24,11 +29,19 @@ import time
 from pathlib import Path
 
 OFFSET = 6_000
-URL = f"redis://127.0.0.1:{6101 + OFFSET}"
+PORT = 6101 + OFFSET
+URL = f"redis://127.0.0.1:{PORT}"
 EVERY_S = 20
 DOWN_S = 8
 #: How long queues may take to bring back what a worker had in hand.
-PATIENCE_S = 100
+PATIENCE_S = 150
+QUEUES = Path(__file__).resolve().with_name("queues")
+PROGRAMS = {
+    "bullmq": ["node", f"{QUEUES}/bullmq.cjs"],
+    "sidekiq": ["ruby", "-W0", f"{QUEUES}/sidekiq.rb"],
+    "laravel": ["php", "-d", "display_errors=stderr", f"{QUEUES}/laravel.php"],
+    "asynq": ["go", "run", "-C", f"{QUEUES}/asynq", "."],
+}
 
 
 def note(path: str, number: int) -> None:
@@ -48,8 +61,24 @@ def __getattr__(name: str):
     return app
 
 
+def pushes_by(program: list[str]):
+    """How a job is pushed by another program, which ends with this one."""
+    pipe, words = subprocess.PIPE, [*program, "push", str(PORT), ""]
+    pusher = subprocess.Popen(words, stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL, text=True)
+
+    def push(_path: str, number: int) -> None:
+        assert pusher.stdout
+        print(number, file=pusher.stdin, flush=True)
+        if (said := pusher.stdout.readline().strip()) != "pushed":
+            raise RuntimeError(said)
+
+    return push
+
+
 def pushes(name: str):
     """How a job is pushed."""
+    if name in PROGRAMS:
+        return pushes_by(PROGRAMS[name])
     if name == "celery":
         return __getattr__("app").tasks["note"].delay
     import redis
@@ -85,13 +114,15 @@ class Queue:
     def work(self) -> None:
         """Runs a worker, and another one when it ends."""
         path = os.pathsep.join([str(Path(__file__).parent), os.environ.get("PYTHONPATH", "")])
+        words = WORKERS.get(self.name) or [*PROGRAMS[self.name], "work", str(PORT), str(self.ran)]
         while not self.is_over.is_set():
             worker = subprocess.Popen(
-                WORKERS[self.name], env={**os.environ, "PYTHONPATH": path}, stdout=self.log, stderr=self.log
+                words, env={**os.environ, "PYTHONPATH": path}, stdout=self.log, stderr=self.log, start_new_session=True
             )
             while worker.poll() is None and not self.is_over.wait(0.2):
                 pass
-            worker.terminate()
+            if worker.poll() is None:
+                os.killpg(worker.pid, signal.SIGKILL)
             worker.wait()
 
     def push(self) -> None:
@@ -120,7 +151,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=Path)
     parser.add_argument("--kill", default="2,3", help="numbers of nodes, with commas")
-    parser.add_argument("--only", default=",".join(WORKERS), help="names of queues, with commas")
+    parser.add_argument("--only", default=",".join([*WORKERS, *PROGRAMS]), help="names of queues, with commas")
     parser.add_argument("--seconds", type=float, default=100)
     options = parser.parse_args()
     home = Path(tempfile.mkdtemp(prefix="mds-jobs-"))
@@ -151,7 +182,7 @@ def main() -> int:
         for queue, (lost, twice) in zip(queues, counts):
             pushed = len(queue.pushed)
             print(f"{queue.name:8} {pushed} jobs, {queue.refused} refused, {lost} lost, {twice} ran twice")
-        return int(any(sum(count) for count in counts))
+        return int(any(sum(count) for count in counts) or not all(queue.pushed for queue in queues))
     finally:
         Queue.stops_at = 0
         for queue in queues:

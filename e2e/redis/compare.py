@@ -1,0 +1,155 @@
+#!/usr/bin/env python3
+"""Sends the same random commands to a node and to a Redis 7.2, and compares the answers byte by byte.
+
+    redis-server --port 29379 --bind 127.0.0.1 --save '' --hz 500
+    mydatastore lab
+    python3 e2e/redis/compare.py [--commands 100000] [--seed 1]
+
+They go in RESP 2 and 3, in pipelines, alone, in transactions and from scripts. It EMPTIES database 12 of both.
+"""
+
+from __future__ import annotations
+
+import argparse
+import random
+import re
+import socket
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+DATABASE = "12"
+PIPELINE = 20
+#: So often all begins anew, in pipelines: else most keys would end up with a wrong type.
+EMPTIED_EVERY = 60
+KEYS = {kind: [f"{kind}1", f"{kind}1", f"{kind}2"] for kind in "khlszx"}
+WORDS = {
+    **KEYS,
+    "any": [key for keys in KEYS.values() for key in keys],
+    "m": ["a", "b", "c", "d", "1", ""],
+    "v": ["a", "hello", "0", "7", "-3", "1.5", ""],
+    "g": ["g1", "g1", "g2"],
+    "n": ["0", "1", "2", "3", "5"],
+    "i": ["0", "1", "2", "-1", "-2", "5", "-100", "100"],
+    "f": ["0", "1", "2", "-1.5", "0.1", "3.25", "1e17", "1.5e-7", "inf", "-inf"],
+    "half": ["0.5", "-2", "1e2", "x", "inf"],
+    "score": ["-inf", "+inf", "0", "1", "(1", "2", "(3.25"],
+    "lex": ["-", "+", "[a", "(a", "[c", "(d"],
+    "id": ["0", "1", "1-1", "2-0", "3-0", "3-1", "5-0", "5-1", "5-2"],
+    "at": ["4102444800000", "4102444801500", "1"],
+    "wait": ["0.002", "0.002", "-1", "x"],
+}
+WRONG = ["x", "", "-1", "0", "2", "1.5", "nan", "99999999999999999999", "NX", "COUNT", "LIMIT", "WITHSCORES"]
+SCRIPTS = [
+    "return redis.call(unpack(ARGV))",
+    "return {redis.pcall(unpack(ARGV))}",
+    "redis.setresp(3) return redis.pcall(unpack(ARGV))",
+]
+#: How Redis lays a stream out in memory.
+LAYOUT = re.compile(rb"(radix-tree-\w+\r\n:)\d+")
+
+
+@dataclass
+class Command:
+    words: list[str]
+    is_unordered: bool = False
+
+
+class Connection:
+    def __init__(self, port: int, protocol: int) -> None:
+        self.socket = socket.create_connection(("127.0.0.1", port), timeout=20)
+        self.input = self.socket.makefile("rb")
+        if self.ask([Command(["HELLO", str(protocol)]), Command(["SELECT", DATABASE])])[1] != b"+OK\r\n":
+            sys.exit(f"port {port} has no database {DATABASE}: name that of a single Redis")
+
+    def ask(self, commands: list[Command]) -> list[bytes]:
+        lines = []
+        for command in commands:
+            lines += [f"*{len(command.words)}\r\n", *(f"${len(word)}\r\n{word}\r\n" for word in command.words)]
+        self.socket.sendall("".join(lines).encode())
+        return [LAYOUT.sub(rb"\1", self.reply(command.is_unordered)) for command in commands]
+
+    def reply(self, is_unordered: bool) -> bytes:
+        line = self.input.readline()
+        if not line:
+            sys.exit("a connection was closed")
+        if line[0] in b"$=" and int(line[1:]) >= 0:
+            return line + self.input.read(int(line[1:]) + 2)
+        if line[0] not in b"*~%":
+            return line
+        items = [self.reply(is_unordered) for _ in range(int(line[1:]) * (2 if line[0] in b"%" else 1))]
+        return line + b"".join(sorted(items) if is_unordered else items)
+
+
+def templates() -> list[str]:
+    lines = Path(__file__).with_name("commands.txt").read_text(encoding="utf-8").splitlines()
+    return [one.strip() for line in lines if line and not line.startswith("#") for one in line.split(";")]
+
+
+def draw(template: str, lot: random.Random) -> Command:
+    text = re.sub(r"\[(.*?)\]", lambda part: lot.choice([part[1], ""]), template.lstrip("!~"))
+    text = re.sub(r"\((.*?)\)", lambda part: lot.choice(part[1].split("|")), text)
+
+    def filled(kind: re.Match[str]) -> str:
+        return lot.choice(WORDS["any" if kind[1] in KEYS and lot.random() < 0.03 else kind[1]])
+
+    words = [re.sub(r"<(\w+)>", filled, word) for word in text.split()]
+    if not template.startswith("!") and lot.random() < 0.15:
+        place = lot.randint(1, len(words))
+        words[place : place + lot.randint(0, 1)] = lot.sample(WRONG, lot.randint(0, 1))
+    return Command(words, "~" in template[:2])
+
+
+def step(known: list[str], lot: random.Random) -> list[Command]:
+    """One command: alone, some of its kind in a row, in a transaction, or called by a script."""
+    template = lot.choice(known)
+    command, way = draw(template, lot), lot.randrange(10)
+    if way == 0:
+        return [Command(["MULTI"]), command, draw(template, lot), Command(["EXEC"], command.is_unordered)]
+    if way == 1:
+        script = lot.choice(SCRIPTS)
+        # Maps are tables there, whose order is Lua's own.
+        return [Command(["EVAL", script, "0", *command.words], command.is_unordered or "setresp" in script)]
+    return [command, *(draw(template, lot) for _ in range(3 if way == 2 else 0))]
+
+
+def is_known(step: list[Command], here: list[bytes]) -> bool:
+    """Whether it is the difference that docs/redis.md names: arguments are judged before the key is looked at."""
+    words = {word for command in step for word in command.words}
+    is_refused = re.search(rb"-ERR (syntax error|value is not a)", b"".join(here))
+    return bool(is_refused and words & {"BITCOUNT", "BITPOS", "INCRBYFLOAT", "LCS"})
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--port", type=int, default=6101, help="of a node, for a single Redis")
+    parser.add_argument("--redis-port", type=int, default=29379)
+    parser.add_argument("--commands", type=int, default=100_000, help="for each protocol")
+    parser.add_argument("--seed", type=int, default=1)
+    options = parser.parse_args()
+    lot, known = random.Random(options.seed), templates()
+    compared, different, excused = 0, 0, 0
+    for protocol in (2, 3):
+        both = [Connection(port, protocol) for port in (options.port, options.redis_port)]
+        age, end = 0, compared + options.commands
+        while compared < end:
+            steps = [] if age else [[Command(["FLUSHDB"])]]
+            steps += [step(known, lot) for _ in range(PIPELINE)]
+            ours, theirs = (iter(side.ask([command for one in steps for command in one])) for side in both)
+            age = (age + 1) % EMPTIED_EVERY
+            for one in steps:
+                compared += len(one)
+                here, there = ([next(side) for _ in one] for side in (ours, theirs))
+                if here != there and is_known(one, here):
+                    excused += 1
+                elif here != there:
+                    print(f"RESP {protocol} {[command.words for command in one]}\n  here  {here}\n  Redis {there}")
+                    # What follows from it says nothing.
+                    different, age = different + 1, 0
+                    break
+    print(f"{compared} commands, {different} answered differently, {excused} more as documented")
+    return int(different > 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
