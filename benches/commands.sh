@@ -2,8 +2,8 @@
 # What commands that read before they write cost beside SET and GET, by redis-benchmark against a running lab:
 # operations a second, latency, and the CPU that all nodes spent per operation.
 #
-#   cargo run --release -- lab          # in one terminal
-#   benches/commands.sh                 # in another; needs redis-benchmark (Debian: redis-tools)
+#   cargo run --release -- lab --epoch-interval-ms 900000    # in one terminal; epochs as in a real cluster
+#   benches/commands.sh    # in another; needs redis-benchmark (Debian: redis-tools)
 #
 # Environment: PORT (7101), CLIENTS (50), OPS (60000); ELEMENTS (0), which the long collections have before.
 set -euo pipefail
@@ -59,10 +59,16 @@ keep=(EVALSHA "$sha" 1 lock:__rand_int__ mine 600000)
 redis-benchmark -p "$port" -c "$clients" -r 10000 -n 60000 -q SET lock:__rand_int__ mine PX 600000 >/dev/null
 redis-benchmark -p "$port" -c "$clients" -r 10000 -n 60000 -q "${keep[@]}" >/dev/null
 measure "EVALSHA, 10,000 locks kept" 10000 "${keep[@]}"
+measure "HSET, one hash of 100" 100 HSET short:hash __rand_int__ "$element"
+measure "ZADD, one sorted set of 100" 100 ZADD short:sorted __rand_int__ member:__rand_int__
+measure "LPUSH, one list from none" 1 LPUSH short:list "$element"
+measure "RPOP, the same list" 1 RPOP short:list
 fill HSET hash __rand_int__ "$element"
-fill ZADD sorted __rand_int__ member:__rand_int__
+measure "HSET, a long hash" 1000000000 HSET hash __rand_int__ "$element"
+measure "HGET, the same hash" 1000000000 HGET hash __rand_int__
 fill LPUSH list "$element"
-measure "HSET, one hash" 1000000000 HSET hash __rand_int__ "$element"
-measure "LPUSH, one list" 1 LPUSH list "$element"
+measure "LPUSH, a long list" 1 LPUSH list "$element"
 measure "RPOP, the same list" 1 RPOP list
-measure "ZADD, one sorted set" 1000000000 ZADD sorted __rand_int__ member:__rand_int__
+fill ZADD sorted __rand_int__ member:__rand_int__
+measure "ZADD, a long sorted set" 1000000000 ZADD sorted __rand_int__ member:__rand_int__
+measure "SET, once more" 100000 SET key:__rand_int__ "$element"

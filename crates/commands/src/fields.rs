@@ -3,13 +3,15 @@
 //! As long as they lie whole in their record they are in the order in which they came; in pages, in
 //! that of their names' hashes.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use std::cmp::Ordering;
+
+use bytes::{BufMut, Bytes, BytesMut};
 use indexmap::IndexMap;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::pages::{Desk, Opened, paged, whole};
-use super::part::{measure_part, part_bytes, put_part, take_part};
-use super::tree::{Entry, Tree};
+use super::part::{measure_part, part_bytes, put_part, read_part, take_part};
+use super::tree::{Entry, Tree, cmp_numbered};
 
 /// Bits of a name's hash that are no part of a cursor: some clients keep it as a floating-point
 /// number.
@@ -47,7 +49,7 @@ impl Entry for Field {
         })
     }
 
-    #[inline]
+    #[inline(always)]
     fn measure(bytes: &[u8]) -> Option<(usize, usize)> {
         let (name_taken, name) = measure_part(bytes)?;
         let (value_taken, value) = measure_part(&bytes[name_taken..])?;
@@ -63,14 +65,13 @@ impl Entry for Field {
         Field::mark_of(&self.name)
     }
 
-    fn cmp_mark(&self, mut mark: &[u8]) -> std::cmp::Ordering {
-        match mark.try_get_u64() {
-            Ok(hash) => xxh3_64(&self.name)
-                .cmp(&hash)
-                .then_with(|| self.name[..].cmp(mark)),
-            // A part of a hash.
-            Err(_) => xxh3_64(&self.name).to_be_bytes()[..].cmp(mark),
-        }
+    fn cmp_written(mut bytes: &[u8], mark: &[u8]) -> Option<Ordering> {
+        let name = read_part(&mut bytes)?;
+        Some(cmp_numbered(xxh3_64(name), name, mark))
+    }
+
+    fn cmp_mark(&self, mark: &[u8]) -> Ordering {
+        cmp_numbered(xxh3_64(&self.name), &self.name, mark)
     }
 }
 

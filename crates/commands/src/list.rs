@@ -41,6 +41,10 @@ impl Entry for Bytes {
         part_bytes(self.len())
     }
 
+    fn cmp_written(_: &[u8], _: &[u8]) -> Option<std::cmp::Ordering> {
+        None
+    }
+
     fn mark(&self) -> Bytes {
         Bytes::new()
     }

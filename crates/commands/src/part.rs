@@ -23,12 +23,16 @@ pub(crate) fn take_number(bytes: &mut Bytes) -> Option<u64> {
 }
 
 /// The number at the beginning of these bytes, and how many it takes.
-#[inline]
+#[inline(always)]
 pub(crate) fn number_at(bytes: &[u8]) -> Option<(u64, usize)> {
     // Nearly all are lengths of elements, or places.
     match *bytes {
         [low @ ..0x80, ..] => return Some((low.into(), 1)),
         [low, high @ ..0x80, ..] => return Some((u64::from(low & 0x7f) | u64::from(high) << 7, 2)),
+        [low, middle, high @ ..0x80, ..] => {
+            let low = u64::from(low & 0x7f) | u64::from(middle & 0x7f) << 7;
+            return Some((low | u64::from(high) << 14, 3));
+        }
         _ => {}
     }
     let mut number = 0;
@@ -42,7 +46,7 @@ pub(crate) fn number_at(bytes: &[u8]) -> Option<(u64, usize)> {
 }
 
 /// How many of these bytes the element at their beginning takes, and its length.
-#[inline]
+#[inline(always)]
 pub(crate) fn measure_part(bytes: &[u8]) -> Option<(usize, usize)> {
     let (length, taken) = number_at(bytes)?;
     let length = usize::try_from(length).ok()?;
@@ -50,7 +54,7 @@ pub(crate) fn measure_part(bytes: &[u8]) -> Option<(usize, usize)> {
 }
 
 /// As [`take_number`], of bytes that are only looked at.
-#[inline]
+#[inline(always)]
 pub(crate) fn read_number(bytes: &mut &[u8]) -> Option<u64> {
     let (number, taken) = number_at(bytes)?;
     *bytes = &bytes[taken..];
@@ -58,7 +62,7 @@ pub(crate) fn read_number(bytes: &mut &[u8]) -> Option<u64> {
 }
 
 /// As [`take_part`], of bytes that are only looked at.
-#[inline]
+#[inline(always)]
 pub(crate) fn read_part<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = usize::try_from(read_number(bytes)?).ok()?;
     bytes.split_off(..length)

@@ -21,8 +21,8 @@ use super::call::{Call, Draw, Outcome, SYNTAX_ERROR, Scan, count_of};
 use super::fields::Field;
 use super::keys::PACKED_MAX;
 use super::pages::{Desk, Opened, paged, whole};
-use super::part::{measure_part, part_bytes, put_part, take_part};
-use super::tree::{Entry, Tree};
+use super::part::{measure_part, part_bytes, put_part, read_part, take_part};
+use super::tree::{Entry, Spot, Tree, cmp_numbered};
 use super::value::{Data, Form, within_data};
 
 pub(crate) use combine::{zdiff, zdiffstore, zinter, zintercard, zinterstore, zunion, zunionstore};
@@ -92,7 +92,7 @@ impl Entry for Scored {
         Some((score, take_part(bytes)?))
     }
 
-    #[inline]
+    #[inline(always)]
     fn measure(bytes: &[u8]) -> Option<(usize, usize)> {
         let (taken, length) = measure_part(bytes.get(size_of::<f64>()..)?)?;
         Some((
@@ -109,13 +109,13 @@ impl Entry for Scored {
         mark_of(self.0, &self.1)
     }
 
-    fn cmp_mark(&self, mut mark: &[u8]) -> Ordering {
-        let score = mark_of_score(self.0);
-        match mark.try_get_u64() {
-            Ok(other) => score.cmp(&other).then_with(|| self.1[..].cmp(mark)),
-            // A part of one.
-            Err(_) => score.to_be_bytes()[..].cmp(mark),
-        }
+    fn cmp_written(mut bytes: &[u8], mark: &[u8]) -> Option<Ordering> {
+        let score = mark_of_score(bytes.try_get_f64_le().ok()?);
+        Some(cmp_numbered(score, read_part(&mut bytes)?, mark))
+    }
+
+    fn cmp_mark(&self, mark: &[u8]) -> Ordering {
+        cmp_numbered(mark_of_score(self.0), &self.1, mark)
     }
 }
 
@@ -235,8 +235,17 @@ impl SortedSet {
         }
     }
 
-    /// Puts a member in its place; `old` is its score now.
-    fn set(&mut self, member: &Bytes, old: Option<f64>, score: f64) {
+    /// The score of a member that may get another, and where it belongs in a stored index.
+    fn seek(&mut self, member: &[u8]) -> (Option<f64>, Option<Spot<Field>>) {
+        let Index::Tree(index) = &self.index else {
+            return (self.score(member), None);
+        };
+        let spot = index.seek(&Field::mark_of(member));
+        (spot.entry.as_ref().map(score_in), Some(spot))
+    }
+
+    /// Puts a member in its place that was just sought; `old` is its score now.
+    fn set(&mut self, member: &Bytes, old: Option<f64>, spot: Option<Spot<Field>>, score: f64) {
         if let Some(old) = old {
             self.remove_entry(member, old);
         }
@@ -244,7 +253,9 @@ impl SortedSet {
         match &mut self.index {
             Index::None(_) => {}
             Index::Map(index) => drop(index.insert(member.clone(), score)),
-            Index::Tree(index) => drop(index.put(field(score, member))),
+            Index::Tree(index) => {
+                drop(spot.and_then(|spot| index.put_at(spot, field(score, member))))
+            }
         }
     }
 
@@ -397,7 +408,7 @@ fn add(call: &mut Call<'_>, conditions: Conditions, at: usize) -> Outcome {
     let (mut added, mut updated, mut latest) = (0, 0, None);
     for (score, pair) in scores.into_iter().zip(words.chunks_exact(2)) {
         let member = &pair[1];
-        let old = set.score(member);
+        let (old, spot) = set.seek(member);
         let new = match (conditions.increases, old) {
             (true, Some(old)) => old + score,
             _ => score,
@@ -410,7 +421,7 @@ fn add(call: &mut Call<'_>, conditions: Conditions, at: usize) -> Outcome {
         }
         latest = Some(new);
         if old != Some(new) {
-            set.set(member, old, new);
+            set.set(member, old, spot, new);
             added += usize::from(old.is_none());
             updated += usize::from(old.is_some());
         }

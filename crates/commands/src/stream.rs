@@ -28,9 +28,9 @@ pub(crate) use self::groups::{xack, xautoclaim, xclaim, xgroup, xpending, xreadg
 pub(crate) use self::info::xinfo;
 use super::pages::{Desk, Opened, Shelf, paged, whole};
 use super::part::{
-    measure_part, number_at, part_bytes, put_number, put_part, take_number, take_part,
+    measure_part, number_at, part_bytes, put_number, put_part, read_number, take_number, take_part,
 };
-use super::tree::{Entry, Tree};
+use super::tree::{Entry, Tree, cmp_numbered};
 use super::value::{Data, Form, within_data};
 
 /// Bytes of the numbers that belong to an entry, a consumer or what it has not acknowledged.
@@ -152,6 +152,11 @@ impl Entry for StreamEntry {
     fn bytes(&self) -> usize {
         let parts = self.1.iter().map(|part| part_bytes(part.len()));
         NUMBERS_BYTES + parts.sum::<usize>()
+    }
+
+    fn cmp_written(mut bytes: &[u8], mark: &[u8]) -> Option<std::cmp::Ordering> {
+        let (ms, seq) = (read_number(&mut bytes)?, read_number(&mut bytes)?);
+        Some(cmp_numbered(ms, &seq.to_be_bytes(), mark))
     }
 
     fn mark(&self) -> Bytes {
@@ -408,8 +413,9 @@ impl Stream {
 
     /// How many entries a group has before it, if that can be told.
     fn lag(&self, group: &Group) -> Option<i64> {
-        if self.added == 0 {
-            return Some(0);
+        // All that is left lies before it, whatever was trimmed away unread.
+        if self.entries.is_empty() || group.last.max(self.greatest_deleted) < self.first() {
+            return Some(self.entries.len() as i64);
         }
         let read = group.read.filter(|_| !self.has_gaps_behind(group.last));
         let read = read.or_else(|| self.count_to(group.last));

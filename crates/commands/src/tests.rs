@@ -635,6 +635,20 @@ fn a_key_that_was_written_since_it_was_chosen_is_not_evicted() {
 }
 
 #[test]
+fn what_was_trimmed_away_unread_is_no_lag() {
+    let mut bench = Bench::default();
+    bench.run(&split("XGROUP CREATE x g 0 MKSTREAM ENTRIESREAD 0"));
+    for _ in 0..5 {
+        bench.run(&split("XADD x MAXLEN 2 * a b"));
+    }
+    for lag in [2, 1, 0] {
+        let groups = show(&bench.run(&split("XINFO GROUPS x")));
+        assert!(groups.contains(&format!(r#""lag":{lag}"#)), "{groups}");
+        bench.run(&split("XREADGROUP GROUP g c COUNT 1 STREAMS x >"));
+    }
+}
+
+#[test]
 fn what_redis_7_2_does_otherwise_than_earlier_ones() {
     check(
         r#"XGROUP CREATE x g 0 MKSTREAM -> OK

@@ -37,7 +37,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use entries::Entries;
 use late::{Change, Late};
-use seek::{Spot, Written};
+pub(crate) use seek::Spot;
+use seek::Written;
 
 use super::pages::{Home, Shelf};
 use super::part::{put_number, put_part};
@@ -76,9 +77,20 @@ pub(crate) trait Entry: Clone + std::fmt::Debug {
     /// where they lie as they were put.
     fn mark(&self) -> Bytes;
 
+    /// Compares the mark of the entry that is written at the beginning of these bytes.
+    fn cmp_written(bytes: &[u8], mark: &[u8]) -> Option<Ordering>;
+
     /// Compares its mark.
     fn cmp_mark(&self, mark: &[u8]) -> Ordering {
         self.mark()[..].cmp(mark)
+    }
+}
+
+/// Compares a mark that is a number with a name behind it. The other one may be a part of a number.
+pub(crate) fn cmp_numbered(number: u64, name: &[u8], mut mark: &[u8]) -> Ordering {
+    match mark.try_get_u64() {
+        Ok(other) => number.cmp(&other).then_with(|| name.cmp(mark)),
+        Err(_) => number.to_be_bytes()[..].cmp(mark),
     }
 }
 
@@ -479,12 +491,12 @@ impl<E: Entry> Tree<E> {
 
     /// How many entries lie before a mark.
     pub(crate) fn count_before(&self, mark: &[u8]) -> usize {
-        self.top.seek(&self.pages, mark).place
+        self.seek(mark).place
     }
 
     /// The entry with a mark, and its place.
     pub(crate) fn find(&self, mark: &[u8]) -> Option<(usize, E)> {
-        let Spot { place, entry } = self.top.seek(&self.pages, mark);
+        let Spot { place, entry } = self.seek(mark);
         Some((place, entry?))
     }
 
@@ -495,13 +507,23 @@ impl<E: Entry> Tree<E> {
 
     /// Puts an entry where it belongs; returns the one with the same mark, if there was one.
     pub(crate) fn put(&mut self, entry: E) -> Option<E> {
-        let Spot { place, entry: old } = self.top.seek(&self.pages, &entry.mark());
-        let change = match old.as_ref().map(E::bytes) {
+        let spot = self.seek(&entry.mark());
+        self.put_at(spot, entry)
+    }
+
+    /// Where a mark belongs, until the tree is changed.
+    pub(crate) fn seek(&self, mark: &[u8]) -> Spot<E> {
+        self.top.seek(&self.pages, mark)
+    }
+
+    /// As [`Tree::put`], for whoever has just sought its mark.
+    pub(crate) fn put_at(&mut self, spot: Spot<E>, entry: E) -> Option<E> {
+        let change = match spot.entry.as_ref().map(E::bytes) {
             Some(bytes) => Change::Replace { bytes, entry },
             None => Change::Insert(entry),
         };
-        self.change(place, &change);
-        old
+        self.change(spot.place, &change);
+        spot.entry
     }
 
     /// Removes the entry with a mark; whether there was one.

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mds_commands::PageCache;
 pub use mds_commands::{Change, Events};
 use mds_protocol::Placement;
 use mds_protocol::strings::Reply;
@@ -348,6 +349,11 @@ pub trait Submit {
     /// Passes a message on to the clients of other nodes that listen, if they can be reached.
     fn publish(&mut self, message: Publish) {
         drop(message);
+    }
+
+    /// Pages of long collections that this node has at hand.
+    fn pages(&self) -> Option<&PageCache> {
+        None
     }
 
     /// Keys that this node has evicted from databases with a bound.

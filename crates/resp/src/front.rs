@@ -279,7 +279,10 @@ impl RespFront {
                 self.reply_now(now, key, Reply::OK);
             }
             Action::Errand(errand, after) => self.begin_errand(key, errand, after),
-            Action::Run(job) => {
+            Action::Run(mut job) => {
+                if let Job::Snapshot(snapshot) = &mut *job {
+                    snapshot.pages = core.pages().cloned();
+                }
                 self.shared.blocked += usize::from(job.waits());
                 match job.keys() {
                     Some((keys, access)) => conn.hazards.enter(keys, access),

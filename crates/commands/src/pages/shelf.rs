@@ -66,6 +66,12 @@ impl PageCache {
     }
 }
 
+impl std::fmt::Debug for PageCache {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} pages", self.0.lock().len())
+    }
+}
+
 /// The pages at hand, and those that were asked for in vain.
 #[derive(Clone, Default)]
 pub(crate) struct Shelf(Rc<RefCell<Pages>>);

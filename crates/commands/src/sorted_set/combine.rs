@@ -111,10 +111,20 @@ fn combined(
     }
     // By member: the score, and in how many sets it was so far.
     let mut result: IndexMap<Bytes, (f64, usize)> = IndexMap::new();
-    for (place, (set, weight)) in sets.into_iter().zip(&weights).enumerate() {
+    let mut sets: Vec<_> = sets.into_iter().zip(weights).collect();
+    if operation != Operation::Difference {
+        // As Redis does: the last digits of a sum depend on its order.
+        sets.sort_by_key(|(set, _)| set.len());
+    }
+    for (place, (set, weight)) in sets.into_iter().enumerate() {
         for (member, score) in set {
             let product = score * weight;
-            let score = if product.is_nan() { 0.0 } else { product };
+            let is_first_or_union = place == 0 || operation == Operation::Union;
+            let score = if product.is_nan() && is_first_or_union {
+                0.0
+            } else {
+                product
+            };
             match (operation, result.get_mut(&member)) {
                 (Operation::Difference, Some(_)) => drop(result.swap_remove(&member)),
                 (_, Some((sum, sets))) => (*sum, *sets) = (aggregate.of(*sum, score), *sets + 1),

@@ -232,11 +232,13 @@ fn range(call: &mut Call<'_>, is_reversed: bool) -> Outcome {
         bound(call.word(first), false)?,
         bound(call.word(last), true)?,
     );
-    let count = match call.len() {
-        4 => usize::MAX,
-        6 if call.is(4, "COUNT") => usize::try_from(call.integer(5)?).unwrap_or(0),
-        _ => return Err(SYNTAX_ERROR.into()),
-    };
+    let mut count = usize::MAX;
+    for at in (4..call.len()).step_by(2) {
+        if !call.is(at, "COUNT") || at + 1 == call.len() {
+            return Err(SYNTAX_ERROR.into());
+        }
+        count = usize::try_from(call.integer(at + 1)?).unwrap_or(0);
+    }
     let Some(stream) = call.see::<Stream>(1)? else {
         return Ok(Reply::Array(Vec::new()));
     };

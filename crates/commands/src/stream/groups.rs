@@ -202,7 +202,9 @@ fn deliver(
     let mut replies = Vec::with_capacity(entries.len());
     for (id, fields) in entries {
         group.read = match group.read {
-            Some(read) if !stream.has_gaps_behind(id) => Some(read + 1),
+            Some(read) if group.last >= stream.first() && !stream.has_gaps_behind(group.last) => {
+                Some(read + 1)
+            }
             read if stream.added == 0 => read,
             _ => stream.count_to(id),
         };

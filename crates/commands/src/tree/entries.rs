@@ -12,7 +12,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::Entry;
 
 /// Bytes of an entry, as a rule.
-const USUAL_BYTES: usize = 16;
+pub(super) const USUAL_BYTES: usize = 16;
 
 /// See the module's chapter.
 #[derive(Clone, Debug)]

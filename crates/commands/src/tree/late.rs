@@ -115,12 +115,12 @@ impl Late {
     }
 }
 
-/// Which [`Change`] it is.
+/// Which [`Change`] it is, and by how much it moves the entries behind it.
 #[derive(Clone, Copy)]
 pub(super) enum Kind {
-    Insert,
-    Remove,
-    Replace,
+    Insert = 1,
+    Remove = -1,
+    Replace = 0,
 }
 
 /// A change whose entry was not decoded.

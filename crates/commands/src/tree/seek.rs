@@ -9,6 +9,7 @@ use std::cmp::Ordering;
 
 use bytes::{Buf, Bytes};
 
+use super::entries::USUAL_BYTES;
 use super::late::{Kind, Skimmed, skim};
 use super::{Entry, FORK, FORK_WITH_LATE, LEAF, Link, Node, Pages};
 use crate::part::{read_number, read_part};
@@ -20,11 +21,11 @@ const SKIMMED_BYTES_MAX: usize = 16 * 1024;
 const DEPTH_MAX: usize = 64;
 
 /// Where a mark belongs.
-pub(super) struct Spot<E> {
+pub(crate) struct Spot<E> {
     /// How many entries lie before it.
     pub(super) place: usize,
     /// The entry that has it.
-    pub(super) entry: Option<E>,
+    pub(crate) entry: Option<E>,
 }
 
 impl<E: Entry> Spot<E> {
@@ -42,20 +43,19 @@ impl<E: Entry> Spot<E> {
     fn follow(&mut self, late: &[u8], mark: &[u8]) {
         prefetch(late);
         for Skimmed { place, kind, entry } in skim::<E>(late) {
-            let entry = || E::take(&mut Bytes::copy_from_slice(entry));
-            match (place.cmp(&self.place), kind) {
-                (Ordering::Greater, _) | (Ordering::Less, Kind::Replace) => {}
-                (Ordering::Less, Kind::Insert) => self.place = self.place.saturating_add(1),
-                (Ordering::Less, Kind::Remove) => self.place -= 1,
-                (Ordering::Equal, Kind::Remove) => self.entry = None,
-                (Ordering::Equal, Kind::Insert | Kind::Replace) => {
-                    let entry = entry();
-                    match entry.as_ref().map(|entry| entry.cmp_mark(mark)) {
-                        Some(Ordering::Less) => self.place += 1,
-                        Some(Ordering::Equal) => self.entry = entry,
-                        Some(Ordering::Greater) | None => {}
-                    }
+            if place != self.place {
+                // Without a branch: no processor foresees on which side a change lies.
+                let step = kind as isize * isize::from(place < self.place);
+                self.place = self.place.wrapping_add_signed(step);
+                continue;
+            }
+            match (kind, E::cmp_written(entry, mark)) {
+                (Kind::Remove, _) => self.entry = None,
+                (_, Some(Ordering::Less)) => self.place += 1,
+                (_, Some(Ordering::Equal)) => {
+                    self.entry = E::take(&mut Bytes::copy_from_slice(entry))
                 }
+                (_, Some(Ordering::Greater) | None) => {}
             }
         }
     }
@@ -144,16 +144,17 @@ fn in_page<E: Entry>(pages: &Pages, page: &Bytes, mark: &[u8], depth: usize) -> 
 
 fn in_leaf<E: Entry>(page: &Bytes, mark: &[u8]) -> Option<Spot<E>> {
     prefetch(page);
-    let (mut starts, mut start) = (Vec::with_capacity(128), 1);
+    let (mut starts, mut start) = (Vec::with_capacity(page.len() / USUAL_BYTES), 1);
     while start < page.len() {
-        starts.push(start);
+        starts.push(start as u32);
         start += E::measure(&page[start..])?.0;
     }
-    let at = |start: &usize| E::take(&mut page.slice(*start..));
-    let is_before = |start: &usize| at(start).is_some_and(|one| one.cmp_mark(mark).is_lt());
-    let place = starts.partition_point(is_before);
-    let entry = starts.get(place).and_then(at);
-    let entry = entry.filter(|one| one.cmp_mark(mark).is_eq());
+    let order = |start: &u32| E::cmp_written(&page[*start as usize..], mark);
+    let place = starts.partition_point(|start| order(start) == Some(Ordering::Less));
+    let start = starts
+        .get(place)
+        .filter(|start| order(start) == Some(Ordering::Equal));
+    let entry = start.and_then(|start| E::take(&mut page.slice(*start as usize..)));
     Some(Spot { place, entry })
 }
 

@@ -134,7 +134,7 @@ use tests::trio;
 /// An epoch this far behind the present one is closed: no client's write of it is taken any more.
 pub const CLOSED_BEHIND: u64 = 2;
 
-/// Pages of long collections that are kept for the next votes: a million and a half fields of 40
+/// Pages of long collections that are kept for votes and reads: a million and a half fields of 40
 /// bytes. Others are read from this node's replica.
 const PAGE_CACHE_BYTES_MAX: usize = 96 * 1024 * 1024;
 

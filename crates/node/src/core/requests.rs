@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_cluster::ClusterView;
-use mds_commands::Events;
+use mds_commands::{Events, PageCache};
 use mds_protocol::Placement;
 use mds_types::NodeId;
 use mds_types::limits::KEY_BYTES_MAX;
@@ -63,6 +63,10 @@ impl Submit for Core {
 
     fn serves(&self, node: NodeId) -> bool {
         self.is_fit(node)
+    }
+
+    fn pages(&self) -> Option<&PageCache> {
+        Some(&self.pages)
     }
 
     fn evicted_keys(&self) -> u64 {

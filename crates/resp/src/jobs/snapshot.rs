@@ -7,19 +7,20 @@
 //! for these.
 //!
 //! Long collections lie in pages, of which only some are needed: these are read when the command
-//! has asked for them. One replica is enough for that, since what leads to a page knows its hash.
-//! One that does not belong to what was read of its collection is of another moment, or that
-//! replica has missed something: then all begins anew, and from now on R replicas are asked.
+//! has asked for them, unless the node has them in its cache. One replica is enough for that, since
+//! what leads to a page knows its hash. One that does not belong to what was read of its collection
+//! is of another moment, or that replica has missed something: then all begins anew, and from now
+//! on R replicas are asked.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::{Found, Scene, is_page};
+use mds_commands::{Found, PageCache, Scene, is_page};
 use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_protocol::strings::Reply as Said;
 use mds_script::{Allowance, Command};
 use mds_types::limits::VALUE_BYTES_MAX;
-use mds_types::{Version, planted};
+use mds_types::{Body, Version, planted};
 
 use super::gather::GATHER_IN_FLIGHT_MAX;
 use super::{failed, unexpected};
@@ -33,8 +34,9 @@ pub const COMBINED_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// Rounds of reads, at most, before a vote is held.
 const ROUNDS_MAX: usize = 6;
 
-/// Whoever is overtaken by writes again, having read no more pages than these, joins their votes.
-const VOTED_PAGES_MAX: usize = 64;
+/// A command that reads no more pages than these leaves them in the cache, and joins the votes of
+/// writes that overtake it twice.
+const FEW_PAGES: usize = 64;
 
 /// One such command.
 #[derive(Debug)]
@@ -58,6 +60,8 @@ pub(crate) struct Snapshot {
     bytes: usize,
     now: Now,
     is_voted: bool,
+    /// Pages that need not be read.
+    pub(crate) pages: Option<PageCache>,
     answer: Option<Reply>,
 }
 
@@ -79,6 +83,7 @@ impl Snapshot {
             bytes: 0,
             now: Now::default(),
             is_voted: false,
+            pages: None,
             answer: None,
         }
     }
@@ -126,6 +131,9 @@ impl Snapshot {
             for (key, found) in self.keys.iter().zip(&self.found) {
                 scene.place(key.clone(), found.clone());
             }
+            if let Some(pages) = &self.pages {
+                scene.lend_from(FEW_PAGES, pages);
+            }
             let mut allowance = Allowance::BRIEF;
             let Some(said) = self
                 .command
@@ -137,7 +145,7 @@ impl Snapshot {
             let missing = scene.missing();
             if missing.is_empty() && !scene.is_torn() {
                 self.answer = Some(said.into());
-                return;
+                return self.keep_pages();
             }
             let are_pages = missing.iter().all(|key| is_page(key));
             if are_pages && !scene.is_torn() {
@@ -148,7 +156,7 @@ impl Snapshot {
             }
             let (named, pages) = self.versions.split_at(self.named);
             let is_overtaken = scene.is_torn() && pages.iter().max() > named.iter().max();
-            if is_overtaken && pages.len() <= VOTED_PAGES_MAX && self.rounds > 0 {
+            if is_overtaken && pages.len() <= FEW_PAGES && self.rounds > 0 {
                 return self.vote(wanted);
             }
             // It has looked at others too.
@@ -169,6 +177,18 @@ impl Snapshot {
         self.versions = vec![None; self.named];
         (self.next, self.bytes) = (0, 0);
         self.want_more(wanted);
+    }
+
+    fn keep_pages(&self) {
+        let read = self.keys.iter().zip(&self.found).skip(self.named);
+        let Some(cache) = self.pages.as_ref().filter(|_| read.len() <= FEW_PAGES) else {
+            return;
+        };
+        for (name, found) in read {
+            if let Some(Body::Collection(_, page)) = found.as_ref().map(|found| &found.body) {
+                cache.put(name, Some(page));
+            }
+        }
     }
 
     fn vote(&mut self, wanted: &mut Vec<(u32, Op)>) {
@@ -233,7 +253,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use mds_commands::{Sizes, Stored};
-    use mds_types::{Body, Hlc, NodeId};
+    use mds_types::{Hlc, NodeId};
 
     use super::*;
 
@@ -265,6 +285,9 @@ mod tests {
         let range = words("LRANGE k 0 -1");
         let command = Command::parse(&range).unwrap().unwrap();
         let mut job = Snapshot::new(command, vec!["k".into()], range);
+        job.pages = Some(PageCache::new(1 << 20));
+        let mut next = Snapshot::new(job.command.clone(), job.keys.clone(), job.words.clone());
+        next.pages = job.pages.clone();
         let (mut wanted, mut asked_of_one, mut asked_of_more) = (Vec::new(), 0, 0);
         job.start(Now::default(), &mut wanted);
         while let Some((part, Op::Get { key })) = wanted.pop() {
@@ -288,6 +311,10 @@ mod tests {
             job.on_done(part, Ok(read), &mut wanted);
         }
         assert!(asked_of_one > 5 && asked_of_more > 5);
+        // Whoever comes next reads the collection's record alone.
+        next.found[0] = job.found[0].clone();
+        next.end_round(&mut wanted);
+        assert_eq!(next.answer, job.answer);
         let said = job.answer.map(|answer| format!("{answer:?}")).unwrap();
         assert!(
             elements.iter().all(|element| said.contains(element)),
