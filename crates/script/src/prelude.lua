@@ -147,6 +147,38 @@ function libraries.table.sort(list, is_less)
     return sort(list, is_less)
 end
 
+-- No instruction is counted while these go through a table.
+for name in ('concat foreach foreachi maxn'):gmatch('%a+') do
+    local raw = libraries.table[name]
+    libraries.table[name] = function(list, ...)
+        if type(list) == 'table' and #list > host.instructions_per_look then
+            host.charge(#list)
+        end
+        return raw(list, ...)
+    end
+end
+
+-- Lua's own moves all places from there on, and takes the lowest 32 bits of the number: far below
+-- zero that is billions, whatever the table holds.
+local insert = libraries.table.insert
+function libraries.table.insert(list, ...)
+    local place = select('#', ...) > 1 and tonumber((...))
+    if place and not (place > -RESULTS_MAX and place < 2 ^ 31) then
+        error("bad argument #2 to 'insert' (position out of bounds)", 2)
+    elseif place and type(list) == 'table' and #list - place > host.instructions_per_look then
+        host.charge(#list - place)
+    end
+    return insert(list, ...)
+end
+
+local remove = libraries.table.remove
+function libraries.table.remove(list, ...)
+    if ... and type(list) == 'table' and #list > host.instructions_per_look then
+        host.charge(#list)
+    end
+    return remove(list, ...)
+end
+
 -- What a script sees of a library: an empty table in front of it.
 local behind = {}
 for name, library in globals.pairs(libraries) do

@@ -222,6 +222,8 @@ fn whatever_a_script_tries_it_is_stopped() {
     limit_time(clock);
     for endless in [
         "while true do end",
+        "local t = {} for i = 1, 40 do t['k' .. i] = 1 end \
+         for i = 29, 0, -1 do t[2 ^ i] = 1 end while true do table.insert(t, 1, 0) end",
         "while true do coroutine.resume(coroutine.create(function() while true do end end)) end",
         "while true do pcall(coroutine.wrap(function() while true do end end)) end",
         "local function f() for _ = 1, 2 do coroutine.resume(coroutine.create(f)) end end f()",
@@ -256,6 +258,8 @@ fn whatever_a_script_tries_it_is_stopped() {
     }
     for too_much in [
         ("return ('x'):rep(1e9)", "resulting string too large"),
+        ("table.insert({}, -2e9, 1)", "position out of bounds"),
+        ("table.insert({}, 2 ^ 31, 1)", "position out of bounds"),
         ("return (''):rep(1e9)", ""),
         (
             "return ('x'):rep(1e6):gsub('x', ('y'):rep(1e5))",

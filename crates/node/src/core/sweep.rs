@@ -416,6 +416,13 @@ mod tests {
             let refused = refused.unwrap_err().to_string();
             assert!(refused.contains("in smaller steps"), "{refused}");
         }
+        // A part of it is more than the thread of a core does itself.
+        let [first, ..] = replicas(&mut trio, "queue");
+        let remove = "LREM queue 1 job-20000-with-some-words";
+        trio.node(first).long_runs = Some(Vec::new());
+        assert!(trio.command(first, remove).is_err());
+        assert_eq!(trio.node(first).long_runs.take().unwrap().len(), 1);
+        assert_eq!(trio.command(first, remove), Ok(Reply::Integer(1)));
         let popped = trio.command(2, "RPOP queue");
         assert_eq!(popped, Ok(Reply::Bulk("job-99999-with-some-words".into())));
     }

@@ -259,7 +259,7 @@ pub(super) struct VoteOp {
     trial: Option<Box<Trial>>,
     /// Commands that it tries to answer, at most: more were too much together.
     batch_max: usize,
-    /// The first of them takes too long for this thread.
+    /// They take too long for this thread.
     is_long: bool,
     /// Pages that it has read from this node's replica.
     fetched: BTreeSet<Bytes>,
@@ -429,7 +429,7 @@ impl Core {
         let error = match &op.phase {
             Phase::Spreading { .. } => return self.end_spreading(id),
             _ if op.awaited > 0 => {
-                RequestError::Overloaded("scripts, or reads of pages, take too long")
+                RequestError::Overloaded("the commands on these keys take too long")
             }
             Phase::Asking(asking) => unavailable(asking.quorums[0].shortfall()),
             _ => unavailable(needs.shortfall(ReplicaSet::EMPTY)),

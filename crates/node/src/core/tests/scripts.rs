@@ -102,3 +102,12 @@ fn commands_that_are_left_for_the_next_vote_do_not_inherit_the_keys_that_others_
         [1, 1, 2].map(|count| Ok(Reply::Integer(count)))
     );
 }
+
+#[test]
+fn a_long_script_gets_all_of_its_time_for_a_key_that_it_has_found_absent() {
+    let long = "local n = redis.call('incr', '{t}new') for _ = 1, 3e6 do end return n";
+    assert_eq!(
+        voting().ask_for(1, eval(long, &KEYS)),
+        Ok(Reply::Integer(1))
+    );
+}

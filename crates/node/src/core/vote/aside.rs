@@ -1,5 +1,5 @@
 //! What a vote has done on other threads: reading pages from this node's own replica, and running
-//! scripts that take long. It keeps its keys meanwhile; all others go on.
+//! commands that take long. It keeps its keys meanwhile; all others go on.
 //!
 //! **Invariants**
 //!
@@ -17,7 +17,7 @@ use mds_protocol::database::client_key;
 use mds_script::Allowance;
 use mds_types::{Record, Version};
 
-use super::running::{Before, Limits, Ran, Run};
+use super::running::{Before, LENT_PAGES_MAX, Limits, Ran, Run};
 use super::{Motion, Phase};
 use crate::api::Now;
 use crate::core::exchange::ReplicaRequest;
@@ -60,6 +60,7 @@ impl LongRun {
             before: &self.before,
             limits: self.limits,
             pages: &self.pages,
+            lent_pages_max: LENT_PAGES_MAX,
         };
         let time = Duration::from_nanos(self.deadline_ns.saturating_sub(now.mono_ns) / 2);
         let ran = run.within(Allowance::full(time), Allowance::MODEST);

@@ -12,7 +12,7 @@ use mds_types::{Epoch, NodeId, Version, planted};
 
 use super::judge::{Verdict, is_page};
 use super::running::Ran;
-use super::{Asking, Phase};
+use super::{Asking, Phase, Trial};
 use crate::api::{Now, RequestError};
 use crate::core::exchange::{AskRefusal, Promises, ReplicaRequest, VoteWord};
 use crate::core::write::unavailable;
@@ -153,9 +153,12 @@ impl Core {
 
     /// Its commands need these keys too: a vote begins anew. Nobody was in its way, so it does not
     /// pause.
-    fn widen(&mut self, now: Now, id: u64, keys: Vec<Bytes>) {
+    fn widen(&mut self, now: Now, id: u64, keys: Vec<Bytes>, trial: Option<Box<Trial>>) {
         self.add_keys(id, keys);
-        if let Some(id) = self.end_try(id) {
+        if let Some(id) = self.end_try(id)
+            && let Some(Pending::Vote(op)) = self.pending.get_mut(id)
+        {
+            op.trial = trial;
             self.on_rested(now, id);
         }
     }
@@ -236,7 +239,7 @@ impl Core {
                 self.end_vote(now, id, Ok((answers, found.unwrap_or(ballot))));
             }
             Verdict::Store(made) => self.store_result(now, id, (ballot, epoch), made),
-            Verdict::Widen(keys) => self.widen(now, id, keys),
+            Verdict::Widen(keys, trial) => self.widen(now, id, keys, trial),
             Verdict::Fetch(pages) => self.fetch_pages(id, pages),
             Verdict::RunAside => self.run_aside(now, id),
             Verdict::Refuse(error) => self.single_out(now, id, error),

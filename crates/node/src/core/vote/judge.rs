@@ -16,7 +16,7 @@ use mds_types::slot::slot_of;
 use mds_types::{Body, Record, Version, planted};
 
 use super::running::{Before, LENT_PAGES_MAX, Limits, Made, Part, Ran};
-use super::{Answers, Asking, JOINT_BYTES_MAX, KEYS_MAX, Refused, VoteOp};
+use super::{Answers, Asking, JOINT_BYTES_MAX, KEYS_MAX, Refused, Trial, VoteOp};
 use crate::api::RequestError;
 use crate::core::update::Errand;
 
@@ -40,8 +40,8 @@ pub(super) enum Verdict {
     Known(Answers, Option<Version>),
     /// This is to be stored under the ballot.
     Store(Made),
-    /// Commands have asked for these keys too.
-    Widen(Vec<Bytes>),
+    /// Commands have asked for these keys too; and what they come to if nothing is there.
+    Widen(Vec<Bytes>, Option<Box<Trial>>),
     /// They have to look into these pages, which this node's replica may have.
     Fetch(Vec<Bytes>),
     /// They take too long for this thread.
@@ -144,10 +144,13 @@ impl VoteOp {
                 let Some(ran) = ran else {
                     return Verdict::RunAside;
                 };
-                if let Some(verdict) = self.lacking(&ran) {
-                    return verdict;
+                match self.lacking(&ran) {
+                    None => ran.made(&self.keys, &found),
+                    Some(Verdict::Widen(keys, _)) => {
+                        return Verdict::Widen(keys, self.trial_of(ran, &found));
+                    }
+                    Some(verdict) => return verdict,
                 }
-                ran.made(&self.keys, &found)
             }
         };
         let bytes = made.parts.iter().map(|part| match &part.body {
@@ -219,7 +222,7 @@ impl VoteOp {
         if self.keys.len() + missing.len() > KEYS_MAX {
             return refuse(&format!("a command can use {KEYS_MAX} keys, not more"));
         }
-        Some(Verdict::Widen(missing.clone()))
+        Some(Verdict::Widen(missing.clone(), None))
     }
 }
 

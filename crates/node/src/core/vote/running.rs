@@ -23,6 +23,9 @@ use crate::core::update::Deed;
 /// Pages that one run looks into without its vote being on them, at most.
 pub(super) const LENT_PAGES_MAX: usize = 16 * 1024;
 
+/// A run that looks into more, some tens of milliseconds, is for another thread.
+const LENT_HERE_MAX: usize = 2 * 1024;
+
 /// What is to be stored at a key.
 pub(super) struct Part {
     pub(super) key: usize,
@@ -71,6 +74,7 @@ pub(super) struct Run<'a> {
     pub(super) before: &'a [Before],
     pub(super) limits: Limits,
     pub(super) pages: &'a PageCache,
+    pub(super) lent_pages_max: usize,
 }
 
 /// What a run has come to. Keys are called as the cluster knows them.
@@ -165,7 +169,7 @@ impl Run<'_> {
         }
         let mut found = self.found.iter().flatten();
         if found.any(|record| is_in_pages(&record.body)) {
-            scene.lend_from(LENT_PAGES_MAX, self.pages);
+            scene.lend_from(self.lent_pages_max, self.pages);
         }
         scene
     }
@@ -208,7 +212,7 @@ impl VoteOp {
         &self.motions[..self.motions.len().min(self.batch_max)]
     }
 
-    /// Runs them on this thread. None: the first one takes too long for that.
+    /// Runs them on this thread. None: that takes too long.
     pub(super) fn run_here(
         &self,
         found: &[Option<&Record>],
@@ -227,8 +231,10 @@ impl VoteOp {
             before,
             limits,
             pages,
+            lent_pages_max: LENT_HERE_MAX,
         };
-        run.within(Allowance::BRIEF, Allowance::BRIEF)
+        let ran = run.within(Allowance::BRIEF, Allowance::BRIEF);
+        ran.filter(|ran| ran.pages_lent < LENT_HERE_MAX)
     }
 }
 

@@ -38,6 +38,25 @@ impl VoteOp {
         self.keys.len() > 1 && commands.any(Command::finds_keys)
     }
 
+    /// What to keep of a run on these records, for when the vote is on the keys that it missed.
+    pub(super) fn trial_of(&self, ran: Ran, read: &[Option<&Record>]) -> Option<Box<Trial>> {
+        let is_first =
+            self.attempts.is_empty() && self.motions.iter().all(|one| one.errand.sent.is_empty());
+        // A long script that misses a key is given less than it will get with it.
+        let was_cut_down = self.is_long && !ran.missing.iter().all(is_page);
+        if !is_first || was_cut_down || !ran.pages_wanted.is_empty() {
+            return None;
+        }
+        let read = self
+            .keys
+            .iter()
+            .cloned()
+            .zip(read.iter().copied().map(live_version));
+        let absent = ran.missing.iter().filter(|key| !is_page(key));
+        let upon = read.chain(absent.map(|key| (key.clone(), None))).collect();
+        Some(Box::new(Trial { upon, ran }))
+    }
+
     /// What its commands have come to already, if that was computed from what was found. None if
     /// their clients have heard that nothing is done: the vote goes on without them then.
     pub(super) fn foreseen(&self, found: &[Option<&Record>]) -> Option<Made> {
@@ -82,20 +101,11 @@ impl Core {
                 return Vec::new();
             }
             None => Vec::new(),
-            Some(Verdict::Widen(more)) if more.iter().all(|key| is_key(key)) => more,
+            Some(Verdict::Widen(more, _)) if more.iter().all(|key| is_key(key)) => more,
             // The vote will find out.
             Some(_) => return Vec::new(),
         };
-        if ran.pages_wanted.is_empty() && op.motions.iter().all(|one| one.errand.sent.is_empty()) {
-            let read = op
-                .keys
-                .iter()
-                .cloned()
-                .zip(known.into_iter().map(live_version));
-            let absent = more.iter().filter(|key| !is_page(key));
-            let upon = read.chain(absent.map(|key| (key.clone(), None))).collect();
-            op.trial = Some(Box::new(Trial { upon, ran }));
-        }
+        op.trial = op.trial_of(ran, &known);
         self.add_keys(id, more);
         Vec::new()
     }
