@@ -177,11 +177,19 @@ fn a_replica_that_has_settled_a_deletion_is_believed() {
 
 #[test]
 fn what_a_node_knows_of_a_collection_may_be_old() {
-    for bug in [Mutation::PageBelieved, Mutation::TrialBelieved] {
-        assert_noticed(bug, || {
-            usize::from(counted_on_old_pages() != Ok(Reply::Integer(8)))
-        });
-    }
+    assert_noticed(Mutation::PageBelieved, || {
+        usize::from(counted_on_old_pages() != Ok(Reply::Integer(8)))
+    });
+}
+
+#[test]
+fn a_key_that_a_trial_run_took_for_absent_may_be_there() {
+    assert_noticed(Mutation::TrialBelieved, || {
+        let mut trio = voting();
+        trio.put(1, "{t}found", "7").unwrap();
+        let count = eval("return redis.call('incr', '{t}found')", &KEYS);
+        usize::from(trio.ask_for(1, count) != Ok(Reply::Integer(8)))
+    });
 }
 
 #[test]
@@ -189,11 +197,14 @@ fn nobody_hears_of_what_is_not_stored_yet() {
     assert_noticed(Mutation::PublishedBeforeStored, || {
         let mut trio = voting();
         let tell = "redis.call('set', KEYS[1], 1) redis.call('publish', 'news', 1)";
-        trio.submit(1, eval(tell, &["k"]), RequestOptions::default());
+        let [first, ..] = replicas(&mut trio, "k");
+        trio.submit(first, eval(tell, &["k"]), RequestOptions::default());
+        // Its client is answered in the turn in which the result is known to be stored.
+        let mut is_answered = false;
         while trio.heard.values().all(Vec::is_empty) {
-            trio.step_for_us(200);
+            is_answered |= !trio.step_for_us(200).is_empty();
         }
-        usize::from(trio.stored("k").iter().flatten().count() < 2)
+        usize::from(!is_answered)
     });
 }
 
