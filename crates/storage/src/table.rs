@@ -7,7 +7,7 @@
 //!
 //! Point lookups go through a hash map that is never iterated. The entries of each partition are
 //! chained, so that a partition can be scanned without a second index; order is made when asked
-//! for.
+//! for ([`order`]).
 //!
 //! The epoch index needs every (epoch, key) that was *written*, not only what is current: the row
 //! of a record that is replaced by one of another epoch is therefore kept *aside*, with the rows of
@@ -16,11 +16,15 @@
 //! A record that was collected leaves an entry that is *gone*: it hides what the engine still holds
 //! of its key, until the flush removes that.
 
+mod order;
+
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hasher};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_types::{DecodeError, Epoch, Kind, PartitionId, Record, Version};
+use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::epoch_index::Leaves;
@@ -171,6 +175,8 @@ pub(crate) struct Table {
     /// these alone.
     tombstones: HashMap<PartitionId, Vec<u32>>,
     has_removals: bool,
+    /// Of the partitions that were scanned.
+    orders: Mutex<HashMap<PartitionId, Arc<order::KeyOrder>>>,
 }
 
 impl Table {
@@ -187,6 +193,7 @@ impl Table {
             epochs: None,
             tombstones: HashMap::new(),
             has_removals: false,
+            orders: Mutex::default(),
         }
     }
 
@@ -315,13 +322,18 @@ impl Table {
 
     /// The entries of a partition, in no useful order.
     pub(crate) fn partition(&self, partition: PartitionId) -> impl Iterator<Item = &Entry> {
+        self.partition_from(partition, 0)
+    }
+
+    /// The entries of a partition that came after the table had `first` entries.
+    fn partition_from(&self, partition: PartitionId, first: u32) -> impl Iterator<Item = &Entry> {
         let mut next = self
             .newest
             .get(usize::from(partition.0))
             .copied()
             .unwrap_or(NONE);
         std::iter::from_fn(move || {
-            let entry = self.entries.get(next as usize)?;
+            let entry = self.entries.get(next as usize).filter(|_| next >= first)?;
             next = entry.previous;
             Some(entry)
         })
@@ -355,26 +367,6 @@ impl Table {
             next = aside.previous_here;
             Some(&aside.written)
         })
-    }
-
-    /// The first `limit` entries of a partition behind the key `after`, in no useful order, and
-    /// whether there are more. Copies no record.
-    pub(crate) fn first(
-        &self,
-        partition: PartitionId,
-        after: Option<&[u8]>,
-        limit: usize,
-    ) -> (Vec<Entry>, bool) {
-        let mut found: Vec<&Entry> = self
-            .partition(partition)
-            .filter(|entry| after.is_none_or(|after| entry.key() > after))
-            .collect();
-        let more = found.len() > limit;
-        if more {
-            found.select_nth_unstable_by(limit, |a, b| a.key().cmp(b.key()));
-            found.truncate(limit);
-        }
-        (found.into_iter().cloned().collect(), more)
     }
 
     /// All entries, by (partition, key): the engine's order.
@@ -481,7 +473,7 @@ mod tests {
     use super::*;
     use mds_types::{Body, Hlc, NodeId};
 
-    fn put(table: &mut Table, partition: u16, key: &str, hlc: u64, epoch: u64) {
+    pub(super) fn put(table: &mut Table, partition: u16, key: &str, hlc: u64, epoch: u64) {
         let record = Record {
             key: Bytes::copy_from_slice(key.as_bytes()),
             version: Version {
@@ -497,12 +489,6 @@ mod tests {
         table.put(PartitionId(partition), &record, Bytes::from(encoded));
     }
 
-    fn keys(mut entries: Vec<Entry>) -> Vec<String> {
-        entries.sort_by(|a, b| a.key().cmp(b.key()));
-        let text = |entry: &Entry| String::from_utf8_lossy(entry.key()).into_owned();
-        entries.iter().map(text).collect()
-    }
-
     #[test]
     fn the_last_put_of_a_key_is_found_and_partitions_stay_apart() {
         let mut table = Table::new(7, 4, 99);
@@ -514,17 +500,18 @@ mod tests {
         assert_eq!(record.value().unwrap(), "b-4");
         assert!(table.get(b"c").is_none());
         let first = |partition, after, limit| {
-            let (entries, more) = table.first(PartitionId(partition), after, limit);
-            (keys(entries).concat(), more)
+            table
+                .keys(PartitionId(partition))
+                .first(after, limit)
+                .concat()
         };
-        assert_eq!(first(0, None, 10), ("ab".into(), false));
-        assert_eq!(first(0, None, 2), ("ab".into(), false));
-        assert_eq!(first(0, None, 1), ("a".into(), true));
-        assert_eq!(first(0, Some(b"a"), 10), ("b".into(), false));
-        assert_eq!(first(0, Some(b"b"), 10), (String::new(), false));
-        assert_eq!(first(1, None, 10), ("x".into(), false));
-        assert_eq!(first(2, None, 10), (String::new(), false));
-        assert_eq!(first(9, None, 10), (String::new(), false));
+        assert_eq!(first(0, None, 10), b"ab");
+        assert_eq!(first(0, None, 1), b"a");
+        assert_eq!(first(0, Some(b"a"), 10), b"b");
+        assert_eq!(first(0, Some(b"b"), 10), b"");
+        assert_eq!(first(1, None, 10), b"x");
+        assert_eq!(first(2, None, 10), b"");
+        assert_eq!(first(9, None, 10), b"");
         let sorted = table.sorted().cloned();
         let order: Vec<_> = sorted.map(|e| (e.partition.0, e.key().to_vec())).collect();
         assert_eq!(

@@ -19,6 +19,10 @@ use super::{Core, Pending};
 use crate::api::{FRONT_RESP, Now, Op, Outcome, Request, RequestError, Submit, Tag};
 use crate::wire::Publish;
 
+/// A count reads its whole partition, which may be a database of millions of keys. Unless its
+/// client says otherwise it has the time of so many requests.
+const COUNT_TIMEOUTS: u64 = 30;
+
 /// Requests as they are counted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum OpKind {
@@ -45,8 +49,11 @@ impl Submit for Core {
         if self.turns.must_wait(&request.op) {
             return self.wait_for_turn(now, request, tag);
         }
-        let deadline_ns = now.mono_ns + self.timeout_ns(request.options.timeout_ms);
-        self.resubmit(now, request, tag, deadline_ns);
+        let timeout_ns = match (&request.op, request.options.timeout_ms) {
+            (Op::Count { .. }, None) => COUNT_TIMEOUTS * self.timeout_ns(None),
+            (_, timeout_ms) => self.timeout_ns(timeout_ms),
+        };
+        self.resubmit(now, request, tag, now.mono_ns + timeout_ns);
     }
 
     fn view(&self) -> &Arc<ClusterView> {

@@ -1,10 +1,10 @@
 //! The threads that read what is not in memory.
 //!
 //! The data thread answers what it finds in memory itself. Everything else may wait for the disk,
-//! so it goes to a thread: single keys to one, clients' pages and counts to another, what
-//! verification and copying walk over to a third, so that no key waits behind a page and no client
-//! behind a walk, and the walk can give way. The answers come back through a queue and are taken in
-//! with a later turn.
+//! so it goes to a thread: single keys to one, clients' pages to another, counts to a third, what
+//! verification and copying walk over to a fourth, so that nothing waits behind what takes far
+//! longer, and the walk can give way. The answers come back through a queue and are taken in with a
+//! later turn.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -53,6 +53,7 @@ impl AnswerQueue {
 pub(super) struct ReadThreads {
     keys: Lane,
     scans: Lane,
+    counts: Lane,
     walks: Lane,
     waiting: usize,
     answers: Arc<AnswerQueue>,
@@ -94,6 +95,7 @@ impl ReadThreads {
         Ok(ReadThreads {
             keys: lane("mds-read", Box::new(Unpaced))?,
             scans: lane("mds-scan", Box::new(Unpaced))?,
+            counts: lane("mds-count", Box::new(Unpaced))?,
             walks: lane("mds-walk", Box::new(courtesy))?,
             waiting: 0,
             answers,
@@ -112,7 +114,8 @@ impl ReadThreads {
         self.waiting += 1;
         match question.1 {
             ReadQuery::Get { .. } => self.keys.next.push(question),
-            ReadQuery::Page { .. } | ReadQuery::Count { .. } => self.scans.next.push(question),
+            ReadQuery::Count { .. } => self.counts.next.push(question),
+            ReadQuery::Page { .. } => self.scans.next.push(question),
             ReadQuery::Sync(_) => self.walks.next.push(question),
         }
         Ok(())
@@ -121,7 +124,12 @@ impl ReadThreads {
     /// Sends what a turn has asked. False: a thread has ended, which it never does by itself.
     pub(super) fn send(&mut self) -> bool {
         let mut is_running = true;
-        for lane in [&mut self.keys, &mut self.scans, &mut self.walks] {
+        for lane in [
+            &mut self.keys,
+            &mut self.scans,
+            &mut self.counts,
+            &mut self.walks,
+        ] {
             if !lane.next.is_empty() {
                 is_running &= lane.questions.send(std::mem::take(&mut lane.next)).is_ok();
             }
@@ -141,7 +149,7 @@ impl ReadThreads {
         self.is_stopping.store(true, Ordering::Relaxed);
         for Lane {
             questions, thread, ..
-        } in [self.keys, self.scans, self.walks]
+        } in [self.keys, self.scans, self.counts, self.walks]
         {
             drop(questions);
             if thread.join().is_err() {

@@ -8,8 +8,7 @@
 //! **Bounds.** Each place is asked for its first few entries only. What one place gave ends at some
 //! key; if it has more, nothing can be said about keys beyond, for it may have the newest record of
 //! one of them. The least of these ends is the *horizon* of a page: up to it everything is known.
-//! Every place gives one entry at least, so the horizon is never before the first key, and a page
-//! never empty unless it is the last.
+//! The horizon is never before the first key, so each step gets further.
 //!
 //! **Order.** Tables are looked at before the engine: what is flushed in between is then seen
 //! twice, not never. No page is a snapshot, but no record in it is older than one that was visible
@@ -27,9 +26,8 @@ use crate::table::Entry;
 /// Bytes of records that [`StoreReader::scan`] reads at a time.
 const SCAN_STEP_BYTES: usize = 64 * 1024 * 1024;
 
-/// Records of each table and of the engine that [`StoreReader::count_live`] looks at in one step.
-/// More make fewer passes over the tables, and take more memory (about 100 bytes each, without
-/// values) and longer locks.
+/// Records of the tables, and of the engine, that [`StoreReader::count_live`] looks at in one step.
+/// More take more memory (about 100 bytes each, without values) and longer locks.
 const COUNT_STEP_RECORDS: usize = 4096;
 
 /// Bytes that a step of [`StoreReader::count_live`] reads from the engine, one record more at most.
@@ -109,7 +107,7 @@ impl StoreReader {
             _ => None,
         };
         // The engine was asked for nothing beyond the tables' horizon.
-        let mut more = tables.horizon.is_some() || page.more;
+        let horizon = engine_end.or(tables.horizon);
         let mut newest: BTreeMap<Bytes, Found> = tables
             .newest
             .into_iter()
@@ -126,9 +124,8 @@ impl StoreReader {
         for (key, found) in newest {
             bytes = bytes.saturating_add(found.encoded_len());
             let is_full = records.len() == limit || (bytes > bytes_max && !records.is_empty());
-            if is_full || engine_end.as_ref().is_some_and(|end| key > *end) {
-                more = true;
-                break;
+            if is_full || horizon.as_ref().is_some_and(|end| key > *end) {
+                return Ok((records, last));
             }
             match found {
                 Found::InTable(entry) if entry.gone => {}
@@ -137,7 +134,7 @@ impl StoreReader {
             }
             last = Some(key);
         }
-        Ok((records, last.filter(|_| more)))
+        Ok((records, horizon))
     }
 
     /// The first `limit` records of a partition behind the key `after`, as
@@ -259,7 +256,7 @@ impl StoreReader {
         Ok((census, end))
     }
 
-    /// Of each table the first entries behind `after`: up to `limit`, and no further than the one
+    /// Of the tables the first entries behind `after`: up to `limit`, and no further than the one
     /// with which they come to `bytes_max` bytes.
     fn table_part(
         &self,
@@ -270,43 +267,34 @@ impl StoreReader {
     ) -> TablePart {
         let (active, frozen) = {
             let tables = self.shared.tables.read();
-            let active = tables.active.first(partition, after, limit);
-            (active, tables.frozen.clone())
+            (tables.active.keys(partition), tables.frozen.clone())
         };
-        let frozen = frozen
+        let of_tables = frozen
             .iter()
-            .map(|table| table.first(partition, after, limit));
-        let mut newest = BTreeMap::new();
-        let mut horizon: Option<Bytes> = None;
-        // From old to new, so that what is newer replaces what is older.
-        for (mut entries, mut more) in frozen.chain([active]) {
-            entries.sort_unstable_by(|a, b| a.key().cmp(b.key()));
-            let kept = count_up_to(&entries, bytes_max);
-            more |= kept < entries.len();
-            entries.truncate(kept);
-            if let Some(last) = entries.last().filter(|_| more) {
-                let last = last.key_bytes();
-                horizon = Some(horizon.map_or(last.clone(), |horizon| horizon.min(last)));
+            .map(|table| table.keys(partition))
+            .chain([active]);
+        // One more tells whether they are all.
+        let firsts = of_tables.flat_map(|keys| keys.first(after, limit.saturating_add(1)));
+        let mut keys: Vec<Bytes> = firsts.collect();
+        keys.sort();
+        keys.dedup();
+        let (mut entries, mut bytes, mut horizon) = (Vec::new(), 0, None);
+        let tables = self.shared.tables.read();
+        for (index, key) in keys.iter().enumerate() {
+            // What was flushed meanwhile is with the engine.
+            if let Some(entry) = tables.get(key) {
+                bytes += entry.encoded.len();
+                entries.push((key.clone(), entry.clone()));
             }
-            newest.extend(entries.into_iter().map(|entry| (entry.key_bytes(), entry)));
+            if index + 1 >= limit || bytes >= bytes_max {
+                horizon = (index + 1 < keys.len()).then(|| key.clone());
+                break;
+            }
         }
-        if let Some(horizon) = &horizon {
-            newest.retain(|key, _| key <= horizon);
-        }
+        drop(tables);
+        let newest = entries.into_iter().collect();
         TablePart { newest, horizon }
     }
-}
-
-/// How many of these entries there are up to the one with which they come to `bytes_max` bytes.
-fn count_up_to(entries: &[Entry], bytes_max: usize) -> usize {
-    let mut bytes = 0;
-    for (index, entry) in entries.iter().enumerate() {
-        bytes += entry.encoded.len();
-        if bytes >= bytes_max {
-            return index + 1;
-        }
-    }
-    entries.len()
 }
 
 /// The engine's range behind `after`, up to and including `last` if there is one.
