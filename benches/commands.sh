@@ -5,7 +5,8 @@
 #   cargo run --release -- lab --epoch-interval-ms 900000    # in one terminal; epochs as in a real cluster
 #   benches/commands.sh    # in another; needs redis-benchmark (Debian: redis-tools)
 #
-# Environment: PORT (7101), CLIENTS (50), OPS (60000); ELEMENTS (0), which the long collections have before.
+# Environment: PORT (7101), CLIENTS (50), OPS (60000); ELEMENTS (0), which the long collections have before;
+# PIDS, the processes to count in the place of the nodes: those of a Redis and its replicas, to compare.
 set -euo pipefail
 case "${1:-}" in -h | --help) sed -n '2,9s/^# \{0,1\}//p' "$0"; exit 0 ;; esac
 port=${PORT:-7101} clients=${CLIENTS:-50} ops=${OPS:-60000} elements=${ELEMENTS:-0}

@@ -6,7 +6,8 @@
 A lab runs with BINARY. Six queues, with their default settings, push jobs through node 1 and take them from
 there, while the nodes of --kill are killed in turn, every 20 seconds, and started again. A worker that ends is
 started again too, as a service would be. Each job notes its number; at the end these are held against the numbers
-that were pushed.
+that were pushed. To see what a queue loses by itself when its connections break, give a `redis-server` as BINARY: it
+syncs each write, and is killed in the place of any node.
 
 RQ and Celery need `pip install rq 'celery[redis]'`; BullMQ its package in NODE_PATH; Sidekiq 6 and Laravel Debian's
 ruby-sidekiq, php-redis, php-illuminate-queue and php-illuminate-redis; Asynq needs Go. The programs in `queues/` are
@@ -85,7 +86,16 @@ def pushes(name: str):
     import rq
 
     queue = rq.Queue(connection=redis.Redis.from_url(f"{URL}/0"))
-    return lambda path, number: queue.enqueue("jobs.note", path, number)
+    return lambda path, number: queue.enqueue("jobs.note", path, number, job_id=f"job{number}")
+
+
+def status_in_rq(number: int) -> str:
+    """What RQ has noted of a job, and where."""
+    import redis
+
+    client, name = redis.Redis.from_url(f"{URL}/0", decode_responses=True), f"job{number}"
+    lists = [key for key in client.scan_iter(_type="list") if client.lpos(key, name) is not None]
+    return f"{client.hget(f'rq:job:{name}', 'status')} {' '.join(lists)}"
 
 
 WORKERS = {
@@ -103,7 +113,7 @@ class Queue:
     def __init__(self, name: str, home: Path) -> None:
         self.name = name
         self.ran = home / f"{name}.ran"
-        self.log = open(home / f"{name}.log", "wb")
+        self.log = open(home / f"{name}.log", "wb")  # noqa: SIM115 (closed in main)
         self.pushed: list[int] = []
         self.refused = 0
         self.is_over = threading.Event()
@@ -134,17 +144,49 @@ class Queue:
             try:
                 push(str(self.ran), number)
                 self.pushed.append(number)
-            except Exception as error:  # whatever a client library makes of it
+            except Exception as error:  # noqa: BLE001 (whatever a client library makes of it)
                 self.refused += 1
                 if self.refused <= 5:
                     print(f"{self.name}: job {number} was refused: {str(error)[:90]}", flush=True)
             time.sleep(0.1)
 
-    def counted(self) -> tuple[int, int]:
-        """Jobs that were pushed and did not run, and such that ran twice."""
+    def counted(self) -> tuple[list[int], int]:
+        """The jobs that were pushed and did not run, and how many ran twice."""
         ran = self.ran.read_text(encoding="ascii").split() if self.ran.exists() else []
         times = collections.Counter(int(number) for number in ran)
-        return sum(times[number] == 0 for number in self.pushed), sum(count > 1 for count in times.values())
+        return [number for number in self.pushed if not times[number]], sum(count > 1 for count in times.values())
+
+
+class Server:
+    """A lab, or a Redis."""
+
+    def __init__(self, binary: Path, home: Path) -> None:
+        self.is_redis, self.log = binary.name == "redis-server", home / "server.log"
+        self.binary, self.place = str(binary.absolute()), ["--dir", str(home if self.is_redis else home / "lab")]
+        self.running = self.start()
+
+    def start(self) -> subprocess.Popen[bytes]:
+        of_redis = ["--bind", "127.0.0.1", "--port", str(PORT), "--appendonly", "yes", "--appendfsync", "always"]
+        words = of_redis if self.is_redis else ["lab", "--port-offset", str(OFFSET)]
+        with open(self.log, "wb") as log:
+            return subprocess.Popen([self.binary, *words, *self.place], stdout=log, stderr=log)
+
+    def wait_until_ready(self) -> None:
+        while ("Ready to accept" if self.is_redis else "ready:") not in self.log.read_text():
+            if self.running.poll() is not None:
+                sys.exit(self.log.read_text())
+            time.sleep(0.1)
+
+    def kill_for(self, node: str, down_s: float) -> None:
+        if self.is_redis:
+            self.running.kill()
+            self.running.wait()
+            time.sleep(down_s)
+            self.running = self.start()
+            return
+        subprocess.run([self.binary, "lab", "kill-node", node, *self.place], check=True, stdout=subprocess.DEVNULL)
+        time.sleep(down_s)
+        subprocess.run([self.binary, "lab", "start-node", node, *self.place], check=True, stdout=subprocess.DEVNULL)
 
 
 def main() -> int:
@@ -155,16 +197,10 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=100)
     options = parser.parse_args()
     home = Path(tempfile.mkdtemp(prefix="mds-jobs-"))
-    lab = [str(options.binary.resolve()), "lab"]
-    place = ["--dir", str(home / "lab")]
-    with open(home / "lab.log", "wb") as log:
-        running = subprocess.Popen([*lab, *place, "--port-offset", str(OFFSET)], stdout=log, stderr=log)
+    server = Server(options.binary, home)
     queues: list[Queue] = []
     try:
-        while "ready:" not in (home / "lab.log").read_text():
-            if running.poll() is not None:
-                sys.exit((home / "lab.log").read_text())
-            time.sleep(0.1)
+        server.wait_until_ready()
         Queue.stops_at = time.monotonic() + options.seconds
         queues = [Queue(name, home) for name in options.only.split(",")]
         for node in itertools.cycle(options.kill.split(",")):
@@ -172,17 +208,17 @@ def main() -> int:
             if time.monotonic() + DOWN_S > Queue.stops_at:
                 break
             print(f"node {node} is killed", flush=True)
-            subprocess.run([*lab, "kill-node", node, *place], check=True, stdout=subprocess.DEVNULL)
-            time.sleep(DOWN_S)
-            subprocess.run([*lab, "start-node", node, *place], check=True, stdout=subprocess.DEVNULL)
+            server.kill_for(node, DOWN_S)
         until = time.monotonic() + PATIENCE_S
         while any(queue.counted()[0] for queue in queues) and time.monotonic() < until:
             time.sleep(1)
         counts = [queue.counted() for queue in queues]
         for queue, (lost, twice) in zip(queues, counts):
             pushed = len(queue.pushed)
-            print(f"{queue.name:8} {pushed} jobs, {queue.refused} refused, {lost} lost, {twice} ran twice")
-        return int(any(sum(count) for count in counts) or not all(queue.pushed for queue in queues))
+            print(f"{queue.name:8} {pushed} jobs, {queue.refused} refused, {len(lost)} lost, {twice} ran twice")
+            for number in lost if queue.name == "rq" else []:
+                print(f"  job {number}: {status_in_rq(number)}")
+        return int(any(any(count) for count in counts) or not all(queue.pushed for queue in queues))
     finally:
         Queue.stops_at = 0
         for queue in queues:
@@ -190,8 +226,8 @@ def main() -> int:
             for thread in queue.threads:
                 thread.join()
             queue.log.close()
-        running.terminate()
-        running.wait()
+        server.running.terminate()
+        server.running.wait()
         shutil.rmtree(home, ignore_errors=True)
 
 
