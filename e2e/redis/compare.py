@@ -45,6 +45,13 @@ SCRIPTS = [
     "return {redis.pcall(unpack(ARGV))}",
     "redis.setresp(3) return redis.pcall(unpack(ARGV))",
 ]
+#: What else transactions hold.
+ASIDES = [
+    *(words.split() for words in ["UNWATCH", "PUBLISH c m", "CLIENT SETNAME a", "CLIENT GETNAME", "PUBSUB NUMSUB c"]),
+    *(words.split() for words in [f"SELECT {DATABASE}", "SELECT 99", "EVALSHA 0 0", "FCALL none 0", "EVAL return 1"]),
+    ["EVAL", "redis.setresp(3) return {true, false, {big_number = '12'}}", "0"],
+    ["EVAL", "return {true, false, {verbatim_string = {format = 'md', string = 'x'}}}", "0"],
+]
 #: How Redis lays a stream out in memory.
 LAYOUT = re.compile(rb"(radix-tree-\w+\r\n:)\d+")
 
@@ -105,7 +112,9 @@ def step(known: list[str], lot: random.Random) -> list[Command]:
     template = lot.choice(known)
     command, way = draw(template, lot), lot.randrange(10)
     if way == 0:
-        return [Command(["MULTI"]), command, draw(template, lot), Command(["EXEC"], command.is_unordered)]
+        queued = [command, draw(template, lot), *(Command(words) for words in lot.sample(ASIDES, lot.randint(0, 2)))]
+        lot.shuffle(queued)
+        return [Command(["MULTI"]), *queued, Command(["EXEC"], command.is_unordered)]
     if way == 1:
         script = lot.choice(SCRIPTS)
         # Maps are tables there, whose order is Lua's own.

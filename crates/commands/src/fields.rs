@@ -211,7 +211,7 @@ impl Fields {
                 }
                 removed.is_some()
             }
-            Fields::Many(tree) => tree.take_out(&Field::mark_of(name)),
+            Fields::Many(tree) => tree.take_out(&Field::mark_of(name)).is_some(),
         }
     }
 

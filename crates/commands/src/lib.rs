@@ -59,7 +59,7 @@ pub use dump::{dump_of_libraries, libraries_of_dump};
 pub use events::{Change, Events};
 pub use eviction::Eviction;
 pub use keys::{Wait, type_name};
-pub use pages::{PAGES_FROM, PageCache, Sizes, Sweep, TreeName, is_in_pages, is_page};
+pub use pages::{Litter, PAGES_FROM, PageCache, Sizes, Sweep, TreeName, is_in_pages, is_page};
 pub use scene::{Found, Published, Scene, Stored};
 pub use show::{Elements, bytes_in_pages, elements};
 pub use sort::check_sorted_slots;

@@ -11,6 +11,7 @@
 //!          1 | trees 1 | name 20 | tag 2 | next page 8 | owner 8 ... | what only its type knows
 //! page     00 p { tag 2 } name 20 | number 8   ->  a part of that tree
 //!          ... number 0                        ->  the key of the collection that owns it
+//!          ... numbers beyond 2^63             ->  numbers of pages that are litter
 //! ```
 //!
 //! **Invariants**
@@ -23,6 +24,7 @@
 //!    expired record that names it goes before the first page does: a clock that is set back would
 //!    find the collection damaged.
 
+mod litter;
 mod shelf;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -31,6 +33,8 @@ use mds_types::{Body, Collection, Hlc, NodeId, Version, planted};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Scene;
+pub(crate) use litter::Dropped;
+pub use litter::Litter;
 pub use shelf::PageCache;
 pub(crate) use shelf::Shelf;
 
@@ -48,6 +52,9 @@ const PAGE_NAME_BYTES: usize = PAGES_FROM.len() + TAG_BYTES + 1 + NAME_BYTES + N
 
 /// Such a name.
 pub(crate) type PageName = [u8; PAGE_NAME_BYTES];
+
+/// Trees of one collection, at most.
+pub(crate) const HOMES_MAX: usize = u8::MAX as usize;
 
 /// The page that says whom a tree belongs to.
 const OWNER: u64 = 0;
@@ -161,15 +168,16 @@ impl TreeName {
 
     /// The page that says who owns it.
     pub fn owner_page(&self) -> Bytes {
-        let mut name = BytesMut::with_capacity(PAGE_NAME_BYTES);
-        name.put_slice(&self.0);
-        name.put_u64(OWNER);
-        name.freeze()
+        self.page(OWNER)
     }
 
     /// Behind the names of its pages, and before those of others.
     pub fn end(&self) -> Bytes {
-        [&self.0[..], &[u8::MAX; NUMBER_BYTES]].concat().into()
+        self.page(u64::MAX)
+    }
+
+    fn page(&self, number: u64) -> Bytes {
+        [&self.0[..], &number.to_be_bytes()].concat().into()
     }
 
     /// Whether this is a record's collection, and it has the tree.
@@ -274,6 +282,8 @@ pub(crate) fn paged(homes: &[&Home]) -> BytesMut {
 pub(crate) struct Desk<'a> {
     pub(crate) key: &'a Bytes,
     pub(crate) sizes: Sizes,
+    /// What groups of a stream have not acknowledged may go into pages.
+    pub(crate) pages_pending: bool,
     /// No value becomes longer.
     pub(crate) bytes_max: usize,
     /// What trees are named after that are made now, and how many were.

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use indexmap::IndexMap;
 use mds_protocol::strings::Reply;
 use mds_types::random::SplitMix64;
-use mds_types::{Body, Collection, Record, Version};
+use mds_types::{Body, Collection, FeatureLevel, Record, Version};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::call::Call;
@@ -113,6 +113,7 @@ pub struct Scene {
     random: SplitMix64,
     shelf: Shelf,
     sizes: Sizes,
+    level: FeatureLevel,
     vote: Version,
     /// Trees were named after it.
     names_trees: bool,
@@ -143,6 +144,7 @@ impl Scene {
             random: SplitMix64::new(seed),
             shelf: Shelf::default(),
             sizes: Sizes::default(),
+            level: FeatureLevel::KNOWN,
             vote: Version::default(),
             names_trees: false,
             teller: Teller::default(),
@@ -153,6 +155,16 @@ impl Scene {
     /// long collections are cut.
     pub fn set_vote(&mut self, name: Version, sizes: Sizes) {
         (self.vote, self.sizes) = (name, sizes);
+    }
+
+    /// What is stored or answered has to be understood by nodes that know no more than this.
+    pub fn set_level(&mut self, level: FeatureLevel) {
+        self.level = level;
+    }
+
+    /// What all nodes know.
+    pub fn level(&self) -> FeatureLevel {
+        self.level
     }
 
     /// Puts a key here, by the name that commands have for it.
@@ -241,6 +253,7 @@ impl Scene {
             value.data.close(&mut Desk {
                 key,
                 sizes: self.sizes,
+                pages_pending: self.level >= FeatureLevel::PENDING_PAGES,
                 bytes_max: self.bytes_max,
                 vote: self.vote,
                 trees: &mut trees,
@@ -296,6 +309,13 @@ impl Scene {
     pub fn version(&self, key: &[u8]) -> Option<Version> {
         let cell = self.cells.get(key)?;
         cell.version.filter(|_| cell.value.is_some())
+    }
+
+    /// Whether nothing is at a key, and nothing has been since its record had this version, or
+    /// since it had none. A tombstone that was collected cannot tell.
+    pub fn is_absent_since(&self, key: &[u8], version: Option<Version>) -> bool {
+        let cell = self.cells.get(key);
+        cell.is_none_or(|cell| cell.value.is_none() && !cell.is_changed && cell.version <= version)
     }
 
     /// The keys that were put here or asked for, without pages.

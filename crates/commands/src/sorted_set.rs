@@ -135,9 +135,8 @@ impl Form for SortedSet {
     within_data!(SortedSet entries);
 
     fn decode(mut opened: Opened) -> Option<SortedSet> {
-        if let Some(members) = opened.homes.pop() {
-            let top = take_part(&mut opened.bytes)?;
-            let index = Tree::take_top(members, top, opened.shelf.clone())?;
+        if !opened.homes.is_empty() {
+            let index = Tree::take_top_as_part(&mut opened)?;
             let entries = Tree::take_top(opened.homes.pop()?, opened.bytes, opened.shelf)?;
             return Some(SortedSet {
                 entries,
@@ -182,9 +181,7 @@ impl Form for SortedSet {
             .chain(index.home())
             .collect();
         let mut out = paged(&homes);
-        let mut top = BytesMut::new();
-        index.put_top(&mut top);
-        put_part(&mut out, &top);
+        index.put_top_as_part(&mut out);
         self.entries.put_top(&mut out);
         out.freeze()
     }
@@ -289,6 +286,16 @@ impl SortedSet {
             self.forget(member);
         }
         taken
+    }
+
+    /// Removes entries, by their places. Where fewer stay than go, these get a new index.
+    fn cut(&mut self, places: std::ops::Range<usize>) {
+        if places.len() > self.entries.len() / 2 {
+            self.entries.cut(places);
+            self.index = Index::default();
+        } else {
+            self.take(places);
+        }
     }
 
     pub(crate) fn entries(&self) -> impl DoubleEndedIterator<Item = &Scored> {

@@ -6,17 +6,20 @@
 //! group     name | last id | read + 1  0: not known
 //!           | consumers | pending
 //! consumer  name | seen ms | active ms + 1
-//! pending   id | place of the consumer | delivered ms | deliveries
 //! ```
 //!
 //! Several of anything but entries stand behind their number. Numbers are written as the lengths of
 //! parts are, an id as two of them. A stream without entries is one all the same.
+//! [`pending`] has a chapter of its own. The homes of trees are named in the opposite order of
+//! their tops.
 
 pub(crate) mod dumped;
 mod entries;
 mod groups;
 mod info;
+mod pending;
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -26,7 +29,8 @@ use mds_types::{Body, Collection};
 pub(crate) use self::entries::{xadd, xdel, xlen, xrange, xread, xrevrange, xsetid, xtrim};
 pub(crate) use self::groups::{xack, xautoclaim, xclaim, xgroup, xpending, xreadgroup};
 pub(crate) use self::info::xinfo;
-use super::pages::{Desk, Opened, Shelf, paged, whole};
+use self::pending::{Pending, PendingList};
+use super::pages::{Desk, HOMES_MAX, Opened, Shelf, paged, whole};
 use super::part::{
     measure_part, number_at, part_bytes, put_number, put_part, read_number, take_number, take_part,
 };
@@ -88,6 +92,16 @@ impl Id {
         mark.put_u64(self.ms);
         mark.put_u64(self.seq);
         mark.freeze()
+    }
+
+    fn cmp_mark(self, mark: &[u8]) -> Ordering {
+        cmp_numbered(self.ms, &self.seq.to_be_bytes(), mark)
+    }
+
+    /// Compares the id that is written at the beginning of these bytes.
+    fn cmp_written(mut bytes: &[u8], mark: &[u8]) -> Option<Ordering> {
+        let (ms, seq) = (read_number(&mut bytes)?, read_number(&mut bytes)?);
+        Some(Id { ms, seq }.cmp_mark(mark))
     }
 
     fn reply(self) -> Reply {
@@ -154,9 +168,12 @@ impl Entry for StreamEntry {
         NUMBERS_BYTES + parts.sum::<usize>()
     }
 
-    fn cmp_written(mut bytes: &[u8], mark: &[u8]) -> Option<std::cmp::Ordering> {
-        let (ms, seq) = (read_number(&mut bytes)?, read_number(&mut bytes)?);
-        Some(cmp_numbered(ms, &seq.to_be_bytes(), mark))
+    fn cmp_written(bytes: &[u8], mark: &[u8]) -> Option<Ordering> {
+        Id::cmp_written(bytes, mark)
+    }
+
+    fn cmp_mark(&self, mark: &[u8]) -> Ordering {
+        self.0.cmp_mark(mark)
     }
 
     fn mark(&self) -> Bytes {
@@ -184,7 +201,7 @@ struct Group {
     /// How many entries there were up to that one, if it is known.
     read: Option<u64>,
     consumers: BTreeMap<Bytes, Consumer>,
-    pending: BTreeMap<Id, Pending>,
+    pending: PendingList,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -192,14 +209,6 @@ struct Consumer {
     seen_ms: u64,
     /// When it got something last.
     active_ms: Option<u64>,
-}
-
-/// An entry that was delivered and not acknowledged.
-#[derive(Clone, Debug)]
-struct Pending {
-    consumer: Bytes,
-    delivered_ms: u64,
-    deliveries: u64,
 }
 
 fn entry_reply(id: Id, fields: &[Bytes]) -> Reply {
@@ -230,8 +239,8 @@ impl Form for Stream {
             ..Stream::default()
         };
         for _ in 0..take_number(bytes)? {
-            let name = take_part(bytes)?;
-            stream.groups.insert(name, Group::take(bytes)?);
+            let name = take_part(&mut opened.bytes)?;
+            stream.groups.insert(name, Group::take(&mut opened)?);
         }
         stream.entries = match opened.homes.pop() {
             Some(home) => Tree::take_top(home, opened.bytes, opened.shelf)?,
@@ -242,9 +251,13 @@ impl Form for Stream {
 
     fn encode(&mut self, desk: &mut Desk<'_>) -> Bytes {
         let is_whole = self.entries.pack(desk);
-        let mut out = match is_whole {
+        self.pack_groups(desk);
+        let of_groups = self.groups.values().flat_map(|group| group.pending.homes());
+        let mut homes: Vec<_> = of_groups.chain(self.entries.home()).collect();
+        homes.reverse();
+        let mut out = match homes.is_empty() {
             true => whole(self.bytes()),
-            false => paged(self.entries.home().as_slice()),
+            false => paged(&homes),
         };
         self.last.put(&mut out);
         put_number(&mut out, self.added);
@@ -263,6 +276,9 @@ impl Form for Stream {
 
     fn detach(&mut self) {
         self.entries.detach();
+        for group in self.groups.values_mut() {
+            group.pending.detach();
+        }
     }
 
     fn is_empty(&self) -> bool {
@@ -284,26 +300,17 @@ impl Group {
         self.last.put(out);
         put_number(out, self.read.map_or(0, |read| read.saturating_add(1)));
         put_number(out, self.consumers.len() as u64);
-        let mut places = BTreeMap::new();
-        for (place, (name, consumer)) in self.consumers.iter().enumerate() {
-            places.insert(name, place as u64);
+        for (name, consumer) in &self.consumers {
             put_part(out, name);
             put_number(out, consumer.seen_ms);
             put_number(out, consumer.active_ms.map_or(0, |ms| ms.saturating_add(1)));
         }
-        put_number(out, self.pending.len() as u64);
-        for (id, pending) in &self.pending {
-            id.put(out);
-            put_number(
-                out,
-                places.get(&pending.consumer).copied().unwrap_or_default(),
-            );
-            put_number(out, pending.delivered_ms);
-            put_number(out, pending.deliveries);
-        }
+        let names: Vec<Bytes> = self.consumers.keys().cloned().collect();
+        self.pending.write(&names, out);
     }
 
-    fn take(bytes: &mut Bytes) -> Option<Group> {
+    fn take(opened: &mut Opened) -> Option<Group> {
+        let bytes = &mut opened.bytes;
         let mut group = Group {
             last: Id::take(bytes)?,
             read: take_number(bytes)?.checked_sub(1),
@@ -319,32 +326,31 @@ impl Group {
             group.consumers.insert(name.clone(), consumer);
             names.push(name);
         }
-        for _ in 0..take_number(bytes)? {
-            let id = Id::take(bytes)?;
-            let place = usize::try_from(take_number(bytes)?).ok()?;
-            let pending = Pending {
-                consumer: names.get(place)?.clone(),
-                delivered_ms: take_number(bytes)?,
-                deliveries: take_number(bytes)?,
-            };
-            group.pending.insert(id, pending);
-        }
+        group.pending = PendingList::read(&names, opened)?;
         Some(group)
-    }
-
-    fn pending_of(&self, consumer: &Bytes) -> usize {
-        let pending = self.pending.values();
-        pending.filter(|one| one.consumer == *consumer).count()
     }
 }
 
 impl Stream {
+    /// Groups have pages as long as the record can name their trees beside that of the entries.
+    fn pack_groups(&mut self, desk: &mut Desk<'_>) {
+        let lists = self.groups.values().map(|group| &group.pending);
+        let mut homes = 1 + lists.flat_map(PendingList::homes).count();
+        for Group { pending, .. } in self.groups.values_mut() {
+            let own = pending.homes().count();
+            if own > 0 || desk.pages_pending && homes + 2 <= HOMES_MAX {
+                pending.pack(desk);
+                homes = homes - own + pending.homes().count();
+            }
+        }
+    }
+
     fn insert(&mut self, id: Id, fields: Vec<Bytes>) {
         self.entries.put((id, fields));
     }
 
     fn remove(&mut self, id: Id) -> bool {
-        self.entries.take_out(&id.mark())
+        self.entries.take_out(&id.mark()).is_some()
     }
 
     fn fields_of(&self, id: Id) -> Option<Vec<Bytes>> {
@@ -405,9 +411,9 @@ impl Stream {
         let before = self.added.saturating_sub(self.entries.len() as u64);
         match id.cmp(&first) {
             _ if id > self.last || !is_whole => None,
-            std::cmp::Ordering::Less => Some(before),
-            std::cmp::Ordering::Equal => Some(before + 1),
-            std::cmp::Ordering::Greater => None,
+            Ordering::Less => Some(before),
+            Ordering::Equal => Some(before + 1),
+            Ordering::Greater => None,
         }
     }
 

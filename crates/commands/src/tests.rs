@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use mds_protocol::strings::Reply;
 use mds_types::random::SplitMix64;
-use mds_types::{Body, Collection, Hlc, NodeId, Version};
+use mds_types::{Body, Collection, FeatureLevel, Hlc, NodeId, Version};
 
 use super::tree::pages_below;
 use super::*;
@@ -37,6 +37,7 @@ fn show(reply: &Reply) -> String {
         Reply::Set(replies) => format!("~[{}]", list(replies)),
         Reply::Map(entries) => format!("{{{}}}", pairs(entries)),
         Reply::Pairs(entries) | Reply::ByKey(entries) => format!("[{}]", pairs(entries)),
+        Reply::Boolean(_) | Reply::BigNumber(_) | Reply::Verbatim(..) => format!("{reply:?}"),
         Reply::Error(why) => why.to_string(),
     }
 }
@@ -46,6 +47,8 @@ fn show(reply: &Reply) -> String {
 struct Bench {
     keys: std::collections::BTreeMap<Bytes, Stored>,
     sizes: Sizes,
+    /// If not all that this version knows is in force.
+    level: Option<FeatureLevel>,
     votes: u64,
 }
 
@@ -78,6 +81,7 @@ impl Bench {
         loop {
             let mut scene = Scene::new(NOW_MS, BYTES_MAX, 7);
             scene.set_vote(vote, self.sizes);
+            scene.set_level(self.level.unwrap_or(FeatureLevel::KNOWN));
             for key in &known {
                 let found = self.keys.get(key).map(|stored| Found {
                     body: stored.body.clone(),
@@ -105,6 +109,18 @@ impl Bench {
                 scene.missing()
             );
         }
+    }
+
+    fn record_of(&self, key: impl AsRef<[u8]>) -> Bytes {
+        match self.keys.get(key.as_ref()).map(|stored| &stored.body) {
+            Some(Body::Collection(_, bytes)) => bytes.clone(),
+            _ => Bytes::new(),
+        }
+    }
+
+    fn trees_of(&self, key: &str) -> usize {
+        let opened = pages::Opened::new(self.record_of(key), pages::Shelf::default());
+        opened.map_or(0, |opened| opened.homes.len())
     }
 
     fn keep(&mut self, key: Bytes, stored: Option<Stored>) {
@@ -387,6 +403,7 @@ fn long_collections_are_what_short_ones_are() {
         HSET h F V F V F V|HDEL h F F F F|HGET h F|HGETALL h|HINCRBY h n 3|HLEN h|HSETNX h F V
         RPUSH l V V V V V V|LPUSH l V V V V|LPOP l|RPOP l 3|LINDEX l I|LRANGE l I I|LSET l I V
         LREM l S V|LINSERT l BEFORE V V|LTRIM l 0 -3|LTRIM l 2 -1|LPOS l V RANK S COUNT 0|LLEN l
+        LTRIM l 12 -1|LTRIM m 0 -15
         LMOVE l m LEFT RIGHT|LMOVE m l RIGHT LEFT|RENAME l m|COPY m l REPLACE|EXPIRE l 100
         SADD s F F F F F|SREM s F F F F|SISMEMBER s F|SMEMBERS s|SCARD s|SADD t F F F|SMOVE s t F
         SINTER s t|SDIFFSTORE u s t|SUNIONSTORE s s t|SDIFF u s|SINTERCARD 2 s t|COPY s u REPLACE
@@ -440,7 +457,7 @@ fn long_collections_are_what_short_ones_are() {
             Body::Collection(Collection::SortedSet, _) => {
                 &["ZRANGE k 0 -1", "ZSCAN k 0 COUNT 9999"]
             }
-            _ => &["XRANGE k - +"],
+            _ => &["DUMP k"],
         };
         for read in reads {
             let mut command = split(read);
@@ -663,4 +680,96 @@ fn what_redis_7_2_does_otherwise_than_earlier_ones() {
         BLMPOP x 1 l LEFT COUNT 0 -> ERR count should be greater than 0
         LCS x y -> ERR The specified keys must contain string values"#,
     );
+}
+
+#[test]
+fn many_pending_entries_are_what_few_are() {
+    let mut random = SplitMix64::new(29);
+    let (mut cut, mut whole) = (Bench::with_small_pages(), Bench::default());
+    whole.sizes.whole_bytes_max = usize::MAX;
+    let usual = "XADD x 0-* a b|XADD x 0-* c d|XADD x 0-* e f|XGROUP CREATE x G 0 MKSTREAM
+        XREADGROUP GROUP G C COUNT 5 STREAMS x >|XREADGROUP GROUP G C COUNT 4 STREAMS x I
+        XACK x G I I I|XCLAIM x G C 0 I I FORCE|XAUTOCLAIM x G C 0 I COUNT 4|XPENDING x G
+        XPENDING x G I I 7|XPENDING x G (I + 7 C|XINFO CONSUMERS x G|XDEL x I";
+    let rare = "XGROUP DELCONSUMER x G C|XGROUP DELCONSUMER x G C|XGROUP DESTROY x G|DUMP x
+        XTRIM x MAXLEN 1|XGROUP SETID x G I|COPY x y REPLACE|RENAME y x
+        XINFO STREAM x FULL COUNT 0";
+    let mut most_trees = 0;
+    for step in 0..3_000 {
+        let mut below = |bound: usize| random.below(bound as u64) as usize;
+        let templates = if below(25) == 0 { rare } else { usual };
+        let templates: Vec<&str> = templates.split(['|', '\n']).collect();
+        let words = templates[below(templates.len())].split_whitespace();
+        let words = words.map(|word| match word {
+            "G" => format!("group-{}", below(2)),
+            "C" => ["c", "c", "c", "cc", "d"][below(5)].to_owned(),
+            "I" | "(I" => word.replace('I', &format!("0-{}", below(step / 6 + 1))),
+            _ => word.to_owned(),
+        });
+        let command: Vec<Bytes> = words.map(Bytes::from).collect();
+        assert_eq!(cut.run(&command), whole.run(&command), "{command:?}");
+        most_trees = most_trees.max(cut.trees_of("x"));
+    }
+    assert_eq!(most_trees, 5);
+}
+
+#[test]
+fn a_group_that_never_acknowledges_keeps_its_record_short_once_all_nodes_can_read_that() {
+    let mut bench = Bench::with_small_pages();
+    for _ in 0..1_000 {
+        bench.run(&split("XADD x 0-* a b"));
+    }
+    bench.level = Some(FeatureLevel::BOUNDS);
+    bench.run(&split("XGROUP CREATE x g 0"));
+    bench.run(&split("XREADGROUP GROUP g c STREAMS x >"));
+    assert!(bench.trees_of("x") == 1 && bench.record_of("x").len() > 10_000);
+    bench.level = None;
+    check_on(
+        &mut bench,
+        r#"XACK x g 0-1 -> 1
+        XPENDING x g -> [999 "0-2" "0-1000" [["c" "999"]]]"#,
+    );
+    assert!(bench.record_of("x").len() < 1_000);
+    let mut scene = Scene::new(NOW_MS, BYTES_MAX, 7);
+    scene.write(&"x".into(), bench.keys[&b"x"[..]].clone());
+    scene.lend(usize::MAX, move |name| Some(bench.record_of(name)));
+    let again = scene.run(&split("XREADGROUP GROUP g c COUNT 1 STREAMS x 0-500"));
+    assert_eq!(show(&again.unwrap()), r#"["x":[["0-501" ["a" "b"]]]]"#);
+    assert!(scene.pages_lent() < 40, "{}", scene.pages_lent());
+}
+
+#[test]
+fn groups_beyond_those_that_can_have_trees_keep_theirs_in_the_record() {
+    let mut bench = Bench::with_small_pages();
+    for _ in 0..10 {
+        bench.run(&split("XADD x 0-* a b"));
+    }
+    for group in 0..130 {
+        bench.run(&split(&format!("XGROUP CREATE x {group} 0")));
+        bench.run(&split(&format!("XREADGROUP GROUP {group} c STREAMS x >")));
+    }
+    assert_eq!(bench.trees_of("x"), pages::HOMES_MAX);
+    for group in 0..130 {
+        check_on(&mut bench, &format!("XGROUP DELCONSUMER x {group} c -> 10"));
+    }
+}
+
+#[test]
+fn leaves_that_are_cut_off_are_not_looked_into() {
+    for (fill, each, cut) in [
+        ("RPUSH k", " element-N", "LTRIM k -100 -1"),
+        ("ZADD k", " N member-N", "ZREMRANGEBYRANK k 0 -101"),
+    ] {
+        let mut bench = Bench::with_small_pages();
+        (bench.sizes.page_bytes_max, bench.sizes.late_bytes_max) = (400, 0);
+        let elements = (0..20_000).map(|number| each.replace('N', &number.to_string()));
+        bench.run(&split(&format!("{fill}{}", elements.collect::<String>())));
+        let (_, looked_at) = bench.run_on(&split(cut));
+        assert!(looked_at.len() < bench.keys.len() / 5, "{cut}");
+        let left = show(&bench.run(&split("SORT k ALPHA")));
+        assert_eq!(
+            (left.matches("-199").count(), left.split(' ').count()),
+            (100, 100)
+        );
+    }
 }

@@ -13,7 +13,7 @@
 //!
 //! What changes is not written to its page at once, but waits beside the link to it ([`late`]). So
 //! most changes of a long collection are stored with its own record alone. [`seek`] finds an entry
-//! among them, and [`pack`] decides what goes down to pages.
+//! among them, [`cut`] removes many at once, and [`pack`] decides what goes down to pages.
 //!
 //! **Invariants**
 //!
@@ -22,6 +22,7 @@
 //!    earlier one lies there or beyond. For the first link of a fork the link to that fork says so.
 //! 3. Pages are as long as they should be once [`Tree::pack`] is through, not before.
 
+mod cut;
 mod entries;
 mod late;
 mod pack;
@@ -40,8 +41,8 @@ use late::{Change, Late};
 pub(crate) use seek::Spot;
 use seek::Written;
 
-use super::pages::{Home, Shelf};
-use super::part::{put_number, put_part};
+use super::pages::{Dropped, Home, Opened, Shelf};
+use super::part::{put_number, put_part, take_part};
 
 const LEAF: u8 = 0;
 const FORK: u8 = 1;
@@ -52,9 +53,6 @@ const LEAF_ENTRIES_MAX: usize = 1024;
 
 /// Bytes of a link, but for its `from`, as a rule.
 const LINK_BYTES: usize = 20;
-
-/// So few entries are removed one by one: that is a late change for each.
-const CUT_ENTRIES_MIN: usize = 9;
 
 /// What such a tree holds.
 pub(crate) trait Entry: Clone + std::fmt::Debug {
@@ -105,6 +103,8 @@ pub(crate) struct Tree<E> {
 struct Pages {
     home: Option<Home>,
     shelf: Shelf,
+    /// Pages that were cut off.
+    dropped: Vec<Dropped>,
 }
 
 impl Pages {
@@ -267,26 +267,6 @@ impl<E: Entry> Node<E> {
         first.late.clear();
         links.insert(index + 1, link);
     }
-
-    fn cut(&mut self, pages: &Pages, places: &Range<usize>) {
-        match self {
-            Node::Leaf(leaf) => leaf.cut(places.clone()),
-            Node::Fork(links) => {
-                let mut before = 0;
-                for link in links {
-                    let (start, end) = (before, before + link.entries);
-                    before = end;
-                    let (from, to) = (places.start.max(start), places.end.min(end));
-                    if from >= to {
-                        continue;
-                    }
-                    let node = link.node_mut(pages);
-                    node.cut(pages, &(from - start..to - start));
-                    (link.entries, link.bytes) = node.extent();
-                }
-            }
-        }
-    }
 }
 
 /// The link to an entry, and that one's place behind it.
@@ -364,9 +344,7 @@ impl<E: Entry> Link<E> {
         self.node.get_or_init(|| {
             let page = self.page.and_then(|page| pages.read(page, self.hash));
             let mut node = page.and_then(Node::take).unwrap_or_default();
-            for (place, change) in self.late.changes() {
-                node.change(place, &change);
-            }
+            self.late.replay(|place, change| node.change(place, change));
             Box::new(node)
         })
     }
@@ -427,6 +405,7 @@ impl<E: Entry> Tree<E> {
             pages: Pages {
                 home: Some(home),
                 shelf,
+                dropped: Vec::new(),
             },
         })
     }
@@ -438,6 +417,19 @@ impl<E: Entry> Tree<E> {
     pub(crate) fn put_top(&self, out: &mut BytesMut) {
         out.reserve(self.top.page_bytes());
         self.top.put(out);
+    }
+
+    /// Writes its top where something else follows.
+    pub(crate) fn put_top_as_part(&self, out: &mut BytesMut) {
+        let mut top = BytesMut::new();
+        self.put_top(&mut top);
+        put_part(out, &top);
+    }
+
+    /// Reads what [`Tree::put_top_as_part`] wrote, and takes the last of the homes.
+    pub(crate) fn take_top_as_part(opened: &mut Opened) -> Option<Tree<E>> {
+        let top = take_part(&mut opened.bytes)?;
+        Tree::take_top(opened.homes.pop()?, top, opened.shelf.clone())
     }
 
     pub(crate) fn home(&self) -> Option<&Home> {
@@ -526,14 +518,12 @@ impl<E: Entry> Tree<E> {
         spot.entry
     }
 
-    /// Removes the entry with a mark; whether there was one.
-    pub(crate) fn take_out(&mut self, mark: &[u8]) -> bool {
-        let Some((place, entry)) = self.find(mark) else {
-            return false;
-        };
+    /// Removes the entry with a mark, and returns it.
+    pub(crate) fn take_out(&mut self, mark: &[u8]) -> Option<E> {
+        let (place, entry) = self.find(mark)?;
         let bytes = entry.bytes();
         self.change(place, &Change::Remove { bytes });
-        true
+        Some(entry)
     }
 
     pub(crate) fn remove(&mut self, place: usize) -> Option<E> {
@@ -557,18 +547,6 @@ impl<E: Entry> Tree<E> {
             let link = Link::of(Bytes::new(), std::mem::take(&mut self.top));
             self.top = Node::Fork(vec![link]);
             self.top.cut_leaf(0);
-        }
-    }
-
-    /// Removes the entries in these places.
-    pub(crate) fn cut(&mut self, places: Range<usize>) {
-        if places.start == 0 && places.end >= self.len() {
-            // Nothing has to be known of its pages: the whole tree is dead.
-            *self = Tree::default();
-        } else if places.len() < CUT_ENTRIES_MIN {
-            places.rev().for_each(|place| drop(self.remove(place)));
-        } else {
-            self.top.cut(&self.pages, &places);
         }
     }
 

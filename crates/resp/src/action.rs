@@ -72,10 +72,6 @@ pub(super) enum Then {
     Question(Question),
     /// What a vote has answered, whose result so many replicas have at least.
     Updated(u8),
-    /// What a transaction's vote has answered, which may have found another version than was
-    /// watched; how many replicas have the result; and what is published then, by its place among
-    /// the answers.
-    Executed(u8, Vec<(usize, Publish)>),
     /// OK: what is there is remembered, with whose keys it belongs to.
     Watching(Space),
 }
@@ -125,14 +121,13 @@ impl Then {
                 Answer::Reply(then.read(now, key, found))
             }
             (Ok(Outcome::Written { acked, .. }), _) => Answer::Written(Reply::OK, acked),
-            (
-                Ok(Outcome::Updated { reply, .. }),
-                Then::Updated(replicas) | Then::Executed(replicas, _),
-            ) => Answer::Written(reply.into(), replicas),
+            (Ok(Outcome::Updated { reply, .. }), Then::Updated(replicas)) => {
+                Answer::Written(reply.into(), replicas)
+            }
             (Ok(_), _) => {
                 Answer::Reply(Reply::Error("ERR internal error: unexpected answer".into()))
             }
-            (Err(error), Then::Written | Then::Updated(_) | Then::Executed(..)) => {
+            (Err(error), Then::Written | Then::Updated(_)) => {
                 Answer::Written(error_reply(&error), 0)
             }
             (Err(error), _) => Answer::Reply(error_reply(&error)),
@@ -151,9 +146,7 @@ impl Then {
             }
             (Then::Type, Some(_)) => Reply::Simple(type_name(None)),
             (Then::Type, None) => Reply::Simple("none"),
-            (Then::Written | Then::Updated(_) | Then::Executed(..) | Then::Watching(_), _) => {
-                Reply::OK
-            }
+            (Then::Written | Then::Updated(_) | Then::Watching(_), _) => Reply::OK,
             (Then::Command(command), _) => {
                 let mut scene = Scene::new(now.wall_ms(), BYTES_MAX, now.mono_ns);
                 scene.place(key.clone(), found);

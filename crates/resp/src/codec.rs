@@ -34,7 +34,7 @@ const GUARDED_BULK_BYTES_MAX: usize = 16 * 1024;
 const PLACES_KEPT: usize = 1024;
 
 /// One command: its bytes and where its arguments are in them.
-#[derive(Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub struct Command {
     frame: Bytes,
     places: Vec<(u32, u32)>,

@@ -13,6 +13,7 @@ use super::action::Action;
 use super::answer::Answer;
 use super::codec::Parser;
 use super::commands::{Queue, Watch};
+use super::epilogue::{Aside, Epilogue};
 use super::hazards::Hazards;
 use super::reply::{Protocol, Reply};
 use super::routing::Routing;
@@ -103,6 +104,10 @@ pub(super) struct Conn {
     pub(super) may_do_everything: bool,
     /// Something is done for it elsewhere. Nothing is parsed meanwhile.
     pub(super) is_waiting_for_errand: bool,
+    /// The next command is not looked at before all earlier ones are answered.
+    pub(super) is_fenced: bool,
+    /// What is left to do for its `EXEC`.
+    pub(super) epilogue: Option<Box<Epilogue>>,
     /// What it listens to.
     pub(super) listens_to: Names,
     /// Sharded channels among these.
@@ -168,6 +173,8 @@ impl Conn {
             user: None,
             may_do_everything: false,
             is_waiting_for_errand: false,
+            is_fenced: false,
+            epilogue: None,
             listens_to: Names::new(),
             sharded: 0,
             queue: None,
@@ -210,6 +217,7 @@ impl Conn {
         self.slots.is_empty()
             && self.input.is_empty()
             && self.queue.is_none()
+            && self.epilogue.is_none()
             && self.watches.is_empty()
     }
 
@@ -354,24 +362,39 @@ impl Conn {
         self.answer(slot, answer);
     }
 
-    fn write(&mut self, answer: Answer, (protocol, is_silent): (Protocol, bool), kept: Vec<Bytes>) {
+    fn write(
+        &mut self,
+        answer: Answer,
+        (protocol, mut is_silent): (Protocol, bool),
+        mut kept: Vec<Bytes>,
+    ) {
         if self.space.database().is_some() && answer.is_of_unknown_outcome() {
             return self.break_off();
         }
-        match answer {
-            // What is pushed is no reply.
-            Answer::Reply(reply) if is_silent && !matches!(reply, Reply::Push(_)) => {}
-            Answer::Written(_, acked) if is_silent => self.last_acked = acked,
-            Answer::AckedReplicas if is_silent => {}
-            Answer::Reply(reply) => reply.encode(protocol, &mut self.output),
+        let mut reply = match answer {
+            Answer::Reply(reply) => reply,
             Answer::Written(reply, acked) => {
                 self.last_acked = acked;
-                reply.encode(protocol, &mut self.output);
+                reply
             }
-            Answer::AckedReplicas => {
-                let beyond_first = self.last_acked.saturating_sub(1);
-                Reply::Integer(i64::from(beyond_first)).encode(protocol, &mut self.output);
+            Answer::AckedReplicas => Reply::Integer(self.last_acked.saturating_sub(1).into()),
+        };
+        if let Some(mut epilogue) = self.epilogue.take() {
+            epilogue.kept.append(&mut kept);
+            self.is_fenced = true;
+            match epilogue.take(reply, &mut self.space) {
+                Some(whole) => {
+                    (reply, is_silent, kept) = (whole, epilogue.is_silent, epilogue.kept)
+                }
+                None => {
+                    self.epilogue = Some(epilogue);
+                    return;
+                }
             }
+        }
+        // What is pushed is no reply.
+        if !is_silent || matches!(reply, Reply::Push(_)) {
+            reply.encode(protocol, &mut self.output);
         }
         if !kept.is_empty() {
             self.forget(kept, protocol);
@@ -420,6 +443,7 @@ impl Conn {
         self.ending = true;
         self.input = BytesMut::new();
         self.stalled = None;
+        self.epilogue = None;
         self.slots.clear();
     }
 
@@ -442,6 +466,10 @@ impl Conn {
         self.ending = true;
         self.input = BytesMut::new();
         self.stalled = None;
+        if self.epilogue.take().is_some() {
+            // A part of what `EXEC` answers must not pass for the whole.
+            return self.break_off();
+        }
         self.answer_now(Answer::Reply(last));
     }
 
@@ -480,6 +508,7 @@ impl Conn {
     pub(super) fn is_paused(&self, pause_bytes: usize) -> bool {
         self.ending
             || self.is_waiting_for_errand
+            || self.is_at_fence()
             || self.is_full()
             || self.is_output_high(pause_bytes)
             || (self.stalled.is_some() && !self.hazards.allows_everything())
@@ -492,7 +521,23 @@ impl Conn {
 
     /// Whether nothing of this client is in hand: no command, and no part of one.
     pub(super) fn is_idle(&self) -> bool {
-        self.slots.is_empty() && self.stalled.is_none() && self.input.is_empty()
+        self.slots.is_empty() && !self.has_more()
+    }
+
+    /// Whether there are commands that were not begun, or a part of one.
+    pub(super) fn has_more(&self) -> bool {
+        self.stalled.is_some() || self.epilogue.is_some() || !self.input.is_empty()
+    }
+
+    /// Whether the next command has to wait for the answers of all earlier ones.
+    pub(super) fn is_at_fence(&self) -> bool {
+        (self.is_fenced || self.epilogue.is_some()) && !self.slots.is_empty()
+    }
+
+    /// The next answer is that of a transaction's vote on keys of `space`; these follow it.
+    pub(super) fn begin_epilogue(&mut self, asides: Vec<(usize, Aside)>, space: Space) {
+        let before = std::mem::replace(&mut self.space, space);
+        self.epilogue = Some(Box::new(Epilogue::new(asides, before, self.is_silent)));
     }
 
     /// Whether the connection is to be closed now, whatever has not been written.

@@ -38,8 +38,9 @@ use mds_types::NodeId;
 use super::action::{Action, Then};
 use super::answer::Answer;
 use super::codec::Command;
-use super::commands::{self, Call, Execution, Shared, Which};
+use super::commands::{self, Call, Shared, Which};
 use super::conn::Conn;
+use super::epilogue::Aside;
 use super::errands::Running;
 use super::hazards::Access;
 use super::jobs::Job;
@@ -49,6 +50,7 @@ use super::series::{Joinable, Series};
 use super::settings::ClientSettings;
 use super::slab::{Key, Slab};
 use super::space::Space;
+use super::tally::Begun;
 use super::tally::{Slow, Tally};
 use super::tracking::{AGAIN_AFTER, invalidate, list};
 use super::usage::UsageGauge;
@@ -72,6 +74,8 @@ pub struct RespFront {
     pub(super) by_id: BTreeMap<u64, Key>,
     pub(super) pending: Slab<Pending>,
     pub(super) jobs: Slab<RunningJob>,
+    /// Those of them that count keys for a client who will not wait for long.
+    pub(super) censuses: Vec<Key>,
     pub(super) errands: Slab<Running>,
     /// Those that nobody has taken yet.
     pub(super) wanted_errands: Vec<(u64, Errand)>,
@@ -100,7 +104,7 @@ pub(super) enum Pending {
         then: Then,
     },
     /// Several commands as one.
-    Series(Series),
+    Series(Box<Series>),
     /// A part of what a job asked.
     Part { job: Key, part: u32 },
 }
@@ -118,6 +122,7 @@ impl RespFront {
             by_id: BTreeMap::new(),
             pending: Slab::new(),
             jobs: Slab::new(),
+            censuses: Vec::new(),
             errands: Slab::new(),
             wanted_errands: Vec::new(),
             strangers: VecDeque::new(),
@@ -195,9 +200,28 @@ impl RespFront {
         if let Some(action) = conn.stalled.take() {
             return Some(action);
         }
-        match conn.parser.next(&mut conn.input, &mut self.command) {
+        if conn.is_at_fence() {
+            return None;
+        }
+        conn.is_fenced = false;
+        let parsed = match conn
+            .epilogue
+            .as_mut()
+            .and_then(|epilogue| epilogue.next_step())
+        {
+            Some(Aside::Failed(reply)) => {
+                conn.begun = Begun::default();
+                return Some(Action::Answer(Answer::Reply(reply)));
+            }
+            Some(Aside::Command(command)) => {
+                self.command = command;
+                Ok(true)
+            }
+            None => conn.parser.next(&mut conn.input, &mut self.command),
+        };
+        match parsed {
             Ok(true) => {
-                self.shared.commands += 1;
+                self.shared.commands += u64::from(conn.epilogue.is_none());
                 conn.active = now;
                 let mut call = Call {
                     now,
@@ -258,13 +282,10 @@ impl RespFront {
                 let options = conn.options(&op);
                 submit(&mut self.pending, now, (op, space), options, pending, core);
             }
-            Action::Exec(queue, replicas) => match commands::execute(now, conn, *queue, replicas) {
-                Execution::Ask(action) => self.start(now, key, *action, core),
-                Execution::Done(said, messages) => {
-                    let said = self.publish_among(space, said, messages, core);
-                    self.reply_now(now, key, said);
-                }
-            },
+            Action::Exec(queue, replicas) => {
+                let action = commands::execute(now, conn, *queue, replicas, core.view().level);
+                self.start(now, key, action, core);
+            }
             Action::Listen(listening) => {
                 for said in commands::listen(conn, &mut self.shared.subscriptions, listening) {
                     conn.answer_now(Answer::Reply(said));
@@ -296,13 +317,17 @@ impl RespFront {
                     space: conn.space,
                     job: *job,
                 };
-                if matches!(running.job, Job::Census(_)) {
+                let is_census = matches!(running.job, Job::Census(_));
+                if is_census {
                     self.shared
                         .keyspaces
                         .of(running.job.space(running.space))
                         .begin(now);
                 }
                 let job = self.jobs.insert(running);
+                if is_census {
+                    self.censuses.push(job);
+                }
                 let mut wanted = std::mem::take(&mut self.wanted);
                 if let Some(running) = self.jobs.get_mut(job) {
                     running.job.start(now, &mut wanted);
@@ -478,29 +503,15 @@ impl Frontend for RespFront {
                 if let (Then::Watching(space), Ok(Outcome::Read { version, value, .. })) =
                     (&then, &result)
                 {
-                    let version = version.filter(|_| value.is_some());
-                    let was = version.map_or(Watched::Absent, Watched::Version);
+                    let was = Watched::of(*version, value.is_some());
                     commands::begin_watch(conn, *space, name.clone(), was);
                 }
-                let mut then = then;
-                let messages = match &mut then {
-                    Then::Executed(_, messages) => std::mem::take(messages),
-                    _ => Vec::new(),
-                };
-                let mut answer = then.answer(now, &name, result);
-                if !messages.is_empty()
-                    && let Answer::Written(said, replicas) = answer
-                {
-                    answer =
-                        Answer::Written(self.publish_among(space, said, messages, core), replicas);
-                }
-                if let Some(conn) = self.conns.get_mut(key) {
-                    let (shared, keys) = (&mut self.shared, std::slice::from_ref(&name));
-                    answer_later(conn, shared, now, slot, (keys, false), answer);
-                }
+                let answer = then.answer(now, &name, result);
+                let keys = std::slice::from_ref(&name);
+                answer_later(conn, &mut self.shared, now, slot, (keys, false), answer);
                 self.resume(now, key, core);
             }
-            Pending::Series(series) => self.end_series(now, &series, result, core),
+            Pending::Series(series) => self.on_series_voted(now, series, result, core),
             Pending::Part { job, part } => {
                 let Some(running) = self.jobs.get_mut(job) else {
                     return;
@@ -521,14 +532,6 @@ impl Frontend for RespFront {
                 let result = result.map(|outcome| space.outer(outcome));
                 let mut wanted = std::mem::take(&mut self.wanted);
                 running.job.on_done(now, part, result, &mut wanted);
-                if let Job::Census(census) = &mut running.job
-                    && let Some(late) = census.late_reply(now)
-                    && let Some(conn) = self.conns.get_mut(key)
-                {
-                    running.is_answered = true;
-                    conn.hazards.leave(&[], Access::Read);
-                    conn.answer(running.slot, Answer::Reply(late));
-                }
                 self.go_on(now, job, wanted, core);
                 self.resume(now, key, core);
             }
@@ -565,6 +568,7 @@ impl Frontend for RespFront {
 
     fn on_time(&mut self, now: Now) {
         self.shared.latest_ns = now.mono_ns;
+        self.answer_late_censuses(now);
         while let Some(&(until_ns, key)) = self.strangers.front()
             && until_ns <= now.mono_ns
         {
@@ -783,9 +787,9 @@ impl RespFront {
         let Some(conn) = self.conns.get_mut(key) else {
             return;
         };
-        if conn.stalled.is_some() || !conn.input.is_empty() {
+        if conn.has_more() {
             self.advance(now, key, core);
-        } else if conn.has_output() || conn.ending {
+        } else if conn.has_output() || conn.ending || conn.is_fenced {
             self.mark_dirty(key);
         }
     }

@@ -17,20 +17,25 @@ pub(super) enum Access {
     Write,
     /// Both: a deletion reads before it writes, so its stamp comes later than its turn.
     ReadWrite,
+    /// Both, and it hands something to other clients, who then look for what was written before it.
+    /// So it must not run beside an earlier write of any key.
+    Handover,
     /// It may touch any key: nothing runs beside it.
     Everything,
 }
 
 /// The requests of a connection that are in flight, by key.
 ///
-/// Redis runs the commands of a pipeline one after the other. Here they run together, which no
-/// client can tell as long as no two touch the same key with one of them writing.
+/// Redis runs the commands of a pipeline one after the other. Here they run together, which their
+/// own client cannot tell as long as no two touch the same key with one of them writing.
 #[derive(Debug)]
 pub(super) struct Hazards {
     reads: [u32; BUCKETS],
     writes: [u32; BUCKETS],
     /// Commands in flight that have keys.
     running: usize,
+    /// Those of them that write.
+    writing: usize,
     /// A command that walks over all keys is in flight.
     exclusive: bool,
 }
@@ -41,6 +46,7 @@ impl Hazards {
             reads: [0; BUCKETS],
             writes: [0; BUCKETS],
             running: 0,
+            writing: 0,
             exclusive: false,
         }
     }
@@ -55,6 +61,7 @@ impl Hazards {
         match access {
             Access::Read => writes == 0,
             Access::Write => reads == 0,
+            Access::Handover => reads == 0 && self.writing == 0,
             Access::ReadWrite | Access::Everything => reads == 0 && writes == 0,
         }
     }
@@ -77,6 +84,7 @@ impl Hazards {
             return self.enter_everything();
         }
         self.running += 1;
+        self.writing += usize::from(access != Access::Read);
         for key in keys {
             let bucket = Hazards::bucket(key);
             self.reads[bucket] += u32::from(access != Access::Write);
@@ -89,6 +97,7 @@ impl Hazards {
             return self.leave_everything();
         }
         self.running -= 1;
+        self.writing -= usize::from(access != Access::Read);
         for key in keys {
             let bucket = Hazards::bucket(key);
             self.reads[bucket] -= u32::from(access != Access::Write);

@@ -86,25 +86,6 @@ impl RespFront {
         }
     }
 
-    /// Publishes what a transaction holds, unless it was not carried out, and puts the counts among
-    /// its replies.
-    pub(super) fn publish_among(
-        &mut self,
-        space: Space,
-        said: Reply,
-        messages: Vec<(usize, Publish)>,
-        core: &mut dyn Submit,
-    ) -> Reply {
-        let Reply::Array(mut replies) = said else {
-            return said;
-        };
-        for (place, message) in messages {
-            let count = self.publish(space, message, core);
-            replies.insert(place.min(replies.len()), Reply::Integer(count));
-        }
-        Reply::Array(replies)
-    }
-
     pub(super) fn hand_out(&mut self, message: &Publish) -> i64 {
         let hearers = self.shared.subscriptions.hearers(message);
         let count = hearers.len() as i64;

@@ -17,9 +17,9 @@
 //!
 //! Replies and error texts are those of Redis wherever it has one. A pipeline behaves as if its
 //! commands ran one after the other. Beyond that the promises are the database's own:
-//! `docs/guarantees.md`. In short: one key at a time; `MSET`, `DEL` of several keys and `FLUSHALL`
-//! are not atomic; `SCAN`, `KEYS` and `DBSIZE` see no snapshot; what would have to change several
-//! keys as one step is refused.
+//! `docs/guarantees.md`. In short: a command, a script or a transaction is one step on the keys of
+//! one slot; over several slots `MSET`, `DEL` and `FLUSHALL` are not atomic; `SCAN`, `KEYS` and
+//! `DBSIZE` see no snapshot.
 //!
 //! Every node answers for the whole cluster, `SCAN`, `KEYS` and `DBSIZE` included. A cluster client
 //! that asks each node and adds up counts every key once per node; asking any one of them is
@@ -40,6 +40,7 @@ pub mod codec;
 mod commands;
 mod conn;
 mod cursors;
+mod epilogue;
 mod errands;
 pub mod front;
 mod hazards;

@@ -53,6 +53,10 @@ pub enum Reply {
     Boolean(bool),
     /// Text that is meant for people.
     Verbatim(Bytes),
+    /// Text in the format that three letters name.
+    Formatted([u8; 3], Bytes),
+    /// The digits of a number of any size.
+    BigNumber(Bytes),
 }
 
 impl From<strings::Reply> for Reply {
@@ -66,6 +70,9 @@ impl From<strings::Reply> for Reply {
             strings::Reply::Integer(number) => Reply::Integer(number),
             strings::Reply::Bulk(bytes) => Reply::Bulk(bytes),
             strings::Reply::Double(text) => Reply::Number(text),
+            strings::Reply::Boolean(yes) => Reply::Boolean(yes),
+            strings::Reply::BigNumber(digits) => Reply::BigNumber(digits),
+            strings::Reply::Verbatim(format, text) => Reply::Formatted(format, text),
             strings::Reply::Array(replies) => Reply::Array(all(replies)),
             strings::Reply::Set(replies) => Reply::Set(all(replies)),
             strings::Reply::Map(entries) => Reply::Map(pairs(entries)),
@@ -154,13 +161,14 @@ impl Reply {
             Reply::Number(text) => put_bulk(out, b'$', text),
             Reply::Boolean(yes) if resp3 => put_line(out, b'#', if *yes { b"t" } else { b"f" }),
             Reply::Boolean(yes) => put_number(out, b':', i64::from(*yes)),
-            Reply::Verbatim(text) if resp3 => {
-                put_number(out, b'=', (text.len() + 4) as i64);
-                out.put_slice(b"txt:");
-                out.put_slice(text);
-                out.put_slice(b"\r\n");
+            Reply::Verbatim(text) if resp3 => put_bulk(out, b'=', &[b"txt:", &text[..]].concat()),
+            Reply::Formatted(format, text) if resp3 => {
+                put_bulk(out, b'=', &[&format[..], b":", text].concat())
             }
-            Reply::Verbatim(text) => put_bulk(out, b'$', text),
+            Reply::BigNumber(digits) if resp3 => put_line(out, b'(', digits),
+            Reply::Verbatim(text) | Reply::Formatted(_, text) | Reply::BigNumber(text) => {
+                put_bulk(out, b'$', text)
+            }
         }
     }
 }

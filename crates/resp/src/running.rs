@@ -3,8 +3,10 @@
 use bytes::Bytes;
 use mds_node::api::{Now, Op, Submit};
 
+use super::answer::Answer;
 use super::commands;
 use super::front::{Pending, RespFront, SLOW_KEYS_MAX, answer_later, submit};
+use super::hazards::Access;
 use super::jobs::{Job, JobReply};
 use super::slab::Key;
 use super::space::Space;
@@ -55,6 +57,28 @@ impl RespFront {
         self.wanted = wanted;
     }
 
+    /// Whoever has waited for a count for long enough hears the one before.
+    pub(super) fn answer_late_censuses(&mut self, now: Now) {
+        for job in std::mem::take(&mut self.censuses) {
+            let Some(running) = self.jobs.get_mut(job) else {
+                continue;
+            };
+            let key = running.conn;
+            let (Job::Census(census), Some(conn)) = (&mut running.job, self.conns.get_mut(key))
+            else {
+                continue;
+            };
+            let Some(late) = census.late_reply(now) else {
+                self.censuses.push(job);
+                continue;
+            };
+            running.is_answered = true;
+            conn.hazards.leave(&[], Access::Read);
+            conn.answer(running.slot, Answer::Reply(late));
+            self.mark_dirty(key);
+        }
+    }
+
     fn end_job(&mut self, now: Now, key: Key) {
         let Some(mut running) = self.jobs.remove(key) else {
             return;
@@ -81,11 +105,18 @@ impl RespFront {
             Some((keys, access)) => conn.hazards.leave(keys, access),
             None => conn.hazards.leave_everything(),
         }
+        let queued = match &mut running.job {
+            Job::Libraries(libraries) => libraries.take_queued(),
+            _ => None,
+        };
         let JobReply {
-            answer,
+            mut answer,
             cursor,
             watched,
         } = running.job.finish();
+        if let Some(script) = queued {
+            answer = Answer::Reply(commands::enqueue_function(conn, script));
+        }
         for (key, was) in watched {
             commands::begin_watch(conn, running.space, key, was);
         }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use mds_commands::{Eviction, Scene, Spec, Sweep, find};
+use mds_commands::{Eviction, Litter, Scene, Spec, Sweep, find};
 use mds_protocol::strings::{MultiKeyCommand, Reply, StringCommand};
 
 use super::{Allowance, Script, Transaction};
@@ -21,6 +21,8 @@ pub enum Command {
     Transaction(Box<Transaction>),
     /// What nodes do by themselves: no words say it.
     Sweep(Box<Sweep>),
+    /// Pages go that a collection has cut off: nodes do that by themselves.
+    Litter(Box<Litter>),
     /// Keys make room in a database with a bound: nodes do that by themselves.
     Eviction(Eviction),
 }
@@ -55,9 +57,11 @@ impl Command {
     pub fn is_versioned(&self) -> bool {
         match self {
             Command::Single(command) => command.is_versioned(),
-            Command::Other(_) | Command::Script(_) | Command::Sweep(_) | Command::Eviction(_) => {
-                false
-            }
+            Command::Other(_)
+            | Command::Script(_)
+            | Command::Sweep(_)
+            | Command::Litter(_)
+            | Command::Eviction(_) => false,
             Command::Transaction(transaction) => transaction.is_watching(),
         }
     }
@@ -73,6 +77,7 @@ impl Command {
             Command::Script(_)
             | Command::Transaction(_)
             | Command::Sweep(_)
+            | Command::Litter(_)
             | Command::Eviction(_) => true,
         }
     }
@@ -83,7 +88,9 @@ impl Command {
             Command::Script(script) => script.finds_keys(),
             Command::Transaction(transaction) => transaction.finds_keys(),
             Command::Other(words) => may_find_keys(words),
-            Command::Single(_) | Command::Sweep(_) | Command::Eviction(_) => false,
+            Command::Single(_) | Command::Sweep(_) | Command::Litter(_) | Command::Eviction(_) => {
+                false
+            }
         }
     }
 
@@ -118,6 +125,10 @@ impl Command {
             Command::Script(script) => return script.run(scene),
             Command::Transaction(transaction) => return transaction.run(scene),
             Command::Eviction(eviction) => return Reply::length(eviction.run(scene)),
+            Command::Litter(litter) => {
+                litter.run(scene);
+                return Reply::Ok;
+            }
             Command::Sweep(sweep) => {
                 sweep.run(scene);
                 return Reply::Ok;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use mds_access::User;
 use mds_commands::{Refusal, Scene};
 use mds_protocol::strings::Reply;
+use mds_types::FeatureLevel;
 use mlua::Error;
 use mlua::chunk::ChunkMode;
 use mlua::{
@@ -164,11 +165,7 @@ impl Engine {
             Some(name) => name.clone(),
             None => task.text.clone(),
         });
-        let room = Room {
-            items: REPLY_ITEMS_MAX,
-            bytes: REPLY_BYTES_MAX,
-        };
-        let outcome = script.and_then(|script| self.returned(script, task, room));
+        let outcome = script.and_then(|script| self.returned(script, task));
         *allowance = host.meter.rest();
         *scene = host.scene.take();
         host.name.take();
@@ -183,7 +180,7 @@ impl Engine {
     }
 
     /// What the client hears, or why nothing was done.
-    fn returned(&self, script: Function, task: &Task<'_>, mut room: Room) -> Result<Reply, String> {
+    fn returned(&self, script: Function, task: &Task<'_>) -> Result<Reply, String> {
         let out_of_memory = |error: Error| {
             if matches!(error, Error::MemoryError(_)) {
                 self.host.meter.exhaust();
@@ -211,6 +208,12 @@ impl Engine {
         // Looking at what it has returned must not fail for want of the last few bytes.
         self.limit_memory(Allowance::MODEST)
             .map_err(out_of_memory)?;
+        let mut room = Room {
+            items: REPLY_ITEMS_MAX,
+            bytes: REPLY_BYTES_MAX,
+            is_resp3: self.host.is_resp3.get(),
+            has_all_types: self.host.scene.borrow().level() >= FeatureLevel::ALL_REPLY_TYPES,
+        };
         let value = returned.get(1).unwrap_or(&Value::Nil);
         match returned.front() {
             Some(Value::Boolean(true)) => Ok(room.reply_of(value, 0)?),

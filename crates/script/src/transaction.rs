@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_commands::Scene;
 use mds_protocol::strings::Reply;
-use mds_types::{Hlc, NodeId, Version, planted};
+use mds_types::{FeatureLevel, Hlc, NodeId, Version, planted};
 
 use super::command::may_find_keys;
 use super::meter::{Allowance, with_all};
@@ -24,10 +24,58 @@ const NAME: &str = "mds.exec";
 /// What was at a key when its client began to watch it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Watched {
-    /// Nothing.
+    /// Nothing. What comes and goes meanwhile is not noticed.
     Absent,
+    /// Nothing, since the record with this version was deleted or has expired, or for as long as
+    /// anybody knows.
+    AbsentSince(Option<Version>),
     /// This version.
     Version(Version),
+}
+
+impl Watched {
+    /// What a read has found: the version of the key's record, and whether that has a value.
+    pub fn of(version: Option<Version>, is_live: bool) -> Watched {
+        match version {
+            Some(version) if is_live => Watched::Version(version),
+            _ => Watched::AbsentSince(version),
+        }
+    }
+
+    /// As much of it as nodes of this level understand.
+    #[must_use]
+    pub fn at_level(self, level: FeatureLevel) -> Watched {
+        match self {
+            Watched::AbsentSince(_) if level < FeatureLevel::WATCHED_ABSENCE => Watched::Absent,
+            watched => watched,
+        }
+    }
+
+    /// The two numbers of its version, with a minus before them if that is of no value.
+    fn words(self) -> [Bytes; 2] {
+        let (sign, version) = match self {
+            Watched::Absent => ("", Version::default()),
+            Watched::AbsentSince(version) => ("-", version.unwrap_or_default()),
+            Watched::Version(version) => ("", version),
+        };
+        [
+            format!("{sign}{}", version.hlc.0).into(),
+            number(version.node.0),
+        ]
+    }
+
+    fn parse(hlc: &[u8], node: &[u8]) -> Option<Watched> {
+        let of_absence = hlc.strip_prefix(b"-");
+        let version = Version {
+            hlc: Hlc(number_of(of_absence.unwrap_or(hlc))?),
+            node: NodeId(number_of(node)?),
+        };
+        let version = (version.hlc != Hlc(0)).then_some(version);
+        Some(match of_absence {
+            Some(_) => Watched::AbsentSince(version),
+            None => version.map_or(Watched::Absent, Watched::Version),
+        })
+    }
 }
 
 /// Several commands.
@@ -54,11 +102,8 @@ impl Transaction {
         let mut words = vec![Bytes::from_static(NAME.as_bytes())];
         words.push(number(self.watched.len() as u64));
         for (key, watched) in &self.watched {
-            let (hlc, node) = match watched {
-                Watched::Absent => (0, 0),
-                Watched::Version(version) => (version.hlc.0, version.node.0),
-            };
-            words.extend([key.clone(), number(hlc), number(node)]);
+            words.push(key.clone());
+            words.extend(watched.words());
         }
         for command in &self.commands {
             words.push(number(command.len() as u64));
@@ -99,6 +144,9 @@ impl Transaction {
     pub(crate) fn run_within(&self, scene: &mut Scene, allowance: &mut Allowance) -> Option<Reply> {
         let is_as_watched = |(key, watched): &(Bytes, Watched)| match watched {
             Watched::Absent => !scene.is_there(key),
+            Watched::AbsentSince(since) => {
+                scene.is_absent_since(key, *since) || planted!(WatchSeesNoVersion)
+            }
             Watched::Version(version) => {
                 scene.version(key) == Some(*version) || planted!(WatchSeesNoVersion)
             }
@@ -152,14 +200,7 @@ fn parse_rest(count: &[u8], mut rest: &[Bytes]) -> Option<Transaction> {
         let [key, hlc, node, others @ ..] = rest else {
             return None;
         };
-        let version = Version {
-            hlc: Hlc(number_of(hlc)?),
-            node: NodeId(number_of(node)?),
-        };
-        watched.push(match version.hlc {
-            Hlc(0) => (key.clone(), Watched::Absent),
-            _ => (key.clone(), Watched::Version(version)),
-        });
+        watched.push((key.clone(), Watched::parse(hlc, node)?));
         rest = others;
     }
     let mut commands = Vec::new();
@@ -180,11 +221,20 @@ fn bytes_of(reply: &Reply) -> usize {
             .sum()
     };
     match reply {
-        Reply::Bulk(bytes) | Reply::Double(bytes) | Reply::Line(bytes) => bytes.len(),
+        Reply::Bulk(bytes)
+        | Reply::Double(bytes)
+        | Reply::Line(bytes)
+        | Reply::BigNumber(bytes)
+        | Reply::Verbatim(_, bytes) => bytes.len(),
         Reply::Error(text) => text.len(),
         Reply::Array(replies) | Reply::Set(replies) => replies.iter().map(bytes_of).sum(),
         Reply::Map(entries) | Reply::Pairs(entries) | Reply::ByKey(entries) => pairs(entries),
-        Reply::Ok | Reply::Status(_) | Reply::Nil | Reply::NilArray | Reply::Integer(_) => 0,
+        Reply::Ok
+        | Reply::Status(_)
+        | Reply::Nil
+        | Reply::NilArray
+        | Reply::Integer(_)
+        | Reply::Boolean(_) => 0,
     }
 }
 
@@ -254,6 +304,7 @@ mod tests {
             (Watched::Version(version(4)), present()),
             (Watched::Version(version(5)), None),
             (Watched::Absent, present()),
+            (Watched::AbsentSince(Some(version(5))), present()),
         ] {
             let mut scene = scene(100, current);
             assert_eq!(run("incr k", Some(watched), &mut scene), Reply::NilArray);
@@ -262,6 +313,8 @@ mod tests {
         for (watched, current) in [
             (Watched::Version(version(5)), present()),
             (Watched::Absent, None),
+            (Watched::AbsentSince(None), None),
+            (Watched::AbsentSince(Some(version(5))), None),
         ] {
             let mut scene = scene(100, current);
             assert_ne!(run("incr k", Some(watched), &mut scene), Reply::NilArray);

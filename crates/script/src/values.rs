@@ -58,7 +58,11 @@ pub(crate) fn to_lua(lua: &Lua, reply: Reply, is_resp3: bool) -> mlua::Result<Va
         Reply::Line(text) => status(&text)?,
         Reply::Nil | Reply::NilArray => Value::Boolean(false),
         Reply::Integer(number) => Value::Number(number as f64),
-        Reply::Bulk(bytes) | Reply::Double(bytes) => Value::String(lua.create_string(bytes)?),
+        Reply::Boolean(yes) => Value::Boolean(yes),
+        Reply::Bulk(bytes)
+        | Reply::Double(bytes)
+        | Reply::BigNumber(bytes)
+        | Reply::Verbatim(_, bytes) => Value::String(lua.create_string(bytes)?),
         Reply::Error(text) => Value::Table(error(lua, &text)?),
         Reply::Array(replies) | Reply::Set(replies) => list(replies)?,
         Reply::ByKey(pairs) => list(in_twos(pairs))?,
@@ -88,6 +92,10 @@ pub(crate) fn on_one_line(text: &[u8]) -> Cow<'static, str> {
 pub(crate) struct Room {
     pub(crate) items: usize,
     pub(crate) bytes: usize,
+    /// The script has asked for RESP 3: `false` is not nil then.
+    pub(crate) is_resp3: bool,
+    /// All nodes can pass on booleans, big numbers and verbatim strings.
+    pub(crate) has_all_types: bool,
 }
 
 impl Room {
@@ -103,6 +111,7 @@ impl Room {
         Ok(match value {
             Value::Integer(number) => Reply::Integer(*number),
             Value::Number(number) => Reply::Integer(truncated(*number)),
+            Value::Boolean(yes) if self.is_resp3 && self.has_all_types => Reply::Boolean(*yes),
             Value::Boolean(true) => Reply::Integer(1),
             Value::String(text) => Reply::Bulk(self.bytes_of(&text.as_bytes())?),
             Value::Table(table) => return self.list_of(table, depth),
@@ -138,9 +147,25 @@ impl Room {
             _ => {}
         }
         let inner = |name| table.raw_get::<Option<Table>>(name).ok().flatten();
-        let verbatim = inner("verbatim_string").and_then(|it| it.raw_get("string").ok());
-        if let Some(text) = named("big_number").or(verbatim) {
-            return Ok(Reply::Bulk(self.bytes_of(&text.as_bytes())?));
+        if let Some(text) = named("big_number") {
+            let text = self.bytes_of(&text.as_bytes())?;
+            return Ok(if self.has_all_types {
+                Reply::big_number(&text)
+            } else {
+                Reply::Bulk(text)
+            });
+        }
+        if let Some(verbatim) = inner("verbatim_string")
+            && let Ok(Value::String(format)) = verbatim.raw_get("format")
+            && let Ok(Value::String(text)) = verbatim.raw_get("string")
+        {
+            let format = std::array::from_fn(|at| *format.as_bytes().get(at).unwrap_or(&b' '));
+            let text = self.bytes_of(&text.as_bytes())?;
+            return Ok(if self.has_all_types {
+                Reply::Verbatim(format, text)
+            } else {
+                Reply::Bulk(text)
+            });
         }
         if depth >= REPLY_DEPTH_MAX {
             return Err("ERR the reply of the script has too many lists within lists");

@@ -51,6 +51,7 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         | Mutation::OnlyWrittenStored
         | Mutation::TieEndsAtStore
         | Mutation::ReleaseForgetsPromise
+        | Mutation::SecondRunCounts
         | Mutation::EmptiedStays => Settings {
             votes: Some(true),
             ..Settings::default()

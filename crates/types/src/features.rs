@@ -42,8 +42,17 @@ impl FeatureLevel {
     /// Scripts may list keys.
     pub const LISTINGS: FeatureLevel = FeatureLevel::BOUNDS;
 
+    /// What groups of a stream have not acknowledged may lie in pages.
+    pub const PENDING_PAGES: FeatureLevel = FeatureLevel(5);
+
+    /// A transaction may say since when a key that it watches is absent.
+    pub const WATCHED_ABSENCE: FeatureLevel = FeatureLevel::PENDING_PAGES;
+
+    /// Scripts may answer with the booleans, big numbers and verbatim strings of RESP 3.
+    pub const ALL_REPLY_TYPES: FeatureLevel = FeatureLevel::PENDING_PAGES;
+
     /// What this version knows.
-    pub const KNOWN: FeatureLevel = FeatureLevel::BOUNDS;
+    pub const KNOWN: FeatureLevel = FeatureLevel::PENDING_PAGES;
 }
 
 impl fmt::Display for FeatureLevel {

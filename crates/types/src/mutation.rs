@@ -188,11 +188,17 @@ pub enum Mutation {
     TrialBelieved,
     /// Database 1 lies where database 0 does.
     DatabasesMixed,
+    /// The record of a long collection is stored without the pages that it links to.
+    PagesLeftOut,
+    /// Commands whose first result has taken effect run a second time, at a later moment.
+    SecondRunCounts,
+    /// A client that has waited takes two elements, and hears of one.
+    ServedTwice,
 }
 
 impl Mutation {
     /// All planted bugs.
-    pub const ALL: [Mutation; 80] = [
+    pub const ALL: [Mutation; 83] = [
         Mutation::StampInSeconds,
         Mutation::ClockMarkForgotten,
         Mutation::MergeByArrival,
@@ -273,6 +279,9 @@ impl Mutation {
         Mutation::LivingTreeSwept,
         Mutation::TrialBelieved,
         Mutation::DatabasesMixed,
+        Mutation::PagesLeftOut,
+        Mutation::SecondRunCounts,
+        Mutation::ServedTwice,
     ];
 
     /// Whether a run of the simulator can show it. What cannot be shown there is caught by a test
@@ -308,6 +317,7 @@ impl Mutation {
                 | Mutation::DraftBelieved
                 | Mutation::PassedOverByKey
                 | Mutation::PageBelieved
+                | Mutation::PagesLeftOut
                 | Mutation::TrialBelieved
                 | Mutation::LivingTreeSwept
                 | Mutation::PublishedBeforeStored
@@ -317,6 +327,7 @@ impl Mutation {
                 | Mutation::WatchSeesNoVersion
                 | Mutation::FailedScriptKept
                 | Mutation::DatabasesMixed
+                | Mutation::ServedTwice
         )
     }
 }

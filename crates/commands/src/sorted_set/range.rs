@@ -331,7 +331,8 @@ fn remove(call: &mut Call<'_>, by: By) -> Outcome {
     let mut removed = 0;
     if let Some(set) = call.edit::<SortedSet>(1)? {
         let places = part.places(set, false);
-        removed = set.take(places).len();
+        removed = places.len();
+        set.cut(places);
     }
     if removed > 0 {
         call.changed(1);

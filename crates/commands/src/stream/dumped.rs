@@ -11,9 +11,11 @@
 //! Several of anything stand behind their number. Where an entry has the fields of its node, only
 //! values are there. The first forms lack what was counted since, and when a consumer was active.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
-use super::{Consumer, Group, Id, Pending, Stream};
+use super::{Consumer, Group, Id, Pending, PendingList, Stream};
 use crate::Refusal;
 use crate::dump::packed::{Listpack, listpack};
 use crate::dump::raw::{BAD_DATA, Reader, Writer};
@@ -72,8 +74,8 @@ pub(crate) fn write(stream: &Stream, out: &mut Writer) {
         // None is -1.
         out.length(group.read.unwrap_or(u64::MAX));
         out.length(group.pending.len() as u64);
-        for (id, pending) in &group.pending {
-            out.bytes(&id.to_bytes());
+        for pending in group.pending.since(Id::ZERO, None) {
+            out.bytes(&pending.id.to_bytes());
             out.bytes(&pending.delivered_ms.to_le_bytes());
             out.length(pending.deliveries);
         }
@@ -81,10 +83,9 @@ pub(crate) fn write(stream: &Stream, out: &mut Writer) {
         for (name, consumer) in &group.consumers {
             out.string(name);
             out.bytes(&consumer.seen_ms.to_le_bytes());
-            out.length(group.pending_of(name) as u64);
-            let pending = group.pending.iter();
-            for (id, _) in pending.filter(|(_, pending)| pending.consumer == *name) {
-                out.bytes(&id.to_bytes());
+            out.length(group.pending.count_of(name) as u64);
+            for pending in group.pending.since(Id::ZERO, Some(name)) {
+                out.bytes(&pending.id.to_bytes());
             }
         }
     }
@@ -212,14 +213,16 @@ fn read_group(
         },
         ..Group::default()
     };
+    let mut all = BTreeMap::new();
     for _ in 0..reader.length()? {
         let id = Id::of_bytes(reader.number()?);
         let pending = Pending {
+            id,
             consumer: Bytes::new(),
             delivered_ms: u64::from_le_bytes(reader.number()?),
             deliveries: reader.length()?,
         };
-        group.pending.insert(id, pending);
+        all.insert(id, pending);
     }
     let mut owned = 0;
     for _ in 0..reader.length()? {
@@ -231,7 +234,7 @@ fn read_group(
         };
         for _ in 0..reader.length()? {
             let id = Id::of_bytes(reader.number()?);
-            group.pending.get_mut(&id).ok_or(BAD_DATA)?.consumer = name.clone();
+            all.get_mut(&id).ok_or(BAD_DATA)?.consumer = name.clone();
             owned += 1;
         }
         let consumer = Consumer { seen_ms, active_ms };
@@ -241,8 +244,9 @@ fn read_group(
     }
     // Each is somebody's, and nobody else's.
     let is_owned = |pending: &Pending| group.consumers.contains_key(&pending.consumer);
-    match owned == group.pending.len() && group.pending.values().all(is_owned) {
-        true => Ok(group),
-        false => Err(BAD_DATA.into()),
+    if owned != all.len() || !all.values().all(is_owned) {
+        return Err(BAD_DATA.into());
     }
+    group.pending = PendingList::of(all.into_values());
+    Ok(group)
 }

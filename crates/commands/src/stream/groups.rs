@@ -1,7 +1,5 @@
 //! Groups of consumers: each entry goes to one of them, until it is acknowledged.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use mds_protocol::strings::{Reply, integer};
 
@@ -171,10 +169,8 @@ pub(crate) fn xgroup(call: &mut Call<'_>) -> Outcome {
             let Some(group) = group else {
                 return flag(false);
             };
-            let pending = group.pending_of(&consumer);
             group.consumers.remove(&consumer);
-            group.pending.retain(|_, one| one.consumer != consumer);
-            Reply::length(pending)
+            Reply::length(group.pending.remove_all_of(&consumer))
         }
     };
     call.changed(2);
@@ -210,12 +206,12 @@ fn deliver(
         };
         group.last = id;
         if !needs_no_ack {
-            let pending = Pending {
+            group.pending.put(Pending {
+                id,
                 consumer: consumer.clone(),
                 delivered_ms: now_ms,
                 deliveries: 1,
-            };
-            group.pending.insert(id, pending);
+            });
         }
         replies.push(entry_reply(id, &fields));
     }
@@ -235,15 +231,20 @@ fn deliver_again(
         return Vec::new();
     };
     group.see(consumer, now_ms);
-    let pending = group.pending.iter_mut();
-    let pending = pending.filter(|(id, one)| **id > after && one.consumer == *consumer);
+    let own = after
+        .next()
+        .into_iter()
+        .flat_map(|first| group.pending.since(first, Some(consumer)));
+    let own: Vec<Pending> = own.take(count).collect();
     let mut replies = Vec::new();
-    for (id, pending) in pending.take(count) {
-        replies.push(match stream.fields_of(*id) {
+    for mut pending in own {
+        let id = pending.id;
+        replies.push(match stream.fields_of(id) {
             Some(fields) => {
                 pending.delivered_ms = now_ms;
                 pending.deliveries += 1;
-                entry_reply(*id, &fields)
+                group.pending.put(pending);
+                entry_reply(id, &fields)
             }
             None => Reply::Array(vec![id.reply(), Reply::NilArray]),
         });
@@ -322,7 +323,7 @@ pub(crate) fn xack(call: &mut Call<'_>) -> Outcome {
     let Some(group) = stream.and_then(|stream| stream.groups.get_mut(name)) else {
         return count_of(0);
     };
-    let acked = ids.iter().filter(|id| group.pending.remove(id).is_some());
+    let acked = ids.iter().filter(|id| group.pending.remove(**id));
     let acked = acked.count();
     call.changed_by(acked)
 }
@@ -355,11 +356,7 @@ pub(crate) fn xpending(call: &mut Call<'_>) -> Outcome {
     let group = stream.and_then(|stream| stream.groups.get(name));
     let group = group.ok_or_else(|| no_group(key, name))?;
     let Some((first, last, count)) = wanted else {
-        let ends = group
-            .pending
-            .first_key_value()
-            .zip(group.pending.last_key_value());
-        let Some(((first, _), (last, _))) = ends else {
+        let Some((first, last)) = group.pending.ends() else {
             return Ok(Reply::Array(vec![
                 Reply::Integer(0),
                 Reply::Nil,
@@ -367,14 +364,16 @@ pub(crate) fn xpending(call: &mut Call<'_>) -> Outcome {
                 Reply::NilArray,
             ]));
         };
-        let mut counts: BTreeMap<&Bytes, usize> = BTreeMap::new();
-        for pending in group.pending.values() {
-            *counts.entry(&pending.consumer).or_default() += 1;
-        }
-        let counts = counts.into_iter().map(|(consumer, count)| {
-            let count = Reply::Bulk(count.to_string().into());
-            Reply::Array(vec![Reply::Bulk(consumer.clone()), count])
-        });
+        let counts = group
+            .consumers
+            .keys()
+            .map(|name| (name, group.pending.count_of(name)));
+        let counts = counts
+            .filter(|(_, count)| *count > 0)
+            .map(|(consumer, count)| {
+                let count = Reply::Bulk(count.to_string().into());
+                Reply::Array(vec![Reply::Bulk(consumer.clone()), count])
+            });
         return Ok(Reply::Array(vec![
             Reply::length(group.pending.len()),
             first.reply(),
@@ -382,16 +381,14 @@ pub(crate) fn xpending(call: &mut Call<'_>) -> Outcome {
             Reply::Array(counts.collect()),
         ]));
     };
-    if first > last {
-        return Ok(Reply::Array(Vec::new()));
-    }
-    let pending = group.pending.range(first..=last).filter(|(_, pending)| {
-        consumer.is_none_or(|consumer| *consumer == pending.consumer)
-            && now_ms.saturating_sub(pending.delivered_ms) >= idle_ms
-    });
-    let pending = pending.take(count).map(|(id, pending)| {
+    let pending = group
+        .pending
+        .since(first, consumer.map(|name| &name[..]))
+        .take_while(|pending| pending.id <= last)
+        .filter(|pending| now_ms.saturating_sub(pending.delivered_ms) >= idle_ms);
+    let pending = pending.take(count).map(|pending| {
         Reply::Array(vec![
-            id.reply(),
+            pending.id.reply(),
             Reply::Bulk(pending.consumer.clone()),
             Reply::Integer(now_ms.saturating_sub(pending.delivered_ms) as i64),
             Reply::Integer(pending.deliveries as i64),
@@ -418,7 +415,7 @@ struct Claim {
 }
 
 impl Claim {
-    fn take(&self, pending: &mut Pending) {
+    fn take(&self, mut pending: Pending) -> Pending {
         pending.consumer = self.consumer.clone();
         pending.delivered_ms = self.delivered_ms;
         match self.deliveries {
@@ -426,6 +423,7 @@ impl Claim {
             None if !self.is_quiet => pending.deliveries += 1,
             None => {}
         }
+        pending
     }
 
     fn reply(&self, id: Id, fields: &[Bytes]) -> Reply {
@@ -494,21 +492,22 @@ pub(crate) fn xclaim(call: &mut Call<'_>) -> Outcome {
     for id in ids {
         let Some(fields) = stream.fields_of(id) else {
             // What is gone needs nobody's acknowledgement.
-            is_changed |= group.pending.remove(&id).is_some();
+            is_changed |= group.pending.remove(id);
             continue;
         };
-        let known = group.pending.get(&id);
+        let known = group.pending.get(id);
         let is_due = |pending: &Pending| now_ms.saturating_sub(pending.delivered_ms) >= idle_ms;
-        if !known.map_or(is_forced, is_due) {
+        if !known.as_ref().map_or(is_forced, is_due) {
             continue;
         }
         group.see(&claim.consumer, now_ms).active_ms = Some(now_ms);
-        let pending = group.pending.entry(id).or_insert_with(|| Pending {
+        let pending = known.unwrap_or_else(|| Pending {
+            id,
             consumer: claim.consumer.clone(),
             delivered_ms: now_ms,
             deliveries: 0,
         });
-        claim.take(pending);
+        group.pending.put(claim.take(pending));
         is_changed = true;
         replies.push(claim.reply(id, &fields));
     }
@@ -548,35 +547,33 @@ pub(crate) fn xautoclaim(call: &mut Call<'_>) -> Outcome {
     let mut group = group_of(call)?;
     let is_news = group.greet(&claim.consumer, now_ms);
     let looked_at = count.saturating_mul(LOOKED_AT);
-    let pending = group.pending.range(first..).map(|(id, _)| *id);
-    let mut ids = pending
-        .take(looked_at.saturating_add(1))
-        .collect::<Vec<_>>()
-        .into_iter();
+    let candidates = group
+        .pending
+        .since(first, None)
+        .take(looked_at.saturating_add(1));
+    let mut candidates = candidates.collect::<Vec<Pending>>().into_iter();
     let (mut replies, mut gone) = (Vec::new(), Vec::new());
     let mut left = looked_at;
     let stream = call.edit::<Stream>(1)?.ok_or(NOT_AN_INTEGER)?;
     let next = loop {
-        let Some(id) = ids.next() else {
+        let Some(pending) = candidates.next() else {
             break Id::ZERO;
         };
+        let id = pending.id;
         if left == 0 || count == 0 {
             break id;
         }
         left -= 1;
         let Some(fields) = stream.fields_of(id) else {
-            group.pending.remove(&id);
+            group.pending.remove(id);
             gone.push(id.reply());
             count -= 1;
             continue;
         };
-        let pending = group.pending.get_mut(&id);
-        let is_due =
-            |pending: &&mut Pending| now_ms.saturating_sub(pending.delivered_ms) >= idle_ms;
-        let Some(pending) = pending.filter(is_due) else {
+        if now_ms.saturating_sub(pending.delivered_ms) < idle_ms {
             continue;
-        };
-        claim.take(pending);
+        }
+        group.pending.put(claim.take(pending));
         group.see(&claim.consumer, now_ms).active_ms = Some(now_ms);
         replies.push(claim.reply(id, &fields));
         count -= 1;

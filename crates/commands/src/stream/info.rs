@@ -47,32 +47,36 @@ fn head(stream: &Stream) -> Vec<(&'static str, Reply)> {
 }
 
 fn whole_group(stream: &Stream, (name, group): (&Bytes, &Group), count: usize) -> Reply {
-    let pending = group.pending.iter().take(count).map(|(id, pending)| {
-        Reply::Array(vec![
-            id.reply(),
-            Reply::Bulk(pending.consumer.clone()),
-            number(pending.delivered_ms),
-            number(pending.deliveries),
-        ])
-    });
-    let consumers = group.consumers.iter().map(|(name, consumer)| {
-        let own = group
-            .pending
-            .iter()
-            .filter(|(_, one)| one.consumer == *name);
-        let own = own.take(count).map(|(id, pending)| {
+    let pending = group
+        .pending
+        .since(Id::ZERO, None)
+        .take(count)
+        .map(|pending| {
             Reply::Array(vec![
-                id.reply(),
+                pending.id.reply(),
+                Reply::Bulk(pending.consumer.clone()),
                 number(pending.delivered_ms),
                 number(pending.deliveries),
             ])
         });
+    let consumers = group.consumers.iter().map(|(name, consumer)| {
+        let own = group
+            .pending
+            .since(Id::ZERO, Some(name))
+            .take(count)
+            .map(|pending| {
+                Reply::Array(vec![
+                    pending.id.reply(),
+                    number(pending.delivered_ms),
+                    number(pending.deliveries),
+                ])
+            });
         let active_ms = consumer.active_ms.map_or(-1, |ms| ms as i64);
         named(vec![
             ("name", Reply::Bulk(name.clone())),
             ("seen-time", number(consumer.seen_ms)),
             ("active-time", Reply::Integer(active_ms)),
-            ("pel-count", Reply::length(group.pending_of(name))),
+            ("pel-count", Reply::length(group.pending.count_of(name))),
             ("pending", Reply::Array(own.collect())),
         ])
     });
@@ -152,7 +156,7 @@ fn consumers_info(call: &mut Call<'_>) -> Outcome {
         let inactive_ms = consumer.active_ms.map_or(-1, since);
         named(vec![
             ("name", Reply::Bulk(name.clone())),
-            ("pending", Reply::length(group.pending_of(name))),
+            ("pending", Reply::length(group.pending.count_of(name))),
             ("idle", Reply::Integer(since(consumer.seen_ms))),
             ("inactive", Reply::Integer(inactive_ms)),
         ])

@@ -18,7 +18,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::Entry;
-use crate::part::{put_number, read_number, take_number};
+use crate::part::{put_number, read_number};
 
 /// What happens to the entry at a place.
 #[derive(Clone, Debug)]
@@ -58,20 +58,18 @@ impl<E: Entry> Change<E> {
         }
     }
 
-    fn take(bytes: &mut Bytes) -> Option<(usize, Change<E>)> {
-        let head = take_number(bytes)?;
-        let place = usize::try_from(head >> 2).ok()?;
-        let mut length = || usize::try_from(take_number(bytes)?).ok();
-        let change = match head & 3 {
-            0 => Change::Insert(E::take(bytes)?),
-            1 => Change::Remove { bytes: length()? },
-            2 => Change::Replace {
-                bytes: length()?,
-                entry: E::take(bytes)?,
+    /// Decodes what was skimmed of these bytes.
+    fn decode(skimmed: &Skimmed<'_>, written: &Bytes) -> Option<Change<E>> {
+        let entry = || E::take(&mut written.slice_ref(skimmed.entry));
+        let bytes = skimmed.removed_bytes;
+        Some(match skimmed.kind {
+            Kind::Insert => Change::Insert(entry()?),
+            Kind::Remove => Change::Remove { bytes },
+            Kind::Replace => Change::Replace {
+                bytes,
+                entry: entry()?,
             },
-            _ => return None,
-        };
-        Some((place, change))
+        })
     }
 }
 
@@ -89,12 +87,22 @@ impl Late {
         *self = Late::default();
     }
 
-    /// All of them, in their order. Ends early where they are damaged.
-    pub(super) fn changes<E: Entry>(&self) -> impl Iterator<Item = (usize, Change<E>)> {
-        let mut stored = self.stored.clone();
-        let mut added = Bytes::copy_from_slice(&self.added);
-        let stored = std::iter::from_fn(move || Change::take(&mut stored));
-        stored.chain(std::iter::from_fn(move || Change::take(&mut added)))
+    /// Goes through all of them, in their order. Ends early where they are damaged.
+    pub(super) fn replay<E: Entry>(&self, mut make: impl FnMut(usize, &Change<E>)) {
+        for written in [&self.stored, &Bytes::copy_from_slice(&self.added)] {
+            for skimmed in skim::<E>(written) {
+                let Some(change) = Change::decode(&skimmed, written) else {
+                    return;
+                };
+                make(skimmed.place, &change);
+            }
+        }
+    }
+
+    /// Bytes of the entries that they remove or replace.
+    pub(super) fn removed_bytes<E: Entry>(&self) -> usize {
+        let all = self.parts().into_iter().flat_map(skim::<E>);
+        all.fold(0, |sum, one| sum.saturating_add(one.removed_bytes))
     }
 
     pub(super) fn put(&self, out: &mut BytesMut) {
@@ -127,6 +135,7 @@ pub(super) enum Kind {
 pub(super) struct Skimmed<'a> {
     pub(super) place: usize,
     pub(super) kind: Kind,
+    removed_bytes: usize,
     pub(super) entry: &'a [u8],
 }
 
@@ -135,9 +144,10 @@ pub(super) fn skim<E: Entry>(mut late: &[u8]) -> impl Iterator<Item = Skimmed<'_
     std::iter::from_fn(move || {
         let head = read_number(&mut late)?;
         let kind = *[Kind::Insert, Kind::Remove, Kind::Replace].get(head as usize & 3)?;
-        if let Kind::Remove | Kind::Replace = kind {
-            read_number(&mut late)?;
-        }
+        let removed_bytes = match kind {
+            Kind::Insert => 0,
+            Kind::Remove | Kind::Replace => usize::try_from(read_number(&mut late)?).ok()?,
+        };
         let length = match kind {
             Kind::Insert | Kind::Replace => E::measure(late)?.0,
             Kind::Remove => 0,
@@ -145,6 +155,7 @@ pub(super) fn skim<E: Entry>(mut late: &[u8]) -> impl Iterator<Item = Skimmed<'_
         Some(Skimmed {
             place: usize::try_from(head >> 2).ok()?,
             kind,
+            removed_bytes,
             entry: late.split_off(..length)?,
         })
     })

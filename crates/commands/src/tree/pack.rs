@@ -81,7 +81,9 @@ impl<E: Entry> Tree<E> {
 
     /// Makes it ready to be stored in pages.
     pub(crate) fn pack_in_pages(&mut self, desk: &mut Desk<'_>) {
-        self.pages.home = Some(desk.home_of(self.pages.home.take()));
+        let mut home = desk.home_of(self.pages.home.take());
+        desk.free_all(&mut home, &std::mem::take(&mut self.pages.dropped));
+        self.pages.home = Some(home);
         let mut links = match std::mem::take(&mut self.top) {
             Node::Fork(links) => links,
             leaf => vec![Link::of(Bytes::new(), leaf)],

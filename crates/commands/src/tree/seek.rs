@@ -42,7 +42,10 @@ impl<E: Entry> Spot<E> {
     /// Where it is once these late changes are made.
     fn follow(&mut self, late: &[u8], mark: &[u8]) {
         prefetch(late);
-        for Skimmed { place, kind, entry } in skim::<E>(late) {
+        for Skimmed {
+            place, kind, entry, ..
+        } in skim::<E>(late)
+        {
             if place != self.place {
                 // Without a branch: no processor foresees on which side a change lies.
                 let step = kind as isize * isize::from(place < self.place);

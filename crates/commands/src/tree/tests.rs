@@ -33,6 +33,7 @@ impl<E: Entry> Kept<E> {
         assert!(!self.tree.pages.shelf.is_short());
         let mut written = Vec::new();
         self.tree.pack_in_pages(&mut Desk {
+            pages_pending: true,
             key: &Bytes::from_static(b"key"),
             sizes: self.sizes,
             bytes_max: usize::MAX,
@@ -79,7 +80,7 @@ fn each_mark_is_found_at_its_place_however_the_tree_has_grown_and_shrunk() {
                             model.insert(score, entry(score)),
                         ),
                         false => (
-                            kept.tree.take_out(&entry(score).mark()),
+                            kept.tree.take_out(&entry(score).mark()).is_some(),
                             model.remove(&score),
                         ),
                     };

@@ -2,16 +2,18 @@
 //!
 //! Whoever deletes, overwrites or expires a collection writes one small record, however long it
 //! was. Its pages are left over. The first replica of each partition goes through the trees that
-//! lie there, one after the other, and looks whether the key that owns a tree still names it.
+//! lie there, one after the other, and looks whether the key that owns a tree still names it. Of a
+//! tree that lives only its [`Litter`] goes.
 //!
 //! **Invariants**
 //!
-//! 1. A page goes only by a vote on it, on the page that names its owner, and on the owner's key:
-//!    so nothing can come between the look and the deed ([`Sweep`]).
+//! 1. A tree goes only by votes on its pages, on the one that names its owner, and on the owner's
+//!    key: so nothing can come between the look and the deed ([`Sweep`]).
 //! 2. One question is in flight at a time, and one vote: clients hardly notice.
+//! 3. Each step gets further, whatever its vote comes to: what is left waits for the next round.
 
 use bytes::Bytes;
-use mds_commands::{PAGES_FROM, Sweep, TreeName};
+use mds_commands::{Litter, PAGES_FROM, Sweep, TreeName};
 use mds_protocol::database::{DATABASE_COUNT, client_key, database_of, key_in};
 use mds_script::Command;
 use mds_types::slot::partition_of;
@@ -185,7 +187,7 @@ impl Core {
             (SweepOp::Owner(tree), ReplicaReply::Get(Status::Ok, reading)) => {
                 let record = reading.record.as_ref();
                 if record.is_some_and(|record| tree.name.is_in(&record.body)) {
-                    self.sweeper.after = Some(tree.inner(&tree.name.end()));
+                    self.sweeper.after = Some(tree.inner(&tree.name.before_litter()));
                     self.sweeper.next_at_ns = now.mono_ns + STEP_NS;
                     return;
                 }
@@ -207,6 +209,11 @@ impl Core {
         for record in of_part {
             seen += 1;
             if let Some(tree) = Found::of_page(record) {
+                if let Some(litter) = Litter::of_page(&client_key(&record.key)) {
+                    self.sweeper.after = Some(record.key.clone());
+                    let command = Command::Litter(Box::new(litter));
+                    return self.vote_to_sweep(now, vec![record.key.clone()], command);
+                }
                 return match &tree.owner {
                     Some(owner) => {
                         let key = tree.inner(owner);
@@ -218,8 +225,9 @@ impl Core {
                     }
                     // What is left of one that was swept.
                     None => {
-                        let after = tree.inner(&tree.name.owner_page());
-                        self.look(now, SweepOp::Pages(tree), Some(after), SWEPT_MAX);
+                        let first = tree.inner(&tree.name.owner_page());
+                        let after = self.sweeper.after.clone().max(Some(first));
+                        self.look(now, SweepOp::Pages(tree), after, SWEPT_MAX);
                     }
                 };
             }
@@ -234,32 +242,30 @@ impl Core {
 
     /// Has a vote held on pages of a tree that seems to be dead.
     fn sweep(&mut self, now: Now, tree: &Found, records: &[Record]) {
-        let is_of_tree =
-            |record: &&Record| Found::of_page(record).is_some_and(|page| page.name == tree.name);
-        let pages = records
-            .iter()
-            .take_while(|one| client_key(&one.key).starts_with(tree.name.prefix()));
-        let mut pages: Vec<Bytes> = pages
-            .filter(is_of_tree)
-            .map(|one| client_key(&one.key))
-            .collect();
-        if records.len() < SWEPT_MAX as usize || pages.len() < records.len() {
-            // These are the last ones.
-            pages.push(tree.name.owner_page());
-        }
+        let prefix = tree.inner(tree.name.prefix());
+        let seen = &records[..records.partition_point(|one| one.key.starts_with(&prefix))];
+        let last = seen.last().map(|last| last.key.clone());
+        self.sweeper.after = last.or_else(|| Some(tree.inner(&tree.name.end())));
+        let pages = seen.iter().filter(|one| Found::of_page(one).is_some());
+        let mut pages: Vec<Bytes> = pages.map(|one| client_key(&one.key)).collect();
+        // Without it the rest is dead for all to see.
+        pages.push(tree.name.owner_page());
         let mut keys: Vec<Bytes> = pages.iter().map(|page| tree.inner(page)).collect();
-        keys.push(tree.inner(&tree.name.owner_page()));
         keys.extend(tree.owner.iter().map(|owner| tree.inner(owner)));
         keys.sort_unstable();
         keys.dedup();
-        self.sweeper.next_at_ns = now.mono_ns + VOTE_NS;
-        let errand = Errand::of_node(Caller::Nobody, keys, now.mono_ns + PATIENCE_NS);
         let sweep = Sweep {
             tree: tree.name.clone(),
             owner: tree.owner.clone(),
             pages,
         };
-        self.enqueue(now, errand, Some(Command::Sweep(Box::new(sweep))));
+        self.vote_to_sweep(now, keys, Command::Sweep(Box::new(sweep)));
+    }
+
+    fn vote_to_sweep(&mut self, now: Now, keys: Vec<Bytes>, command: Command) {
+        self.sweeper.next_at_ns = now.mono_ns + VOTE_NS;
+        let errand = Errand::of_node(Caller::Nobody, keys, now.mono_ns + PATIENCE_NS);
+        self.enqueue(now, errand, Some(command));
     }
 }
 
@@ -399,11 +405,10 @@ mod tests {
         assert!(refused > 0);
     }
 
-    #[test]
-    fn whoever_wants_too_much_at_once_hears_so_through_any_node() {
+    fn with_jobs(count: usize) -> Trio {
         let mut trio = with_small_pages();
         let words: Vec<Bytes> = ["RPUSH", "queue"].map(Bytes::from).to_vec();
-        let jobs = (0..100_000).map(|number| format!("job-{number:05}-with-some-words").into());
+        let jobs = (0..count).map(|number| format!("job-{number:05}-with-some-words").into());
         for part in jobs.collect::<Vec<Bytes>>().chunks(5_000) {
             let push = Op::Update {
                 keys: vec!["queue".into()],
@@ -411,6 +416,39 @@ mod tests {
             };
             assert!(trio.ask_for(1, push).is_ok());
         }
+        trio
+    }
+
+    #[test]
+    fn a_sweep_goes_on_behind_the_tombstones_that_it_has_left() {
+        let mut trio = with_jobs(10_000);
+        assert!(pages(&mut trio)[0] > 2 * SWEPT_MAX as usize);
+        assert_eq!(trio.command(1, "DEL queue"), Ok(Reply::Integer(1)));
+        go_round(&mut trio);
+        assert_eq!(pages(&mut trio), [0, 0, 0]);
+    }
+
+    #[test]
+    fn more_is_cut_off_than_a_vote_could_delete_and_swept_later() {
+        let mut trio = with_jobs(30_000);
+        assert_eq!(trio.command(2, "LTRIM queue 20000 20099"), Ok(Reply::Ok));
+        assert!(pages(&mut trio)[0] > 3_000);
+        go_round(&mut trio);
+        let left = pages(&mut trio);
+        assert!(left.iter().all(|pages| *pages < 40), "{left:?}");
+        for number in 20_000..20_100 {
+            let job = format!("job-{number}-with-some-words");
+            assert_eq!(
+                trio.command(number % 3 + 1, "LPOP queue"),
+                Ok(Reply::Bulk(job.into()))
+            );
+        }
+        assert_eq!(trio.command(1, "LPOP queue"), Ok(Reply::Nil));
+    }
+
+    #[test]
+    fn whoever_wants_too_much_at_once_hears_so_through_any_node() {
+        let mut trio = with_jobs(100_000);
         for number in 1..=3 {
             let refused = trio.command(number, "LREM queue 1 job-99999-with-some-words");
             let refused = refused.unwrap_err().to_string();

@@ -343,6 +343,9 @@ pub(crate) fn encode_reply(reply: &Reply, out: &mut BytesMut) {
         Reply::Bulk(bytes) => put_bytes(out, b'$', bytes),
         Reply::Error(text) => put_bytes(out, b'-', text.as_bytes()),
         Reply::Double(text) => put_bytes(out, b',', text),
+        Reply::Boolean(yes) => out.put_u8(if *yes { b't' } else { b'f' }),
+        Reply::BigNumber(digits) => put_bytes(out, b'(', digits),
+        Reply::Verbatim(format, text) => put_bytes(out, b'=', &[format, &text[..]].concat()),
         Reply::Array(replies) => put_all(out, b'*', replies),
         Reply::Set(replies) => put_all(out, b'~', replies),
         Reply::Map(pairs) => put_pairs(out, b'%', pairs),
@@ -387,6 +390,14 @@ fn decode_within(bytes: &mut Bytes, depth: usize) -> Option<Reply> {
         b'$' => Reply::Bulk(take(bytes)?),
         b'-' => Reply::Error(Cow::Owned(String::from_utf8(take(bytes)?.to_vec()).ok()?)),
         b',' => Reply::Double(take(bytes)?),
+        b't' => Reply::Boolean(true),
+        b'f' => Reply::Boolean(false),
+        b'(' => Reply::big_number(&take(bytes)?),
+        b'=' => {
+            let all = take(bytes)?;
+            let (format, text) = all.split_first_chunk()?;
+            Reply::Verbatim(*format, all.slice_ref(text))
+        }
         b'*' => Reply::Array(list(bytes)?),
         b'~' => Reply::Set(list(bytes)?),
         b'%' => Reply::Map(pairs(bytes)?),

@@ -87,6 +87,12 @@ pub enum Reply {
     Bulk(Bytes),
     /// A floating-point number, as [`double_text`] writes it.
     Double(Bytes),
+    /// Yes or no, from a script; RESP 2 writes 1 or 0.
+    Boolean(bool),
+    /// The digits of a number of any size, from a script. It has no line breaks.
+    BigNumber(Bytes),
+    /// Text from a script, and three letters that name its format.
+    Verbatim([u8; 3], Bytes),
     /// Several answers.
     Array(Vec<Reply>),
     /// Several answers, the order of which means nothing.
@@ -99,6 +105,11 @@ pub enum Reply {
     ByKey(Vec<(Reply, Reply)>),
     /// Why nothing was done, with the code before it that Redis gives. It has no line breaks.
     Error(Cow<'static, str>),
+}
+
+fn on_one_line(text: &[u8]) -> Bytes {
+    let plain = |byte: &u8| if b"\r\n".contains(byte) { b' ' } else { *byte };
+    text.iter().map(plain).collect()
 }
 
 impl Reply {
@@ -114,8 +125,12 @@ impl Reply {
 
     /// A simple string of any text: line breaks become spaces.
     pub fn line(text: &[u8]) -> Reply {
-        let plain = |byte: &u8| if b"\r\n".contains(byte) { b' ' } else { *byte };
-        Reply::Line(text.iter().map(plain).collect())
+        Reply::Line(on_one_line(text))
+    }
+
+    /// A big number of any text: line breaks become spaces.
+    pub fn big_number(text: &[u8]) -> Reply {
+        Reply::BigNumber(on_one_line(text))
     }
 
     /// A string that is always the same.

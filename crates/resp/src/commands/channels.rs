@@ -134,7 +134,7 @@ pub(super) fn spublish(call: &mut Call<'_>) -> Planned {
 }
 
 /// What is published, if other nodes can take it in one frame.
-pub(super) fn message(call: &Call<'_>, is_sharded: bool) -> Result<Publish, Cow<'static, str>> {
+fn message(call: &Call<'_>, is_sharded: bool) -> Result<Publish, Cow<'static, str>> {
     let bytes = call.arg(1).len() + call.arg(2).len();
     if bytes > VALUE_BYTES_MAX {
         return Err(format!(

@@ -52,15 +52,17 @@ pub(super) fn reset(call: &mut Call<'_>) -> Planned {
 }
 
 pub(super) fn select(call: &mut Call<'_>) -> Planned {
-    let wanted = u8::try_from(call.integer(1)?).ok();
-    match (wanted, call.is_cluster()) {
-        (Some(0), true) => {}
-        (Some(database), false) if database < DATABASE_COUNT => {
-            call.conn.space = Space::Database(database);
-        }
-        _ => return Err("ERR DB index is out of range".into()),
-    }
+    call.conn.space = selected(call)?;
     ok()
+}
+
+/// What the `SELECT` in hand chooses.
+pub(super) fn selected(call: &Call<'_>) -> Result<Space, std::borrow::Cow<'static, str>> {
+    match (u8::try_from(call.integer(1)?), call.is_cluster()) {
+        (Ok(0), true) => Ok(Space::Cluster),
+        (Ok(database), false) if database < DATABASE_COUNT => Ok(Space::Database(database)),
+        _ => Err("ERR DB index is out of range".into()),
+    }
 }
 
 /// Every node serves every request: it only says how the client chooses among them.

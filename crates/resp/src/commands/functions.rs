@@ -23,7 +23,11 @@ pub(super) fn fcall(call: &mut Call<'_>) -> Planned {
     let own = |index| Bytes::copy_from_slice(call.arg(index));
     let keys: Vec<Bytes> = (3..3 + count).map(own).collect();
     keyed::check_slots(call, &keys)?;
-    let task = LibraryTask::Call(FunctionCall {
+    let task = match call.conn.queue {
+        Some(_) => LibraryTask::Queue,
+        None => LibraryTask::Call,
+    };
+    let task = task(FunctionCall {
         function: own(1),
         keys,
         arguments: (3 + count..call.len()).map(own).collect(),

@@ -21,6 +21,9 @@ use crate::reply::Reply;
 /// What Redis Cluster says of keys that it cannot use together.
 pub(super) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 
+/// Commands that put something into a queue.
+const HANDING_OVER: [&str; 6] = ["LPUSH", "LPUSHX", "RPUSH", "RPUSHX", "XADD", "ZADD"];
+
 pub(crate) fn each_once(mut keys: Vec<Bytes>) -> Vec<Bytes> {
     keys.sort_unstable();
     keys.dedup();
@@ -62,15 +65,19 @@ pub(super) fn run(call: &mut Call<'_>) -> Planned {
         let blocked = Blocked::new(keys, words, wait, call.view.replicas_of_vote());
         return Ok(Action::Run(Box::new(Job::Blocked(blocked))));
     }
-    match writes {
-        true => Ok(vote(
-            command.finds_keys(),
-            keys,
-            words,
-            Then::Updated(call.view.replicas_of_vote()),
-        )),
-        false => Ok(read(command, keys, words)),
+    if !writes {
+        return Ok(read(command, keys, words));
     }
+    let then = Then::Updated(call.view.replicas_of_vote());
+    let mut action = vote(command.finds_keys(), keys, words, then);
+    // A Redis Cluster keeps no order among keys either.
+    if !call.is_cluster()
+        && HANDING_OVER.iter().any(|name| call.is(0, name))
+        && let Action::Ask { access, .. } = &mut action
+    {
+        *access = Access::Handover;
+    }
+    Ok(action)
 }
 
 /// Runs a script or a transaction that names no keys.

@@ -1,17 +1,21 @@
 //! `MULTI`, `EXEC` and what belongs to them.
 //!
-//! The commands of a transaction are kept here and put to one vote on all of their keys.
+//! The commands of a transaction are kept here and put to one vote on all of their keys. Those
+//! that no vote can run make its [epilogue](crate::epilogue).
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use mds_node::api::Now;
-use mds_node::wire::Publish;
-use mds_script::{COMMANDS_MAX, Command, Transaction, Watched};
+use mds_script::{COMMANDS_MAX, Command, Script, Transaction, Watched};
+use mds_types::FeatureLevel;
 
 use super::table::Spec;
-use super::{Action, Call, Planned, Then, channels, keyed, ok, reply, scripts};
+use super::{Action, Call, Planned, Then, connection, functions, keyed, ok, reply, scripts};
+use crate::answer::Answer;
 use crate::conn::Conn;
+use crate::epilogue::Aside;
 use crate::jobs::GatherKind;
 use crate::reply::Reply;
 use crate::space::Space;
@@ -21,13 +25,30 @@ const QUEUED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 const DISCARDED: &str = "EXECABORT Transaction discarded because of previous errors.";
 
+const QUEUED: Reply = Reply::Simple("QUEUED");
+
+/// Commands that have nothing to do with keys.
+const WITHOUT_KEYS: [&str; 16] = [
+    "CLIENT", "CLUSTER", "COMMAND", "CONFIG", "INFO", "LATENCY", "MODULE", "PUBLISH", "PUBSUB",
+    "ROLE", "SCRIPT", "SELECT", "SLOWLOG", "SPUBLISH", "UNWATCH", "WAIT",
+];
+
+/// Commands that look at keys, and not in the vote: they would see what later ones write.
+const LOOKING: [&str; 6] = ["DBSIZE", "KEYS", "MEMORY", "OBJECT", "RANDOMKEY", "SCAN"];
+
 /// The commands since `MULTI`.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Queue {
     commands: Vec<Vec<Bytes>>,
     keys: BTreeSet<Bytes>,
-    /// What is published in the end, with its place among all commands.
-    messages: Vec<(usize, Publish)>,
+    /// Whose keys these are.
+    space: Option<Space>,
+    /// What the last `SELECT` among them chooses.
+    selected: Option<Space>,
+    /// Those that are no part of the vote, with their places among all.
+    asides: Vec<(usize, Aside)>,
+    /// One of [`LOOKING`] that is among these.
+    looking: Option<&'static str>,
     bytes: usize,
     /// One of them writes.
     writes: bool,
@@ -38,12 +59,78 @@ pub(crate) struct Queue {
 impl Queue {
     /// How many commands it holds.
     pub(crate) fn len(&self) -> usize {
-        self.commands.len() + self.messages.len()
+        self.commands.len() + self.asides.len()
     }
 
     /// The keys that its commands name.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         self.keys.iter()
+    }
+
+    /// Counts another command of so many bytes.
+    fn admit(&mut self, bytes: usize) -> Result<(), Cow<'static, str>> {
+        self.bytes += bytes;
+        match self.len() >= COMMANDS_MAX || self.bytes > QUEUED_BYTES_MAX {
+            true => Err("ERR the transaction is too long".into()),
+            false => Ok(()),
+        }
+    }
+
+    fn put_aside(&mut self, aside: Aside) -> Result<(), Cow<'static, str>> {
+        self.admit(match &aside {
+            Aside::Command(command) => command.args_from(0).map(<[u8]>::len).sum(),
+            Aside::Failed(_) => 0,
+        })?;
+        self.asides.push((self.len(), aside));
+        Ok(())
+    }
+
+    /// Adds a command for the vote. `space`: that of the connection.
+    fn put(
+        &mut self,
+        space: Space,
+        words: Vec<Bytes>,
+        (keys, writes): (Vec<Bytes>, bool),
+    ) -> Result<(), Cow<'static, str>> {
+        let space = self.selected.unwrap_or(space);
+        if space == Space::Cluster {
+            let all: Vec<Bytes> = self
+                .keys
+                .first()
+                .into_iter()
+                .chain(&keys)
+                .cloned()
+                .collect();
+            keyed::check_one_slot(&all)?;
+        }
+        if *self.space.get_or_insert(space) != space {
+            return Err("ERR a transaction can use the keys of one database only".into());
+        }
+        if let Some(name) = self.looking.filter(|_| writes) {
+            return Err(format!("ERR in a transaction no write can follow {name}").into());
+        }
+        self.admit(words.iter().map(Bytes::len).sum())?;
+        self.writes |= writes;
+        self.keys.extend(keys);
+        self.commands.push(words);
+        Ok(())
+    }
+
+    /// Adds a script, or what is wrong with it: as in Redis, its client hears that from `EXEC`.
+    fn put_script(
+        &mut self,
+        space: Space,
+        script: Result<Script, Cow<'static, str>>,
+    ) -> Result<(), Cow<'static, str>> {
+        match script {
+            Ok(script) => self.put(
+                space,
+                script.words().to_vec(),
+                (script.keys().to_vec(), !script.is_read()),
+            ),
+            Err(why) if why == keyed::CROSS_SLOT => Err(why),
+            Err(why) => self.put_aside(Aside::Failed(Reply::Error(why))),
+        }
     }
 }
 
@@ -83,6 +170,8 @@ pub(super) fn watch(call: &mut Call<'_>) -> Planned {
     if call.conn.queue.is_some() {
         return Err("ERR WATCH inside MULTI is not allowed".into());
     }
+    // A read that ran beside it could see something older than what is watched.
+    call.conn.is_fenced = true;
     let keys: Vec<Bytes> = (1..call.len()).map(|it| call.command.share(it)).collect();
     match &keys[..] {
         [key] => super::read(key.clone(), Then::Watching(call.conn.space)),
@@ -105,52 +194,63 @@ pub(super) fn is_control(spec: &Spec) -> bool {
 
 /// Keeps a command for `EXEC`.
 pub(super) fn enqueue(call: &mut Call<'_>, spec: &Spec) -> Planned {
-    let (command, keys, writes) = match spec.name {
+    if let "FCALL" | "FCALL_RO" = spec.name {
+        call.conn.is_fenced = true;
+        return functions::fcall(call);
+    }
+    let mut queue = call.conn.queue.take().unwrap_or_default();
+    let put = put_into(&mut queue, call, spec.name);
+    call.conn.queue = Some(queue);
+    put.and_then(|()| reply(QUEUED))
+}
+
+fn put_into(
+    queue: &mut Queue,
+    call: &mut Call<'_>,
+    name: &'static str,
+) -> Result<(), Cow<'static, str>> {
+    let space = call.conn.space;
+    let refusal = |name| Err(format!("ERR {name} cannot be part of a transaction").into());
+    match name {
         "EVAL" | "EVALSHA" | "EVAL_RO" | "EVALSHA_RO" => {
-            let script = scripts::script_of(call)?;
-            (
-                script.words().to_vec(),
-                script.keys().to_vec(),
-                !script.is_read(),
-            )
+            return queue.put_script(space, scripts::script_of(call));
         }
+        "SELECT" => queue.selected = connection::selected(call).ok().or(queue.selected),
+        "CLIENT" if call.is(1, "REPLY") => return refusal("CLIENT REPLY"),
+        "SCRIPT" if call.is(1, "LOAD") && mds_script::check(&call.command.share(2)).is_ok() => {
+            // The commands behind it may name it.
+            call.shared.scripts.add(&call.command.share(2));
+        }
+        _ if LOOKING.contains(&name) => queue.looking = Some(name),
+        _ if WITHOUT_KEYS.contains(&name) => {}
         _ => {
-            let words = (0..call.len()).map(|it| call.command.share(it));
-            let words: Vec<Bytes> = words.collect();
+            let words: Vec<Bytes> = (0..call.len()).map(|it| call.command.share(it)).collect();
             mds_commands::find(&words[0]).map_or(Ok(()), |spec| spec.check(&words))?;
-            let (keys, writes) = keyed::keys_of(&words);
             keyed::check_found(call, &words)?;
-            (words, keys, writes)
+            if !Transaction::takes(&words) {
+                return refusal(name);
+            }
+            let keys = keyed::keys_of(&words);
+            return queue.put(space, words, keys);
         }
-    };
-    let is_taken = Transaction::takes(&command);
-    let message = match spec.name {
-        "PUBLISH" | "SPUBLISH" => Some(channels::message(call, spec.name == "SPUBLISH")?),
-        _ => None,
-    };
-    let known = call.conn.queue.iter().flat_map(|queue| queue.keys.first());
-    let all: Vec<Bytes> = known.chain(&keys).cloned().collect();
-    keyed::check_slots(call, &all)?;
-    let Some(queue) = &mut call.conn.queue else {
-        return ok();
-    };
-    queue.bytes += command.iter().map(Bytes::len).sum::<usize>();
-    let place = queue.commands.len() + queue.messages.len();
-    if place >= COMMANDS_MAX || queue.bytes > QUEUED_BYTES_MAX {
-        return Err("ERR the transaction is too long".into());
     }
-    if let Some(message) = message {
-        queue.messages.push((place, message));
-        return reply(Reply::Simple("QUEUED"));
-    }
-    if !is_taken {
-        let name = spec.name;
-        return Err(format!("ERR {name} cannot be part of a transaction yet").into());
-    }
-    queue.writes |= writes;
-    queue.keys.extend(keys);
-    queue.commands.push(command);
-    reply(Reply::Simple("QUEUED"))
+    queue.put_aside(Aside::Command(call.command.clone()))
+}
+
+/// Keeps a function for `EXEC` that was looked up, unless that has failed with a reply.
+pub(crate) fn enqueue_function(
+    conn: &mut Conn,
+    found: Result<Result<Script, String>, Reply>,
+) -> Reply {
+    let Some(queue) = &mut conn.queue else {
+        return QUEUED;
+    };
+    let put = found.and_then(|script| {
+        queue
+            .put_script(conn.space, script.map_err(Cow::from))
+            .map_err(Reply::Error)
+    });
+    put.inspect_err(|_| break_off(conn)).err().unwrap_or(QUEUED)
 }
 
 /// A command after `MULTI` was wrong.
@@ -166,27 +266,32 @@ pub(crate) fn begin_watch(conn: &mut Conn, space: Space, key: Bytes, was: Watche
     conn.watches.push(Watch { space, key, was });
 }
 
-/// What `EXEC` comes to.
-pub(crate) enum Execution {
-    /// A vote.
-    Ask(Box<Action>),
-    /// This answer, in which the counts of these messages have their places.
-    Done(Reply, Vec<(usize, Publish)>),
-}
-
 /// What is to be done for `EXEC`.
-pub(crate) fn execute(now: Now, conn: &mut Conn, queue: Queue, replicas: u8) -> Execution {
+pub(crate) fn execute(
+    now: Now,
+    conn: &mut Conn,
+    queue: Queue,
+    replicas: u8,
+    level: FeatureLevel,
+) -> Action {
     let watches = std::mem::take(&mut conn.watches);
-    let refuse = |why: &str| Execution::Done(Reply::Error(why.to_owned().into()), Vec::new());
+    let said = |reply| Action::Answer(Answer::Reply(reply));
+    let refuse = |why: &'static str| said(Reply::Error(why.into()));
+    let space = queue.space.unwrap_or(conn.space);
     if queue.is_broken {
         return refuse(DISCARDED);
     }
-    if watches.iter().any(|watch| watch.space != conn.space) {
+    if watches.iter().any(|watch| watch.space != space) {
         return refuse("EXECABORT nothing was done: a key of another database is watched");
+    }
+    if !queue.asides.is_empty() {
+        conn.begin_epilogue(queue.asides, space);
     }
     let mut keys = queue.keys;
     keys.extend(watches.iter().map(|watch| watch.key.clone()));
-    let watched = watches.into_iter().map(|watch| (watch.key, watch.was));
+    let watched = watches
+        .into_iter()
+        .map(|watch| (watch.key, watch.was.at_level(level)));
     let transaction = Transaction::new(queue.commands, watched.collect());
     let words = transaction.words();
     let is_watching = transaction.is_watching();
@@ -194,20 +299,13 @@ pub(crate) fn execute(now: Now, conn: &mut Conn, queue: Queue, replicas: u8) -> 
     if keys.is_empty() {
         // A script among them may ask for keys that nobody has named.
         match keyed::run_without_keys(now, &command) {
-            Ok(said) => return Execution::Done(said, queue.messages),
+            Ok(reply) => return said(reply),
             Err(found) => keys.extend(found),
         }
     }
     let keys: Vec<Bytes> = keys.into_iter().collect();
-    Execution::Ask(Box::new(
-        match queue.writes || is_watching || !queue.messages.is_empty() {
-            true => keyed::vote(
-                command.finds_keys(),
-                keys,
-                words,
-                Then::Executed(replicas, queue.messages),
-            ),
-            false => keyed::read(command, keys, words),
-        },
-    ))
+    match queue.writes || is_watching {
+        true => keyed::vote(command.finds_keys(), keys, words, Then::Updated(replicas)),
+        false => keyed::read(command, keys, words),
+    }
 }

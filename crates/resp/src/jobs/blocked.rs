@@ -11,6 +11,7 @@ use mds_commands::Wait;
 use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_protocol::strings::Reply as Said;
 use mds_script::Transaction;
+use mds_types::planted;
 
 use super::{failed, unexpected};
 use crate::answer::Answer;
@@ -136,7 +137,10 @@ impl Blocked {
             }
             Ok(Outcome::Updated { .. }) if self.step == Step::Await => match left_ns {
                 Some(0) => {}
-                _ => self.look(wanted),
+                _ => {
+                    self.look(wanted);
+                    planted!(ServedTwice => self.look(wanted));
+                }
             },
             Ok(Outcome::Updated { reply, version }) => {
                 let is_passed_over = self.passes_over(&reply);

@@ -144,8 +144,7 @@ impl Gather {
                 }
             }
             (GatherKind::Watch, Ok(Outcome::Read { version, value, .. })) => {
-                let version = version.filter(|_| value.is_some());
-                let was = version.map_or(Watched::Absent, Watched::Version);
+                let was = Watched::of(version, value.is_some());
                 if let Some(key) = self.keys.get(part as usize) {
                     self.watched.push((key.clone(), was));
                 }

@@ -37,6 +37,8 @@ pub(crate) enum Task {
     Restore(Bytes, Policy),
     Flush,
     Call(Call),
+    /// The function is only looked up, for a transaction.
+    Queue(Call),
 }
 
 /// A function with what it is given.
@@ -51,6 +53,28 @@ pub(crate) struct Call {
     pub(crate) is_cluster: bool,
     /// Whose rights it needs.
     pub(crate) user: Option<Arc<User>>,
+}
+
+impl Call {
+    fn script(&self, libraries: &Libraries) -> Result<Script, String> {
+        let found = libraries.find(&self.function);
+        let (library, function) = found.ok_or("ERR Function not found")?;
+        if self.is_read && !function.is_read() {
+            let why = "ERR Can not execute a script with write flag using *_ro command.";
+            return Err(why.to_owned());
+        }
+        let name = Bytes::from(function.name.clone());
+        let text = library.text.clone();
+        let script = Script::of_function(text, name, self.keys.clone(), self.arguments.clone());
+        let script = match &self.user {
+            Some(user) => script.given_by(user),
+            None => script,
+        };
+        Ok(match function.is_read() {
+            true => script.read_only(),
+            false => script,
+        })
+    }
 }
 
 /// One such command.
@@ -76,6 +100,8 @@ enum Step {
     Call,
     /// To read what a function that does not write looks at.
     CallToRead(Box<Snapshot>),
+    /// Nothing more: the function was looked up.
+    Queued(Box<Result<Script, String>>),
 }
 
 impl OnLibraries {
@@ -93,7 +119,7 @@ impl OnLibraries {
     /// Where the keys are that it asks for, for a client that sees these.
     pub(super) fn space(&self, of_client: Space) -> Space {
         match self.step {
-            Step::Read | Step::Change(_) => Space::Cluster,
+            Step::Read | Step::Change(_) | Step::Queued(_) => Space::Cluster,
             Step::Call | Step::CallToRead(_) => of_client,
         }
     }
@@ -172,7 +198,11 @@ impl OnLibraries {
             Task::Stats => return said(libraries.stats()),
             Task::Call(call) => {
                 let call = call.clone();
-                return self.call(libraries, call, wanted);
+                return self.call(libraries, &call, wanted);
+            }
+            Task::Queue(call) => {
+                self.step = Step::Queued(Box::new(call.script(libraries)));
+                return Ok(None);
             }
             Task::Load(text, is_replacing) => Reply::string(changed.load(text, *is_replacing)?),
             Task::Delete(name) => match changed.delete(name) {
@@ -211,26 +241,10 @@ impl OnLibraries {
     fn call(
         &mut self,
         libraries: &Libraries,
-        call: Call,
+        call: &Call,
         wanted: &mut Vec<(u32, Op)>,
     ) -> Result<Option<Answer>, String> {
-        let found = libraries.find(&call.function);
-        let (library, function) = found.ok_or("ERR Function not found")?;
-        if call.is_read && !function.is_read() {
-            let why = "ERR Can not execute a script with write flag using *_ro command.";
-            return Err(why.to_owned());
-        }
-        let name = Bytes::from(function.name.clone());
-        let text = library.text.clone();
-        let script = Script::of_function(text, name, call.keys, call.arguments);
-        let script = match &call.user {
-            Some(user) => script.given_by(user),
-            None => script,
-        };
-        let script = match function.is_read() {
-            true => script.read_only(),
-            false => script,
-        };
+        let script = call.script(libraries)?;
         let (is_read, words) = (script.is_read(), script.words());
         let mut keys = crate::commands::each_once(script.keys().to_vec());
         let command = Command::Script(Box::new(script));
@@ -252,6 +266,24 @@ impl OnLibraries {
             self.step = Step::Call;
         }
         Ok(None)
+    }
+
+    /// If it was for a transaction: the function, or why it cannot be called. The outer error is
+    /// that nobody can say.
+    pub(crate) fn take_queued(&mut self) -> Option<Result<Result<Script, String>, Reply>> {
+        let Task::Queue(_) = self.task else {
+            return None;
+        };
+        Some(
+            match (
+                std::mem::replace(&mut self.step, Step::Read),
+                self.answer.take(),
+            ) {
+                (Step::Queued(script), _) => Ok(*script),
+                (_, Some(Answer::Reply(error))) => Err(error),
+                _ => Err(failed(&unexpected())),
+            },
+        )
     }
 
     pub(super) fn finish(self) -> Answer {

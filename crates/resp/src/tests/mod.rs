@@ -10,6 +10,7 @@ mod scripts;
 mod single;
 mod strangers;
 mod tracking;
+mod transactions;
 
 use bytes::BytesMut;
 use mds_node::api::Now;
@@ -59,6 +60,15 @@ impl Client {
             .on_bytes(self.now, CONN, &mut input, &mut self.core);
         assert!(input.is_empty());
         self.run_errands();
+    }
+
+    /// Sends a line on a new connection to the port for a single Redis.
+    fn send_as_other(&mut self, line: &str) {
+        let other = CONN + self.front.connection_count() as u64;
+        self.front.open_single(other, String::new());
+        let mut input = BytesMut::from(format!("{line}\r\n").as_bytes());
+        self.front
+            .on_bytes(self.now, other, &mut input, &mut self.core);
     }
 
     /// Does what the front-end wants done elsewhere, as the shell does, but quickly.

@@ -34,13 +34,19 @@ fn no_write_comes_between_the_keys_of_a_read() {
         client.text("mset a old b old");
         client.send(b"mget a b\r\n");
         client.answer_one(0);
-        client.front.open_single(CONN + 1, String::new());
-        let write = &mut BytesMut::from("mset a new b new\r\n");
-        client
-            .front
-            .on_bytes(client.now, CONN + 1, write, &mut client.core);
+        client.send_as_other("mset a new b new");
         client.answer_one(1);
         let said = client.text("ping");
         usize::from(said.contains("old") && said.contains("new"))
+    });
+}
+
+#[test]
+fn who_has_waited_is_served_once() {
+    assert_noticed(Mutation::ServedTwice, || {
+        let mut client = Client::single();
+        client.text("blpop jobs 0");
+        client.send_as_other("rpush jobs a b");
+        usize::from(client.text("llen jobs").lines().last() != Some(":1"))
     });
 }

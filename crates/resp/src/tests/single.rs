@@ -6,7 +6,7 @@ use super::*;
 
 impl Client {
     /// Sends commands with `;` between them at once, and has the latest request answered first.
-    fn pipeline(&mut self, commands: &str) -> String {
+    pub(super) fn pipeline(&mut self, commands: &str) -> String {
         self.send((commands.replace(';', "\r\n") + "\r\n").as_bytes());
         while self.answer_one(self.core.waiting.len().saturating_sub(1)) {}
         let said = String::from_utf8(self.output()).unwrap();
@@ -99,4 +99,26 @@ fn a_wrong_subcommand_breaks_a_transaction_off() {
         said.contains("'xgroup|destroy' command -EXECABORT"),
         "{said}"
     );
+}
+
+#[test]
+fn scripts_answer_in_all_types_of_resp_3() {
+    let script = r#"eval "redis.setresp(3) return {true, false, {big_number = '12'},
+        {verbatim_string = {format = 'md', string = 'x'}}}" 0"#
+        .replace('\n', " ");
+    let mut client = Client::single();
+    assert_eq!(client.pipeline(&script), "*4 :1 :0 $2 12 $1 x");
+    client.pipeline("hello 3");
+    assert_eq!(client.pipeline(&script), "*4 #t #f (12 =5 md :x");
+}
+
+#[test]
+fn info_does_not_wait_for_the_count_of_a_large_database() {
+    let mut client = Client::single();
+    client.send(b"info keyspace\r\n");
+    assert!(client.output().is_empty());
+    client.now.mono_ns += crate::census::WAIT_MAX.as_nanos() as u64;
+    client.front.on_time(client.now);
+    assert!(client.output().starts_with(b"$"));
+    assert_eq!(client.text("ping"), "+PONG\r\n");
 }

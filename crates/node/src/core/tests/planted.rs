@@ -266,3 +266,12 @@ fn what_one_replica_has_of_an_undecided_vote_counts_for_all_keys_or_none() {
         (0..STEPS_MAX).filter(is_torn).count()
     });
 }
+
+#[test]
+fn a_collection_is_stored_with_its_pages() {
+    assert_noticed(Mutation::PagesLeftOut, || {
+        let mut trio = knowing_all();
+        fill(&mut trio, 1, 7);
+        usize::from(trio.command(2, "HINCRBY h field-9 1") != Ok(Reply::Integer(8)))
+    });
+}

@@ -128,6 +128,7 @@ impl VoteOp {
         let attempts = self.attempts.iter().filter(|_| !self.motions.is_empty());
         for attempt in attempts {
             match self.fate(asking, &attempt.key, &attempt.refused) {
+                Fate::Done if planted!(SecondRunCounts) => {}
                 Fate::Done => return unchanged(attempt.answers.clone()),
                 Fate::Dead => {}
                 Fate::Unknown => is_uncertain = true,

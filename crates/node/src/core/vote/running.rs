@@ -59,6 +59,7 @@ pub(super) struct Limits {
     pub(super) value_bytes_max: usize,
     pub(super) seed: u64,
     pub(super) sizes: Sizes,
+    pub(super) level: FeatureLevel,
     pub(super) events: Events,
 }
 
@@ -163,6 +164,7 @@ impl Run<'_> {
         let limits = self.limits;
         let mut scene = Scene::new(limits.wall_ms, limits.value_bytes_max, limits.seed);
         scene.set_vote(self.name, limits.sizes);
+        scene.set_level(limits.level);
         scene.tell(limits.events, database_of(&self.keys[0]).unwrap_or(0));
         for (key, found) in self.keys.iter().zip(self.found) {
             scene.place_or_bury(client_key(key), found.map(Found::of));
@@ -191,7 +193,8 @@ impl Ran {
             let base = found[key]
                 .map(|found| found.version)
                 .filter(|_| !self.is_blind);
-            let is_left_out = planted!(EmptiedStays) && body == Body::Tombstone;
+            let is_left_out = planted!(EmptiedStays) && body == Body::Tombstone
+                || planted!(PagesLeftOut) && super::is_page(&keys[key]);
             (!is_left_out).then_some(Part {
                 key,
                 body,
@@ -249,6 +252,7 @@ impl Core {
             value_bytes_max: self.config.value_bytes_max,
             seed: self.view.me.0 ^ now.mono_ns ^ self.stats.votes.rotate_left(32),
             sizes,
+            level: self.view.level,
             events: self.notices.events(),
         }
     }

@@ -23,12 +23,13 @@ use crate::core::{Core, Pending};
 pub(super) struct Trial {
     /// The versions that it went by; none where it took a key for absent.
     upon: Vec<(Bytes, Option<Version>)>,
+    minds_tombstones: bool,
     ran: Ran,
 }
 
-fn live_version(record: Option<&Record>) -> Option<Version> {
-    let live = record.filter(|record| record.body != Body::Tombstone);
-    live.map(|record| record.version)
+fn version_of(record: Option<&Record>, minds_tombstones: bool) -> Option<Version> {
+    let record = record.filter(|record| minds_tombstones || record.body != Body::Tombstone);
+    record.map(|record| record.version)
 }
 
 impl VoteOp {
@@ -44,17 +45,24 @@ impl VoteOp {
             self.attempts.is_empty() && self.motions.iter().all(|one| one.errand.sent.is_empty());
         // A long script that misses a key is given less than it will get with it.
         let was_cut_down = self.is_long && !ran.missing.iter().all(is_page);
+        // To those that go by versions a tombstone is more than nothing.
+        let mut commands = self.motions.iter().flat_map(|motion| &motion.command);
+        let minds_tombstones = commands.any(Command::is_versioned);
         if !is_first || was_cut_down || !ran.pages_wanted.is_empty() {
             return None;
         }
-        let read = self
-            .keys
-            .iter()
-            .cloned()
-            .zip(read.iter().copied().map(live_version));
+        let read = self.keys.iter().cloned().zip(
+            read.iter()
+                .copied()
+                .map(|it| version_of(it, minds_tombstones)),
+        );
         let absent = ran.missing.iter().filter(|key| !is_page(key));
         let upon = read.chain(absent.map(|key| (key.clone(), None))).collect();
-        Some(Box::new(Trial { upon, ran }))
+        Some(Box::new(Trial {
+            upon,
+            minds_tombstones,
+            ran,
+        }))
     }
 
     /// What its commands have come to already, if that was computed from what was found. None if
@@ -63,7 +71,7 @@ impl VoteOp {
         let trial = self.trial.as_ref().filter(|_| !self.motions.is_empty())?;
         let is_as_found = |(key, upon): &(Bytes, Option<Version>)| {
             let place = self.keys.binary_search(key);
-            place.is_ok_and(|place| live_version(found[place]) == *upon)
+            place.is_ok_and(|place| version_of(found[place], trial.minds_tombstones) == *upon)
         };
         let holds = trial.upon.iter().all(is_as_found) || planted!(TrialBelieved);
         holds.then(|| trial.ran.clone().made(&self.keys, found))

@@ -1,0 +1,130 @@
+//! Transactions in pipelines, and what they hold beside commands on keys.
+
+use super::*;
+
+/// The replies to a pipeline of commands parted by `;`, on one line, without `QUEUED`.
+fn heard(client: &mut Client, commands: &str) -> String {
+    client.pipeline(commands).replace(" +QUEUED", "")
+}
+
+#[test]
+fn what_is_read_behind_a_watch_is_no_older_than_what_is_watched() {
+    for watch in ["watch k", "watch k l"] {
+        let mut client = Client::single();
+        client.text("set k 1");
+        client.send(format!("{watch}\r\nget k\r\n").as_bytes());
+        // The last request is the fastest, and another client's write comes next.
+        client.answer_one(client.front.in_flight() - 1);
+        client.send_as_other("set k 7");
+        client.answer_one(client.front.in_flight() - 1);
+        let said = heard(&mut client, "multi;set k 2;exec");
+        assert!(said.contains("$1 7") || said.ends_with("*-1"), "{said}");
+    }
+}
+
+#[test]
+fn a_watch_ends_although_it_was_in_flight() {
+    let said = heard(
+        &mut Client::single(),
+        "watch k;unwatch;set k 1;multi;incr k;exec",
+    );
+    assert_eq!(said, "+OK +OK +OK +OK *1 :2");
+}
+
+#[test]
+fn a_key_that_came_and_went_was_changed() {
+    let mut client = Client::single();
+    for (between, executed) in [
+        ("set k 1;del k", "*-1"),
+        ("get k", "*1 :1"),
+        ("set k 1;del k", "*-1"),
+    ] {
+        let said = heard(&mut client, &format!("watch k;{between};multi;incr n;exec"));
+        assert!(said.ends_with(executed), "{between}: {said}");
+    }
+}
+
+#[test]
+fn commands_without_a_vote_have_their_places_among_the_replies() {
+    for (commands, replies) in [
+        (
+            "multi;client setname a;incr k;unwatch;incr k;dbsize;exec;client getname",
+            "+OK *5 +OK :1 +OK :2 :1 $1 a",
+        ),
+        (
+            "multi;select 2;incr k;select 1;exec;get k;select 2;get k",
+            "+OK *3 +OK :1 +OK $-1 +OK $1 1",
+        ),
+        (
+            "multi;evalsha 00 0;incr k;exec",
+            "+OK *2 -NOSCRIPT No matching script. Please use EVAL. :1",
+        ),
+        (
+            "multi;fcall none 0;incr k;exec",
+            "+OK *2 -ERR Function not found :1",
+        ),
+        (
+            "watch k;incr k;multi;client setname a;exec;client getname",
+            "+OK :1 +OK *-1 $-1",
+        ),
+        (
+            "client reply off;multi;incr k;dbsize;exec;client reply on",
+            "+OK",
+        ),
+    ] {
+        assert_eq!(heard(&mut Client::single(), commands), replies);
+    }
+}
+
+#[test]
+fn what_would_not_be_one_step_discards_the_transaction() {
+    for (commands, why) in [
+        ("incr k;select 1;incr k", "one database only"),
+        ("keys *;incr k", "no write can follow KEYS"),
+        ("incr k;flushdb", "FLUSHDB cannot be part"),
+    ] {
+        let said = heard(
+            &mut Client::single(),
+            &format!("multi;{commands};exec;exists k"),
+        );
+        assert!(
+            said.contains(why) && said.ends_with("previous errors. :0"),
+            "{said}"
+        );
+    }
+}
+
+#[test]
+fn functions_run_in_their_turn() {
+    let mut client = Client::single();
+    let twice = "function(keys) return 2 * redis.call('incr', keys[1]) end";
+    client.text(&format!(
+        r##"function load "#!lua name=l\nredis.register_function('f', {twice})""##
+    ));
+    assert_eq!(
+        heard(&mut client, "multi;incr k;fcall f 1 k;incr k;exec"),
+        "+OK *3 :1 :4 :3"
+    );
+}
+
+#[test]
+fn a_job_is_not_in_its_queue_before_what_was_written_for_it() {
+    let mut client = Client::single();
+    client.send(b"set job:1 a\r\nlpush jobs 1\r\nhset job:2 b c\r\nlpush jobs 2\r\n");
+    for replies in ["+OK\r\n", ":1\r\n:1\r\n:2\r\n"] {
+        assert_eq!(client.front.in_flight(), 1);
+        client.answer_one(0);
+        assert_eq!(client.output(), replies.as_bytes());
+    }
+}
+
+#[test]
+fn commands_that_are_too_much_together_are_done_in_parts() {
+    let mut client = Client::single();
+    let refusal = mds_node::api::RequestError::BadRequest("too long".to_owned());
+    client.core.failures.push_back(refusal);
+    assert_eq!(
+        client.pipeline("rpush l a;incr n;lpop l 1;get n"),
+        ":1 :1 *1 $1 a $1 1"
+    );
+}
