@@ -10,11 +10,16 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use super::codec::Command;
-use super::reply::Reply;
+use super::reply::{Protocol, Reply};
 use super::space::Space;
+
+/// Bytes of their replies together, at most: all are kept until the last one is there.
+const REPLIES_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+const TOO_LONG: &str = "ERR this reply is left out: those of the transaction are too long together";
 
 /// A command of a transaction that is no part of its vote.
 #[derive(Clone, Debug)]
@@ -33,6 +38,8 @@ pub(super) struct Epilogue {
     /// Those of the vote that have no place yet; none until it has answered.
     voted: Option<std::vec::IntoIter<Reply>>,
     replies: Vec<Reply>,
+    /// Of those among them that are not the vote's.
+    bytes: usize,
     /// What the connection had selected at `MULTI`.
     space: Space,
     /// Whether its client does not want to hear the reply of `EXEC`.
@@ -47,6 +54,7 @@ impl Epilogue {
             asides: asides.into(),
             voted: None,
             replies: Vec::new(),
+            bytes: 0,
             space,
             is_silent,
             kept: Vec::new(),
@@ -58,7 +66,14 @@ impl Epilogue {
     pub(super) fn take(&mut self, reply: Reply, space: &mut Space) -> Option<Reply> {
         let voted = match &mut self.voted {
             Some(voted) => {
-                self.replies.push(reply);
+                let mut encoded = BytesMut::new();
+                reply.encode(Protocol::Resp2, &mut encoded);
+                if self.bytes + encoded.len() <= REPLIES_BYTES_MAX {
+                    self.bytes += encoded.len();
+                    self.replies.push(reply);
+                } else {
+                    self.replies.push(Reply::Error(TOO_LONG.into()));
+                }
                 voted
             }
             None => {
@@ -79,5 +94,31 @@ impl Epilogue {
     /// The next step, once the last one is answered.
     pub(super) fn next_step(&mut self) -> Option<Aside> {
         Some(self.asides.pop_front()?.1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reply_that_is_too_much_is_left_out_and_the_others_stay() {
+        let asides = (0..3).map(|place| (place, Aside::Command(Command::default())));
+        let mut space = Space::Cluster;
+        let mut epilogue = Epilogue::new(asides.collect(), space, false);
+        let mut whole = epilogue.take(Reply::Array(Vec::new()), &mut space);
+        let long = Reply::Bulk(vec![0; REPLIES_BYTES_MAX / 2].into());
+        for reply in [long.clone(), long.clone(), Reply::OK] {
+            assert!(whole.is_none() && epilogue.next_step().is_some());
+            whole = epilogue.take(reply, &mut space);
+        }
+        assert!(
+            whole
+                == Some(Reply::Array(vec![
+                    long,
+                    Reply::Error(TOO_LONG.into()),
+                    Reply::OK
+                ]))
+        );
     }
 }

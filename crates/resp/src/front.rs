@@ -32,7 +32,6 @@ use mds_node::api::{
 };
 use mds_node::front::{Errand, ErrandDone, ErrandError, Frontend};
 use mds_node::wire::{News, Publish};
-use mds_script::Watched;
 use mds_types::NodeId;
 
 use super::action::{Action, Then};
@@ -50,8 +49,7 @@ use super::series::{Joinable, Series};
 use super::settings::ClientSettings;
 use super::slab::{Key, Slab};
 use super::space::Space;
-use super::tally::Begun;
-use super::tally::{Slow, Tally};
+use super::tally::{Begun, Slow, Tally};
 use super::tracking::{AGAIN_AFTER, invalidate, list};
 use super::usage::UsageGauge;
 
@@ -500,10 +498,8 @@ impl Frontend for RespFront {
                 };
                 conn.saw(version_of(&result));
                 conn.hazards.leave(std::slice::from_ref(&name), access);
-                if let (Then::Watching(space), Ok(Outcome::Read { version, value, .. })) =
-                    (&then, &result)
-                {
-                    let was = Watched::of(*version, value.is_some());
+                if let Then::Watching(space) = &then {
+                    let was = commands::watched(&result);
                     commands::begin_watch(conn, *space, name.clone(), was);
                 }
                 let answer = then.answer(now, &name, result);

@@ -74,7 +74,7 @@ pub(crate) use connection::greeting;
 pub(crate) use info::with_keyspace;
 pub(crate) use keyed::{check_one_slot, each_once, idle_key, run_without_keys};
 pub(crate) use object::Question;
-pub(crate) use transactions::{Queue, Watch, begin_watch, enqueue_function, execute};
+pub(crate) use transactions::{Queue, Watch, begin_watch, enqueue_function, execute, watched};
 
 /// The Redis version whose behaviour and texts are followed; clients read it to know what they may
 /// use.

@@ -7,9 +7,9 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use mds_node::api::Now;
+use mds_node::api::{Now, Outcome, RequestError};
 use mds_script::{COMMANDS_MAX, Command, Script, Transaction, Watched};
-use mds_types::FeatureLevel;
+use mds_types::{FeatureLevel, Hlc, Version};
 
 use super::table::Spec;
 use super::{Action, Call, Planned, Then, connection, functions, keyed, ok, reply, scripts};
@@ -258,6 +258,18 @@ pub(super) fn break_off(conn: &mut Conn) {
     if let Some(queue) = &mut conn.queue {
         queue.is_broken = true;
         queue.commands.clear();
+    }
+}
+
+/// What a `WATCH` has found. Where it could not look, that is a version which no key has: an `EXEC`
+/// behind it in a pipeline must not go through unguarded.
+pub(crate) fn watched(read: &Result<Outcome, RequestError>) -> Watched {
+    match read {
+        Ok(Outcome::Read { version, value, .. }) => Watched::of(*version, value.is_some()),
+        _ => Watched::Version(Version {
+            hlc: Hlc(u64::MAX),
+            ..Version::default()
+        }),
     }
 }
 

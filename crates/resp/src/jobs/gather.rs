@@ -130,6 +130,10 @@ impl Gather {
         result: Result<Outcome, RequestError>,
         wanted: &mut Vec<(u32, Op)>,
     ) {
+        if let (GatherKind::Watch, Some(key)) = (&self.kind, self.keys.get(part as usize)) {
+            self.watched
+                .push((key.clone(), crate::commands::watched(&result)));
+        }
         match (&self.kind, result) {
             (
                 GatherKind::Values,
@@ -143,12 +147,7 @@ impl Gather {
                     *place = Reply::Bulk(value);
                 }
             }
-            (GatherKind::Watch, Ok(Outcome::Read { version, value, .. })) => {
-                let was = Watched::of(version, value.is_some());
-                if let Some(key) = self.keys.get(part as usize) {
-                    self.watched.push((key.clone(), was));
-                }
-            }
+            (GatherKind::Watch, Ok(Outcome::Read { .. })) => {}
             (GatherKind::Exists, Ok(Outcome::Read { value, .. })) => {
                 self.count += i64::from(value.is_some());
             }
@@ -188,10 +187,7 @@ impl Gather {
 
     /// What is watched from now on.
     pub(super) fn take_watched(&mut self) -> Vec<(Bytes, Watched)> {
-        match self.error {
-            None => std::mem::take(&mut self.watched),
-            Some(_) => Vec::new(),
-        }
+        std::mem::take(&mut self.watched)
     }
 
     pub(super) fn finish(self) -> Answer {

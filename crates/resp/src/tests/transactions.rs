@@ -1,5 +1,7 @@
 //! Transactions in pipelines, and what they hold beside commands on keys.
 
+use mds_node::api::RequestError;
+
 use super::*;
 
 /// The replies to a pipeline of commands parted by `;`, on one line, without `QUEUED`.
@@ -19,6 +21,19 @@ fn what_is_read_behind_a_watch_is_no_older_than_what_is_watched() {
         client.answer_one(client.front.in_flight() - 1);
         let said = heard(&mut client, "multi;set k 2;exec");
         assert!(said.contains("$1 7") || said.ends_with("*-1"), "{said}");
+    }
+}
+
+#[test]
+fn nothing_is_done_behind_a_watch_that_has_failed() {
+    for watch in ["watch k", "watch k l"] {
+        let mut client = Client::single();
+        client
+            .core
+            .failures
+            .push_back(RequestError::Overloaded("x"));
+        let said = heard(&mut client, &format!("{watch};multi;incr k;exec"));
+        assert_eq!(said, "-BUSY overloaded: x +OK *-1");
     }
 }
 
@@ -121,7 +136,7 @@ fn a_job_is_not_in_its_queue_before_what_was_written_for_it() {
 #[test]
 fn commands_that_are_too_much_together_are_done_in_parts() {
     let mut client = Client::single();
-    let refusal = mds_node::api::RequestError::BadRequest("too long".to_owned());
+    let refusal = RequestError::BadRequest("too long".to_owned());
     client.core.failures.push_back(refusal);
     assert_eq!(
         client.pipeline("rpush l a;incr n;lpop l 1;get n"),
