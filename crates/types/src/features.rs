@@ -51,6 +51,9 @@ impl FeatureLevel {
     /// Scripts may answer with the booleans, big numbers and verbatim strings of RESP 3.
     pub const ALL_REPLY_TYPES: FeatureLevel = FeatureLevel::PENDING_PAGES;
 
+    /// A vote can wait until the node of a command's client knows what that will come to.
+    pub const CONFIRMED_DRAFTS: FeatureLevel = FeatureLevel::PENDING_PAGES;
+
     /// What this version knows.
     pub const KNOWN: FeatureLevel = FeatureLevel::PENDING_PAGES;
 }

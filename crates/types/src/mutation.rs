@@ -194,11 +194,13 @@ pub enum Mutation {
     SecondRunCounts,
     /// A client that has waited takes two elements, and hears of one.
     ServedTwice,
+    /// A result is stored before its draft is confirmed.
+    DraftNotAwaited,
 }
 
 impl Mutation {
     /// All planted bugs.
-    pub const ALL: [Mutation; 83] = [
+    pub const ALL: [Mutation; 84] = [
         Mutation::StampInSeconds,
         Mutation::ClockMarkForgotten,
         Mutation::MergeByArrival,
@@ -282,6 +284,7 @@ impl Mutation {
         Mutation::PagesLeftOut,
         Mutation::SecondRunCounts,
         Mutation::ServedTwice,
+        Mutation::DraftNotAwaited,
     ];
 
     /// Whether a run of the simulator can show it. What cannot be shown there is caught by a test
@@ -315,6 +318,7 @@ impl Mutation {
                 | Mutation::DismissesNothing
                 | Mutation::WrongClockBelieved
                 | Mutation::DraftBelieved
+                | Mutation::DraftNotAwaited
                 | Mutation::PassedOverByKey
                 | Mutation::PageBelieved
                 | Mutation::PagesLeftOut

@@ -35,6 +35,9 @@ pub struct CoreConfig {
     pub scrub_rows_per_s: u32,
     /// What clients are told of changes of keys, until one of them chooses otherwise.
     pub events: Events,
+    /// Commands on any keys outlive the node that they were handed to, as those on keys of a
+    /// database do. That takes a further round trip.
+    pub confirms_all_drafts: bool,
 }
 
 impl Default for CoreConfig {
@@ -51,6 +54,7 @@ impl Default for CoreConfig {
             scrub_interval_ms: SCRUB_INTERVAL_MS,
             scrub_rows_per_s: SCRUB_ROWS_PER_S,
             events: Events::NONE,
+            confirms_all_drafts: false,
         }
     }
 }

@@ -398,6 +398,7 @@ impl Core {
                 }
             }
             Message::Update(update) => self.on_update(now, link, update),
+            Message::DraftKept(kept) => self.on_draft_kept(now, link, &kept),
             Message::Publish(message) => self.on_publish(message),
             Message::Telling(telling) => self.on_telling(telling),
             Message::News(news) => {

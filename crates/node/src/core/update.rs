@@ -19,7 +19,8 @@
 //! **Invariants**
 //!
 //! 1. A command is handed to another node only if no node before has taken it up: after a definite
-//!    refusal. If nobody knows, its client hears that.
+//!    refusal, or when no draft of it was confirmed ([`Drafts`]). If nobody knows, its client hears
+//!    that.
 //! 2. A key is in the queue as long as a vote of the queue is held on it.
 //! 3. Keys that stay tied are voted on: whoever held that vote has not come to an end. So are those
 //!    whose promises are left over, before these leave no room for others.
@@ -357,7 +358,7 @@ impl Core {
     }
 
     /// Hands it to the first one that can be reached and has not passed it by.
-    fn hand_on(&mut self, now: Now, mut op: UpdateOp) {
+    pub(super) fn hand_on(&mut self, now: Now, mut op: UpdateOp) {
         let may_hold = self.is_in_touch(&op.replicas);
         loop {
             let mut nodes = op.replicas.nodes().iter().enumerate();
@@ -385,6 +386,8 @@ impl Core {
             self.pending_bytes += op.errand.deed.bytes();
             let mut update = update_of(now, &op.errand);
             update.is_pressing = op.is_pressing;
+            op.drafts = self.drafts_for(&op.errand);
+            update.confirms_drafts = op.drafts.are_confirmed;
             update.clock = self.clock.last().0;
             update.id = self.pending.insert(Pending::Update(Box::new(op)));
             let id = update.id;
@@ -495,6 +498,7 @@ impl Core {
             link,
             id,
             takes_drafts: update.takes_drafts,
+            confirms_drafts: update.confirms_drafts,
         };
         let errand = errand_of(now, caller, update);
         let is_new = errand.sent.is_empty() && !self.updates.queue.holds(&key);
@@ -634,6 +638,7 @@ impl Core {
                 let answer = decode_reply(&mut reply.reply.clone());
                 answer.map_or(Err(RequestError::Undecided), |answer| Ok((answer, version)))
             }
+            Status::StorageFailed if op.drafts.are_confirmed => return self.take_over(now, *op),
             Status::StorageFailed => Err(RequestError::Undecided),
             Status::Overloaded => Err(RequestError::Overloaded(
                 "the key's first replica has too much to do",
@@ -856,6 +861,7 @@ mod tests {
             link: LinkId(1),
             id: 2,
             takes_drafts: true,
+            confirms_drafts: false,
         };
         let tried = Tried {
             version: Version {

@@ -89,23 +89,13 @@ pub(super) enum Caller {
         id: u64,
         /// It wants to know the answer before the result is stored.
         takes_drafts: bool,
+        /// The result waits until it says that it knows.
+        confirms_drafts: bool,
     },
     /// This node, to keep a database within its bound.
     Bound(u8),
     /// This node does it by itself.
     Nobody,
-}
-
-impl Caller {
-    fn takes_drafts(self) -> bool {
-        matches!(
-            self,
-            Caller::Peer {
-                takes_drafts: true,
-                ..
-            }
-        )
-    }
 }
 
 /// A result that too few replicas have taken, and the version of the rings in which they are
@@ -216,6 +206,8 @@ impl Asking {
 /// How far a vote is.
 enum Phase {
     Asking(Box<Asking>),
+    /// It has a result, and waits until the drafts of that are confirmed.
+    Drafting(Box<drafts::Drafting>),
     /// It stores a result.
     Storing {
         records: Vec<Record>,
@@ -394,6 +386,7 @@ impl Core {
                 }
             }
             Phase::Asking(_) => self.settle_promises(now, id),
+            Phase::Drafting(_) => self.settle_drafts(now, id, None),
             Phase::Storing { .. } | Phase::Spreading { .. } => {}
         }
     }
@@ -403,6 +396,9 @@ impl Core {
         let Some(Pending::Vote(op)) = self.pending.get_mut(id) else {
             return;
         };
+        if let Phase::Drafting(_) = op.phase {
+            return self.settle_drafts(now, id, Some(peer));
+        }
         let Some(index) = op.replicas.index_of(peer) else {
             return;
         };
@@ -416,7 +412,7 @@ impl Core {
                 quorum.fail(index);
                 self.settle_result(now, id);
             }
-            Phase::Resting => {}
+            Phase::Drafting(_) | Phase::Resting => {}
         }
     }
 

@@ -45,8 +45,8 @@ pub use sync::{
 pub(crate) use sync::{hash_bytes, hash_of};
 pub use trace::{Moments, Trace, TraceReply, TracedOp, TracedRecord, TracedReplica, TracedRequest};
 pub use vote::{
-    AlsoHeld, AlsoStored, Ask, AskReply, Descent, Draft, PlainWrite, Seen, Store, Update,
-    UpdateReply, Yours,
+    AlsoHeld, AlsoStored, Ask, AskReply, Descent, Draft, DraftKept, PlainWrite, Seen, Store,
+    Update, UpdateReply, Yours,
 };
 pub(crate) use vote::{decode_reply, encode_reply};
 
@@ -147,6 +147,7 @@ messages! {
     32 => Draft,
     33 => Yours,
     34 => News,
+    35 => DraftKept,
 }
 
 /// Bytes of a message's frame.

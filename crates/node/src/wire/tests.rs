@@ -417,6 +417,7 @@ fn one_of_each() -> Vec<Message> {
                 expires_at_ms: 1,
             }),
             takes_drafts: true,
+            confirms_drafts: false,
         }),
         Message::Draft(Draft {
             id: 1,
@@ -425,7 +426,9 @@ fn one_of_each() -> Vec<Message> {
             epoch: 4,
             key: bytes("k"),
             reply: bytes("r"),
+            vote: 0,
         }),
+        Message::DraftKept(DraftKept { id: 1, vote: 2 }),
         Message::Yours(Yours { key: bytes("k") }),
         Message::News(News {
             begins: true,
@@ -482,6 +485,9 @@ fn an_answer_to_a_client_survives_the_way_and_garbage_is_refused() {
         Reply::Status("none"),
         Reply::NilArray,
         Reply::double(1.5),
+        Reply::Boolean(false),
+        Reply::big_number(b"12"),
+        Reply::Verbatim(*b"txt", text()),
         Reply::Set(vec![Reply::Nil]),
         Reply::Map(vec![(Reply::Nil, Reply::Ok)]),
         Reply::Pairs(vec![(Reply::Ok, Reply::Nil)]),
@@ -514,7 +520,7 @@ fn every_message_keeps_its_bytes() {
 }
 
 /// Kind and body of each message in [`one_of_each`].
-const PAYLOADS: [&str; 34] = [
+const PAYLOADS: [&str; 35] = [
     "0108011002180320022a0172",
     "02080110011802",
     "0308011002180322016b",
@@ -542,6 +548,7 @@ const PAYLOADS: [&str; 34] = [
     "17080110021a01722003280432016b32016c3a070a017310011802",
     "18080110021a01771a01782003280430053806400748085009580162016b6a050a017610017204080510067801",
     "2008011002180320042a016b320172",
+    "2308011002",
     "210a016b",
     "2208011207080112016318021801220173",
     "1a0a016312016d1801",

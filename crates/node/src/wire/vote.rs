@@ -243,6 +243,9 @@ pub struct Update {
     /// Say what it will come to, in a [`Draft`], before that is stored.
     #[prost(bool, tag = "15")]
     pub takes_drafts: bool,
+    /// Store nothing for it before its draft is confirmed, by [`DraftKept`].
+    #[prost(bool, tag = "16")]
+    pub confirms_drafts: bool,
 }
 
 /// What an [`Update`] has come to if the result takes effect that is about to be stored: should its
@@ -267,6 +270,20 @@ pub struct Draft {
     /// What the client hears then.
     #[prost(bytes = "bytes", tag = "6")]
     pub reply: Bytes,
+    /// The sender's number for this try of the vote, if that waits for [`DraftKept`].
+    #[prost(uint64, tag = "7")]
+    pub vote: u64,
+}
+
+/// The asker has a [`Draft`], and has not taken its command back: the result may be stored.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DraftKept {
+    /// The asker's number.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// As the draft says.
+    #[prost(uint64, tag = "2")]
+    pub vote: u64,
 }
 
 /// All commands of this key come from you: hold the votes on it yourself.

@@ -40,6 +40,7 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> shell::NodeConfig {
             age_ms_max: config.hint_age_max_ms,
         },
         core: CoreConfig {
+            confirms_all_drafts: false,
             request_timeout_ms: config.request_timeout_ms,
             hedge_us_min: core.hedge_us_min.min(hedge_us_max),
             hedge_us_max,

@@ -289,7 +289,7 @@ impl Machine {
             None => None,
         };
         let mut core = Core::new(
-            queues_are_bounded::limits(env.scrubs),
+            queues_are_bounded::limits(env.scrubs, control.view().me),
             control.view().clone(),
             mark,
         );

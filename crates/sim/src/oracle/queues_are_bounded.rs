@@ -36,12 +36,14 @@ const SIZES: Sizes = Sizes {
 };
 
 /// The limits of simulated nodes.
-pub(crate) fn limits(scrubs: bool) -> CoreConfig {
+pub(crate) fn limits(scrubs: bool, me: mds_types::NodeId) -> CoreConfig {
     CoreConfig {
         pending_max: PENDING_MAX,
         pending_bytes_max: PENDING_BYTES_MAX,
         scrub_interval_ms: if scrubs { SCRUB_INTERVAL_MS } else { 0 },
         collections: SIZES,
+        // Simulated keys are in no database. Votes are to hold commands of both kinds.
+        confirms_all_drafts: !me.0.is_multiple_of(3),
         ..CoreConfig::default()
     }
 }

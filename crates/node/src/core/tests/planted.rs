@@ -10,7 +10,7 @@ use mds_types::mutation::{Mutation, assert_noticed};
 use mds_types::{Body, FeatureLevel, Hlc, Record};
 
 use super::collections::{counted_on_old_pages, fill, knowing_all};
-use super::drafts::orphaned;
+use super::drafts::{Mishap, is_done_once, orphaned};
 use super::scripts::eval;
 use super::votes::{KEYS, STEPS_MAX, cut_short, read, replicas, transaction, update, voting};
 use super::*;
@@ -273,5 +273,14 @@ fn a_collection_is_stored_with_its_pages() {
         let mut trio = knowing_all();
         fill(&mut trio, 1, 7);
         usize::from(trio.command(2, "HINCRBY h field-9 1") != Ok(Reply::Integer(8)))
+    });
+}
+
+#[test]
+fn a_command_that_was_taken_back_is_not_done_twice() {
+    assert_noticed(Mutation::DraftNotAwaited, || {
+        (0..STEPS_MAX)
+            .filter(|steps| !is_done_once(&KEYS[..1], Mishap::IsGivenUp, *steps))
+            .count()
     });
 }

@@ -7,6 +7,8 @@
 //!    certain that the result is dead; if it turns out to have taken effect, its client hears the
 //!    answer of then ([`VoteQuorum::fate`]).
 //! 2. Where keys were tied, all of them are stored again, also those that were only read.
+//! 3. So they are for a command that was taken over with a draft: the replica that has that result
+//!    must not bring it back.
 
 use bytes::Bytes;
 use mds_commands::PageCache;
@@ -16,7 +18,7 @@ use mds_types::slot::slot_of;
 use mds_types::{Body, Record, Version, planted};
 
 use super::running::{Before, LENT_PAGES_MAX, Limits, Made, Part, Ran};
-use super::{Answers, Asking, JOINT_BYTES_MAX, KEYS_MAX, Refused, Trial, VoteOp};
+use super::{Answers, Asking, JOINT_BYTES_MAX, KEYS_MAX, Motion, Refused, Trial, VoteOp};
 use crate::api::RequestError;
 use crate::core::update::Errand;
 
@@ -98,12 +100,14 @@ impl VoteOp {
             true => quorum.is_on_all() && !self.is_anew,
             false => quorum.is_on_majority() && self.asked_w() <= quorum.shortfall().needed,
         };
+        let is_taken_over = |one: &Motion| one.command.is_some() && !one.errand.sent.is_empty();
+        let copies_all = asking.were_tied || self.motions.iter().any(is_taken_over);
         // What is only copied: the next reader could find something else without any write in
         // between.
         let copies = |written: &[Part]| {
             let is_short = |index: usize| {
                 let is_left_out = planted!(OnlyWrittenStored) && !written.is_empty();
-                (asking.were_tied || !is_enough(&asking.quorums[index])) && !is_left_out
+                (copies_all || !is_enough(&asking.quorums[index])) && !is_left_out
             };
             let mut is_copied: Vec<bool> = (0..found.len()).map(is_short).collect();
             written.iter().for_each(|part| is_copied[part.key] = false);

@@ -7,18 +7,27 @@
 use bytes::Bytes;
 use mds_commands::is_in_pages;
 use mds_protocol::database::client_key;
-use mds_protocol::quorum::{Outcome as Quorum, ReplicaSet, Tried, WriteQuorum};
+use mds_protocol::quorum::{Needs, Outcome as Quorum, ReplicaSet, Tried, WriteQuorum};
 use mds_types::{Body, Epoch, Hlc, NodeId, Record, Version, planted};
 
 use super::judge::is_page;
 use super::running::Made;
-use super::{Attempt, JOINT_BYTES_MAX, Motion, Phase, Refused, VoteOp};
+use super::{Answers, Attempt, JOINT_BYTES_MAX, Motion, Phase, Refused, VoteOp};
 use crate::api::{Now, RequestError};
 use crate::core::exchange::{Encoded, VoteWord};
 use crate::core::homes::sole_asker;
 use crate::core::write::{WriteOp, unavailable};
 use crate::core::{Core, Pending};
 use crate::wire::Status;
+
+/// A result that is ready to be sent to the replicas.
+pub(super) struct Proposal {
+    pub(super) records: Vec<Record>,
+    /// What each was computed from.
+    bases: Vec<Option<Version>>,
+    needs: Needs,
+    pub(super) answers: Answers,
+}
 
 impl VoteOp {
     /// The keys that it has only read, if this is what it has stored. None as long as a result of
@@ -116,8 +125,8 @@ impl Core {
         });
         let records: Vec<Record> = records.collect();
         let bytes: usize = records.iter().map(Record::encoded_len).sum();
-        let (keys, replicas) = (op.keys.clone(), op.replicas);
-        if keys.len() > 1 && bytes > JOINT_BYTES_MAX {
+        let replicas = op.replicas;
+        if op.keys.len() > 1 && bytes > JOINT_BYTES_MAX {
             let error = RequestError::TooLarge {
                 what: "result of a command on several keys",
                 bytes,
@@ -142,9 +151,30 @@ impl Core {
         planted!(PublishedBeforeStored => for message in answers.messages.clone() {
             self.publish_for_all(message);
         });
-        if let Some(first) = records.first() {
-            self.promise_answers(id, first, &answers);
-        }
+        self.send_drafts(
+            now,
+            id,
+            Proposal {
+                records,
+                bases,
+                needs,
+                answers,
+            },
+        );
+    }
+
+    /// Sends a result to the replicas.
+    pub(super) fn propose(&mut self, now: Now, id: u64, proposal: Proposal) {
+        let Some(Pending::Vote(op)) = self.pending.get(id) else {
+            return;
+        };
+        let (keys, replicas) = (op.keys.clone(), op.replicas);
+        let Proposal {
+            records,
+            bases,
+            needs,
+            answers,
+        } = proposal;
         let mut quorum = WriteQuorum::joint(needs, replicas.nodes().len() as u8);
         let mut encoded: Vec<Encoded<'_>> = records.iter().map(Encoded::new).collect();
         let mut never = ReplicaSet::EMPTY;
@@ -185,7 +215,7 @@ impl Core {
         let (quorum, never) = match &mut op.phase {
             Phase::Storing { quorum, never, .. } => (quorum, Some(never)),
             Phase::Spreading { quorum, .. } => (quorum, None),
-            Phase::Asking(_) | Phase::Resting => return,
+            Phase::Asking(_) | Phase::Drafting(_) | Phase::Resting => return,
         };
         if status == Status::Ok {
             quorum.ack(index);
@@ -218,7 +248,7 @@ impl Core {
                 }
                 return;
             }
-            Phase::Asking(_) | Phase::Resting => return,
+            Phase::Asking(_) | Phase::Drafting(_) | Phase::Resting => return,
         };
         let Some(first) = records.first() else {
             return;
