@@ -209,14 +209,19 @@ def main() -> int:
                 break
             print(f"node {node} is killed", flush=True)
             server.kill_for(node, DOWN_S)
-        until = time.monotonic() + PATIENCE_S
-        while any(queue.counted()[0] for queue in queues) and time.monotonic() < until:
+        # A worker that is behind has lost nothing as long as it gets on.
+        until, before = 0.0, 0
+        while missing := sum(len(queue.counted()[0]) for queue in queues):
+            if missing != before:
+                until, before = time.monotonic() + PATIENCE_S, missing
+            elif time.monotonic() > until:
+                break
             time.sleep(1)
         counts = [queue.counted() for queue in queues]
         for queue, (lost, twice) in zip(queues, counts):
             pushed = len(queue.pushed)
             print(f"{queue.name:8} {pushed} jobs, {queue.refused} refused, {len(lost)} lost, {twice} ran twice")
-            for number in lost if queue.name == "rq" else []:
+            for number in lost[:10] if queue.name == "rq" else []:
                 print(f"  job {number}: {status_in_rq(number)}")
         return int(any(any(count) for count in counts) or not all(queue.pushed for queue in queues))
     finally:
