@@ -3,14 +3,14 @@
 use bytes::Bytes;
 use mds_access::Asked;
 use mds_commands::{Published, Refusal, Scene, find};
-use mds_protocol::strings::Reply;
+use mds_protocol::strings::{Reply, double_text};
 use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
 use super::engine::Host;
 use super::failure::{refusal, stopped};
 use super::listings::Unanswered;
 use super::meter::Stopped;
-use super::{number, sha1_hex, values};
+use super::{sha1_hex, values};
 
 /// What scripts are told of the version.
 const REDIS_VERSION: &str = "7.2.0";
@@ -121,8 +121,9 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
     for word in &words {
         command.push(match word {
             Value::String(text) => Bytes::copy_from_slice(&text.as_bytes()),
-            Value::Integer(whole) => number::text_of(*whole as f64, 17).into(),
-            Value::Number(number) => number::text_of(*number, 17).into(),
+            Value::Integer(whole) => double_text(*whole as f64).into(),
+            // The sum has no negative zero.
+            Value::Number(number) => double_text(number + 0.0).into(),
             _ => return error("ERR Lua redis lib command arguments must be strings or integers"),
         });
     }

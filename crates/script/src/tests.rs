@@ -482,3 +482,18 @@ fn coroutines_yield_what_commands_answer() {
     return next() + next() + loadstring('return #KEYS')()";
     assert_eq!(reply(text), Reply::Integer(4));
 }
+
+#[test]
+fn numbers_reach_commands_in_their_shortest_text() {
+    for (number, text) in [
+        ("0.1", "0.1"),
+        ("1e17", "100000000000000000"),
+        ("5e18", "5e+18"),
+        ("-0.0", "0"),
+    ] {
+        assert_eq!(
+            reply(&format!("return redis.call('echo', {number})")),
+            Reply::text(text)
+        );
+    }
+}

@@ -47,6 +47,12 @@ fn scripts_do_what_they_do_in_redis() {
             Ok(script) => script.run(&mut scene),
             Err(why) => Reply::Error(why.into()),
         };
+        // As the client of this test, which speaks RESP 2, would hear it.
+        let ours = match ours {
+            Reply::Line(text) => Reply::Bulk(text),
+            Reply::Boolean(yes) => Reply::Integer(yes.into()),
+            other => other,
+        };
         if let Some((_, Some(changed))) = scene.into_results().next() {
             stored = Some(changed);
         }
