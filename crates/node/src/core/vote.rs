@@ -161,8 +161,8 @@ impl Motion {
 pub(super) struct Answers {
     /// One for each; none where nobody can know what became of it.
     replies: Vec<Option<Reply>>,
-    /// The last one that has changed something. What those before it have written was there for no
-    /// time: their clients must not take the vote's version for that of their values.
+    /// What those before this one have written is there no more, be it for a later command or for
+    /// another vote: their clients must not take this vote's version for that of their values.
     latest: usize,
     /// What their scripts hand out once it is decided.
     messages: Vec<Published>,

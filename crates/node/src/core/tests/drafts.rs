@@ -133,3 +133,30 @@ fn in_a_database_nothing_is_popped_for_a_node_that_stands_still() {
         Ok(Reply::text("a"))
     );
 }
+
+/// Else its client could overwrite the later value on condition that nothing has changed.
+#[test]
+fn a_late_answer_does_not_have_the_version_of_what_others_wrote_since() {
+    let mut trio = voting();
+    let [first, _, third] = replicas(&mut trio, "k");
+    let late = trio.submit(third, update("INCR k"), RequestOptions::default());
+    let with_draft = (0..STEPS_MAX).find_map(|_| {
+trio.step();
+let core = &mut trio.node(third).core;
+let has_draft = |id: &u64| matches!(core.pending.get(*id), Some(Pending::Update(op)) if op.drafts.bytes > 0);
+let id = core.pending.ids().into_iter().find(has_draft)?;
+core.take_back(id)
+});
+    trio.run();
+    let next = trio.submit(first, update("INCR k"), RequestOptions::default());
+    let next = trio.wait_for(next, "the next count");
+    let now = trio.now;
+    trio.node(third).core.take_over(now, *with_draft.unwrap());
+    match (trio.wait_for(late, "the first count"), next) {
+        (Ok(Outcome::Updated { reply, version }), Ok(Outcome::Updated { version: next, .. })) => {
+            assert_eq!(reply, Reply::Integer(1));
+            assert!(version < next, "{version} stands for two values");
+        }
+        other => panic!("{other:?}"),
+    }
+}

@@ -62,12 +62,24 @@ impl VoteOp {
         })
     }
 
+    /// Whether something else was found at a key than a result that has taken effect there.
+    fn is_superseded(&self, asking: &Asking, key: &Bytes, refused: &Refused) -> bool {
+        let index = self.keys.binary_search(key).ok();
+        let found = index.and_then(|index| asking.quorums.get(index)?.found());
+        found.map(|found| found.version) != Some(refused.tried.version)
+    }
+
     /// What became of a command in earlier tries.
     fn before(&self, asking: &Asking, errand: &Errand) -> Before {
         let mut before = Before::Nothing;
         for sent in &errand.sent {
             match self.fate(asking, &sent.key, &sent.refused) {
-                Fate::Done => return Before::Done(sent.reply.clone()),
+                Fate::Done => {
+                    return Before::Done {
+                        reply: sent.reply.clone(),
+                        is_superseded: self.is_superseded(asking, &sent.key, &sent.refused),
+                    };
+                }
                 Fate::Dead => {}
                 Fate::Unknown => before = Before::Unknown,
             }
@@ -133,7 +145,13 @@ impl VoteOp {
         for attempt in attempts {
             match self.fate(asking, &attempt.key, &attempt.refused) {
                 Fate::Done if planted!(SecondRunCounts) => {}
-                Fate::Done => return unchanged(attempt.answers.clone()),
+                Fate::Done => {
+                    let mut answers = attempt.answers.clone();
+                    if self.is_superseded(asking, &attempt.key, &attempt.refused) {
+                        answers.latest = answers.replies.len();
+                    }
+                    return unchanged(answers);
+                }
                 Fate::Dead => {}
                 Fate::Unknown => is_uncertain = true,
             }

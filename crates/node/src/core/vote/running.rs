@@ -46,7 +46,11 @@ pub(super) enum Before {
     /// It was never done, and never will be but by this vote.
     Nothing,
     /// It has taken effect, and its client hears this.
-    Done(Reply),
+    Done {
+        reply: Reply,
+        /// Others have written since.
+        is_superseded: bool,
+    },
     /// Those that have promised cannot tell.
     Unknown,
 }
@@ -106,7 +110,18 @@ impl Run<'_> {
         for (index, motion) in self.motions.iter().enumerate() {
             let changes = scene.changes();
             let reply = match (self.before.get(index), &motion.errand.deed, &motion.command) {
-                (Some(Before::Done(reply)), ..) => Some(reply.clone()),
+                (
+                    Some(Before::Done {
+                        reply,
+                        is_superseded,
+                    }),
+                    ..,
+                ) => {
+                    if *is_superseded || changes > 0 {
+                        answers.latest = index + 1;
+                    }
+                    Some(reply.clone())
+                }
                 (Some(Before::Unknown), ..) | (_, Deed::Learn, _) => None,
                 (_, Deed::Command(words), Some(command)) => {
                     let mut allowance = if index == 0 { first } else { others };
