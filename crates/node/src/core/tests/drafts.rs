@@ -139,14 +139,19 @@ fn in_a_database_nothing_is_popped_for_a_node_that_stands_still() {
 fn a_late_answer_does_not_have_the_version_of_what_others_wrote_since() {
     let mut trio = voting();
     let [first, _, third] = replicas(&mut trio, "k");
+    assert_eq!(trio.command(first, "INCRBY k 0"), Ok(Reply::Integer(0)));
+    trio.pass_ms(50);
     let late = trio.submit(third, update("INCR k"), RequestOptions::default());
     let with_draft = (0..STEPS_MAX).find_map(|_| {
-trio.step();
-let core = &mut trio.node(third).core;
-let has_draft = |id: &u64| matches!(core.pending.get(*id), Some(Pending::Update(op)) if op.drafts.bytes > 0);
-let id = core.pending.ids().into_iter().find(has_draft)?;
-core.take_back(id)
-});
+        trio.step();
+        let core = &mut trio.node(third).core;
+        let has_draft = |id: &u64| match core.pending.get(*id) {
+            Some(Pending::Update(op)) => op.drafts.bytes > 0,
+            _ => false,
+        };
+        let id = core.pending.ids().into_iter().find(has_draft)?;
+        core.take_back(id)
+    });
     trio.run();
     let next = trio.submit(first, update("INCR k"), RequestOptions::default());
     let next = trio.wait_for(next, "the next count");
