@@ -60,6 +60,8 @@ keep=(EVALSHA "$sha" 1 lock:__rand_int__ mine 600000)
 redis-benchmark -p "$port" -c "$clients" -r 10000 -n 60000 -q SET lock:__rand_int__ mine PX 600000 >/dev/null
 redis-benchmark -p "$port" -c "$clients" -r 10000 -n 60000 -q "${keep[@]}" >/dev/null
 measure "EVALSHA, 10,000 locks kept" 10000 "${keep[@]}"
+job=$(redis-cli -p "$port" SCRIPT LOAD "return redis.call('HSET', KEYS[1] .. redis.call('INCR', KEYS[2]), 'data', ARGV[1])")
+ops=$((ops / 10)) clients=1 measure "EVALSHA, jobs in one pipeline" 1 -P 50 EVALSHA "$job" 2 '{q}job' '{q}id' "$element"
 measure "HSET, one hash of 100" 100 HSET short:hash __rand_int__ "$element"
 measure "ZADD, one sorted set of 100" 100 ZADD short:sorted __rand_int__ member:__rand_int__
 measure "LPUSH, one list from none" 1 LPUSH short:list "$element"

@@ -174,7 +174,7 @@ impl RespFront {
                 break;
             }
             match (!conn.input.is_empty())
-                .then(|| Joinable::of(&action))
+                .then(|| Joinable::of(&action, core.view().level))
                 .flatten()
             {
                 Some(first) => self.start_series(now, key, first, core),

@@ -2,11 +2,12 @@
 //!
 //! Each would have to wait for the one before, since votes keep no order among commands that are in
 //! flight together. As a transaction they keep theirs, and that nobody comes in between is what
-//! Redis may do too. They are those of one key; behind a [handover](Access::Handover), those of any
-//! keys of its database.
+//! Redis may do too. They are those of one key; behind a [handover](Access::Handover), or a script
+//! that may use any key, those of any keys of its database or slot.
 //!
 //! **Invariant**: each command has its own answer, the one that it would have had alone. Where they
-//! are too much together nothing was done, and half as many are tried.
+//! are too much together nothing was done, and half as many are tried. A script that takes long
+//! ends a vote's share, and is the first of the next one ([`Transaction::series`]).
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -14,7 +15,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_node::api::{Now, Op, Outcome, RequestError, RequestOptions, Submit};
 use mds_protocol::strings::Reply as Said;
-use mds_script::Transaction;
+use mds_script::{Script, Transaction};
+use mds_types::FeatureLevel;
+use mds_types::slot::slot_of;
 
 use super::action::{Action, Then};
 use super::answer::Answer;
@@ -30,6 +33,13 @@ const SERIES_BYTES_MAX: usize = 96 * 1024;
 
 /// So that there are some thousand of them at most, however short.
 const WORD_BYTES: usize = 64;
+
+/// Scripts of a series, at most: other clients wait while they run.
+const SCRIPTS_MAX: usize = 16;
+
+/// What these may weigh beside the other commands. Each has its text with it, and those of queues
+/// have tens of kilobytes.
+const SCRIPTS_BYTES_MAX: usize = 768 * 1024;
 
 /// Keys of a series, at most: others wait for them.
 const SERIES_KEYS_MAX: usize = 128;
@@ -51,6 +61,7 @@ pub(super) struct Series {
     count: usize,
     /// Of all of them, each once.
     keys: Vec<Bytes>,
+    access: Access,
     space: Space,
     options: RequestOptions,
 }
@@ -58,7 +69,7 @@ pub(super) struct Series {
 /// A command that may be part of a series.
 #[derive(Debug)]
 pub(super) struct Joinable {
-    key: Bytes,
+    keys: Vec<Bytes>,
     access: Access,
     words: Arc<[Bytes]>,
     /// How many replicas have the result of a vote, at least.
@@ -66,19 +77,20 @@ pub(super) struct Joinable {
 }
 
 impl Joinable {
-    pub(super) fn of(action: &Action) -> Option<Joinable> {
+    pub(super) fn of(action: &Action, level: FeatureLevel) -> Option<Joinable> {
         let Action::Ask {
-            op: Op::Update { words, .. },
-            key,
+            op: Op::Update { keys, words },
             access,
             then: Then::Updated(replicas),
+            ..
         } = action
         else {
             return None;
         };
         let is_it = |name: &&str| words[0].eq_ignore_ascii_case(name.as_bytes());
-        JOINED.iter().any(is_it).then(|| Joinable {
-            key: key.clone(),
+        let is_script = || level >= FeatureLevel::SERIES_OF_SCRIPTS && Script::is_one(words);
+        (JOINED.iter().any(is_it) || is_script()).then(|| Joinable {
+            keys: keys.clone(),
             access: *access,
             words: words.clone(),
             replicas: *replicas,
@@ -91,8 +103,40 @@ impl Joinable {
 
     fn op(&self) -> Op {
         Op::Update {
-            keys: vec![self.key.clone()],
+            keys: self.keys.clone(),
             words: self.words.clone(),
+        }
+    }
+}
+
+/// What a series has taken in so far.
+#[derive(Default)]
+struct Load {
+    keys: BTreeSet<Bytes>,
+    bytes: usize,
+    scripts: usize,
+    scripts_bytes: usize,
+}
+
+impl Load {
+    fn has_room_for(&self, next: &Joinable, keys_max: usize) -> bool {
+        let new_keys = next.keys.iter().filter(|key| !self.keys.contains(*key));
+        let is_light = match Script::is_one(&next.words) {
+            true => {
+                self.scripts < SCRIPTS_MAX && self.scripts_bytes + next.bytes() <= SCRIPTS_BYTES_MAX
+            }
+            false => self.bytes + next.bytes() <= SERIES_BYTES_MAX,
+        };
+        is_light && self.keys.len() + new_keys.count() <= keys_max
+    }
+
+    fn add(&mut self, next: &Joinable) {
+        self.keys.extend(next.keys.iter().cloned());
+        if Script::is_one(&next.words) {
+            self.scripts += 1;
+            self.scripts_bytes += next.bytes();
+        } else {
+            self.bytes += next.bytes();
         }
     }
 }
@@ -104,12 +148,16 @@ impl Series {
             return self.commands[0].1.op();
         }
         let next = self.commands.range(..self.count);
-        let (keys, commands) = next
-            .map(|(_, one)| (one.key.clone(), one.words.to_vec()))
-            .unzip();
+        let keys = next.clone().flat_map(|(_, one)| &one.keys);
+        let commands: Vec<_> = next.map(|(_, one)| one.words.to_vec()).collect();
+        // Without scripts both do the same, and nodes of all levels know the latter.
+        let together = match commands.iter().any(|words| Script::is_one(words)) {
+            true => Transaction::series(commands),
+            false => Transaction::new(commands, Vec::new()),
+        };
         Op::Update {
-            keys: each_once(keys),
-            words: Transaction::new(commands, Vec::new()).words(),
+            keys: each_once(keys.cloned().collect()),
+            words: together.words(),
         }
     }
 }
@@ -139,40 +187,41 @@ impl RespFront {
         };
         // Before the next command is looked at: that may choose others.
         let (space, options) = (conn.space, conn.options(&first.op()));
-        let keys_max = if first.access == Access::Handover {
-            SERIES_KEYS_MAX
-        } else {
-            1
+        let (keys_max, access) = match first.access {
+            Access::Everything => (SERIES_KEYS_MAX, Access::Everything),
+            Access::Handover => (SERIES_KEYS_MAX, Access::ReadWrite),
+            _ => (1, Access::ReadWrite),
         };
-        let (mut keys, mut bytes) = (BTreeSet::from([first.key.clone()]), first.bytes());
+        let slot = (space == Space::Cluster).then(|| slot_of(&first.keys[0]));
+        let mut load = Load::default();
+        load.add(&first);
         let mut commands = VecDeque::from([(conn.reserve_slot(), first)]);
         while let Some(action) = self.next_action(now, key, core)
             && let Some(conn) = self.conns.get_mut(key)
         {
             let fits = |next: &Joinable| {
-                (keys.len() < keys_max || keys.contains(&next.key))
-                    && bytes + next.bytes() <= SERIES_BYTES_MAX
-                    && conn
-                        .hazards
-                        .allows_all(std::slice::from_ref(&next.key), next.access)
+                load.has_room_for(next, keys_max)
+                    && slot.is_none_or(|slot| slot == slot_of(&next.keys[0]))
+                    && (access == Access::Everything || next.access != Access::Everything)
+                    && conn.hazards.allows_all(&next.keys, next.access)
             };
-            let Some(next) = Joinable::of(&action).filter(fits) else {
+            let Some(next) = Joinable::of(&action, core.view().level).filter(fits) else {
                 conn.stalled = Some(action);
                 break;
             };
-            bytes += next.bytes();
-            keys.insert(next.key.clone());
+            load.add(&next);
             commands.push_back((conn.reserve_slot(), next));
         }
-        let keys = Vec::from_iter(keys);
+        let keys = Vec::from_iter(load.keys);
         if let Some(conn) = self.conns.get_mut(key) {
-            conn.hazards.enter(&keys, Access::ReadWrite);
+            conn.hazards.enter(&keys, access);
         }
         let series = Series {
             conn: key,
             count: commands.len(),
             commands,
             keys,
+            access,
             space,
             options,
         };
@@ -209,27 +258,32 @@ impl RespFront {
         }
         conn.saw(version_of(&result));
         let (_, first) = &series.commands[0];
-        let answers = match Then::Updated(first.replicas).answer(now, &first.key, result) {
-            Answer::Written(Reply::Array(each), replicas) if count > 1 && each.len() == count => {
-                each.into_iter()
-                    .map(|said| Answer::Written(said, replicas))
-                    .collect()
-            }
-            answer => vec![answer; count],
-        };
-        for ((slot, one), answer) in series.commands.drain(..count).zip(answers) {
+        let answers: Vec<Answer> =
+            match Then::Updated(first.replicas).answer(now, &first.keys[0], result) {
+                Answer::Written(Reply::Array(each), replicas)
+                    if count > 1 && (1..=count).contains(&each.len()) =>
+                {
+                    each.into_iter()
+                        .map(|said| Answer::Written(said, replicas))
+                        .collect()
+                }
+                answer => vec![answer; count],
+            };
+        let answered = answers.len();
+        for ((slot, one), answer) in series.commands.drain(..answered).zip(answers) {
             answer_later(
                 conn,
                 &mut self.shared,
                 now,
                 slot,
-                (&[one.key], false),
+                (&one.keys[..1], false),
                 answer,
             );
         }
-        series.count = count.min(series.commands.len());
+        // Where scripts take long, not all that wait are sent along again with each.
+        series.count = count.min(4 * answered).min(series.commands.len());
         match series.count {
-            0 => conn.hazards.leave(&series.keys, Access::ReadWrite),
+            0 => conn.hazards.leave(&series.keys, series.access),
             _ => self.submit_series(now, series, core),
         }
         self.resume(now, key, core);

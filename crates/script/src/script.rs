@@ -160,7 +160,7 @@ impl Script {
     }
 
     /// Whether these are such words.
-    pub(crate) fn is_one(words: &[Bytes]) -> bool {
+    pub fn is_one(words: &[Bytes]) -> bool {
         words.first().is_some_and(|first| {
             [AS_USER, LISTED]
                 .iter()

@@ -21,6 +21,9 @@ pub const COMMANDS_MAX: usize = 10_000;
 /// What a transaction is called among the words of commands.
 const NAME: &str = "mds.exec";
 
+/// What a [series](Transaction::series) is called there.
+const SERIES: &str = "mds.series";
+
 /// What was at a key when its client began to watch it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Watched {
@@ -83,13 +86,28 @@ impl Watched {
 pub struct Transaction {
     commands: Vec<Vec<Bytes>>,
     watched: Vec<(Bytes, Watched)>,
+    is_series: bool,
 }
 
 impl Transaction {
     /// If something else is at one of the keys than was `watched`, none of the commands is carried
     /// out.
     pub fn new(commands: Vec<Vec<Bytes>>, watched: Vec<(Bytes, Watched)>) -> Transaction {
-        Transaction { commands, watched }
+        Transaction {
+            commands,
+            watched,
+            is_series: false,
+        }
+    }
+
+    /// Commands of a pipeline, which share a vote and no allowance: none fails for what another has
+    /// used up. It ends before a script that is not brief, unless that is its first command; the
+    /// number of its replies says how far it has come.
+    pub fn series(commands: Vec<Vec<Bytes>>) -> Transaction {
+        Transaction {
+            is_series: true,
+            ..Transaction::new(commands, Vec::new())
+        }
     }
 
     /// Whether a command can be part of one.
@@ -99,7 +117,8 @@ impl Transaction {
 
     /// The words by which nodes hand it to each other.
     pub fn words(&self) -> Arc<[Bytes]> {
-        let mut words = vec![Bytes::from_static(NAME.as_bytes())];
+        let name = if self.is_series { SERIES } else { NAME };
+        let mut words = vec![Bytes::from_static(name.as_bytes())];
         words.push(number(self.watched.len() as u64));
         for (key, watched) in &self.watched {
             words.push(key.clone());
@@ -117,10 +136,11 @@ impl Transaction {
         let [name, count, rest @ ..] = words else {
             return None;
         };
-        if name != NAME {
+        let is_series = name == SERIES;
+        if name != NAME && !is_series {
             return None;
         }
-        let parsed = parse_rest(count, rest);
+        let parsed = parse_rest(count, rest).map(|it| Transaction { is_series, ..it });
         Some(parsed.ok_or_else(|| "the words of a transaction are cut off".to_owned()))
     }
 
@@ -176,9 +196,14 @@ impl Transaction {
             if steps > STEPS_MAX {
                 return Err("ERR the transaction was stopped, and wrote nothing: it is too long");
             }
+            let may_wait = self.is_series && !replies.is_empty();
+            if may_wait {
+                *allowance = Allowance::BRIEF;
+            }
             let reply = match Command::parse(command) {
                 Some(Ok(parsed)) => match parsed.run_within(command, scene, allowance) {
                     Some(reply) => reply,
+                    None if may_wait => break,
                     None => return Ok(None),
                 },
                 Some(Err(why)) => Reply::Error(why.into()),

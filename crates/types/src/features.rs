@@ -54,8 +54,11 @@ impl FeatureLevel {
     /// A vote can wait until the node of a command's client knows what that will come to.
     pub const CONFIRMED_DRAFTS: FeatureLevel = FeatureLevel::PENDING_PAGES;
 
+    /// Scripts of one pipeline may share a vote.
+    pub const SERIES_OF_SCRIPTS: FeatureLevel = FeatureLevel(6);
+
     /// What this version knows.
-    pub const KNOWN: FeatureLevel = FeatureLevel::PENDING_PAGES;
+    pub const KNOWN: FeatureLevel = FeatureLevel::SERIES_OF_SCRIPTS;
 }
 
 impl fmt::Display for FeatureLevel {

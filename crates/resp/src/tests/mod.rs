@@ -7,6 +7,7 @@ mod pipelines;
 mod planted;
 mod scans;
 mod scripts;
+mod series;
 mod single;
 mod strangers;
 mod tracking;

@@ -13,7 +13,7 @@ impl Client {
         said.trim_end().replace("\r\n", " ")
     }
 
-    fn votes(&self) -> usize {
+    pub(super) fn votes(&self) -> usize {
         self.core
             .log
             .iter()
