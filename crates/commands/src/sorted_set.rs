@@ -146,7 +146,8 @@ impl Form for SortedSet {
         let entries: Tree<Scored> = Tree::take_whole(opened.bytes)?;
         let is_sorted = entries
             .iter()
-            .is_sorted_by(|one, next| next.cmp_mark(&one.mark()).is_gt());
+            .map(|(score, member)| (mark_of_score(*score), member))
+            .is_sorted_by(|one, next| one < next);
         is_sorted.then(|| SortedSet {
             entries,
             ..SortedSet::default()

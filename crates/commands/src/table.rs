@@ -1,8 +1,11 @@
 //! The commands that are done here, and which of their words are keys. Those on one string alone
 //! are known to the protocol crate.
 
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 use mds_protocol::strings::integer;
+use rustc_hash::FxHashMap;
 
 use super::call::{Call, Outcome};
 use super::{dump, geo, hash, keys, list, set, sort, sorted_set, stream};
@@ -148,13 +151,17 @@ const NAME_BYTES_MAX: usize = 24;
 
 /// Finds a command by its name, in any case.
 pub fn find(name: &[u8]) -> Option<&'static Spec> {
+    static BY_NAME: LazyLock<FxHashMap<&[u8], &Spec>> = LazyLock::new(|| {
+        COMMANDS
+            .iter()
+            .map(|spec| (spec.name.as_bytes(), spec))
+            .collect()
+    });
     let mut upper = [0; NAME_BYTES_MAX];
     let upper = upper.get_mut(..name.len())?;
     upper.copy_from_slice(name);
     upper.make_ascii_uppercase();
-    let upper = &*upper;
-    let place = COMMANDS.binary_search_by(|spec| spec.name.as_bytes().cmp(upper));
-    place.ok().map(|place| &COMMANDS[place])
+    BY_NAME.get(&*upper).copied()
 }
 
 const READ: &[&str] = &["readonly", "fast"];

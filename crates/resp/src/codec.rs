@@ -67,6 +67,13 @@ impl Command {
             })
     }
 
+    /// All arguments in one allocation of their own, if the command has no more bytes than these.
+    pub(crate) fn copied(&self, bytes_max: usize) -> Option<impl Iterator<Item = Bytes>> {
+        let frame = (self.frame.len() <= bytes_max).then(|| Bytes::copy_from_slice(&self.frame))?;
+        let places = self.places.iter();
+        Some(places.map(move |&(start, end)| frame.slice(start as usize..end as usize)))
+    }
+
     /// The arguments from `first` on.
     pub fn args_from(&self, first: usize) -> impl Iterator<Item = &[u8]> {
         (first..self.len()).map(|index| self.arg(index))

@@ -40,6 +40,10 @@ const GARBAGE_BYTES_MAX: usize = 512 * 1024;
 /// A state with more than this is not used again.
 const STATE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
+/// Keys and arguments up to this length are made before memory is limited: under a limit each
+/// string takes a protected call.
+const UNCOUNTED_BYTES_MAX: usize = 4 * 1024;
+
 /// What Lua says when it gets no more; it reports that to nobody.
 const NO_MEMORY: &str = "not enough memory";
 
@@ -158,7 +162,7 @@ impl Engine {
         host.meter.begin(*allowance);
         host.random.seed(scene.random().draw() as u32);
         host.is_resp3.set(false);
-        host.scene.replace(std::mem::take(scene));
+        std::mem::swap(scene, &mut host.scene.borrow_mut());
         host.user.replace(task.user.cloned());
         host.listings.replace(task.listings.cloned());
         host.name.replace(match task.function {
@@ -167,7 +171,7 @@ impl Engine {
         });
         let outcome = script.and_then(|script| self.returned(script, task));
         *allowance = host.meter.rest();
-        *scene = host.scene.take();
+        std::mem::swap(scene, &mut host.scene.borrow_mut());
         host.name.take();
         host.listings.take();
         if let Some(why) = host.unlisted.take() {
@@ -187,15 +191,7 @@ impl Engine {
             }
             format!("ERR {}", text_of(&error))
         };
-        self.limit_memory(self.host.meter.rest())
-            .map_err(out_of_memory)?;
-        let strings = |strings: &[Bytes]| {
-            let strings = strings.iter().map(|string| self.lua.create_string(string));
-            self.lua
-                .create_sequence_from(strings.collect::<mlua::Result<Vec<_>>>()?)
-        };
-        let keys = strings(task.keys).map_err(out_of_memory)?;
-        let arguments = strings(task.arguments).map_err(out_of_memory)?;
+        let (keys, arguments) = self.given(task).map_err(out_of_memory)?;
         let returned = match task.function {
             Some(name) => {
                 let name = self.lua.create_string(name).map_err(out_of_memory)?;
@@ -226,6 +222,27 @@ impl Engine {
                 _ => "ERR the script has failed".to_owned(),
             }),
         }
+    }
+
+    /// `KEYS` and `ARGV`. From here on memory is limited.
+    fn given(&self, task: &Task<'_>) -> mlua::Result<(Table, Table)> {
+        let words = task.keys.iter().chain(task.arguments);
+        let bytes: usize = words.map(|word| word.len() + redis::WORD_BYTES).sum();
+        let strings = |strings: &[Bytes]| -> mlua::Result<Table> {
+            let table = self.lua.create_table_with_capacity(strings.len(), 0)?;
+            for (index, string) in (1..).zip(strings) {
+                table.raw_seti(index, self.lua.create_string(string)?)?;
+            }
+            Ok(table)
+        };
+        let both = || Ok((strings(task.keys)?, strings(task.arguments)?));
+        let limit = || self.limit_memory(self.host.meter.rest());
+        if bytes > UNCOUNTED_BYTES_MAX {
+            return limit().and_then(|()| both());
+        }
+        self.lua.set_memory_limit(0)?;
+        let given = both();
+        limit().and(given)
     }
 
     fn limit_memory(&self, allowance: Allowance) -> mlua::Result<()> {

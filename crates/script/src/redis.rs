@@ -23,7 +23,7 @@ const LOG_STEPS: usize = 10_000;
 const LOG_BYTES_MAX: usize = 1024;
 
 /// What a word of a command takes beside its bytes, where it is kept.
-const WORD_BYTES: usize = 32;
+pub(crate) const WORD_BYTES: usize = 32;
 
 pub(crate) fn library(lua: &Lua, host: &Host) -> mlua::Result<Table> {
     let redis = lua.create_table()?;
@@ -139,7 +139,8 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
     if name.contains(&b'.') {
         return error(UNKNOWN);
     }
-    if let (Some(user), Some(asked)) = (&*host.user.borrow(), Asked::of(&command))
+    if let Some(user) = &*host.user.borrow()
+        && let Some(asked) = Asked::of(&command)
         && let Err(denied) = user.check(&asked)
     {
         let why = user.refusal(asked.command, &denied);

@@ -5,7 +5,6 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
-use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -14,6 +13,7 @@ use mds_types::planted;
 use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
+use rustc_hash::{FxBuildHasher, FxHashMap};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{PageName, Sizes};
@@ -29,8 +29,8 @@ const ENTRY_BYTES: usize = 160;
 #[derive(Clone)]
 pub struct PageCache(Arc<Mutex<Cached>>);
 
-/// The same pages give way in each run: its hashes have no seed.
-type Cached = Cache<PageName, (u64, Bytes), ByLength, BuildHasherDefault<DefaultHasher>>;
+/// The same pages give way in each run: its hashes have no seed. No client chooses the names.
+type Cached = Cache<PageName, (u64, Bytes), ByLength, FxBuildHasher>;
 
 #[derive(Clone)]
 struct ByLength;
@@ -87,7 +87,7 @@ struct Pages {
     lent_max: usize,
     there: HashMap<Bytes, Option<Bytes>>,
     /// Those that were looked into, with their hashes.
-    opened: HashMap<PageName, (u64, Bytes)>,
+    opened: FxHashMap<PageName, (u64, Bytes)>,
     /// Those that are not there, and were lent by nobody.
     missing: BTreeSet<Bytes>,
     /// One of them is not what its parent knows of it.

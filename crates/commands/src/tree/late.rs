@@ -20,6 +20,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::Entry;
 use crate::part::{put_number, read_number};
 
+/// Bytes of the changes that one vote adds beside a link, as a rule.
+const ADDED_BYTES: usize = 256;
+
 /// What happens to the entry at a place.
 #[derive(Clone, Debug)]
 pub(super) enum Change<E> {
@@ -79,6 +82,9 @@ impl Late {
     }
 
     pub(super) fn push<E: Entry>(&mut self, place: usize, change: &Change<E>) {
+        if self.added.is_empty() {
+            self.added.reserve(ADDED_BYTES);
+        }
         change.put(place, &mut self.added);
     }
 

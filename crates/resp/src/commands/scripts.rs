@@ -6,6 +6,7 @@ use mds_script::{Command, Script};
 use mds_types::FeatureLevel;
 
 use super::object::help;
+use super::strings::words_of;
 use super::{Action, Call, Planned, Then, keyed, ok, reply};
 use crate::jobs::{Job, Listing};
 use crate::reply::Reply;
@@ -34,11 +35,10 @@ pub(super) fn script_of(call: &mut Call<'_>) -> Result<Script, std::borrow::Cow<
     if count > given {
         return Err("ERR Number of keys can't be greater than number of args".into());
     }
-    let own = |index| Bytes::copy_from_slice(call.arg(index));
-    let keys: Vec<Bytes> = (3..3 + count).map(own).collect();
-    keyed::check_slots(call, &keys)?;
-    let arguments = (3 + count..call.len()).map(own).collect();
-    let script = Script::new(text.clone(), keys, arguments)?;
+    let words = words_of(call);
+    let (keys, arguments) = words[3..].split_at(count);
+    keyed::check_slots(call, keys)?;
+    let script = Script::new(text.clone(), keys.into(), arguments.into())?;
     if !is_by_name {
         call.shared.scripts.add(&text);
     }

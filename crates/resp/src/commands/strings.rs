@@ -20,6 +20,9 @@ use crate::jobs::GatherKind;
 /// stay in memory for long, and must not hold on to a buffer full of other commands.
 const COPY_BYTES_MAX: usize = 16 * 1024;
 
+/// The words of a command up to this size are copied in one piece: each holds on to all of them.
+const TOGETHER_BYTES_MAX: usize = 1024;
+
 /// Commands of up to so many words are parsed without an allocation.
 const WORDS_FEW: usize = 8;
 
@@ -156,6 +159,9 @@ fn with_words<T>(call: &Call<'_>, parse: impl FnOnce(&[Bytes]) -> T) -> T {
 
 /// The command's words, which may stay in memory for long.
 pub(super) fn words_of(call: &Call<'_>) -> Arc<[Bytes]> {
+    if let Some(words) = call.command.copied(TOGETHER_BYTES_MAX) {
+        return words.collect();
+    }
     let owned = |index| match call.arg(index) {
         word if word.len() <= COPY_BYTES_MAX => Bytes::copy_from_slice(word),
         _ => call.command.share(index),
