@@ -40,6 +40,8 @@ pub(in super::super) struct Trio {
     pub(in super::super) wires: BTreeMap<(NodeId, NodeId), (LinkId, LinkId)>,
     /// Wires on which nothing arrives that the first says to the second.
     pub(in super::super) lost: BTreeSet<(NodeId, NodeId)>,
+    /// What the first says to the second on the link that it has dialled waits.
+    pub(in super::super) delayed: BTreeSet<(NodeId, NodeId)>,
     /// Nodes that take nothing in: stopped processes.
     pub(in super::super) frozen: BTreeSet<NodeId>,
     pub(in super::super) now: Now,
@@ -181,6 +183,7 @@ impl Trio {
             nodes: BTreeMap::new(),
             wires: BTreeMap::new(),
             lost: BTreeSet::new(),
+            delayed: BTreeSet::new(),
             frozen: BTreeSet::new(),
             now,
             ahead_us: BTreeMap::new(),
@@ -343,7 +346,8 @@ impl Trio {
             for (source, out, target, into) in
                 [(from, dialled, to, accepted), (to, accepted, from, dialled)]
             {
-                if self.frozen.contains(&source) || self.frozen.contains(&target) {
+                let is_delayed = source == from && self.delayed.contains(&(from, to));
+                if is_delayed || self.frozen.contains(&source) || self.frozen.contains(&target) {
                     continue;
                 }
                 let output = self

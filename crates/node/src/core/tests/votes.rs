@@ -254,6 +254,47 @@ fn nothing_is_counted_twice_and_nothing_answered_is_lost() {
     }
 }
 
+/// A vote that was outbid may find that another has taken its result up, and gone on from there.
+#[test]
+fn of_votes_that_race_only_the_last_answers_with_the_version_that_stays() {
+    for steps in 0..STEPS_MAX {
+        let mut trio = voting();
+        let [first, second, third] = replicas(&mut trio, "k");
+        for node in 1..=3 {
+            // Each has its clock's mark durable then.
+            trio.put(node, "other", "value").unwrap();
+        }
+        trio.pass_ms(10);
+        let slow = trio.submit(first, update("INCR k"), RequestOptions::default());
+        for _ in 0..steps {
+            trio.step();
+        }
+        let wires = [(first, second), (first, third), (second, third)];
+        trio.delayed = wires.map(|(from, to)| (id(from), id(to))).into();
+        trio.pass_ms(10);
+        trio.node(second)
+            .core
+            .on_yours(&crate::wire::Yours { key: "k".into() });
+        let fast = trio.submit(second, update("INCR k"), RequestOptions::default());
+        let fast = trio.wait_for(fast, "the fast count");
+        trio.delayed.remove(&(id(second), id(third)));
+        trio.run();
+        trio.delayed.clear();
+        let mut heard = [trio.wait_for(slow, "the slow count"), fast].map(|one| match one {
+            Ok(Outcome::Updated {
+                reply: Reply::Integer(count),
+                version,
+            }) => (count, version),
+            other => panic!("after {steps} steps: {other:?}"),
+        });
+        heard.sort_unstable();
+        assert!(
+            matches!(heard, [(1, one), (2, two)] if one < two),
+            "after {steps} steps: {heard:?}"
+        );
+    }
+}
+
 #[test]
 fn a_replica_remembers_a_write_that_was_repeated() {
     let mut trio = voting();
@@ -332,6 +373,32 @@ fn several_keys_change_together_through_any_node() {
         trio.ask_for(1, others),
         Err(RequestError::BadRequest(_))
     ));
+}
+
+#[test]
+fn a_series_stores_what_it_answers_and_nothing_of_the_script_that_ends_it() {
+    let script = |turns: u32| {
+        let text = "local count = redis.call('incr', KEYS[1]) redis.call('set', '{t}' .. count, 1) \
+            for _ = 1, ARGV[1] do end return count";
+        let script = mds_script::Script::new(
+            text.into(),
+            vec![KEYS[0].into()],
+            vec![turns.to_string().into()],
+        );
+        script.unwrap().words().to_vec()
+    };
+    for node in 1..=3 {
+        for first in [1, 100_000] {
+            let mut trio = super::collections::knowing_all();
+            let words = Transaction::series([first, 1, 100_000, 1].map(script).into()).words();
+            let keys = vec![KEYS[0].into()];
+            let said = trio.ask_for(node, Op::Update { keys, words });
+            assert_eq!(said, Ok(Reply::Array([1, 2].map(Reply::Integer).into())));
+            assert_eq!(trio.stored(KEYS[0]), same("2"));
+            assert_eq!(trio.stored("{t}2"), same("1"));
+            assert_eq!(read(&mut trio, node, "{t}3"), None);
+        }
+    }
 }
 
 #[test]

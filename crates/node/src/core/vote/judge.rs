@@ -53,19 +53,20 @@ pub(super) enum Verdict {
 }
 
 impl VoteOp {
+    /// What the promises say of one of the keys.
+    fn quorum_of<'a>(&self, asking: &'a Asking, key: &Bytes) -> Option<&'a VoteQuorum> {
+        asking.quorums.get(self.keys.binary_search(key).ok()?)
+    }
+
     /// What became of a result, or a plain write, on one of the keys.
-    fn fate(&self, asking: &Asking, key: &[u8], refused: &Refused) -> Fate {
-        let index = self.keys.binary_search_by(|other| other[..].cmp(key));
-        let quorum = index.ok().and_then(|index| asking.quorums.get(index));
-        quorum.map_or(Fate::Unknown, |quorum| {
-            quorum.fate(&refused.under(self.ring))
-        })
+    fn fate(&self, asking: &Asking, key: &Bytes, refused: &Refused) -> Fate {
+        let quorum = self.quorum_of(asking, key);
+        quorum.map_or(Fate::Unknown, |it| it.fate(&refused.under(self.ring)))
     }
 
     /// Whether something else was found at a key than a result that has taken effect there.
     fn is_superseded(&self, asking: &Asking, key: &Bytes, refused: &Refused) -> bool {
-        let index = self.keys.binary_search(key).ok();
-        let found = index.and_then(|index| asking.quorums.get(index)?.found());
+        let found = self.quorum_of(asking, key).and_then(VoteQuorum::found);
         found.map(|found| found.version) != Some(refused.tried.version)
     }
 
