@@ -24,6 +24,7 @@ mod doors;
 mod handle;
 mod outlet;
 mod outputs;
+mod patient_disk;
 mod peers;
 mod protection;
 mod read_thread;
@@ -61,6 +62,7 @@ use courtesy::RequestThreads;
 use data_loop::{DataLoopParts, Health};
 use directory::{StoreOpener, open_directory};
 use doors::{ClientPort, Service};
+use patient_disk::Patience;
 
 /// Calls of other threads (HTTP) that wait for the data thread, at most.
 const CALLS_MAX: usize = 4_096;
@@ -166,8 +168,9 @@ impl Node {
         let incarnation = opened.directory.identity().incarnation;
         let cluster = opened.directory.identity().cluster;
         let timer_grid_ns = control_loop::timer_grid_ns(&config.control);
+        let patience = Patience::default();
         let mut control = Control::open(
-            opened.disk.clone(),
+            patience.with(opened.disk.clone()),
             opened.directory,
             opened.boot,
             config.control,
@@ -181,6 +184,7 @@ impl Node {
         };
 
         let (stop, stopped) = watch::channel(false);
+        patience.last_until(stopped.clone());
         let (leave_tx, leaving) = mpsc::channel(1);
         let (view_tx, view) = watch::channel(control.view().clone());
         let (fatal_tx, fatal) = watch::channel(None);

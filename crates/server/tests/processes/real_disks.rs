@@ -72,6 +72,13 @@ fn a_full_disk_harms_nobody_else_and_when_there_is_room_the_node_goes_on_by_itse
     assert!(status == 200 || said.contains("the clock's mark"), "{said}");
     assert_eq!(lab.metric(VICTIM, "store_flushes_total"), 0.0);
 
+    // Each epoch is an entry of Raft's log, for which there is no room either.
+    let epoch = lab.metric(1, "epoch");
+    lab.wait_until("an epoch has ended", || lab.metric(1, "epoch") > epoch);
+    load.wait_for(300);
+    assert_eq!(lab.http(VICTIM, "GET", "/ready", b"").0, 503);
+    reads_by_itself(&lab, "before", "the disk was full");
+
     // A little room is not enough, and does not end in a failure.
     disk.set_room(Some(3 * BALLAST_BYTES as u64));
     lab.wait_until("the victim has looked for room", || disk.room() == Some(0));

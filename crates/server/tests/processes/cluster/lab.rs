@@ -287,7 +287,7 @@ impl Lab {
     /// One HTTP request: status and body.
     pub(crate) fn http(&self, node: usize, method: &str, path: &str, body: &[u8]) -> (u16, String) {
         self.try_http(node, method, path, body)
-            .expect("a live node answers")
+            .unwrap_or_else(|error| panic!("node {node}: {error}\n{}", self.log(node)))
     }
 
     fn try_http(
