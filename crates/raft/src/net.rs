@@ -3,6 +3,10 @@
 //! A question gets a number and waits for the answer with that number, or for its time to be up.
 //! Whoever runs Raft brings them to the other nodes, as a [`Post`]; nothing here knows a socket.
 //!
+//! **Late answers.** Raft's answers do not say what was asked, and one may outlive the start that
+//! asked for it. Taken for another's, it would count entries as stored that the follower never got.
+//! So each start numbers its questions from a place of its own ([`Questions::seeded`]).
+//!
 //! **Reverted logs.** A leader remembers what each follower has acknowledged in its term. A
 //! follower that then lacks an entry it had acknowledged before it was even asked runs on another
 //! directory than it did: a copy, or a backup. Raft has no answer to that (openraft asserts that it
@@ -116,6 +120,14 @@ struct Asked {
 }
 
 impl Questions {
+    /// Those of one start, which has drawn `seed`. Their numbers stay below 2^63.
+    pub fn seeded(seed: u64) -> Questions {
+        Questions(Arc::new(Mutex::new(Asked {
+            next_id: seed >> 2,
+            ..Asked::default()
+        })))
+    }
+
     fn acknowledged(&self, node: NodeId, vote: &Vote) -> Option<LogId> {
         let asked = lock(&self.0);
         asked

@@ -139,7 +139,7 @@ impl Consensus {
         Consensus {
             exec: Exec::new(seed, now_ns),
             outbox,
-            questions: Questions::default(),
+            questions: Questions::seeded(seed),
             running: None,
             events: Arc::default(),
             answering: Arc::default(),

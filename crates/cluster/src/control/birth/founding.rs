@@ -12,6 +12,7 @@
 //!    too old.
 //! 2. A word counts for its receiver for less time than its giver keeps it, so nobody founds on a
 //!    word that is void.
+//! 3. It counts only if this start has asked for it, and has not taken that back.
 //!
 //! What it does not do: survive a crash. A founder that goes down after it has written its plan,
 //! and before anybody else has it, comes back to a plan that may not come about any more (`birth`).
@@ -82,6 +83,8 @@ pub(super) struct Founding {
     words: BTreeMap<NodeId, u64>,
     /// Whoever was asked since the last time this node took it back.
     asked: BTreeSet<NodeId>,
+    /// When they were, as far as answers would still count.
+    asked_at_ns: Vec<u64>,
     next_ask_ns: u64,
 }
 
@@ -103,6 +106,7 @@ impl Founding {
 
     fn take_back(&mut self) -> BTreeSet<NodeId> {
         self.words.clear();
+        self.asked_at_ns.clear();
         std::mem::take(&mut self.asked)
     }
 
@@ -161,6 +165,7 @@ impl Founding {
             return BTreeSet::new();
         }
         match word {
+            Word::Given if !self.asked_at_ns.contains(&asked_ns) => {}
             Word::Given => {
                 let latest = self.words.entry(from).or_default();
                 *latest = asked_ns.max(*latest);
@@ -182,10 +187,8 @@ impl Founding {
         if self.wish.is_none() || self.given_to(now_ns).is_some() {
             return Step::Wait;
         }
-        let counts = |node: &NodeId| {
-            let asked_ns = self.words.get(node);
-            asked_ns.is_some_and(|asked_ns| asked_ns.saturating_add(WORD_COUNTS_NS) > now_ns)
-        };
+        let is_recent = |asked_ns: &u64| asked_ns.saturating_add(WORD_COUNTS_NS) > now_ns;
+        let counts = |node: &NodeId| self.words.get(node).is_some_and(is_recent);
         if others.iter().all(counts) {
             return Step::Found;
         }
@@ -194,6 +197,8 @@ impl Founding {
         }
         self.next_ask_ns = now_ns.saturating_add(ASK_EVERY_NS);
         self.asked.extend(others);
+        self.asked_at_ns.retain(is_recent);
+        self.asked_at_ns.push(now_ns);
         Step::Ask(others.iter().copied().collect())
     }
 
@@ -264,6 +269,23 @@ mod tests {
         assert_eq!(three.given_to(void), Some(ONE));
         three.on_taken_back(ONE, 9, 7);
         assert_eq!(three.given_to(void), None);
+    }
+
+    #[test]
+    fn a_word_counts_only_for_a_question_that_stands() {
+        let mut two = wishing();
+        let others = nodes(&[THREE]);
+        two.next(0, &others);
+        two.on_word(0, TWO, THREE, 0, Word::Taken(ONE));
+        let now_ns = MAKES_WAY_NS;
+        assert_eq!(two.next(now_ns, &others), Step::Ask(vec![THREE]));
+        // One that was taken back, and two of an earlier start, whose clock ran otherwise.
+        for asked_ns in [0, now_ns - 1, 100 * now_ns] {
+            two.on_word(now_ns, TWO, THREE, asked_ns, Word::Given);
+            assert_eq!(two.next(now_ns, &others), Step::Wait, "{asked_ns}");
+        }
+        two.on_word(now_ns, TWO, THREE, now_ns, Word::Given);
+        assert_eq!(two.next(now_ns, &others), Step::Found);
     }
 
     #[test]

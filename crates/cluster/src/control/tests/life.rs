@@ -7,6 +7,7 @@ use super::sim::{MS, SECOND, World, born, gather};
 use crate::control::AdminError;
 use crate::hello::{Hello, HelloRefusal, PROTOCOL_VERSION, check_hello};
 use crate::view::{MemberStage, Standing};
+use crate::wire::{Body, Envelope};
 
 #[test]
 fn a_dead_leader_is_replaced_within_three_seconds() {
@@ -288,6 +289,40 @@ fn a_copy_that_has_counted_past_its_original_is_refused_all_the_same() {
     world.run_until(20 * SECOND, |world| {
         world.standing_is(&Standing::Active, &[0, 1, 2])
     });
+}
+
+/// A follower that stood still answers all that it was asked meanwhile, by whichever start.
+#[test]
+fn answers_to_an_earlier_start_make_no_majority() {
+    let mut world = born(355, 3);
+    let node = world.leader().unwrap();
+    world.nodes[node].heard = Some(Vec::new());
+    world.run_for(30 * SECOND);
+    let mut late = world.nodes[node].heard.take().unwrap();
+    late.retain(|bytes| {
+        matches!(
+            Envelope::decode(bytes).unwrap().body,
+            Body::RaftReply { .. }
+        )
+    });
+    world.epoch_interval_ms = Some(200);
+    let leads_again = (0..30).any(|_| {
+        world.restart(world.leader().unwrap());
+        world.run_until(20 * SECOND, |world| {
+            world.leader().is_some() && world.standing_is(&Standing::Active, &[0, 1, 2])
+        });
+        world.leader() == Some(node)
+    });
+    assert!(leads_again);
+    world.run_for(5 * SECOND);
+    world.cut_off(node);
+    world.run_for(50 * MS);
+    let agreed = world.view(node).epoch;
+    for _ in 0..100 {
+        world.deliver(node, &late);
+        world.run_for(10 * MS);
+    }
+    assert_eq!(world.view(node).epoch, agreed);
 }
 
 #[test]

@@ -79,6 +79,8 @@ pub(super) struct Node {
     /// The features that the version which runs there knows.
     pub(super) knows: FeatureLevel,
     pub(super) admin: Vec<Result<AdminReply, AdminError>>,
+    /// The messages that it gets, if they are kept.
+    pub(super) heard: Option<Vec<Bytes>>,
 }
 
 pub(super) struct World {
@@ -148,6 +150,7 @@ impl World {
             disk,
             control: None,
             died_of: None,
+            heard: None,
             addr,
             zone: format!("zone-{}", node % 3),
             life: 0,
@@ -276,6 +279,15 @@ impl World {
                 self.cut.insert((other, *one));
             }
         }
+    }
+
+    /// These messages reach a node now, whatever is cut.
+    pub(super) fn deliver(&mut self, node: usize, messages: &[Bytes]) {
+        let control = self.nodes[node].control.as_mut().expect("it runs");
+        for bytes in messages {
+            control.on_message(self.now, bytes.clone());
+        }
+        self.after(node);
     }
 
     pub(super) fn heal(&mut self) {
@@ -408,6 +420,9 @@ impl World {
             }
             Event::Message { to, bytes } => {
                 self.note(&bytes);
+                if let Some(heard) = &mut self.nodes[to].heard {
+                    heard.push(bytes.clone());
+                }
                 let now = self.now;
                 if let Some(control) = &mut self.nodes[to].control {
                     control.on_message(now, bytes);
