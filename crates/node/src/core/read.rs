@@ -10,13 +10,16 @@
 //! others refuse, is nobody's acknowledged write: it is passed over, so that one such replica
 //! cannot stop reads.
 //!
+//! A replica that has promised something to a vote keeps a write-back out. The read pauses and asks
+//! again; if that vote does not come to an end, it holds one itself.
+//!
 //! "Absent" is an answer. An expired or deleted key is a record like any other here; only the
 //! client sees it as absent.
 
 use bytes::Bytes;
 use mds_protocol::quorum::{Outcome as Quorum, ReadQuorum, ReplicaSet, check_quorum};
 use mds_types::planted;
-use mds_types::{ClusterConfig, FeatureLevel, NodeId, Record, TopologyVersion};
+use mds_types::{ClusterConfig, FeatureLevel, NodeId, Record, TopologyVersion, Version};
 
 use super::exchange::{Encoded, Reading, ReplicaRequest};
 use super::requests::OpKind;
@@ -35,6 +38,9 @@ const VOTE_PAUSES_GROWING: u8 = 5;
 
 /// A read that finds a vote on several keys undecided so often ends it.
 const TIED_PAUSES_MAX: u8 = 4;
+
+/// If promises keep the same record out for so long, their vote is taken to be cut short.
+const KEPT_OUT_NS_MAX: u64 = 100_000_000;
 
 /// A read in flight.
 pub(super) struct ReadOp {
@@ -55,6 +61,8 @@ pub(super) struct ReadOp {
     times_read: u8,
     /// A replica that keeps the newest record out because of a vote: it is asked again in a moment.
     outvoted_by: Option<usize>,
+    /// The record that promises have kept out last, and since when.
+    kept_out: Option<(Version, u64)>,
     /// A replica that refused the newest record because it lies in the future.
     refused_future: Option<usize>,
     /// A replica is not certain that what it has shown is decided.
@@ -67,6 +75,18 @@ pub(super) struct ReadOp {
     pub(super) ring: TopologyVersion,
     started_ns: u64,
     deadline_ns: u64,
+}
+
+impl ReadOp {
+    /// Its newest record was kept out. For how long that same one has been, nanoseconds.
+    fn note_kept_out(&mut self, now: Now) -> u64 {
+        let newest = self.quorum.newest().map(|record| record.version);
+        if self.kept_out.map(|(version, _)| version) != newest {
+            self.kept_out = newest.map(|version| (version, now.mono_ns));
+        }
+        self.kept_out
+            .map_or(0, |(_, since_ns)| now.mono_ns.saturating_sub(since_ns))
+    }
 }
 
 impl Core {
@@ -127,6 +147,7 @@ impl Core {
             repairing: None,
             times_read: 1,
             outvoted_by: None,
+            kept_out: None,
             refused_future: None,
             is_tied: false,
             passes_future_over: false,
@@ -320,6 +341,11 @@ impl Core {
                 op.outvoted_by = Some(index);
                 let pause_ns = longest_pause_ns(op.times_read.min(VOTE_PAUSES_GROWING).into());
                 self.hedges.insert(now.mono_ns + pause_ns, id);
+                if op.note_kept_out(now) >= KEPT_OUT_NS_MAX {
+                    op.kept_out = None;
+                    let key = op.key.clone();
+                    self.vote_on_what_is_there(now, key);
+                }
             }
             return;
         }

@@ -155,3 +155,13 @@ fn clocks_that_are_wrong_for_a_while_leave_nothing_behind() {
         assert_eq!(report.violations, [], "seed {seed}");
     }
 }
+
+/// A leader took an answer to its earlier start for one to this, and refused a new node as a copy
+/// (8,006,126). A read waited for promises that were left over until its time was up (8,009,581).
+#[test]
+fn what_a_crash_has_left_behind_stops_nobody() {
+    for seed in [8_006_126, 8_009_581] {
+        let report = run(seed, &Settings::default());
+        assert_eq!(report.violations, [], "seed {seed}");
+    }
+}

@@ -4,7 +4,7 @@ use mds_protocol::strings::Reply;
 use mds_script::Transaction;
 use mds_storage::store::{Ask, PROMISES_MAX, PartitionState};
 use mds_types::random::SplitMix64;
-use mds_types::{Collection, FeatureLevel};
+use mds_types::{Body, Collection, FeatureLevel, Record};
 
 use super::*;
 use crate::store_io::LedgerOrder;
@@ -736,6 +736,63 @@ fn promises_that_are_in_the_way_are_ended_by_a_vote() {
     assert_eq!(promised(&mut trio, "k")[third as usize - 1], None);
     let store = trio.node(third).io.store();
     assert!(store.promises_in_the_way().is_empty());
+}
+
+/// Two replicas have promised this much to a vote on `k` of which nothing more is heard.
+fn leave_promises(trio: &mut Trio, nodes: [u64; 2], ballot: Version) {
+    for node in nodes {
+        let ask = Ask {
+            keys: vec!["k".into()],
+            ballot,
+            epoch: Epoch(1),
+            wants_lineage: false,
+        };
+        trio.node(node).io.store().ask(&[ask]).unwrap();
+    }
+}
+
+#[test]
+fn a_read_does_not_wait_for_promises_that_are_left_over() {
+    let mut trio = voting();
+    trio.put(1, "k", "old").unwrap();
+    trio.pass_ms(50);
+    let stamped = |ago_us: u64| Version {
+        hlc: Hlc::from_physical_us(trio.now.wall_us - ago_us),
+        node: id(2),
+    };
+    let (version, ballot) = (stamped(20_000), stamped(10_000));
+    let lonely = Record {
+        key: "k".into(),
+        version,
+        epoch: Epoch(1),
+        expires_at_ms: None,
+        body: Body::Value("new".into()),
+    };
+    trio.node(1).io.store().merge(&[lonely]).unwrap();
+    leave_promises(&mut trio, [2, 3], ballot);
+    let tag = trio.submit(1, get("k"), RequestOptions::default());
+    trio.pass_ms(200);
+    let value = value_of(trio.answer(tag).expect("it waits no longer").unwrap());
+    assert_eq!(trio.stored("k"), same(&value.unwrap()));
+}
+
+/// It takes a while until a silent replica is given up, and the other two are a majority.
+#[test]
+fn a_vote_that_is_outbid_does_not_wait_for_a_silent_replica() {
+    let mut trio = voting();
+    let [first, second, third] = replicas(&mut trio, "k");
+    trio.put(first, "k", "1").unwrap();
+    let ballot = Version {
+        hlc: Hlc::from_physical_us(trio.now.wall_us + 10_000),
+        node: id(third),
+    };
+    leave_promises(&mut trio, [second, third], ballot);
+    trio.frozen.insert(id(third));
+    let tag = trio.submit(first, update("INCR k"), RequestOptions::default());
+    trio.run();
+    trio.pass_ms(300);
+    let outcome = trio.answer(tag).expect("it waits no longer");
+    assert_eq!(outcome.map(reply_of), Ok(Reply::Integer(2)));
 }
 
 #[test]

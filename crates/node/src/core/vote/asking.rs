@@ -24,6 +24,10 @@ use crate::wire::Status;
 /// wrote something else at the same time may never learn what became of that.
 const PATIENCE_NS: u64 = 10_000_000;
 
+/// A vote that is outbid at some replica waits so much longer for the others, nanoseconds. One of
+/// them may be silent for good, and a greater ballot would do without it.
+const OUTBID_PATIENCE_NS: u64 = 100_000_000;
+
 /// What a client hears whose command is on more than replicas can tell in one piece.
 const TOO_MUCH: &str = "the values at these keys are too long to be used together";
 
@@ -196,6 +200,14 @@ impl Core {
         let quorum = &asking.quorums[0];
         let is_waiting = !quorum.outstanding().is_empty();
         match quorum.outcome() {
+            Quorum::Pending if asking.is_outbid => {
+                let until_ns = asking.patient_until_ns + OUTBID_PATIENCE_NS;
+                if now.mono_ns < until_ns {
+                    return self.hedges.insert(until_ns, id);
+                }
+                self.note_rival(now, id);
+                return self.rest(now, id);
+            }
             Quorum::Pending => return,
             Quorum::Impossible { .. } if asking.is_outbid || !op.attempts.is_empty() => {
                 self.note_rival(now, id);
