@@ -125,6 +125,23 @@ const AUTO_STATES: [&str; 4] = [
 /// States that every such batch reaches in which an administrator may have to.
 const OPERATOR_STATES: [&str; 1] = ["node replaced"];
 
+/// What every such batch with Redis clients reaches. Its runs are short, so it is not asked for
+/// the lists above.
+const RESP_STATES: [&str; 12] = [
+    "Cluster port serializable",
+    "single port serializable",
+    "transaction committed",
+    "watched transaction committed",
+    "watched transaction aborted",
+    "script run",
+    "blocking pop served",
+    "stream entry delivered",
+    "request refused",
+    "request without a result",
+    "more nodes than replicas",
+    "hint delivered",
+];
+
 /// Batches of fewer seeds are not asked for all of it.
 pub const SEEDS_MIN: u64 = 200;
 
@@ -158,12 +175,14 @@ impl Coverage {
             None => (true, true),
             Some(is_auto) => (is_auto, !is_auto),
         };
-        let wanted: [(&[&'static str], &Counts, bool); 5] = [
-            (&FAULTS, &self.faults, true),
-            (&STATES, &self.reached, true),
-            (&RING_STATES, &self.reached, !is_steady),
-            (&AUTO_STATES, &self.reached, may_be_auto),
-            (&OPERATOR_STATES, &self.reached, may_be_operator),
+        let is_long = !settings.is_resp;
+        let wanted: [(&[&'static str], &Counts, bool); 6] = [
+            (&FAULTS, &self.faults, is_long),
+            (&STATES, &self.reached, is_long),
+            (&RESP_STATES, &self.reached, settings.is_resp),
+            (&RING_STATES, &self.reached, is_long && !is_steady),
+            (&AUTO_STATES, &self.reached, is_long && may_be_auto),
+            (&OPERATOR_STATES, &self.reached, is_long && may_be_operator),
         ];
         let wanted = wanted
             .into_iter()

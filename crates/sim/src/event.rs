@@ -11,6 +11,7 @@ use mds_types::NodeId;
 
 use crate::faults::{Action, Traffic};
 use crate::network::{ConnId, Side};
+use crate::redis::{ClientInput, Connection, ServerInput};
 use crate::trace::Trace;
 
 /// What happens.
@@ -39,6 +40,10 @@ pub(crate) enum Event {
     },
     /// Something reaches a client.
     Client { client: usize, event: ClientEvent },
+    /// Something arrives at a node on a Redis client's connection.
+    RedisServer(Connection, ServerInput),
+    /// Something reaches the Redis client with this number.
+    RedisClient(usize, ClientInput),
     /// A machine starts the node, if it does not run.
     Start { node: usize },
     /// An administrator forms the cluster, through this node.
@@ -187,6 +192,12 @@ impl Event {
             } => trace.value(at_ns, "request", *node as u64, &(from, request)),
             Event::Client { client, event } => {
                 trace.value(at_ns, "client", *client as u64, event);
+            }
+            Event::RedisServer(connection, input) => {
+                trace.value(at_ns, "redis server", connection.id, input);
+            }
+            Event::RedisClient(client, input) => {
+                trace.value(at_ns, "redis client", *client as u64, input);
             }
             Event::Start { node } => trace.event(at_ns, "start", *node as u64, &[]),
             Event::Init { node } => trace.event(at_ns, "init", *node as u64, &[]),

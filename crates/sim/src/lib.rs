@@ -10,7 +10,7 @@
 //! `if simulated` in production code, and no production logic here.
 //!
 //! Not simulated: the real engines (the reference engine in memory stands in for them), the kernel,
-//! the shell with its threads and sockets, and the protocols of clients.
+//! the shell with its threads and sockets, and HTTP.
 
 pub mod batch;
 pub mod checkers;
@@ -39,6 +39,7 @@ mod oracle;
 mod promises;
 mod queue;
 mod random;
+mod redis;
 mod trace;
 mod under_hood;
 mod world;

@@ -140,6 +140,10 @@ struct ClusterArgs {
     /// Nodes never hold votes, as those of the first release.
     #[arg(long, conflicts_with = "votes")]
     no_votes: bool,
+    /// The clients speak RESP on both ports: pipelines, transactions, scripts and blocking
+    /// commands, on three to five nodes.
+    #[arg(long, conflicts_with = "no_votes")]
+    resp: bool,
 }
 
 fn main() -> ExitCode {
@@ -230,12 +234,17 @@ fn shrunk(seed: u64, settings: &Settings) -> Report {
 /// the number of nodes can be said.
 fn settings(cluster: &ClusterArgs) -> Settings {
     let is_auto = (cluster.auto || cluster.operator).then_some(cluster.auto);
+    let usual = match cluster.resp {
+        true => Settings::resp(),
+        false => Settings::default(),
+    };
+    let votes = (cluster.votes || cluster.no_votes).then_some(cluster.votes);
     Settings {
         nodes: cluster.nodes.map(|nodes| nodes as usize),
         rings: cluster.steady.then(RingConfig::none),
         is_auto,
-        votes: (cluster.votes || cluster.no_votes).then_some(cluster.votes),
-        ..Settings::default()
+        votes: votes.or(usual.votes),
+        ..usual
     }
 }
 
@@ -428,7 +437,7 @@ fn print_failure(report: &Report) {
     }
     if !report.violations.is_empty() {
         println!(
-            "  replay it: cargo run --release -p mds-sim -- replay {}",
+            "  replay it, with the same options: cargo run --release -p mds-sim -- replay {}",
             report.seed
         );
     }

@@ -59,6 +59,17 @@ const fn quorums(replicas: u8, read: u8, write: u8) -> Quorums {
     }
 }
 
+impl RingAct {
+    /// Whether it chooses an R or a W that is not a majority.
+    pub(crate) fn ends_majorities(&self) -> bool {
+        let RingAct::Quorums { choice } = self else {
+            return false;
+        };
+        let chosen = QUORUMS[*choice];
+        chosen.read.min(chosen.write) <= chosen.replicas / 2
+    }
+}
+
 /// Runs in which the ring never changes: one of so many.
 const STEADY_ONE_IN: u64 = 3;
 

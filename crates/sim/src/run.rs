@@ -25,9 +25,11 @@ use crate::node::Process;
 use crate::oracle::Violation;
 use crate::play::{self, Focus, Tape};
 use crate::random::Random;
+use crate::redis;
 use crate::rings::RingConfig;
 use crate::trace::Detail;
 use crate::world::{INIT_AGAIN_NS, World};
+pub(crate) use healing::bounded;
 use healing::heal;
 
 /// The cluster has to be born and complete within this time, nanoseconds.
@@ -72,6 +74,8 @@ pub struct Settings {
     pub keep: Option<BTreeSet<usize>>,
     /// Nodes know votes, and some clients count. None: in most of the runs.
     pub votes: Option<bool>,
+    /// The clients speak RESP to the front-end, instead of submitting requests to the core.
+    pub is_resp: bool,
     /// How much of the run is written down.
     pub detail: Detail,
     /// What of it is told to programs.
@@ -79,6 +83,17 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// Redis clients work, on three to five nodes. Such a run is shorter, with denser races.
+    pub fn resp() -> Settings {
+        Settings {
+            is_resp: true,
+            votes: Some(true),
+            faults_ns: 5 * SECOND_NS,
+            is_birth_hard: false,
+            ..Settings::default()
+        }
+    }
+
     /// Nothing goes wrong: a good network, good disks, an empty schedule.
     pub fn in_peace() -> Settings {
         Settings {
@@ -105,6 +120,7 @@ impl Default for Settings {
             is_birth_hard: true,
             keep: None,
             votes: None,
+            is_resp: false,
             detail: Detail::Nothing,
             focus: None,
         }
@@ -196,6 +212,7 @@ fn live(seed: u64, settings: &Settings) -> Report {
     let rings = settings.rings.clone().unwrap_or(drawn_rings);
     // Five: more than replicas, so that no node holds everything.
     let drawn = match random.part("nodes", 0).below(4) {
+        _ if settings.is_resp => redis::draw_nodes(&random),
         0 => 5,
         _ => 3,
     };
@@ -228,6 +245,10 @@ fn live(seed: u64, settings: &Settings) -> Report {
     if rings.is_auto() {
         world.env.reached.count("leader looks after the ring");
     }
+    let (suffer, heal): (fn(&mut World, &_, &_, &_), fn(&mut World)) = match settings.is_resp {
+        true => (redis::suffer, redis::heal),
+        false => (suffer, heal),
+    };
     if birth(&mut world, &random, settings.is_birth_hard) {
         suffer(&mut world, &random, settings, &rings);
     }
@@ -319,17 +340,28 @@ pub(crate) fn is_complete(world: &World) -> bool {
             .all(|process| process.is_some_and(stands))
 }
 
-fn suffer(world: &mut World, random: &Random, settings: &Settings, rings: &RingConfig) {
+/// The large faults and ring changes of a seed.
+pub(crate) fn draw_faults(
+    world: &World,
+    random: &Random,
+    settings: &Settings,
+    rings: &RingConfig,
+) -> Schedule {
     let faults_ns = settings.faults_ns;
     let mut on_ring = random.part("ring acts", 0);
     let mut absence = random.part("absence", 0);
     let mut random = random.part("schedule", 0);
-    world
-        .env
-        .line(|| "the clients begin, and so do the faults".to_owned());
     let mut drawn = draw_schedule(&mut random, world.machines.len(), faults_ns);
     drawn.extend(rings.draw_acts(&mut on_ring, world.founders, faults_ns));
     drawn.extend(rings.draw_absence(&mut absence, world.founders, faults_ns));
+    drawn
+}
+
+/// Starts the schedule of the settings, or the drawn one.
+pub(crate) fn plan_faults(world: &mut World, drawn: Schedule, settings: &Settings) {
+    world
+        .env
+        .line(|| "the clients begin, and so do the faults".to_owned());
     let schedule = settings.schedule.clone().unwrap_or(drawn);
     world.scheduled = schedule.len();
     for (number, (after_ns, action)) in schedule.into_iter().enumerate() {
@@ -339,6 +371,11 @@ fn suffer(world: &mut World, random: &Random, settings: &Settings, rings: &RingC
         }
     }
     world.look_after_ring();
+}
+
+fn suffer(world: &mut World, random: &Random, settings: &Settings, rings: &RingConfig) {
+    let drawn = draw_faults(world, random, settings, rings);
+    plan_faults(world, drawn, settings);
     if world.env.votes {
         // What was written before all have heard that there are votes, the last write wins.
         let has_heard = |process: &Process| process.view().level >= FeatureLevel::VOTES;
@@ -355,7 +392,7 @@ fn suffer(world: &mut World, random: &Random, settings: &Settings, rings: &RingC
         world.counters.count(&mut world.env);
         world.lists.work(&mut world.env);
     }
-    world.run(world.env.now_ns + faults_ns, |_| false);
+    world.run(world.env.now_ns + settings.faults_ns, |_| false);
 }
 
 fn report(seed: u64, mut world: World) -> Report {

@@ -19,6 +19,7 @@ use crate::node::{ControlInput, Machines, Origin, Power, Process, peer_addr};
 use crate::oracle::settled_is_equal::{self, Held};
 use crate::play;
 use crate::random::Random;
+use crate::redis::{ClientInput, RedisClients, ServerInput};
 use crate::rings::{Administrator, RingConfig};
 use crate::trace::{Detail, Trace};
 
@@ -38,6 +39,7 @@ pub(crate) struct World {
     pub(crate) clients: Clients,
     pub(crate) counters: Counters,
     pub(crate) lists: Lists,
+    pub(crate) redis: RedisClients,
     pub(crate) config: ClusterConfig,
     /// Large faults in the schedule.
     pub(crate) scheduled: usize,
@@ -73,6 +75,7 @@ impl World {
             clients: Clients::new(random, nodes, clients, &config, workload),
             counters: Counters::new(random, nodes),
             lists: Lists::new(random, nodes),
+            redis: RedisClients::new(random, nodes),
             config,
             scheduled: 0,
             founders: nodes,
@@ -149,6 +152,20 @@ impl World {
                 self.counters.on_event(client, event, &mut self.env);
             }
             Event::Client { client, event } => self.clients.on_event(client, event, &mut self.env),
+            Event::RedisServer(connection, input) => {
+                let machine = &mut self.machines[connection.node];
+                match (&mut machine.process, input) {
+                    (Some(process), input) => process.on_redis(connection, input, &mut self.env),
+                    (None, _) if machine.power == Power::Off => {}
+                    (None, ServerInput::Open) => {
+                        connection.reply(ClientInput::Refused(connection.id), &mut self.env);
+                    }
+                    (None, _) => {
+                        connection.reply(ClientInput::Closed(connection.id), &mut self.env)
+                    }
+                }
+            }
+            Event::RedisClient(client, input) => self.redis.on_input(client, input, &mut self.env),
             Event::Start { node } => self.start(node),
             Event::Resume { node, life } => self.resume(node, life),
             Event::Administer => self.administer(),
@@ -295,6 +312,7 @@ impl World {
         let node = match &event {
             Event::Node { node, .. } | Event::Request { node, .. } | Event::Init { node } => *node,
             Event::Datagram { to, .. } | Event::Message { to, .. } => *to,
+            Event::RedisServer(connection, _) => connection.node,
             Event::Stream { conn, to, .. } => self.env.network.conn(*conn)?.end(*to).node,
             _ => return Some(event),
         };

@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use mds_cluster::ClusterView;
 use mds_node::api::{FRONT_HTTP, Op, Request, Submit, Tag};
 use mds_node::core::{Core, Direction, LinkId, LongRun};
+use mds_node::front::Frontend;
 use mds_node::handshake::{Answer, Channel, HANDSHAKE_TIMEOUT, HelloMaker, Pauses, check};
 use mds_node::store_io::{ReadQuery, Ticket, read};
 use mds_storage::pace::Unpaced;
@@ -126,6 +127,7 @@ impl Process {
             name,
             reader: self.store.as_ref().map(|store| &store.reader),
             calls: &mut self.data.calls,
+            front: &mut self.front.front,
             links: &self.data.links,
             batch: None,
             given_up: Vec::new(),
@@ -142,6 +144,7 @@ impl Process {
             env.reached.count("silent link given up");
             self.hang_up(conn, side, env);
         }
+        self.flush_redis_clients(env);
         if due.is_turn_due {
             self.schedule_end_of_turn(env);
         }
@@ -193,7 +196,9 @@ impl Process {
         {
             env.violated(broken.0, broken.1);
         }
-        self.data.core.on_timer(self.clock.at(env.now_ns));
+        let now = self.clock.at(env.now_ns);
+        self.data.core.on_timer(now);
+        self.front.front.on_time(now);
         if let Some(report) = self.data.core.take_ring_report() {
             self.control_input(ControlInput::Report(report), env);
         }

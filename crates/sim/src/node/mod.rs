@@ -11,6 +11,7 @@ mod control;
 mod damage;
 mod data;
 mod engine;
+mod front;
 mod heard;
 mod machines;
 mod outputs;
@@ -35,6 +36,7 @@ use crate::oracle::queues_are_bounded;
 use crate::random::Random;
 use control::ControlLane;
 use data::DataLane;
+use front::FrontLane;
 use store::StoreLane;
 
 use damage::Rot;
@@ -112,6 +114,7 @@ pub(crate) struct Process {
     origin: Origin,
     control: ControlLane,
     data: DataLane,
+    front: FrontLane,
     store: Option<StoreLane>,
 }
 
@@ -305,6 +308,7 @@ impl Machine {
             incarnation,
             origin: self.origin,
             data: DataLane::new(core, control.view().clone()),
+            front: FrontLane::new(),
             control: ControlLane::new(control),
             store,
         })
@@ -367,6 +371,7 @@ impl Machine {
             env.send_part(conn, side.other(), Part::Reset);
             env.network.leave(conn, side);
         }
+        process.front.reset_all(env);
         for asker in process.data.askers() {
             env.tell_client(
                 asker.client,

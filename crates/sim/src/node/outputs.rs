@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::BytesMut;
-use mds_node::api::{Now, Outcome, RequestError, Tag};
+use mds_node::api::{FRONT_RESP, Now, Outcome, RequestError, Tag};
 use mds_node::core::{Core, Driver, LinkId, LongRun};
+use mds_node::front::Frontend;
 use mds_node::store_io::{ReadQuery, StoreBatch, Ticket, read};
+use mds_resp::RespFront;
 use mds_storage::pace::Unpaced;
 use mds_storage::store::StoreReader;
 
@@ -22,6 +24,7 @@ pub(super) struct Outputs<'a> {
     pub(super) name: (usize, u64),
     pub(super) reader: Option<&'a StoreReader>,
     pub(super) calls: &'a mut BTreeMap<u64, Call>,
+    pub(super) front: &'a mut RespFront,
     pub(super) links: &'a BTreeMap<LinkId, (ConnId, Side)>,
     /// For the store, once the turn has ended.
     pub(super) batch: Option<StoreBatch>,
@@ -56,9 +59,16 @@ impl Driver for Outputs<'_> {
             .node_after(delay_ns, self.name, NodeEvent::LongRun(Box::new(run)));
     }
 
-    fn answer(&mut self, _: &mut Core, _: Now, answers: Vec<(Tag, Result<Outcome, RequestError>)>) {
+    fn answer(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        answers: Vec<(Tag, Result<Outcome, RequestError>)>,
+    ) {
         for (tag, result) in answers {
-            if let Some(Call { asker, asked }) = self.calls.remove(&tag.id) {
+            if tag.front == FRONT_RESP {
+                self.front.on_done(now, tag, result, core);
+            } else if let Some(Call { asker, asked }) = self.calls.remove(&tag.id) {
                 if let (Some(asked), Ok(outcome)) = (asked, &result) {
                     note_told(self.name.0, asked, outcome, self.env);
                 }

@@ -308,7 +308,7 @@ fn there(world: &World) -> Vec<usize> {
 }
 
 /// Something good has to happen within a bound of simulated time.
-fn bounded(
+pub(crate) fn bounded(
     world: &mut World,
     within_ns: u64,
     invariant: &'static str,

@@ -1,0 +1,191 @@
+//! What the Redis clients sent, and what they received.
+
+use std::fmt::{self, Write};
+
+use super::reply::Reply;
+
+/// Runs the commands in `ARGV`, each preceded by its number of words, and returns their replies.
+const SCRIPT: &str = "local replies, at = {}, 1 \
+    while at <= #ARGV do \
+    local words = tonumber(ARGV[at]) \
+    replies[#replies + 1] = redis.pcall(unpack(ARGV, at + 1, at + words)) \
+    at = at + words + 1 \
+    end \
+    return replies";
+
+/// The commands of the workload that only read.
+const READS: [&str; 10] = [
+    "EXISTS", "GET", "HLEN", "HMGET", "LLEN", "LRANGE", "MGET", "STRLEN", "XLEN", "XRANGE",
+];
+
+/// One command. Keys, and only keys, begin with a hash tag.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Command(pub(super) String);
+
+impl Command {
+    pub(super) fn words(&self) -> Vec<&str> {
+        self.0.split(' ').collect()
+    }
+
+    fn keys(&self) -> impl Iterator<Item = &str> {
+        self.0.split(' ').filter(|word| word.starts_with('{'))
+    }
+
+    fn is_read(&self) -> bool {
+        let name = self.0.split(' ').next();
+        name.is_some_and(|name| READS.contains(&name))
+    }
+}
+
+/// What has to take effect atomically.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Request {
+    Single(Command),
+    /// `WATCH` of this key.
+    Watch(String),
+    /// `MULTI`, these commands and `EXEC`; the key that the connection watches.
+    Transaction(Vec<Command>, Option<String>),
+    /// `EVAL` of a script that runs these commands. It declares all keys, or only the first.
+    Script(Vec<Command>, bool),
+}
+
+impl Request {
+    pub(super) fn commands(&self) -> &[Command] {
+        match self {
+            Request::Single(command) => std::slice::from_ref(command),
+            Request::Watch(_) => &[],
+            Request::Transaction(commands, _) | Request::Script(commands, _) => commands,
+        }
+    }
+
+    fn watched(&self) -> Option<&str> {
+        match self {
+            Request::Watch(key) | Request::Transaction(_, Some(key)) => Some(key),
+            _ => None,
+        }
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = &str> {
+        let named = self.commands().iter().flat_map(Command::keys);
+        named.chain(self.watched())
+    }
+
+    /// Whether it changes neither keys nor the connection's watch.
+    pub(super) fn is_read(&self) -> bool {
+        self.watched().is_none() && self.commands().iter().all(Command::is_read)
+    }
+
+    /// Its bytes in RESP, and the number of replies to them. The last reply is the result.
+    pub(super) fn encode(&self) -> (String, usize) {
+        let mut out = String::new();
+        let mut put = |words: &[&str]| {
+            let _ = write!(out, "*{}\r\n", words.len());
+            for word in words {
+                let _ = write!(out, "${}\r\n{word}\r\n", word.len());
+            }
+        };
+        let mut replies = 1;
+        match self {
+            Request::Single(command) => put(&command.words()),
+            Request::Watch(key) => put(&["WATCH", key]),
+            Request::Transaction(commands, _) => {
+                put(&["MULTI"]);
+                commands.iter().for_each(|command| put(&command.words()));
+                put(&["EXEC"]);
+                replies = commands.len() + 2;
+            }
+            Request::Script(commands, declares_all) => {
+                let declared = if *declares_all { usize::MAX } else { 1 };
+                let keys: Vec<&str> = self.keys().take(declared).collect();
+                let mut arguments = format!("{} {}", keys.len(), keys.join(" "));
+                for command in commands {
+                    let _ = write!(arguments, " {} {}", command.words().len(), command.0);
+                }
+                let name = if self.is_read() { "EVAL_RO" } else { "EVAL" };
+                let words = [name, SCRIPT].into_iter().chain(arguments.split(' '));
+                put(&words.collect::<Vec<_>>());
+            }
+        }
+        (out, replies)
+    }
+}
+
+/// How a request ended for its client.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Ending {
+    /// No reply, or `UNKNOWN`: it may take effect at any later time, or never.
+    Unknown,
+    /// It was not sent, or the reply says that nothing was done.
+    Refused,
+    /// The reply, and when the client received it.
+    Replied(Reply, u64),
+}
+
+impl Ending {
+    pub(super) fn of(reply: Reply, now_ns: u64) -> Ending {
+        match reply.code() {
+            Some("UNKNOWN") => Ending::Unknown,
+            Some("QUORUM" | "BUSY" | "LOADING" | "TIMEOUT" | "OOM") => Ending::Refused,
+            _ => Ending::Replied(reply, now_ns),
+        }
+    }
+}
+
+/// A request in the history.
+#[derive(Clone, Debug)]
+pub(super) struct Operation {
+    pub(super) connection: u64,
+    pub(super) request: Request,
+    pub(super) sent_ns: u64,
+    pub(super) ending: Ending,
+}
+
+impl Operation {
+    pub(super) fn replied_ns(&self) -> Option<u64> {
+        match self.ending {
+            Ending::Replied(_, at_ns) => Some(at_ns),
+            Ending::Unknown | Ending::Refused => None,
+        }
+    }
+}
+
+impl fmt::Display for Operation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let commands = self.request.commands().iter();
+        let commands: Vec<&str> = commands.map(|command| command.0.as_str()).collect();
+        let commands = commands.join("; ");
+        let request = match &self.request {
+            Request::Single(_) => commands,
+            Request::Watch(key) => format!("WATCH {key}"),
+            Request::Transaction(..) => format!("MULTI; {commands}; EXEC"),
+            Request::Script(..) => format!("EVAL [{commands}]"),
+        };
+        let (connection, sent_s) = (self.connection, self.sent_ns as f64 / 1e9);
+        let ending = match &self.ending {
+            Ending::Replied(reply, at_ns) => format!("{reply:?} at {:.6}", *at_ns as f64 / 1e9),
+            ending => format!("{ending:?}"),
+        };
+        let line = format!("connection {connection} at {sent_s:.6}: {request} -> {ending}");
+        // Long values are padded with this character.
+        f.write_str(&line.replace('_', ""))
+    }
+}
+
+/// The two ports of a node.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum Port {
+    Cluster,
+    Single,
+}
+
+/// A few keys of one slot, with all requests on them in the order they were sent on each
+/// connection.
+#[derive(Debug)]
+pub(super) struct Group {
+    pub(super) port: Port,
+    /// The last letter of each key tells the type that most commands expect there.
+    pub(super) keys: Vec<String>,
+    /// The only key that is given a time to live.
+    pub(super) expiring: Option<String>,
+    pub(super) operations: Vec<Operation>,
+}

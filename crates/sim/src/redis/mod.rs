@@ -1,0 +1,28 @@
+//! Runs in which the clients speak RESP to the real front-end, on both ports.
+//!
+//! The clients send pipelines, transactions, scripts and blocking commands, and mix them with
+//! plain writes of the same keys. They work on one small *group* of keys at a time. A group lies
+//! in one slot and no command uses two groups, so each group's history is checked separately, and
+//! is short enough for an exhaustive search.
+//!
+//! **Invariants**
+//!
+//! 1. The history of each group is strictly serializable: a sequential Redis ([`model`]) gives the
+//!    same replies in some order of the requests that respects real time.
+//! 2. In that order, the requests of one connection on one key are in the order they were sent.
+//! 3. A request that was refused has no effect. One without a reply has effect at most once.
+//! 4. After the faults, every key can be read.
+//!
+//! [`workload`] draws the requests, [`clients`] sends them and records the [`history`], [`reply`]
+//! parses the replies, [`search`] looks for the order, and [`run`] holds the phases of a run.
+
+mod clients;
+mod history;
+mod model;
+mod reply;
+mod run;
+mod search;
+mod workload;
+
+pub(crate) use clients::{ClientInput, Connection, RedisClients, ServerInput};
+pub(crate) use run::{draw_nodes, heal, suffer};

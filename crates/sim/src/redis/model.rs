@@ -1,0 +1,346 @@
+//! A sequential Redis with the commands of the workload. It shares no code with the server.
+//!
+//! It is looser than Redis only where the documentation is:
+//!
+//! - Nodes judge expiry by different clocks. Within the clocks' error around the deadline, each
+//!   request may find the key alive or expired.
+//! - `EXEC` after `WATCH` may always be aborted. It may succeed only on the watched value.
+//! - The count of `DEL` on the Cluster port is not exact.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
+
+use super::history::{Command, Ending, Operation, Port, Request};
+use super::reply::Reply;
+
+/// What the model has to know about a run.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Rules {
+    pub(super) port: Port,
+    /// How far the clocks that nodes go by can be apart, nanoseconds.
+    pub(super) clock_error_ns: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+struct Stream {
+    /// Entry `n` has the id `1-n`, and one field `f` with this value.
+    entries: Vec<Rc<str>>,
+    /// Of its consumer group: how many entries were delivered, and the pending ones.
+    group: Option<(usize, BTreeSet<usize>)>,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+enum Value {
+    String(String),
+    List(VecDeque<Rc<str>>),
+    Hash(BTreeMap<Rc<str>, Rc<str>>),
+    Stream(Stream),
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct Entry {
+    value: Value,
+    /// The earliest and the latest time at which it expires, by simulated time.
+    deadline_ns: Option<(u64, u64)>,
+}
+
+/// The keys of one group, and what connections watch.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(super) struct State {
+    keys: BTreeMap<Rc<str>, Rc<Entry>>,
+    /// By connection: the value that `WATCH` found.
+    watched: BTreeMap<u64, Option<Value>>,
+}
+
+/// A request that is being executed.
+struct Execution<'a> {
+    state: State,
+    operation: &'a Operation,
+    rules: Rules,
+}
+
+fn error(code: &str) -> Reply {
+    Reply::Error(code.to_owned())
+}
+
+fn optional(text: Option<impl AsRef<str>>) -> Reply {
+    text.map_or(Reply::Nil, |text| Reply::text(text.as_ref()))
+}
+
+fn number(word: &str) -> Result<usize, Reply> {
+    word.parse().map_err(|_| error("ERR"))
+}
+
+fn entries(stream: &Stream, places: std::ops::Range<usize>) -> Reply {
+    let entry = |place: usize| {
+        let fields = vec![Reply::text("f"), Reply::text(&stream.entries[place])];
+        Reply::Array(vec![
+            Reply::Text(format!("1-{place}")),
+            Reply::Array(fields),
+        ])
+    };
+    Reply::Array(places.map(entry).collect())
+}
+
+impl State {
+    /// The states that can follow if the operation takes effect now. Empty if its reply rules
+    /// that out.
+    pub(super) fn after(&self, operation: &Operation, rules: Rules) -> Vec<State> {
+        let run = |state| {
+            let execution = Execution {
+                state,
+                operation,
+                rules,
+            };
+            execution.run()
+        };
+        let mut keys = self.keys.iter();
+        let expiring = keys.find_map(|(key, entry)| Some((key, entry, entry.deadline_ns?)));
+        let Some((key, entry, (earliest_ns, latest_ns))) = expiring else {
+            return run(self.clone()).into_iter().collect();
+        };
+        let mut states = Vec::new();
+        if operation.sent_ns <= latest_ns {
+            states.extend(run(self.clone()));
+        }
+        if operation.replied_ns().is_none_or(|ns| ns >= earliest_ns) {
+            let mut expired = self.clone();
+            expired.keys.remove(key);
+            states.extend(run(expired).map(|mut state| {
+                // A node with a slower clock may still find it.
+                state.keys.entry(key.clone()).or_insert(entry.clone());
+                state
+            }));
+        }
+        states
+    }
+}
+
+/// Borrows the value of one type at a key for writing, which begins empty if the key is absent.
+macro_rules! typed {
+    ($execution:ident, $key:expr, $kind:ident) => {
+        match $execution.value($key, Value::$kind(Default::default())) {
+            Value::$kind(value) => value,
+            _ => return Err(error("WRONGTYPE")),
+        }
+    };
+}
+
+impl Execution<'_> {
+    /// The next state, if the model's reply allows the one that the client received.
+    fn run(mut self) -> Option<State> {
+        let operation = self.operation;
+        let actual = match &operation.ending {
+            Ending::Replied(reply, _) => Some(reply),
+            Ending::Unknown | Ending::Refused => None,
+        };
+        let expected = match &operation.request {
+            Request::Single(command) => {
+                let reply = self.command(command);
+                let is_inexact = self.rules.port == Port::Cluster && command.0.starts_with("DEL ");
+                if is_inexact { Reply::AnyInteger } else { reply }
+            }
+            Request::Watch(key) => {
+                let value = self.peek(key).cloned();
+                self.state.watched.insert(operation.connection, value);
+                Reply::text("OK")
+            }
+            Request::Transaction(commands, Some(key)) => {
+                let watched = self.state.watched.remove(&operation.connection);
+                let is_unchanged = watched.is_some_and(|value| value.as_ref() == self.peek(key));
+                match is_unchanged && actual != Some(&Reply::Nil) {
+                    true => self.commands(commands),
+                    false => Reply::Nil,
+                }
+            }
+            Request::Transaction(commands, None) | Request::Script(commands, _) => {
+                self.commands(commands)
+            }
+        };
+        let is_allowed = actual.is_none_or(|actual| expected.allows(actual));
+        is_allowed.then_some(self.state)
+    }
+
+    fn commands(&mut self, commands: &[Command]) -> Reply {
+        Reply::Array(commands.iter().map(|one| self.command(one)).collect())
+    }
+
+    fn command(&mut self, command: &Command) -> Reply {
+        let reply = self.words(&command.words()).unwrap_or_else(|error| error);
+        // Redis keeps no empty collections, and the workload writes no empty strings.
+        self.state.keys.retain(|_, entry| match &entry.value {
+            Value::String(string) => !string.is_empty(),
+            Value::List(list) => !list.is_empty(),
+            Value::Hash(hash) => !hash.is_empty(),
+            Value::Stream(stream) => *stream != Stream::default(),
+        });
+        reply
+    }
+
+    fn peek(&self, key: &str) -> Option<&Value> {
+        self.state.keys.get(key).map(|entry| &entry.value)
+    }
+
+    fn value(&mut self, key: &str, empty: Value) -> &mut Value {
+        let entry = self.state.keys.entry(key.into()).or_insert_with(|| {
+            Rc::new(Entry {
+                value: empty,
+                deadline_ns: None,
+            })
+        });
+        &mut Rc::make_mut(entry).value
+    }
+
+    fn set(&mut self, key: &str, value: &str) {
+        self.state.keys.remove(key);
+        self.value(key, Value::String(value.to_owned()));
+    }
+
+    fn expire(&mut self, key: &str, ttl_ms: &str) -> Result<usize, Reply> {
+        let (ttl_ns, error_ns) = (
+            number(ttl_ms)? as u64 * 1_000_000,
+            self.rules.clock_error_ns,
+        );
+        let earliest_ns = (self.operation.sent_ns + ttl_ns).saturating_sub(error_ns);
+        let replied_ns = self.operation.replied_ns().unwrap_or(u64::MAX);
+        let latest_ns = replied_ns.saturating_add(ttl_ns).saturating_add(error_ns);
+        let Some(entry) = self.state.keys.get_mut(key) else {
+            return Ok(0);
+        };
+        Rc::make_mut(entry).deadline_ns = Some((earliest_ns, latest_ns));
+        Ok(1)
+    }
+
+    fn words(&mut self, words: &[&str]) -> Result<Reply, Reply> {
+        Ok(match *words {
+            ["EXISTS", key] => Reply::count(self.peek(key).iter().count()),
+            ["DEL", key] => Reply::count(self.state.keys.remove(key).iter().count()),
+            ["PEXPIRE", key, ttl_ms] => Reply::count(self.expire(key, ttl_ms)?),
+            ["RENAME", from, to] => {
+                let entry = self.state.keys.remove(from).ok_or_else(|| error("ERR"))?;
+                self.state.keys.insert(to.into(), entry);
+                Reply::text("OK")
+            }
+
+            ["GET", key] => optional(Some(typed!(self, key, String)).filter(|it| !it.is_empty())),
+            ["STRLEN", key] => Reply::count(typed!(self, key, String).len()),
+            ["MGET", ref keys @ ..] => {
+                let string = |key: &&str| match self.peek(key) {
+                    Some(Value::String(string)) => Reply::text(string),
+                    _ => Reply::Nil,
+                };
+                Reply::Array(keys.iter().map(string).collect())
+            }
+            ["SET", key, value, "PX", ttl_ms] => {
+                self.set(key, value);
+                self.expire(key, ttl_ms)?;
+                Reply::text("OK")
+            }
+            ["SET" | "MSET", ref pairs @ ..] => {
+                pairs.chunks(2).for_each(|pair| self.set(pair[0], pair[1]));
+                Reply::text("OK")
+            }
+            ["APPEND", key, suffix] => {
+                let string = typed!(self, key, String);
+                string.push_str(suffix);
+                Reply::count(string.len())
+            }
+            ["GETDEL", key] => {
+                let string = std::mem::take(typed!(self, key, String));
+                optional(Some(string).filter(|it| !it.is_empty()))
+            }
+
+            ["LLEN", key] => Reply::count(typed!(self, key, List).len()),
+            ["LRANGE", key, "0", "-1"] => {
+                let list = typed!(self, key, List).iter();
+                Reply::Array(list.map(|element| Reply::text(element)).collect())
+            }
+            ["RPUSH", key, ref elements @ ..] => {
+                let list = typed!(self, key, List);
+                list.extend(elements.iter().map(|element| Rc::from(*element)));
+                Reply::count(list.len())
+            }
+            ["LPOP", key] => optional(typed!(self, key, List).pop_front()),
+            ["BLPOP", key, _timeout] => match typed!(self, key, List).pop_front() {
+                Some(element) => Reply::Array(vec![Reply::text(key), Reply::text(&element)]),
+                None => Reply::Nil,
+            },
+            ["LTRIM", key, start, "-1"] => {
+                let list = typed!(self, key, List);
+                list.drain(..number(start)?.min(list.len()));
+                Reply::text("OK")
+            }
+            ["LMOVE", from, to, "LEFT", "RIGHT"] => {
+                let Some(element) = typed!(self, from, List).front().cloned() else {
+                    return Ok(Reply::Nil);
+                };
+                typed!(self, to, List).push_back(element);
+                optional(typed!(self, from, List).pop_front())
+            }
+
+            ["HLEN", key] => Reply::count(typed!(self, key, Hash).len()),
+            ["HMGET", key, ref fields @ ..] => {
+                let hash = typed!(self, key, Hash);
+                Reply::Array(fields.iter().map(|it| optional(hash.get(*it))).collect())
+            }
+            ["HSET", key, ref pairs @ ..] => {
+                let hash = typed!(self, key, Hash);
+                let before = hash.len();
+                hash.extend(pairs.chunks(2).map(|pair| (pair[0].into(), pair[1].into())));
+                Reply::count(hash.len() - before)
+            }
+            ["HDEL", key, field] => {
+                Reply::count(typed!(self, key, Hash).remove(field).iter().count())
+            }
+
+            ["XLEN", key] => Reply::count(typed!(self, key, Stream).entries.len()),
+            ["XRANGE", key, "-", "+"] => {
+                let stream = typed!(self, key, Stream);
+                entries(stream, 0..stream.entries.len())
+            }
+            ["XADD", key, "1-*", "f", value] => {
+                let stream = typed!(self, key, Stream);
+                stream.entries.push(value.into());
+                Reply::Text(format!("1-{}", stream.entries.len() - 1))
+            }
+            ["XGROUP", "CREATE", key, "g", "0", "MKSTREAM"] => {
+                let group = &mut typed!(self, key, Stream).group;
+                if group.is_some() {
+                    return Err(error("BUSYGROUP"));
+                }
+                *group = Some(Default::default());
+                Reply::text("OK")
+            }
+            [
+                "XREADGROUP",
+                "GROUP",
+                "g",
+                "c",
+                "COUNT",
+                count,
+                "STREAMS",
+                key,
+                ">",
+            ] => {
+                let stream = typed!(self, key, Stream);
+                let (delivered, pending) = stream.group.as_mut().ok_or_else(|| error("NOGROUP"))?;
+                let places = *delivered..stream.entries.len().min(*delivered + number(count)?);
+                if places.is_empty() {
+                    return Ok(Reply::Nil);
+                }
+                *delivered = places.end;
+                pending.extend(places.clone());
+                let of_stream = vec![Reply::text(key), entries(stream, places)];
+                Reply::Array(vec![Reply::Array(of_stream)])
+            }
+            ["XACK", key, "g", id] => {
+                let place = number(id.trim_start_matches("1-"))?;
+                let group = typed!(self, key, Stream).group.as_mut();
+                let was_pending = group.is_some_and(|(_, pending)| pending.remove(&place));
+                Reply::count(usize::from(was_pending))
+            }
+
+            _ => error("UNMODELLED"),
+        })
+    }
+}

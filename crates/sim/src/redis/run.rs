@@ -1,0 +1,151 @@
+//! The phases of a run with Redis clients, after the cluster is formed.
+
+use mds_types::FeatureLevel;
+use mds_types::limits::CLOCK_SKEW_US_MAX;
+
+use super::history::{Ending, Group, Operation, Port, Request};
+use super::model::Rules;
+use super::reply::Reply;
+use super::search::{Verdict, check};
+use crate::clock::wall_error_us_max;
+use crate::env::Env;
+use crate::faults::{Action, SECOND_NS, Schedule, Traffic};
+use crate::node::Process;
+use crate::random::Random;
+use crate::rings::RingConfig;
+use crate::run::{Settings, bounded, draw_faults, plan_faults};
+use crate::world::World;
+
+const SERIALIZABLE: &str =
+    "each slot is strictly serializable, and keeps the order of a connection's commands on a key";
+
+/// A new cluster reaches the newest feature level within this time.
+const LEVEL_NS_MAX: u64 = 30 * SECOND_NS;
+
+/// After the faults, all keys are read within this time. A ring change may have to end first.
+const READ_NS_MAX: u64 = 120 * SECOND_NS;
+
+/// The link between two nodes is down throughout one run in this many.
+const LINK_DOWN_ONE_IN: u64 = 3;
+
+/// One clock is wrong by an hour throughout one run in this many.
+const WRONG_CLOCK_ONE_IN: u64 = 6;
+
+const HOUR_US: i64 = 3_600_000_000;
+
+/// With four or five nodes, some coordinators are not replicas.
+pub(crate) fn draw_nodes(random: &Random) -> usize {
+    [3, 3, 4, 4, 5][random.part("nodes", 0).index(5)]
+}
+
+/// Faults that last as long as the clients work.
+fn draw_lasting_faults(random: &mut Random, nodes: usize, for_ns: u64) -> Schedule {
+    let mut schedule = Schedule::new();
+    if random.below(LINK_DOWN_ONE_IN) == 0 {
+        // Both nodes then propose for the same keys.
+        let one = random.index(nodes);
+        let other = (one + 1 + random.index(nodes - 1)) % nodes;
+        let cut = Action::Cut {
+            name: "bridge left",
+            traffic: Traffic::Everything,
+            pairs: vec![(one, other), (other, one)],
+            for_ns,
+        };
+        schedule.push((0, cut));
+    }
+    if random.below(WRONG_CLOCK_ONE_IN) == 0 {
+        let jump = Action::ClockJump {
+            node: random.index(nodes),
+            by_us: [-HOUR_US, HOUR_US][random.index(2)],
+            for_ns,
+        };
+        schedule.push((0, jump));
+    }
+    schedule
+}
+
+/// The clients work while the faults happen.
+pub(crate) fn suffer(world: &mut World, random: &Random, settings: &Settings, rings: &RingConfig) {
+    let is_current = |process: &Process| process.view().level == FeatureLevel::KNOWN;
+    let invariant = "a new cluster reaches the newest feature level";
+    bounded(world, LEVEL_NS_MAX, invariant, |world| {
+        world.processes().all(is_current)
+    });
+    let mut drawn = draw_faults(world, random, settings, rings);
+    // Keys are linearizable only while R and W are majorities.
+    drawn.retain(|(_, action)| !matches!(action, Action::Ring(act) if act.ends_majorities()));
+    let (mut lasting, nodes) = (random.part("lasting faults", 0), world.founders);
+    drawn.extend(draw_lasting_faults(&mut lasting, nodes, settings.faults_ns));
+    plan_faults(world, drawn, settings);
+    world.redis.start(&mut world.env);
+    world.run(world.env.now_ns + settings.faults_ns, |_| false);
+}
+
+/// The faults end, all keys are read, and the histories are checked.
+pub(crate) fn heal(world: &mut World) {
+    let are_idle = |world: &World| world.redis.are_idle();
+    world.heal();
+    world.redis.stop();
+    bounded(world, READ_NS_MAX, "every request ends", are_idle);
+    world.redis.read_all(&mut world.env);
+    bounded(world, READ_NS_MAX, "a healthy cluster answers", are_idle);
+    if world.env.violations.is_empty() {
+        let groups = world.redis.groups.iter();
+        groups.for_each(|group| judge(group, &mut world.env));
+    }
+}
+
+/// How far apart the clocks can be that two nodes go by.
+fn clock_error_ns(env: &Env) -> u64 {
+    let untouched_us = 2 * wall_error_us_max(env.now_ns);
+    if !env.is_time_agreed {
+        u64::MAX
+    } else if env.wrong_clocks.is_empty() {
+        untouched_us * 1_000
+    } else {
+        // A node goes by its own clock while that is within the bound of the median.
+        (untouched_us + 2 * CLOCK_SKEW_US_MAX) * 1_000
+    }
+}
+
+fn judge(group: &Group, env: &mut Env) {
+    let rules = Rules {
+        port: group.port,
+        clock_error_ns: clock_error_ns(env),
+    };
+    match (check(&group.operations, rules), group.port) {
+        (Verdict::Serializable, Port::Cluster) => env.reached.count("Cluster port serializable"),
+        (Verdict::Serializable, Port::Single) => env.reached.count("single port serializable"),
+        (Verdict::Undecided, _) => env.reached.count("history undecided"),
+        (Verdict::NotSerializable(stuck), _) => {
+            let (keys, stuck) = (group.keys.join(" "), stuck.join("\n    "));
+            let detail = format!("on {keys}, no order gets past one of:\n    {stuck}");
+            env.violated(SERIALIZABLE, detail);
+        }
+    }
+    for operation in &group.operations {
+        env.reached.count(kind_of(operation));
+    }
+}
+
+/// The name under which a request counts for coverage.
+fn kind_of(operation: &Operation) -> &'static str {
+    let reply = match &operation.ending {
+        Ending::Unknown => return "request without a result",
+        Ending::Refused => return "request refused",
+        Ending::Replied(reply, _) => reply,
+    };
+    match (&operation.request, reply) {
+        (Request::Transaction(_, Some(_)), Reply::Nil) => "watched transaction aborted",
+        (Request::Transaction(_, Some(_)), _) => "watched transaction committed",
+        (Request::Transaction(..), _) => "transaction committed",
+        (Request::Script(..), _) => "script run",
+        (Request::Single(command), Reply::Array(_)) if command.0.starts_with("BLPOP") => {
+            "blocking pop served"
+        }
+        (Request::Single(command), Reply::Array(_)) if command.0.starts_with("XREADGROUP") => {
+            "stream entry delivered"
+        }
+        (Request::Single(_) | Request::Watch(_), _) => "command answered",
+    }
+}

@@ -1,0 +1,203 @@
+//! Draws groups of keys, and pipelines of requests on them. No value is written twice.
+
+use super::history::{Command, Group, Port, Request};
+use crate::random::Random;
+
+/// The keys that a group may have: strings (`s`, `t`), lists (`l`, `m`), a hash and a stream.
+const SHAPES: [&str; 9] = ["s", "st", "sl", "sl", "stl", "lm", "sh", "sx", "lhx"];
+
+/// Requests of one pipeline, at most.
+pub(super) const PIPELINE_MAX: usize = 5;
+
+/// Elements are padded to this length, so that a few of them make a collection with pages.
+const ELEMENT_BYTES: usize = 48;
+
+/// The fields that hashes can have.
+const FIELDS: u64 = 10;
+
+/// Times to live, milliseconds: one that ends within a run, and one that never does.
+const TTLS_MS: [u64; 2] = [600, 600_000];
+
+pub(super) fn draw_group(random: &mut Random, number: usize) -> Group {
+    let shape = SHAPES[random.index(SHAPES.len())].chars();
+    let keys: Vec<String> = shape.map(|kind| format!("{{{number}}}{kind}")).collect();
+    Group {
+        port: [Port::Cluster, Port::Single][random.index(2)],
+        expiring: keys.get(random.index(2 * keys.len())).cloned(),
+        keys,
+        operations: Vec::new(),
+    }
+}
+
+/// A transaction that reads all that the keys of a group hold.
+pub(super) fn read_all(group: &Group) -> Request {
+    let reads = |key: &String| [Command(format!("GET {key}")), Command(read_whole(key))];
+    Request::Transaction(group.keys.iter().flat_map(reads).collect(), None)
+}
+
+fn read_whole(key: &str) -> String {
+    match key.chars().last() {
+        Some('l' | 'm') => format!("LRANGE {key} 0 -1"),
+        Some('h') => (0..FIELDS).fold(format!("HMGET {key}"), |all, it| format!("{all} f{it}")),
+        Some('x') => format!("XRANGE {key} - +"),
+        _ => format!("GET {key}"),
+    }
+}
+
+/// Draws the requests on one group.
+pub(super) struct Workload<'a> {
+    pub(super) random: &'a mut Random,
+    pub(super) group: &'a Group,
+    /// The number of values written in this run.
+    pub(super) values: &'a mut u64,
+}
+
+impl Workload<'_> {
+    /// Requests that a client sends without waiting for replies.
+    pub(super) fn pipeline(&mut self) -> Vec<Request> {
+        let key = self.key();
+        let length = self.random.between(2, PIPELINE_MAX as u64);
+        let single = |command| Request::Single(Command(command));
+        match self.random.below(10) {
+            0 => {
+                let (read, commands) = (single(self.read(&key)), self.commands());
+                let exec = Request::Transaction(commands, Some(key.clone()));
+                vec![Request::Watch(key), read, exec]
+            }
+            1 => (0..length).map(|_| single(self.overwrite(&key))).collect(),
+            2 => (0..length).map(|_| single(self.read(&key))).collect(),
+            3 | 4 => (0..length).map(|_| self.request()).collect(),
+            _ => vec![self.request()],
+        }
+    }
+
+    fn request(&mut self) -> Request {
+        let key = self.key();
+        let single = |command| Request::Single(Command(command));
+        match self.random.below(12) {
+            0..=3 => Request::Transaction(self.commands(), None),
+            4 => Request::Script(self.commands(), self.random.below(2) == 0),
+            5 if key.ends_with(['l', 'm']) => single(format!("BLPOP {key} 0.02")),
+            6 if self.group.port == Port::Single => single(self.on_two_keys(&key)),
+            7 | 8 => {
+                let first = self.group.keys[0].clone();
+                single(self.overwrite(&first))
+            }
+            _ => single(self.command(&key)),
+        }
+    }
+
+    /// The commands of a transaction or a script: most often one on each key.
+    fn commands(&mut self) -> Vec<Command> {
+        let keys = match self.random.below(3) {
+            0 => (0..self.random.between(1, 3)).map(|_| self.key()).collect(),
+            _ => self.group.keys.clone(),
+        };
+        let is_read = self.random.below(5) == 0;
+        let command = |key: &String| match self.random.below(12) {
+            _ if is_read => self.read(key),
+            0 => self.on_two_keys(key),
+            _ => self.command(key),
+        };
+        keys.iter().map(command).map(Command).collect()
+    }
+
+    fn key(&mut self) -> String {
+        self.group.keys[self.random.index(self.group.keys.len())].clone()
+    }
+
+    fn value(&mut self) -> String {
+        *self.values += 1;
+        format!("v{}", self.values)
+    }
+
+    fn element(&mut self) -> String {
+        format!("{:_<ELEMENT_BYTES$}", self.value())
+    }
+
+    /// One word or pair of words, or enough of them for pages.
+    fn some(&mut self, draw: impl Fn(&mut Self) -> String) -> String {
+        let count = [1, 1, 2, 9][self.random.index(4)];
+        let words: Vec<String> = (0..count).map(|_| draw(self)).collect();
+        words.join(" ")
+    }
+
+    fn field(&mut self) -> String {
+        format!("f{}", self.random.below(FIELDS))
+    }
+
+    fn may_expire(&self, key: &str) -> bool {
+        self.group.expiring.as_deref() == Some(key)
+    }
+
+    fn ttl_ms(&mut self) -> u64 {
+        TTLS_MS[self.random.index(TTLS_MS.len())]
+    }
+
+    /// A write that does not read. Outside a transaction it takes one round, without Paxos.
+    fn overwrite(&mut self, key: &str) -> String {
+        let is_collection = !key.ends_with(['s', 't']);
+        match self.random.below(8) {
+            // A string in a collection's place makes most commands fail until it is deleted.
+            2.. if is_collection => self.command(key),
+            0 => format!("DEL {key}"),
+            2 => format!("MSET {key} {} {key} {}", self.value(), self.value()),
+            3..=5 if self.may_expire(key) => {
+                format!("SET {key} {} PX {}", self.value(), self.ttl_ms())
+            }
+            _ => format!("SET {key} {}", self.value()),
+        }
+    }
+
+    /// A command that the Cluster port makes atomic only inside a transaction.
+    fn on_two_keys(&mut self, key: &str) -> String {
+        let other = self.key();
+        match self.random.below(2) {
+            0 => format!("MSET {key} {} {other} {}", self.value(), self.value()),
+            _ => format!("MGET {key} {other}"),
+        }
+    }
+
+    fn read(&mut self, key: &str) -> String {
+        match (self.random.below(6), key.chars().last()) {
+            (0, _) => format!("EXISTS {key}"),
+            (1 | 2, Some('l' | 'm')) => format!("LLEN {key}"),
+            (1 | 2, Some('h')) => format!("HLEN {key}"),
+            (1 | 2, Some('x')) => format!("XLEN {key}"),
+            (1, _) => format!("STRLEN {key}"),
+            _ => read_whole(key),
+        }
+    }
+
+    fn command(&mut self, key: &str) -> String {
+        match self.random.below(20) {
+            0..=3 => return self.read(key),
+            4 => return format!("DEL {key}"),
+            5 | 6 if self.may_expire(key) => return format!("PEXPIRE {key} {}", self.ttl_ms()),
+            _ => {}
+        }
+        let mut keys = self.group.keys.iter();
+        let other_list = keys.find(|other| *other != key && other.ends_with(['l', 'm']));
+        match (key.chars().last(), self.random.below(10), other_list) {
+            (Some('l' | 'm'), 0, Some(other)) if !self.may_expire(key) => {
+                format!("RENAME {key} {other}")
+            }
+            (Some('l' | 'm'), 1, Some(other)) => format!("LMOVE {key} {other} LEFT RIGHT"),
+            (Some('l' | 'm'), 2, _) => format!("LTRIM {key} {} -1", self.random.between(1, 12)),
+            (Some('l' | 'm'), 3 | 4, _) => format!("LPOP {key}"),
+            (Some('l' | 'm'), ..) => format!("RPUSH {key} {}", self.some(Self::element)),
+            (Some('h'), 0..=2, _) => format!("HDEL {key} {}", self.field()),
+            (Some('h'), ..) => {
+                let pairs = self.some(|this| format!("{} {}", this.field(), this.element()));
+                format!("HSET {key} {pairs}")
+            }
+            (Some('x'), 0 | 1, _) => format!("XGROUP CREATE {key} g 0 MKSTREAM"),
+            (Some('x'), 2 | 3, _) => format!("XREADGROUP GROUP g c COUNT 2 STREAMS {key} >"),
+            (Some('x'), 4, _) => format!("XACK {key} g 1-{}", self.random.below(4)),
+            (Some('x'), ..) => format!("XADD {key} 1-* f {}", self.element()),
+            (_, 0, _) => format!("GETDEL {key}"),
+            (_, 1..=4, _) => format!("APPEND {key} {}", self.value()),
+            _ => format!("SET {key} {}", self.value()),
+        }
+    }
+}
