@@ -433,7 +433,9 @@ impl Store {
         }
         for joint in joints.iter().filter(is_new) {
             tables.ties.tie(&joint.tie);
-            planted!(TieEndsAtStore => tables.ties.release(&joint.tie.keys[0], joint.tie.ballot));
+            planted!(TieEndsAtStore => {
+                tables.ties.release(&joint.tie.keys[0], joint.tie.ballot, |_| true)
+            });
         }
         drop(tables);
         for tie in joints.iter().filter(is_new).map(|joint| &joint.tie) {

@@ -285,3 +285,21 @@ fn no_vote_comes_between_a_result_and_its_successor() {
         usize::from(matches!(store.ask(&[ask]).unwrap()[0], Asked::Holds { .. }))
     });
 }
+
+/// The proposer of the second vote reached its majority elsewhere, and knows nothing of the first.
+#[test]
+fn giving_back_a_tie_leaves_the_one_that_it_replaced() {
+    assert_noticed(Mutation::ReplacedTieErased, || {
+        let (disk, engine) = (Arc::new(FaultyDisk::new(1)), Arc::new(MemoryEngine::new()));
+        let mut store = Store::open(disk, engine, StoreOptions::default()).unwrap();
+        let ask = |hlc| Ask {
+            keys: vec!["x".into(), "y".into()],
+            ballot: record(hlc, Body::Tombstone).version,
+            epoch: Epoch(1),
+            wants_lineage: false,
+        };
+        store.ask(&[ask(1), ask(2)]).unwrap();
+        store.give_back(&ask(2).keys, ask(2).ballot);
+        usize::from(!store.reader().is_tied(b"x"))
+    });
+}

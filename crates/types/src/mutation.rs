@@ -196,11 +196,21 @@ pub enum Mutation {
     ServedTwice,
     /// A result is stored before its draft is confirmed.
     DraftNotAwaited,
+    /// The outcome of a proposal on several keys is judged by its first key alone.
+    FateByFirstKey,
+    /// Releasing a write intent also releases the one that it had replaced.
+    ReplacedTieErased,
+    /// Pipelined writes of one key are in flight together.
+    PipelinedWritesRace,
+    /// Pipelined reads of one key are in flight together.
+    PipelinedReadsRace,
+    /// Front-ends go by the machine's clock, even when the node knows it to be wrong.
+    FrontOnMachineClock,
 }
 
 impl Mutation {
     /// All planted bugs.
-    pub const ALL: [Mutation; 84] = [
+    pub const ALL: [Mutation; 89] = [
         Mutation::StampInSeconds,
         Mutation::ClockMarkForgotten,
         Mutation::MergeByArrival,
@@ -285,6 +295,11 @@ impl Mutation {
         Mutation::SecondRunCounts,
         Mutation::ServedTwice,
         Mutation::DraftNotAwaited,
+        Mutation::FateByFirstKey,
+        Mutation::ReplacedTieErased,
+        Mutation::PipelinedWritesRace,
+        Mutation::PipelinedReadsRace,
+        Mutation::FrontOnMachineClock,
     ];
 
     /// Whether a run of the simulator can show it. What cannot be shown there is caught by a test
@@ -305,6 +320,7 @@ impl Mutation {
                 | Mutation::TieForgotten
                 | Mutation::BatchTorn
                 | Mutation::ReleaseForgetsPromise
+                | Mutation::ReplacedTieErased
                 // `crates/node/src/core/tests/planted.rs` has these. Of the votes each takes a node
                 // that is lost at one certain message, and that others then ask in a certain
                 // order. The others are made up for as long as anybody else is there who knows
@@ -325,8 +341,7 @@ impl Mutation {
                 | Mutation::TrialBelieved
                 | Mutation::LivingTreeSwept
                 | Mutation::PublishedBeforeStored
-                // `crates/resp/src/tests/planted.rs` has these: simulated clients do not come
-                // through the front-end.
+                // `crates/resp/src/tests/planted.rs` has these.
                 | Mutation::LooksOnce
                 | Mutation::WatchSeesNoVersion
                 | Mutation::FailedScriptKept

@@ -5,7 +5,8 @@
 //! 1. A promise is in the log before it is given, and each segment begins with all that are in
 //!    force: an older one may be deleted whenever its records are in the engine.
 //! 2. It ends with the first record at or above its ballot, or when its epoch is settled: whatever
-//!    the vote was to store is here then, or never will be. It may also be given back.
+//!    the vote was to store is here then, or never will be. It may also be given back, if it is
+//!    known which promise it has replaced.
 //! 3. There are never more than [`PROMISES_MAX`], nor more bytes of them than a part of a segment.
 //! 4. None is left over for ever. Votes see to it: what they write ends the promise, and for what
 //!    they only read they give it back. What is left by those that were cut short is told when it
@@ -50,6 +51,8 @@ const BENEATH_MAX: usize = 8;
 struct Given {
     promise: Promise,
     beneath: Vec<Promise>,
+    /// The oldest of these may have replaced promises that are forgotten.
+    is_incomplete: bool,
 }
 
 /// All promises in force, by key.
@@ -110,15 +113,26 @@ impl Promises {
             let other = std::mem::replace(&mut given.promise, promise);
             if other != promise {
                 given.beneath.push(other);
-                given
-                    .beneath
-                    .drain(..given.beneath.len().saturating_sub(BENEATH_MAX));
+            }
+            if given.beneath.len() > BENEATH_MAX {
+                given.beneath.remove(0);
+                given.is_incomplete = true;
             }
             return;
         }
         self.bytes += frame_bytes(&key);
-        let beneath = Vec::new();
-        self.by_key.insert(key, Given { promise, beneath });
+        let given = Given {
+            promise,
+            beneath: Vec::new(),
+            is_incomplete: false,
+        };
+        self.by_key.insert(key, given);
+    }
+
+    /// After recovery: a segment begins only with the promises in force, not with replaced ones.
+    pub(super) fn assume_incomplete(&mut self) {
+        let all = self.by_key.values_mut();
+        all.for_each(|given| given.is_incomplete = true);
     }
 
     /// A record has come in.
@@ -138,6 +152,7 @@ impl Promises {
         }
         match given.beneath.pop() {
             Some(beneath) => given.promise = beneath,
+            None if given.is_incomplete => {}
             None => self.remove(key),
         }
     }

@@ -82,6 +82,8 @@ pub(super) fn open(
             (log, active, frozen)
         }
     };
+    votes.promises.assume_incomplete();
+    votes.ties.assume_incomplete();
     let log = log.reserving(options.reserve_bytes());
     let index = index_of(&active, &frozen, &runs, &ledger, &options)?;
     let tables = Tables {
@@ -314,7 +316,8 @@ fn replay(
             }
             RELEASE_FRAME => {
                 let (key, ballot) = ties::take_release(encoded).map_err(unreadable)?;
-                votes.ties.release(&key, ballot);
+                let is_stored = |key: &[u8]| votes.promises.get(key).is_none();
+                votes.ties.release(&key, ballot, is_stored);
             }
             PAST_FRAME => {
                 let greatest = past::take(encoded).map_err(unreadable)?;

@@ -14,19 +14,26 @@
 //!    is over may come back after a crash: the next vote ends it.
 //! 3. What was stored with it is in the same append, behind it, and its frame says how many records
 //!    these are: a torn end of the log takes all of them.
+//! 4. A replaced tie is in force again when its replacement ends, unless that vote has stored all of
+//!    its keys. The proposer may have reached its majority without this replica, and then knows
+//!    nothing of the replaced vote, which can still be chosen.
+//! 5. A tie that may have replaced forgotten ones ends only by a vote that stores all of its keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use mds_types::limits::KEY_BYTES_MAX;
-use mds_types::{DecodeError, Epoch, Hlc, NodeId, Version};
+use mds_types::{DecodeError, Epoch, Hlc, NodeId, Version, planted};
 
 use super::Ask;
 use crate::frame::FRAME_HEADER_BYTES;
 
 /// Marks the first format of both frames.
 const FORMAT_1: u8 = 1;
+
+/// Ties that are remembered for one key, at most. A new segment begins with all of them.
+const STACK_MAX: usize = 4;
 
 /// Bytes of a tie before its keys.
 const HEADER_BYTES: usize = 1 + 4 + 8 + 8 + 8;
@@ -66,10 +73,18 @@ impl Tie {
     }
 }
 
-/// All that are in force.
+/// The ties of one key. The last is in force, and has replaced those before it.
+#[derive(Debug, Default)]
+struct Stack {
+    ties: Vec<Arc<Tie>>,
+    /// The first may have replaced ties that are forgotten.
+    is_incomplete: bool,
+}
+
+/// The ties of all keys. No stack is empty.
 #[derive(Debug, Default)]
 pub(super) struct Ties {
-    by_key: BTreeMap<Bytes, Arc<Tie>>,
+    by_key: BTreeMap<Bytes, Stack>,
 }
 
 impl Ties {
@@ -79,41 +94,80 @@ impl Ties {
 
     /// What a key is tied by.
     pub(super) fn get(&self, key: &[u8]) -> Option<&Arc<Tie>> {
-        self.by_key.get(key)
+        self.by_key.get(key)?.ties.last()
     }
 
     pub(super) fn holds(&self, key: &[u8]) -> bool {
         self.by_key.contains_key(key)
     }
 
-    /// Those in force, each once.
+    /// All ties, each once, the replaced ones included and before those that replaced them.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Tie>> {
-        let firsts = self.by_key.iter();
-        let firsts = firsts.filter(|(key, tie)| tie.keys.first() == Some(key));
-        firsts.map(|(_, tie)| tie)
+        let all = self.by_key.values().flat_map(|stack| &stack.ties);
+        let by_ballot: BTreeMap<Version, &Arc<Tie>> = all.map(|tie| (tie.ballot, tie)).collect();
+        by_ballot.into_values()
     }
 
     /// Ties keys, in the place of what they were tied by.
     pub(super) fn tie(&mut self, tie: &Arc<Tie>) {
         for key in &tie.keys {
-            self.by_key.insert(key.clone(), tie.clone());
+            let stack = self.by_key.entry(key.clone()).or_default();
+            let is_same = |other: &&mut Arc<Tie>| other.ballot == tie.ballot;
+            match stack.ties.iter_mut().find(is_same) {
+                Some(same) => *same = tie.clone(),
+                None => stack.ties.push(tie.clone()),
+            }
+            if stack.ties.len() > STACK_MAX {
+                stack.ties.remove(0);
+                stack.is_incomplete = true;
+            }
         }
     }
 
-    /// The vote is decided.
-    pub(super) fn release(&mut self, key: &[u8], ballot: Version) -> bool {
-        let tie = self.by_key.get(key).filter(|tie| tie.ballot == ballot);
-        let Some(tie) = tie.cloned() else {
+    /// Ends the tie of a vote that is decided, or has stored nothing. `is_stored` tells whether the
+    /// vote's result is here for a key. False if nothing has changed.
+    pub(super) fn release(
+        &mut self,
+        key: &[u8],
+        ballot: Version,
+        is_stored: impl Fn(&[u8]) -> bool,
+    ) -> bool {
+        let mut ties = self.by_key.get(key).into_iter().flat_map(|it| &it.ties);
+        let Some(tie) = ties.find(|tie| tie.ballot == ballot).cloned() else {
             return false;
         };
+        let decides_older =
+            tie.keys.iter().all(|key| is_stored(key)) || planted!(ReplacedTieErased);
+        let mut stacks = tie.keys.iter().filter_map(|key| self.by_key.get(key));
+        let hides_some = |stack: &Stack| stack.is_incomplete && stack.ties[0].ballot == ballot;
+        if !decides_older && stacks.any(hides_some) {
+            return false;
+        }
         for key in &tie.keys {
-            self.by_key.remove(key);
+            let Some(stack) = self.by_key.get_mut(key) else {
+                continue;
+            };
+            stack.is_incomplete &= !decides_older;
+            let stays = |other: Version| other > ballot || other < ballot && !decides_older;
+            stack.ties.retain(|other| stays(other.ballot));
+            if stack.ties.is_empty() {
+                self.by_key.remove(key);
+            }
         }
         true
     }
 
+    /// After recovery: the log does not say which stacks were incomplete.
+    pub(super) fn assume_incomplete(&mut self) {
+        let stacks = self.by_key.values_mut();
+        stacks.for_each(|stack| stack.is_incomplete = true);
+    }
+
     pub(super) fn retain(&mut self, is_in_force: impl Fn(&[u8], &Tie) -> bool) {
-        self.by_key.retain(|key, tie| is_in_force(key, tie));
+        self.by_key.retain(|key, stack| {
+            stack.ties.retain(|tie| is_in_force(key, tie));
+            !stack.ties.is_empty()
+        });
     }
 }
 
@@ -221,10 +275,11 @@ mod tests {
         ties.tie(&narrow);
         assert_eq!(ties.get(b"b"), Some(&narrow));
         ties.tie(&wide);
-        assert_eq!(ties.iter().count(), 1);
-        assert!(!ties.release(b"a", narrow.ballot), "it is over");
-        assert!(ties.release(b"b", wide.ballot));
-        assert!(ties.get(b"a").is_none());
+        assert_eq!(ties.get(b"b"), Some(&wide));
+        assert!(ties.release(b"a", narrow.ballot, |_| true));
+        assert_eq!(ties.iter().collect::<Vec<_>>(), [&wide]);
+        assert!(ties.release(b"b", wide.ballot, |_| false));
+        assert!(ties.is_empty());
     }
 
     #[test]

@@ -252,10 +252,18 @@ impl Store {
         }
     }
 
-    /// A vote on several keys is decided: they are tied no more. The promise stays, for what is
+    /// A vote on several keys is decided: it ties them no more. The promise stays, for what is
     /// older may still be on its way.
     pub fn release(&mut self, key: &Bytes, ballot: Version) {
-        if self.shared.tables.write().ties.release(key, ballot) {
+        // The vote's record has ended its promise on each key that it has stored.
+        let is_stored = |key: &[u8]| self.promises.get(key).is_none();
+        if self
+            .shared
+            .tables
+            .write()
+            .ties
+            .release(key, ballot, is_stored)
+        {
             self.released.push((key.clone(), ballot));
             planted!(ReleaseForgetsPromise => self.promises.give_back(key, ballot));
         }
@@ -304,13 +312,16 @@ impl Store {
     }
 
     /// A vote has ended without storing anything, and no message of it is on its way: what it was
-    /// promised is over. A crash may bring the promise back, which harms nobody.
+    /// promised is over, and the promises and ties that it replaced are in force again. A crash may
+    /// bring the promise back, which harms nobody.
     pub fn give_back(&mut self, keys: &[Bytes], ballot: Version) {
-        for key in keys {
-            self.promises.give_back(key, ballot);
-        }
         if let [first, _, ..] = keys {
             self.release(first, ballot);
+        }
+        let tables = self.shared.tables.read();
+        let stays_tied = |key: &Bytes| tables.ties.get(key).is_some_and(|tie| tie.ballot == ballot);
+        for key in keys.iter().filter(|key| !stays_tied(key)) {
+            self.promises.give_back(key, ballot);
         }
     }
 

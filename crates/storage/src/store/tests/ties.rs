@@ -251,3 +251,75 @@ fn with_a_partition_go_the_promises_for_its_keys() {
         }
     }
 }
+
+fn give_back(store: &mut Store, keys: &[&str], hlc: u64) {
+    store.give_back(&question(keys, hlc).keys, version(hlc));
+}
+
+/// Whether a vote on one key would go on without hearing of an undecided one.
+fn is_untied(store: &mut Store, key: &str) -> bool {
+    !matches!(ask(store, &[key], 190), Asked::Tied(_))
+}
+
+/// The second vote had its majority elsewhere, so it knows nothing of the first. If the first is
+/// then chosen with this replica's promise, a third one must not miss it: that is write skew.
+#[test]
+fn a_replaced_tie_is_in_force_again_when_its_replacement_ends() {
+    let (first, second) = (["x", "y"], ["x", "y", "z"]);
+    for is_decided in [false, true] {
+        let mut store = Bench::new().open();
+        assert!(is_promised(&ask(&mut store, &first, 150)));
+        assert!(is_promised(&ask(&mut store, &second, 160)));
+        if is_decided {
+            store_joint(&mut store, &second, &["z"], 160);
+            store.release(&"x".into(), version(160));
+            give_back(&mut store, &first, 160);
+        } else {
+            give_back(&mut store, &second, 160);
+        }
+        assert_eq!(store.tied(), [(version(150), "x".into())]);
+        assert!(!is_untied(&mut store, "y") && is_untied(&mut store, "z"));
+        assert_eq!(
+            store_joint(&mut store, &first, &["y"], 150),
+            [Merged::Applied]
+        );
+        store.release(&"x".into(), version(150));
+        assert!(is_untied(&mut store, "y"));
+    }
+}
+
+/// Votes are given back in any order, more of them than are remembered, with a restart at any
+/// point. The first one is not.
+#[test]
+fn giving_back_never_ends_another_votes_promise_or_tie() {
+    for seed in 0..200 {
+        let mut random = SplitMix64::new(seed);
+        let keys: &[&str] = [&["x"][..], &["x", "y"]][seed as usize % 2];
+        let bench = Bench::new();
+        let mut store = bench.open();
+        let mut later: Vec<u64> = (0..1 + random.below(12)).map(|n| 151 + n).collect();
+        for hlc in [150].iter().chain(&later) {
+            assert!(is_promised(&ask(&mut store, keys, *hlc)));
+        }
+        while !later.is_empty() {
+            if random.below(8) == 0 {
+                // A new segment repeats the promises and ties, and the old one goes.
+                merge(&mut store, "other", 100 + 20 - later.len() as u64);
+                store.close().unwrap();
+                store = bench.open();
+            }
+            let place = match seed % 4 < 2 {
+                true => later.len() - 1,
+                false => random.below(later.len() as u64) as usize,
+            };
+            give_back(&mut store, keys, later.remove(place));
+            assert!(store.promised(b"x") >= Some(version(150)), "seed {seed}");
+            assert_eq!(store.reader().is_tied(b"x"), keys.len() > 1, "seed {seed}");
+        }
+        // A vote that stores all keys ends whatever is left.
+        assert!(is_promised(&ask(&mut store, keys, 180)));
+        store_joint(&mut store, keys, keys, 180);
+        store.release(&"x".into(), version(180));
+        assert_eq!((store.tied(), store.promised(b"x")), (vec![], None));
+    }
+}
