@@ -804,7 +804,7 @@ fn update_of(now: Now, errand: &Errand) -> Update {
             });
         }
     }
-    if let Some(Refused { tried, ring }) = errand.sent.first().map(|sent| sent.refused) {
+    if let Some(Refused { tried, ring, .. }) = errand.sent.first().map(|sent| sent.refused) {
         (update.tried_hlc, update.tried_node) = (tried.version.hlc.0, tried.version.node.0);
         update.tried_epoch = tried.epoch.0;
         update.tried_never = tried.never.bits();
@@ -836,7 +836,7 @@ fn errand_of(now: Now, caller: Caller, update: Update) -> Errand {
         },
     };
     let sent = update.keys.first().filter(|_| update.tried_hlc > 0);
-    let sent = sent.map(|key| Sent::write(key, Refused { tried, ring }));
+    let sent = sent.map(|key| Sent::write(key, tried, ring));
     Errand {
         caller,
         deed,
@@ -885,13 +885,9 @@ mod tests {
             Deed::Command([Bytes::from_static(b"DEL"), Bytes::from_static(b"key")].into()),
             Deed::Await(tried.version),
         ];
-        for (deed, refused) in
-            deeds
-                .into_iter()
-                .zip([None, Some(Refused { tried, ring }), None, None])
-        {
+        for (deed, tried) in deeds.into_iter().zip([None, Some(tried), None, None]) {
             let key = Bytes::from_static(b"key");
-            let sent = refused.map(|refused| Sent::write(&key, refused));
+            let sent = tried.map(|tried| Sent::write(&key, tried, ring));
             let errand = Errand {
                 caller,
                 keys: vec![key],

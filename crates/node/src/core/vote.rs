@@ -104,6 +104,8 @@ pub(super) enum Caller {
 pub(super) struct Refused {
     pub(super) tried: Tried,
     pub(super) ring: TopologyVersion,
+    /// It writes several keys.
+    pub(super) is_joint: bool,
 }
 
 impl Refused {
@@ -130,9 +132,13 @@ pub(super) struct Sent {
 
 impl Sent {
     /// Of a plain write.
-    pub(super) fn write(key: &Bytes, refused: Refused) -> Sent {
+    pub(super) fn write(key: &Bytes, tried: Tried, ring: TopologyVersion) -> Sent {
         Sent {
-            refused,
+            refused: Refused {
+                tried,
+                ring,
+                is_joint: false,
+            },
             key: key.clone(),
             reply: Reply::Ok,
         }

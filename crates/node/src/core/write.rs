@@ -36,7 +36,7 @@ use super::exchange::Encoded;
 use super::requests::OpKind;
 use super::turns::turn_bytes;
 use super::update::{Deed, Errand};
-use super::vote::{Caller, Refused, Sent};
+use super::vote::{Caller, Sent};
 use super::{CLOSED_BEHIND, Core, Pending, Replicas};
 use crate::api::{Now, Op, Outcome, Request, RequestError, RequestOptions, Stamp, Tag};
 use crate::wire::{Purpose, Status, TracedOp};
@@ -698,7 +698,7 @@ impl Core {
             },
             deadline_ns: op.deadline_ns,
             write_quorum: op.asked_w.unwrap_or(0),
-            sent: vec![Sent::write(&record.key, Refused { tried, ring })],
+            sent: vec![Sent::write(&record.key, tried, ring)],
         };
         let timeout_ns = u64::from(self.config.request_timeout_ms) * 1_000_000;
         self.turns.answered(

@@ -427,6 +427,7 @@ fn one_of_each() -> Vec<Message> {
             key: bytes("k"),
             reply: bytes("r"),
             vote: 0,
+            is_joint: false,
         }),
         Message::DraftKept(DraftKept { id: 1, vote: 2 }),
         Message::Yours(Yours { key: bytes("k") }),

@@ -273,6 +273,9 @@ pub struct Draft {
     /// The sender's number for this try of the vote, if that waits for [`DraftKept`].
     #[prost(uint64, tag = "7")]
     pub vote: u64,
+    /// The result writes other keys too. Older nodes neither send nor read this.
+    #[prost(bool, tag = "8")]
+    pub is_joint: bool,
 }
 
 /// The asker has a [`Draft`], and has not taken its command back: the result may be stored.

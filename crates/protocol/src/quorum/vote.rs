@@ -18,6 +18,9 @@
 //! it, or if others have passed it by: what was found goes back to something older, and whoever
 //! computed the next from that had the promises of a majority, above the result. They never will
 //! have it either, because the new ballot is above it too.
+//!
+//! A result on several keys is dead only if it is dead on all of them: a plain write can hide it at
+//! one key while the proposer adopts it at another ([`VoteQuorum::joint_fate`]).
 
 use mds_types::{Descent, Epoch, Record, Version, planted};
 
@@ -201,7 +204,46 @@ impl VoteQuorum {
         Some(at == result)
     }
 
-    /// What became of a result that an earlier try has sent.
+    /// What the lineage of the found record says of a result: it descends from it, or skips it.
+    fn fate_by_lineage(&self, tried: &Tried) -> Option<Fate> {
+        let mut promised = self.promised.iter();
+        let may_be_collected = promised.any(|(_, one)| one.settled >= tried.epoch);
+        match self.goes_back_to(tried.version)? {
+            true => Some(Fate::Done),
+            false => (!may_be_collected).then_some(Fate::Dead),
+        }
+    }
+
+    /// What became of a result that wrote this key and others. `all` are the quorums of all keys of
+    /// the present proposal. They include the result's keys for as long as it is undecided.
+    ///
+    /// A replica stores such a result whole, and a proposal that meets it rewrites all of its keys.
+    /// So this key speaks for the others if a later proposal has skipped the result here, or if no
+    /// replica that promised has anything as new.
+    pub fn joint_fate(&self, all: &[VoteQuorum], tried: &Tried) -> Fate {
+        let own = self.fate(tried);
+        let is_as_new = |one: &Promised| {
+            one.record.as_ref().map(|record| record.version) >= Some(tried.version)
+        };
+        let speaks_for_all = match own {
+            Fate::Done => true,
+            Fate::Dead => self.fate_by_lineage(tried).is_some() || self.those(is_as_new).is_empty(),
+            Fate::Unknown => false,
+        };
+        if speaks_for_all || planted!(FateByFirstKey) {
+            return own;
+        }
+        let fates = || all.iter().map(|quorum| quorum.fate(tried));
+        if fates().any(|fate| fate == Fate::Done) {
+            Fate::Done
+        } else if fates().all(|fate| fate == Fate::Dead) {
+            Fate::Dead
+        } else {
+            Fate::Unknown
+        }
+    }
+
+    /// What became of a result that an earlier try has sent, as far as this key tells.
     pub fn fate(&self, tried: &Tried) -> Fate {
         let found = self.found().map(|found| found.version);
         let is_it = |(_, one): &(usize, Promised)| {
@@ -212,14 +254,8 @@ impl VoteQuorum {
             return Fate::Done;
         }
         planted!(RestampBlind => return Fate::Dead);
-        let may_be_collected = self
-            .promised
-            .iter()
-            .any(|(_, one)| one.settled >= tried.epoch);
-        match self.goes_back_to(tried.version) {
-            Some(true) => return Fate::Done,
-            Some(false) if !may_be_collected => return Fate::Dead,
-            _ => {}
+        if let Some(fate) = self.fate_by_lineage(tried) {
+            return fate;
         }
         let never = self.promised.iter().filter(|(replica, one)| {
             // What was collected may have been there.

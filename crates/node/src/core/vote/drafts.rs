@@ -105,6 +105,7 @@ impl Core {
                 key: result.key.clone(),
                 reply: bytes.freeze(),
                 vote: if confirms_drafts { vote } else { 0 },
+                is_joint: proposal.records.len() > 1,
             };
             self.links.reply(link, &Message::Draft(draft));
         }
@@ -195,7 +196,11 @@ impl Core {
         drafts.bytes += bytes;
         self.pending_bytes += bytes;
         drafts.sent.push(Sent {
-            refused: Refused { tried, ring },
+            refused: Refused {
+                tried,
+                ring,
+                is_joint: draft.is_joint,
+            },
             key: draft.key,
             reply,
         });

@@ -8,7 +8,7 @@
 //!    answer of then ([`VoteQuorum::fate`]).
 //! 2. Where keys were tied, all of them are stored again, also those that were only read.
 //! 3. So they are for a command that was taken over with a draft: the replica that has that result
-//!    must not bring it back.
+//!    must not bring it back. The same holds after a result of this vote was found dead.
 
 use bytes::Bytes;
 use mds_commands::PageCache;
@@ -18,7 +18,7 @@ use mds_types::slot::slot_of;
 use mds_types::{Body, Record, Version, planted};
 
 use super::running::{Before, LENT_PAGES_MAX, Limits, Made, Part, Ran};
-use super::{Answers, Asking, JOINT_BYTES_MAX, KEYS_MAX, Motion, Refused, Trial, VoteOp};
+use super::{Answers, Asking, Attempt, JOINT_BYTES_MAX, KEYS_MAX, Motion, Refused, Trial, VoteOp};
 use crate::api::RequestError;
 use crate::core::update::Errand;
 
@@ -58,10 +58,14 @@ impl VoteOp {
         asking.quorums.get(self.keys.binary_search(key).ok()?)
     }
 
-    /// What became of a result, or a plain write, on one of the keys.
+    /// What became of a result, or a plain write, that was to write this key.
     fn fate(&self, asking: &Asking, key: &Bytes, refused: &Refused) -> Fate {
-        let quorum = self.quorum_of(asking, key);
-        quorum.map_or(Fate::Unknown, |it| it.fate(&refused.under(self.ring)))
+        let tried = refused.under(self.ring);
+        match self.quorum_of(asking, key) {
+            Some(quorum) if refused.is_joint => quorum.joint_fate(&asking.quorums, &tried),
+            Some(quorum) => quorum.fate(&tried),
+            None => Fate::Unknown,
+        }
     }
 
     /// Whether something else was found at a key than a result that has taken effect there.
@@ -114,7 +118,13 @@ impl VoteOp {
             false => quorum.is_on_majority() && self.asked_w() <= quorum.shortfall().needed,
         };
         let is_taken_over = |one: &Motion| one.command.is_some() && !one.errand.sent.is_empty();
-        let copies_all = asking.were_tied || self.motions.iter().any(is_taken_over);
+        // What is only copied can be stored twice.
+        let attempts = self.attempts.iter().filter(|_| !self.motions.is_empty());
+        let fates = attempts.map(|one| (one, self.fate(asking, &one.key, &one.refused)));
+        let fates: Vec<(&Attempt, Fate)> = fates.collect();
+        let copies_all = asking.were_tied
+            || self.motions.iter().any(is_taken_over)
+            || fates.iter().any(|(_, fate)| *fate == Fate::Dead);
         // What is only copied: the next reader could find something else without any write in
         // between.
         let copies = |written: &[Part]| {
@@ -141,10 +151,8 @@ impl VoteOp {
             }
         };
         let mut is_uncertain = false;
-        // What is only copied can be stored twice.
-        let attempts = self.attempts.iter().filter(|_| !self.motions.is_empty());
-        for attempt in attempts {
-            match self.fate(asking, &attempt.key, &attempt.refused) {
+        for (attempt, fate) in fates {
+            match fate {
                 Fate::Done if planted!(SecondRunCounts) => {}
                 Fate::Done => {
                     let mut answers = attempt.answers.clone();

@@ -264,7 +264,11 @@ impl Core {
                 };
                 let (ring, answers) = (op.ring, std::mem::take(answers));
                 op.attempts.push(Attempt {
-                    refused: Refused { tried, ring },
+                    refused: Refused {
+                        tried,
+                        ring,
+                        is_joint: records.len() > 1,
+                    },
                     key: first.key.clone(),
                     answers,
                 });

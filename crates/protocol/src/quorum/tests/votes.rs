@@ -141,3 +141,34 @@ fn a_try_that_may_be_part_of_what_was_found_is_not_dead() {
     assert_eq!(found(&taken_up), Some(version(41)));
     assert_eq!(taken_up.fate(&tried), Fate::Unknown);
 }
+
+/// A transaction at 20 has written a flag and a list. Replicas 1 and 2 have refused it.
+#[test]
+fn a_result_on_several_keys_is_dead_only_if_it_is_dead_on_all() {
+    let tried = Tried {
+        version: version(20),
+        epoch: Epoch(1),
+        never: ReplicaSet::from_iter([1, 2]),
+    };
+    let key = |records: [(u64, Option<u64>); 3]| {
+        let promises = [0, 1, 2].map(|at| (at, Some(records[at].0), records[at].1));
+        let mut quorum = vote(&promises);
+        quorum.pass_over_nothing();
+        quorum
+    };
+    let old = (12, None);
+    // A plain write at 30 hides it at the flag.
+    let flag = key([(20, Some(12)), old, (30, None)]);
+    assert_eq!(flag.fate(&tried), Fate::Dead);
+    for (list, fate) in [
+        ([(20, Some(12)), old, old], Fate::Done),
+        // Replica 0 does not know what its newer record was computed from.
+        ([(25, Some(25)), old, old], Fate::Unknown),
+        ([old, old, old], Fate::Dead),
+    ] {
+        assert_eq!(flag.joint_fate(&[flag.clone(), key(list)], &tried), fate);
+    }
+    // No replica has the result at this key, so what is unclear at another key is not of it.
+    let (untouched, unclear) = (key([old; 3]), key([(25, Some(25)), old, old]));
+    assert_eq!(untouched.joint_fate(&[unclear], &tried), Fate::Dead);
+}
