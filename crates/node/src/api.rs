@@ -12,11 +12,23 @@ use mds_commands::PageCache;
 pub use mds_commands::{Change, Events};
 use mds_protocol::Placement;
 use mds_protocol::strings::Reply;
+use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{Census, Collection, DecodeError, Epoch, NodeId, PartitionId, Record, Version};
 
 use crate::wire::{Publish, TracedRequest};
 
-/// The time, as a turn sees it. Both clocks are arguments, never read.
+/// What the machine's clocks show. The wall clock may be wrong by any amount, so only the core takes
+/// this type. It compares the clock with those of the other members, and gives all else a [`Now`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct MachineTime {
+    /// Monotonic nanoseconds since some start.
+    pub mono_ns: u64,
+    /// Microseconds since 1970, by this machine alone.
+    pub wall_us: u64,
+}
+
+/// The node's time: the machine's, or the members' median while the machine's clock is wrong
+/// ([`Core::now`](crate::core::Core::now)). Both clocks are arguments, never read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Now {
     /// Monotonic nanoseconds since some start; for deadlines.
@@ -354,6 +366,11 @@ pub trait Submit {
     /// Pages of long collections that this node has at hand.
     fn pages(&self) -> Option<&PageCache> {
         None
+    }
+
+    /// The longest value that a write may have.
+    fn value_bytes_max(&self) -> usize {
+        VALUE_BYTES_MAX
     }
 
     /// Keys that this node has evicted from databases with a bound.

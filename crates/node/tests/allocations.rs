@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use mds_cluster::{ClusterView, MemberStage, MemberView, Standing};
 use mds_node::api::{
-    FRONT_RESP, Now, Op, Outcome, Request, RequestError, RequestOptions, Submit, Tag,
+    FRONT_RESP, MachineTime, Now, Op, Outcome, Request, RequestError, RequestOptions, Tag,
 };
 use mds_node::core::{Core, CoreConfig, Direction, Driver, LinkId};
 use mds_node::store_io::{ReadQuery, StoreBatch, StoreIo, Ticket, read};
@@ -75,7 +75,7 @@ struct Trio {
     cores: Vec<Core>,
     stores: Vec<StoreIo>,
     wires: Vec<Wire>,
-    now: Now,
+    now: MachineTime,
     /// Allocations within calls of a core so far.
     allocations: u64,
     answers: u64,
@@ -90,7 +90,7 @@ struct Outputs {
 }
 
 impl Driver for Outputs {
-    fn read(&mut self, core: &mut Core, now: Now, questions: Vec<(Ticket, ReadQuery)>) {
+    fn read(&mut self, core: &mut Core, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>) {
         self.is_any = true;
         for (ticket, query) in questions {
             let before = ALLOCATIONS.with(Cell::get);
@@ -173,7 +173,7 @@ fn store_of(node: u64) -> StoreIo {
 
 impl Trio {
     fn new() -> Trio {
-        let now = Now {
+        let now = MachineTime {
             mono_ns: 1_000_000_000,
             wall_us: 1_800_000_000_000_000,
         };
@@ -213,7 +213,7 @@ impl Trio {
     }
 
     /// A call of a core, whose allocations count.
-    fn counted<T>(&mut self, node: usize, call: impl FnOnce(&mut Core, Now) -> T) -> T {
+    fn counted<T>(&mut self, node: usize, call: impl FnOnce(&mut Core, MachineTime) -> T) -> T {
         let before = ALLOCATIONS.with(Cell::get);
         let result = call(&mut self.cores[node], self.now);
         self.allocations += ALLOCATIONS.with(Cell::get) - before;

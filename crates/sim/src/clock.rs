@@ -4,7 +4,7 @@
 //! through crystals of its own: its monotonic clock runs a little fast or slow and begins anywhere,
 //! its wall clock is wrong by some milliseconds besides.
 
-use mds_node::api::Now;
+use mds_node::api::MachineTime;
 
 use crate::random::Random;
 
@@ -87,12 +87,12 @@ impl Clock {
     }
 
     /// Both clocks at a moment of simulated time.
-    pub(crate) fn at(&self, sim_ns: u64) -> Now {
+    pub(crate) fn at(&self, sim_ns: u64) -> MachineTime {
         let elapsed_ns = self.elapsed_ns(sim_ns);
         let shown_ns = self.frozen_ns.map_or(elapsed_ns, |ns| self.elapsed_ns(ns));
         let error_us = i128::from(self.wall_error_us) + i128::from(self.jump_us);
         let wall_us = WALL_START_US + error_us + i128::from(shown_ns / 1_000);
-        Now {
+        MachineTime {
             mono_ns: self.mono_start_ns + elapsed_ns,
             wall_us: wall_us as u64,
         }

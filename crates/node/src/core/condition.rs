@@ -21,7 +21,7 @@ use mds_protocol::clocks::WrongClock;
 use mds_types::{Epoch, Hlc, HlcError, NodeId, PartitionId, TopologyVersion};
 
 use super::{CLOSED_BEHIND, Core, Outcomes};
-use crate::api::Now;
+use crate::api::{MachineTime, Now};
 use crate::wire::{Message, Pong};
 
 /// A quorum that was there is missed for this long before it is told: links break and are dialled
@@ -389,7 +389,7 @@ impl Quorums {
 
 impl Core {
     /// How this node is, by the machine's own clocks.
-    pub fn condition(&self, now: Now) -> Condition {
+    pub fn condition(&self, now: MachineTime) -> Condition {
         if let Some(trouble) = self.own_trouble() {
             return Condition {
                 troubles: vec![trouble],
@@ -411,7 +411,8 @@ impl Core {
     }
 
     /// Whom this node cannot ask, and since when, milliseconds since 1970.
-    pub fn away(&self, now: Now) -> Vec<(NodeId, u64)> {
+    pub fn away(&self, now: MachineTime) -> Vec<(NodeId, u64)> {
+        let now = self.judged_time(now);
         let told_ms = now.wall_ms().saturating_sub(AWAY_MISSED_MS);
         let away = self.links.away(now);
         away.filter(|(_, since_ms)| *since_ms <= told_ms).collect()
@@ -525,7 +526,8 @@ impl Core {
     }
 
     /// This node is about to stop: it says so, and serves on until [`Core::begin_drain`].
-    pub fn begin_leaving(&mut self, now: Now) {
+    pub fn begin_leaving(&mut self, now: MachineTime) {
+        let now = self.judge_time(now);
         self.judgement.is_leaving = true;
         self.tell_peers(now);
     }

@@ -8,17 +8,17 @@ use bytes::{Bytes, BytesMut};
 use mds_types::NodeId;
 
 use super::{Core, Inquiry, LinkId, LongRun};
-use crate::api::{Now, Outcome, RequestError, Tag};
+use crate::api::{MachineTime, Now, Outcome, RequestError, Tag};
 use crate::store_io::{ReadQuery, StoreBatch, Ticket};
 use crate::wire::{News, Publish};
 
 /// Whoever drives a core: takes what leaves it at the end of a turn.
 pub trait Driver {
     /// Questions for the store's reader. Each is answered by [`Core::on_read_done`], now or later.
-    fn read(&mut self, core: &mut Core, now: Now, questions: Vec<(Ticket, ReadQuery)>);
+    fn read(&mut self, core: &mut Core, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>);
 
     /// Commands for another thread. Each run is answered by [`Core::on_long_run`], now or later.
-    fn run(&mut self, core: &mut Core, now: Now, run: LongRun) {
+    fn run(&mut self, core: &mut Core, now: MachineTime, run: LongRun) {
         core.on_long_run(now, run.run(now));
     }
 
@@ -81,7 +81,7 @@ pub struct Due {
 impl Core {
     /// Ends a turn: everything that its inputs brought about leaves together. What the answers
     /// bring about in their turn is for the next one, so that inputs which wait get in between.
-    pub fn end_turn(&mut self, now: Now, driver: &mut impl Driver) -> Due {
+    pub fn end_turn(&mut self, now: MachineTime, driver: &mut impl Driver) -> Due {
         self.settle(now);
         let questions = std::mem::take(&mut self.store.reads);
         if !questions.is_empty() {
@@ -93,13 +93,14 @@ impl Core {
         }
         let answers = std::mem::take(&mut self.done);
         if !answers.is_empty() {
+            let now = self.now(now);
             driver.answer(self, now, answers);
         }
         let messages = std::mem::take(&mut self.published);
         if !messages.is_empty() {
             driver.publish(messages);
         }
-        self.carry_news(now, driver);
+        self.carry_news(self.judged_time(now), driver);
         let inquiries = std::mem::take(&mut self.inquiries);
         if !inquiries.is_empty() {
             driver.describe(self, inquiries);

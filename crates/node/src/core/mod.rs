@@ -102,7 +102,7 @@ pub use survey::Inquiry;
 pub use turns::{LARGE_VALUE_BYTES, TURN_WAIT_MS_MAX};
 pub use vote::{LongRun, LongRunDone};
 
-use crate::api::{Now, Outcome, Request, RequestError, Tag};
+use crate::api::{MachineTime, Now, Outcome, Request, RequestError, Submit, Tag};
 use crate::store_io::{LedgerOrder, ReadAnswer, ReadQuery, StoreDone, Ticket};
 use crate::wire::{self, Message, Status, WireError};
 use anti_entropy::AntiEntropy;
@@ -261,6 +261,12 @@ impl Core {
 
     // ---- inputs -------------------------------------------------------------------------------
 
+    /// Takes a request that comes through no front-end on this thread.
+    pub fn submit(&mut self, now: MachineTime, request: Request, tag: Tag) {
+        let now = self.judge_time(now);
+        Submit::submit(self, now, request, tag);
+    }
+
     /// Takes a new view of the cluster.
     pub fn on_view(&mut self, view: Arc<ClusterView>) {
         self.pulse.stir();
@@ -308,7 +314,7 @@ impl Core {
     }
 
     /// A connection to a peer is open and its handshake done.
-    pub fn on_link_open(&mut self, now: Now, peer: NodeId, direction: Direction) -> LinkId {
+    pub fn on_link_open(&mut self, now: MachineTime, peer: NodeId, direction: Direction) -> LinkId {
         self.pulse.stir();
         let now = self.judge_time(now);
         let link = self.links.open(now.mono_ns, peer, direction);
@@ -325,7 +331,7 @@ impl Core {
     /// When the bytes make no sense: close the connection.
     pub fn on_link_bytes(
         &mut self,
-        now: Now,
+        now: MachineTime,
         link: LinkId,
         input: &mut BytesMut,
     ) -> Result<(), WireError> {
@@ -363,7 +369,7 @@ impl Core {
     }
 
     /// A connection has ended. What was asked on it fails now, not at its deadline.
-    pub fn on_link_closed(&mut self, now: Now, link: LinkId) {
+    pub fn on_link_closed(&mut self, now: MachineTime, link: LinkId) {
         self.pulse.stir();
         let now = self.judge_time(now);
         self.traces.hung_up(link);
@@ -374,7 +380,7 @@ impl Core {
     }
 
     /// The store has done something.
-    pub fn on_store_done(&mut self, now: Now, mut done: StoreDone) {
+    pub fn on_store_done(&mut self, now: MachineTime, mut done: StoreDone) {
         self.pulse.stir();
         let now = self.judge_time(now);
         if let Some(reason) = &done.failed {
@@ -412,7 +418,7 @@ impl Core {
     /// The store's reader has answered; `None` means that it failed.
     pub fn on_read_done(
         &mut self,
-        now: Now,
+        now: MachineTime,
         ticket: Ticket,
         query: &ReadQuery,
         answer: Option<ReadAnswer>,
@@ -422,7 +428,7 @@ impl Core {
     }
 
     /// Time has passed: deadlines, hedges, health, hints.
-    pub fn on_timer(&mut self, now: Now) {
+    pub fn on_timer(&mut self, now: MachineTime) {
         let now = self.judge_time(now);
         while let Some(id) = self.hedges.pop_due(now.mono_ns) {
             self.on_hedge_due(now, id);
@@ -486,7 +492,7 @@ impl Core {
 
     /// Brings requests to and answers from this node's own replica round, and makes the batch
     /// ready.
-    fn settle(&mut self, now: Now) {
+    fn settle(&mut self, now: MachineTime) {
         let now = self.judge_time(now);
         self.take_turns(now);
         loop {

@@ -16,7 +16,7 @@ use mds_types::planted;
 
 use super::turns::TURN_WAIT_MS_MAX;
 use super::{Core, Pending};
-use crate::api::{FRONT_RESP, Now, Op, Outcome, Request, RequestError, Submit, Tag};
+use crate::api::{FRONT_RESP, MachineTime, Now, Op, Outcome, Request, RequestError, Submit, Tag};
 use crate::wire::Publish;
 
 /// A count reads its whole partition, which may be a database of millions of keys. Unless its
@@ -36,7 +36,7 @@ pub(super) enum OpKind {
 impl Submit for Core {
     fn submit(&mut self, now: Now, mut request: Request, tag: Tag) {
         self.pulse.stir();
-        let now = self.judge_time(now);
+        let now = planted!(FrontOnMachineClock => self.judged_time(self.own_time(now)), else now);
         planted!(SessionIgnored => request.options.seen = None);
         // A Redis connection carries its token by itself, and its client cannot drop one that lies
         // in the future.
@@ -74,6 +74,10 @@ impl Submit for Core {
 
     fn pages(&self) -> Option<&PageCache> {
         Some(&self.pages)
+    }
+
+    fn value_bytes_max(&self) -> usize {
+        self.config.value_bytes_max
     }
 
     fn evicted_keys(&self) -> u64 {
@@ -327,7 +331,7 @@ impl Core {
     }
 
     /// Gives up what is still in flight: every client hears what is true of its request now.
-    pub fn abandon(&mut self, now: Now) {
+    pub fn abandon(&mut self, now: MachineTime) {
         let now = self.judge_time(now);
         let leaving = || RequestError::NotReady("this node is shutting down".to_owned());
         for (request, tag, _) in std::mem::take(&mut self.awaiting_mark) {

@@ -293,7 +293,7 @@ fn deleted_and_expired_keys_read_as_absent_but_keep_their_version() {
     ));
     assert_eq!(trio.get(3, "k"), Ok(None));
     assert_eq!(trio.stored("k"), same("(deleted)"));
-    let expires_at_ms = Some(trio.now.wall_ms() + 50);
+    let expires_at_ms = Some(trio.time().wall_ms() + 50);
     let op = Op::Put {
         key: "e".into(),
         value: "v".into(),
@@ -506,8 +506,8 @@ fn what_the_store_has_done_no_longer_counts_as_its_backlog() {
     // Two batches overlap, so that the backlog is never empty in between.
     trio.node(2).is_store_slow = true;
     trio.put(1, "a", "1").unwrap();
-    let now = trio.now;
-    let first = trio.node(2).queue.next_group(now);
+    let (now, time) = (trio.now, trio.time());
+    let first = trio.node(2).queue.next_group(time);
     trio.put(1, "b", "2").unwrap();
     let TestNode { core, io, .. } = trio.node(2);
     let before = core.store.merge_bytes_unanswered();

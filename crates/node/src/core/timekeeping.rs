@@ -5,12 +5,13 @@
 //! so it is held against the other members' first ([`mds_protocol::clocks`]): what the rest of the
 //! core gets to see as the time is this node's own clock while that is sound, and the members'
 //! median while it is not. So a replica with a wrong clock goes on taking what others stamp,
-//! expires nothing too early, and refuses nobody.
+//! expires nothing too early, and refuses nobody. Front-ends get the same time.
 //!
 //! **Invariants**
 //!
-//! 1. A node that knows its clock to be wrong stamps nothing. It finds out at the first request
-//!    after the clock has jumped, and goes on by itself at the first one after it was set right.
+//! 1. A node that knows its clock to be wrong stamps nothing, and forwards no plain write. It finds
+//!    out at the first request after the clock has jumped, and goes on by itself at the first one
+//!    after it was set right.
 //! 2. A started node stamps nothing before it has compared its clock with those that it can reach,
 //!    if they tell it.
 //! 3. No record comes in, by whatever way, whose stamp is further ahead of the judged time than the
@@ -33,7 +34,7 @@ use mds_types::{Hlc, NodeId};
 
 use super::Core;
 use super::condition::Trouble;
-use crate::api::{Now, RequestError};
+use crate::api::{MachineTime, Now, RequestError};
 use crate::wire::Pong;
 
 /// Stamps of others are followed once they are this much further ahead than the bound allows,
@@ -98,7 +99,7 @@ impl Timekeeping {
         }
     }
 
-    fn moment(now: Now) -> Moment {
+    fn moment(now: MachineTime) -> Moment {
         Moment {
             mono_us: now.mono_ns / 1_000,
             wall_us: now.wall_us,
@@ -107,27 +108,34 @@ impl Timekeeping {
 }
 
 impl Core {
-    /// What time it is judged to be. To be asked once for each input, with the machine's own
-    /// clocks.
-    pub(super) fn judge_time(&mut self, now: Now) -> Now {
+    /// The time for a front-end. The core notes whether the machine's clock is wrong, so a shell
+    /// calls this right before each call into a front-end.
+    pub fn now(&mut self, machine: MachineTime) -> Now {
+        let now = self.judge_time(machine);
+        let wall_us = planted!(FrontOnMachineClock => machine.wall_us, else now.wall_us);
+        Now { wall_us, ..now }
+    }
+
+    /// What time it is judged to be. To be asked once for each input.
+    pub(super) fn judge_time(&mut self, now: MachineTime) -> Now {
         self.time.own_wall_us = now.wall_us;
         self.time.wrong = self.wrong_clock(now);
         self.judged_time(now)
     }
 
     /// The time as [`Core::judge_time`] tells it, and nothing is noted.
-    pub(super) fn judged_time(&self, now: Now) -> Now {
-        match self.wrong_clock(now) {
-            None => now,
-            Some(_) => Now {
-                wall_us: self.time.clocks.time_us(Timekeeping::moment(now)),
-                ..now
+    pub(super) fn judged_time(&self, now: MachineTime) -> Now {
+        Now {
+            mono_ns: now.mono_ns,
+            wall_us: match self.wrong_clock(now) {
+                None => now.wall_us,
+                Some(_) => self.time.clocks.time_us(Timekeeping::moment(now)),
             },
         }
     }
 
     /// What is wrong with this machine's clock, if anything is.
-    pub(super) fn wrong_clock(&self, now: Now) -> Option<WrongClock> {
+    pub(super) fn wrong_clock(&self, now: MachineTime) -> Option<WrongClock> {
         let clocks = &self.time.clocks;
         planted!(WrongClockBelieved => None, else clocks.wrong(Timekeeping::moment(now)))
     }
@@ -139,10 +147,10 @@ impl Core {
     }
 
     /// What the machine's own clocks show, right or wrong.
-    pub(super) fn own_time(&self, now: Now) -> Now {
-        Now {
+    pub(super) fn own_time(&self, now: Now) -> MachineTime {
+        MachineTime {
+            mono_ns: now.mono_ns,
             wall_us: self.time.own_wall_us,
-            ..now
         }
     }
 
@@ -164,13 +172,18 @@ impl Core {
                 Trouble::ClockWrong(wrong).to_string(),
             ));
         }
+        Ok(self.is_clock_trusted())
+    }
+
+    /// Whether this node's clock has been compared with the others, and is not wrong.
+    pub(super) fn is_clock_trusted(&mut self) -> bool {
         if !self.time.is_compared {
             let others = self.others_on_ring();
             self.time.is_compared = self.time.clocks.compared() * 2 > others
                 || !self.links.awaits_first_pong()
                 || planted!(WrongClockBelieved);
         }
-        Ok(self.time.is_compared)
+        self.time.is_compared && self.time.wrong.is_none()
     }
 
     fn others_on_ring(&self) -> usize {

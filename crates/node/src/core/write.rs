@@ -226,6 +226,8 @@ impl Core {
         if let Ok((replicas, _)) = &admitted
             && is_strict
             && is_free
+            // The expiry was computed here, and the replica that stamps the write cannot check it.
+            && (self.is_clock_trusted() || planted!(FrontOnMachineClock))
         {
             let errand = || Errand {
                 caller,

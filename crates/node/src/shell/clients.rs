@@ -117,7 +117,7 @@ impl DataLoop {
         let mut core = self.core.borrow_mut();
         self.front
             .borrow_mut()
-            .on_bytes(clock::now(), conn, input, &mut *core);
+            .on_bytes(core.now(clock::machine()), conn, input, &mut *core);
         drop(core);
         self.schedule_flush();
     }
@@ -242,7 +242,7 @@ async fn errand_task(shared: Rc<DataLoop>, number: u64, errand: Errand) {
     let done = shared.access.run(errand).await;
     let mut core = shared.core.borrow_mut();
     let mut front = shared.front.borrow_mut();
-    front.on_errand(clock::now(), number, done, &mut *core);
+    front.on_errand(core.now(clock::machine()), number, done, &mut *core);
     drop((front, core));
     shared.schedule_flush();
 }

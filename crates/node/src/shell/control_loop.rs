@@ -207,7 +207,7 @@ impl ControlLoop {
     /// Lets the control part work until it has nothing to do, and carries its outputs away.
     fn turn(&mut self) {
         loop {
-            let now = clock::now();
+            let now = clock::machine();
             self.control.turn(now.mono_ns, now.wall_us);
             let outputs = self.control.outputs();
             for (addr, bytes) in outputs.datagrams {

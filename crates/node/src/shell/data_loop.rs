@@ -39,7 +39,7 @@ use super::protection::Protection;
 use super::read_thread::{AnswerQueue, ReadThreads};
 use super::script_threads::ScriptThreads;
 use super::store_thread::DoneQueue;
-use crate::api::{FRONT_HTTP, Now, Outcome, Request, RequestError, Submit, Tag};
+use crate::api::{FRONT_HTTP, MachineTime, Outcome, Request, RequestError, Tag};
 use crate::core::{
     Condition, Core, CoreStats, Driver as _, Inquiry, LinkId, LongRunDone, RingReport, SyncReport,
 };
@@ -268,7 +268,7 @@ impl DataLoop {
         number
     }
 
-    pub(super) fn publish_health(&self, now: Now, core: &Core) {
+    pub(super) fn publish_health(&self, now: MachineTime, core: &Core) {
         let condition = core.condition(now);
         let mut health = self.health.lock();
         for (sentence, is_bad) in condition.news_since(&health.condition) {
@@ -300,7 +300,9 @@ impl DataLoop {
     fn end_turn(self: &Rc<Self>) {
         self.is_flush_due.set(false);
         let mut core = self.core.borrow_mut();
-        let due = core.end_turn(clock::now(), &mut Outputs(self));
+        let now = clock::machine();
+        clock::follow(core.now(now));
+        let due = core.end_turn(now, &mut Outputs(self));
         self.requests.have_served(core.served());
         drop(core);
         if due.is_turn_due {
@@ -354,10 +356,10 @@ impl DataLoop {
             .stopped
             .get_or_insert(SHUTTING_DOWN.to_owned());
         self.core.borrow_mut().begin_drain();
-        self.publish_health(clock::now(), &self.core.borrow());
+        self.publish_health(clock::machine(), &self.core.borrow());
         self.until(DRAIN_MAX, || self.core.borrow().in_flight() == 0)
             .await;
-        self.core.borrow_mut().abandon(clock::now());
+        self.core.borrow_mut().abandon(clock::machine());
         // Answers may make front-ends ask again, and hear that it is too late.
         self.schedule_flush();
         while self.is_flush_due.get() {
@@ -405,15 +407,15 @@ async fn timer_task(shared: Rc<DataLoop>) {
             () = shared.rearm.notified() => continue,
             () = tokio::time::sleep_until(at) => {}
         }
-        let now = clock::now();
+        let now = clock::machine();
         let mut core = shared.core.borrow_mut();
         core.on_timer(now);
         shared.publish_health(now, &core);
         if let Some(report) = core.take_ring_report() {
             shared.reports.send_replace(Some(report));
         }
+        shared.front.borrow_mut().on_time(core.now(now));
         drop(core);
-        shared.front.borrow_mut().on_time(now);
         silence.look(now.mono_ns, &shared.links.borrow());
         shared.schedule_flush();
     }
@@ -447,7 +449,10 @@ async fn store_task(shared: Rc<DataLoop>, store_done: Arc<DoneQueue>) {
     loop {
         store_done.notify.notified().await;
         for done in store_done.take() {
-            shared.core.borrow_mut().on_store_done(clock::now(), done);
+            shared
+                .core
+                .borrow_mut()
+                .on_store_done(clock::machine(), done);
         }
         let hindrance = store_done.hindrance();
         shared.core.borrow_mut().set_hindrance(hindrance.clone());
@@ -462,7 +467,7 @@ async fn read_task(shared: Rc<DataLoop>) {
         let mut store = shared.store.borrow_mut();
         let answers = store.as_mut().map(|store| store.reads.take_answers());
         drop(store);
-        let (now, mut core) = (clock::now(), shared.core.borrow_mut());
+        let (now, mut core) = (clock::machine(), shared.core.borrow_mut());
         for ((ticket, query), answer) in answers.into_iter().flatten() {
             core.on_read_done(now, ticket, &query, answer);
         }
@@ -473,7 +478,7 @@ async fn read_task(shared: Rc<DataLoop>) {
 
 async fn script_task(shared: Rc<DataLoop>, mut runs: mpsc::UnboundedReceiver<LongRunDone>) {
     while let Some(done) = runs.recv().await {
-        shared.core.borrow_mut().on_long_run(clock::now(), done);
+        shared.core.borrow_mut().on_long_run(clock::machine(), done);
         shared.schedule_flush();
     }
 }
@@ -494,7 +499,10 @@ async fn call_task(shared: Rc<DataLoop>, mut calls: mpsc::Receiver<Call>) {
             front: FRONT_HTTP,
             id,
         };
-        shared.core.borrow_mut().submit(clock::now(), request, tag);
+        shared
+            .core
+            .borrow_mut()
+            .submit(clock::machine(), request, tag);
         shared.schedule_flush();
     }
 }

@@ -114,7 +114,7 @@ pub(super) async fn door_task(shared: Rc<DataLoop>, port: ClientPort, clients_ma
     let since = tokio::time::Instant::now();
     let wait = async {
         loop {
-            let condition = shared.core.borrow().condition(clock::now());
+            let condition = shared.core.borrow().condition(clock::machine());
             if lets_in(&condition, since.elapsed()) {
                 return;
             }
@@ -157,8 +157,8 @@ impl DataLoop {
     /// Takes leave: says for `notice` that this node is about to stop, unless nobody asks it
     /// anything, and then lets its clients go.
     pub(super) async fn take_leave(self: &Rc<Self>, notice: Duration) {
-        self.core.borrow_mut().begin_leaving(clock::now());
-        self.publish_health(clock::now(), &self.core.borrow());
+        self.core.borrow_mut().begin_leaving(clock::machine());
+        self.publish_health(clock::machine(), &self.core.borrow());
         self.schedule_flush();
         let asked = || self.core.borrow().answered();
         let (until, mut quiet_since) = (

@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use mds_types::NodeId;
 
 use super::data_loop::DataLoop;
-use crate::api::{FRONT_HTTP, Now, Outcome, RequestError, Tag};
+use crate::api::{FRONT_HTTP, MachineTime, Now, Outcome, RequestError, Tag};
 use crate::core::{Core, Driver, Inquiry, LinkId, LongRun};
 use crate::store_io::{ReadQuery, StoreBatch, Ticket, read_in_memory};
 use crate::wire::{News, Publish};
@@ -17,7 +17,7 @@ pub(super) struct Outputs<'a>(pub(super) &'a Rc<DataLoop>);
 
 impl Driver for Outputs<'_> {
     /// Answers what memory can answer, and hands the rest to the threads that read.
-    fn read(&mut self, core: &mut Core, now: Now, questions: Vec<(Ticket, ReadQuery)>) {
+    fn read(&mut self, core: &mut Core, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>) {
         let mut store = self.0.store.borrow_mut();
         let Some(store) = &mut *store else {
             for (ticket, query) in questions {
@@ -37,7 +37,7 @@ impl Driver for Outputs<'_> {
         }
     }
 
-    fn run(&mut self, _: &mut Core, _: Now, run: LongRun) {
+    fn run(&mut self, _: &mut Core, _: MachineTime, run: LongRun) {
         self.0.scripts.borrow_mut().run(run);
     }
 

@@ -69,7 +69,7 @@ impl Drop for LinkGuard {
             open.outlet.end();
         }
         let mut core = self.shared.core.borrow_mut();
-        core.on_link_closed(clock::now(), self.link);
+        core.on_link_closed(clock::machine(), self.link);
         drop(core);
         self.shared.schedule_flush();
     }
@@ -91,7 +91,7 @@ async fn serve_link(
     let link = shared
         .core
         .borrow_mut()
-        .on_link_open(clock::now(), peer, direction);
+        .on_link_open(clock::machine(), peer, direction);
     let open = OpenLink {
         outlet: outlet.clone(),
         peer,
@@ -103,10 +103,11 @@ async fn serve_link(
         link,
     };
     loop {
-        let taken = shared
-            .core
-            .borrow_mut()
-            .on_link_bytes(clock::now(), guard.link, &mut input);
+        let taken =
+            shared
+                .core
+                .borrow_mut()
+                .on_link_bytes(clock::machine(), guard.link, &mut input);
         shared.schedule_flush();
         if let Err(error) = taken {
             tracing::warn!(%peer, %error, "closing the connection to a peer");

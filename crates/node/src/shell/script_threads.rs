@@ -65,7 +65,7 @@ fn work(waiting: &Mutex<Receiver<LongRun>>, done: &UnboundedSender<LongRunDone>)
         let Ok(run) = waiting.lock().recv() else {
             return;
         };
-        if done.send(run.run(clock::now())).is_err() {
+        if done.send(run.run(clock::machine())).is_err() {
             return;
         }
     }

@@ -7,7 +7,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use mds_node::shell;
 use mds_types::Version;
 use mds_types::limits::VALUE_BYTES_MAX;
 use serde::Serialize;
@@ -191,26 +190,25 @@ pub(super) fn put(args: &PutArgs) -> Result<ExitCode, Failure> {
             value => value,
         },
     };
-    let expires_at_ms = match (&args.ttl, args.write.expires_at_ms) {
-        (Some(_), Some(_)) => {
-            return Err(Failure::usage(
-                "give either --ttl or --expires-at-ms, not both",
-            ));
-        }
-        (Some(ttl), None) => Some(expiry(ttl)?),
-        (None, at) => at,
-    };
+    if args.ttl.is_some() && args.write.expires_at_ms.is_some() {
+        return Err(Failure::usage(
+            "give either --ttl or --expires-at-ms, not both",
+        ));
+    }
+    // The node counts the time to live: this machine's clock may be wrong.
+    let ttl_ms = args.ttl.as_deref().map(ttl_ms).transpose()?;
     let parameters = [
         ("w", text(args.write.w)),
         ("timeout_ms", text(args.write.timeout_ms)),
-        ("expires_at_ms", text(expires_at_ms)),
+        ("ttl_ms", text(ttl_ms)),
+        ("expires_at_ms", text(args.write.expires_at_ms)),
     ];
     let call = Call::new(Method::PUT, key_path(&args.key, &parameters)).body(&value);
     let call = match args.if_absent {
         true => call.header("if-none-match", "*"),
         false => only_if_version(call, args.if_version),
     };
-    write(call, &args.write, &args.node, expires_at_ms)
+    write(call, &args.write, &args.node)
 }
 
 pub(super) fn del(args: &DelArgs) -> Result<ExitCode, Failure> {
@@ -223,7 +221,7 @@ pub(super) fn del(args: &DelArgs) -> Result<ExitCode, Failure> {
     ];
     let call = Call::new(Method::DELETE, key_path(&args.key, &parameters));
     let call = only_if_version(call, args.if_version);
-    write(call, &args.write, &args.node, None)
+    write(call, &args.write, &args.node)
 }
 
 fn only_if_version(call: Call<'_>, version: Option<Version>) -> Call<'_> {
@@ -233,19 +231,14 @@ fn only_if_version(call: Call<'_>, version: Option<Version>) -> Call<'_> {
     }
 }
 
-fn write(
-    call: Call<'_>,
-    args: &WriteArgs,
-    node: &NodeArgs,
-    expires_at_ms: Option<u64>,
-) -> Result<ExitCode, Failure> {
+fn write(call: Call<'_>, args: &WriteArgs, node: &NodeArgs) -> Result<ExitCode, Failure> {
     let call = match &args.retry_token {
         Some(token) => call.header("idempotency-key", token.clone()),
         None => call,
     };
     let reply = write_reply(node, &with_patience(call, args.timeout_ms))?;
     if !reply.status.is_success() {
-        return Err(write_failure(&reply, expires_at_ms));
+        return Err(write_failure(&reply));
     }
     let written: WrittenBody = reply.json()?;
     match node.json {
@@ -274,11 +267,13 @@ pub(super) fn write_answer(node: &NodeArgs, call: &Call<'_>) -> Result<Reply, Fa
     let reply = write_reply(node, call)?;
     match reply.status.is_success() {
         true => Ok(reply),
-        false => Err(write_failure(&reply, None)),
+        false => Err(write_failure(&reply)),
     }
 }
 
-fn write_failure(reply: &Reply, expires_at_ms: Option<u64>) -> Failure {
+fn write_failure(reply: &Reply) -> Failure {
+    let expires_at_ms = reply.headers.get("x-mds-expires-at-ms");
+    let expires_at_ms = expires_at_ms.and_then(|value| value.to_str().ok());
     let failure = reply.failure();
     match (failure.code(), expires_at_ms) {
         (4, Some(at)) => Failure::unknown(format!("{failure} --expires-at-ms {at}")),
@@ -302,14 +297,12 @@ fn read_value(from: impl Read) -> Result<Vec<u8>, Failure> {
     }
 }
 
-fn expiry(ttl: &str) -> Result<u64, Failure> {
-    let ttl_ms = duration_ms(ttl).ok_or_else(|| {
+fn ttl_ms(ttl: &str) -> Result<u64, Failure> {
+    duration_ms(ttl).ok_or_else(|| {
         Failure::usage(format!(
             "--ttl is `{ttl}`: expected a time such as 500ms, 30s, 15m, 2h, 7d"
         ))
-    })?;
-    let at_ms = shell::now().wall_ms().checked_add(ttl_ms);
-    at_ms.ok_or_else(|| Failure::usage("--ttl is too far in the future"))
+    })
 }
 
 /// `500ms`, `30s`, `15m`, `2h`, `7d`. Zero is no time to live.

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use mds_cluster::{ClusterView, MemberStage, MemberView, Standing};
-use mds_node::api::{Now, Submit, Tag};
+use mds_node::api::{MachineTime, Tag};
 use mds_node::core::{Core, CoreConfig, Direction, LinkId};
 use mds_node::store_io::{ReadQuery, StoreBatch, Ticket};
 use mds_storage::store::Ledger;
@@ -371,9 +371,9 @@ impl World {
     }
 
     /// Both clocks of a node.
-    fn now(&self, node: usize) -> Now {
+    fn now(&self, node: usize) -> MachineTime {
         let wall_us = WALL_START_US + self.nodes[node].wall_error_us + self.now_ns / 1_000;
-        Now {
+        MachineTime {
             mono_ns: self.now_ns,
             wall_us,
         }

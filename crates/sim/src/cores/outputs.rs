@@ -2,7 +2,7 @@
 //! time.
 
 use bytes::{Bytes, BytesMut};
-use mds_node::api::{Now, Outcome, RequestError, Tag};
+use mds_node::api::{MachineTime, Now, Outcome, RequestError, Tag};
 use mds_node::core::{Core, Driver, LinkId};
 use mds_node::store_io::{ReadQuery, StoreBatch, Ticket};
 use mds_node::wire;
@@ -31,7 +31,7 @@ pub(super) struct Outputs<'a> {
 
 impl Driver for Outputs<'_> {
     /// Most questions are answered at once.
-    fn read(&mut self, core: &mut Core, now: Now, questions: Vec<(Ticket, ReadQuery)>) {
+    fn read(&mut self, core: &mut Core, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>) {
         for (ticket, query) in questions {
             if self.random.below(4) > 0 {
                 let answer = self.store.read(&query, self.counts);

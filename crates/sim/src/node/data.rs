@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use mds_cluster::ClusterView;
-use mds_node::api::{FRONT_HTTP, Op, Request, Submit, Tag};
+use mds_node::api::{FRONT_HTTP, Op, Request, Tag};
 use mds_node::core::{Core, Direction, LinkId, LongRun};
 use mds_node::front::Frontend;
 use mds_node::handshake::{Answer, Channel, HANDSHAKE_TIMEOUT, HelloMaker, Pauses, check};
@@ -198,7 +198,7 @@ impl Process {
         }
         let now = self.clock.at(env.now_ns);
         self.data.core.on_timer(now);
-        self.front.front.on_time(now);
+        self.front.front.on_time(self.data.core.now(now));
         if let Some(report) = self.data.core.take_ring_report() {
             self.control_input(ControlInput::Report(report), env);
         }

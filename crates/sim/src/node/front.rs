@@ -78,7 +78,7 @@ impl Process {
         };
         let was_paused = std::mem::replace(&mut socket.is_paused, front.is_paused(id));
         if !socket.is_paused && (was_paused || !socket.input.is_empty()) {
-            let now = self.clock.at(env.now_ns);
+            let now = self.data.core.now(self.clock.at(env.now_ns));
             front.on_bytes(now, id, &mut socket.input, &mut self.data.core);
             self.schedule_end_of_turn(env);
         }

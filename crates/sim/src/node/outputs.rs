@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::BytesMut;
-use mds_node::api::{FRONT_RESP, Now, Outcome, RequestError, Tag};
+use mds_node::api::{FRONT_RESP, MachineTime, Now, Outcome, RequestError, Tag};
 use mds_node::core::{Core, Driver, LinkId, LongRun};
 use mds_node::front::Frontend;
 use mds_node::store_io::{ReadQuery, StoreBatch, Ticket, read};
@@ -34,7 +34,7 @@ pub(super) struct Outputs<'a> {
 }
 
 impl Driver for Outputs<'_> {
-    fn read(&mut self, core: &mut Core, now: Now, questions: Vec<(Ticket, ReadQuery)>) {
+    fn read(&mut self, core: &mut Core, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>) {
         for (ticket, query) in questions {
             if matches!(query, ReadQuery::Sync(_)) {
                 // Another thread answers, later.
@@ -53,7 +53,7 @@ impl Driver for Outputs<'_> {
         }
     }
 
-    fn run(&mut self, _: &mut Core, _: Now, run: LongRun) {
+    fn run(&mut self, _: &mut Core, _: MachineTime, run: LongRun) {
         let delay_ns = self.env.some_ns(100_000, 100 * MILLISECOND_NS);
         self.env
             .node_after(delay_ns, self.name, NodeEvent::LongRun(Box::new(run)));

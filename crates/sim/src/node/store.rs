@@ -237,7 +237,7 @@ impl Process {
         let (name, now) = (self.name(), self.clock.at(env.now_ns));
         let Some(lane) = &mut self.store else { return };
         lane.is_begin_due = false;
-        let group = Box::new(lane.queue.next_group(now));
+        let group = Box::new(lane.queue.next_group(self.data.core.now(now)));
         let sync_ns = env.network.sync_ns(self.node, &mut env.counts);
         env.note(|tape| tape.syncs(self.node, &group, sync_ns));
         lane.work = Some(Work::Group(group));
@@ -443,7 +443,7 @@ impl Process {
         if seq != lane.idle_seq {
             return;
         }
-        let due = lane.queue.next_group(now);
+        let due = lane.queue.next_group(self.data.core.now(now));
         self.begin_group(due, env);
     }
 

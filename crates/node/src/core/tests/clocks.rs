@@ -81,7 +81,7 @@ fn a_node_that_starts_with_a_wrong_clock_stamps_nothing() {
 #[test]
 fn values_do_not_expire_early_at_a_node_whose_clock_is_ahead() {
     let mut trio = Trio::new();
-    let expires_at_ms = Some(trio.now.wall_ms() + 60_000);
+    let expires_at_ms = Some(trio.time().wall_ms() + 60_000);
     let op = Op::Put {
         key: Bytes::from_static(b"k"),
         value: Bytes::from_static(b"v"),
@@ -296,4 +296,33 @@ fn a_session_that_has_seen_the_future_goes_on() {
         value_of(trio.answer(tag).unwrap().unwrap()),
         Some("next".to_owned())
     );
+}
+
+#[test]
+fn front_ends_get_the_members_time_while_the_clock_is_wrong() {
+    for jump_us in JUMPS_US {
+        let mut trio = Trio::new();
+        trio.pass_ms(1_100);
+        trio.ahead_us.insert(id(3), jump_us);
+        let machine = trio.now_at(id(3));
+        let error_us = trio
+            .node(3)
+            .core
+            .now(machine)
+            .wall_us
+            .abs_diff(trio.now.wall_us);
+        assert!(error_us < 100_000, "{jump_us}: {error_us}");
+    }
+}
+
+/// With a replica down, plain writes go through the first replica, whose clock is right.
+#[test]
+fn a_node_with_a_wrong_clock_forwards_no_plain_write() {
+    let mut trio = votes::voting();
+    let [_, second, third] = votes::replicas(&mut trio, "k");
+    trio.put(third, "k", "before").unwrap();
+    trio.pass_ms(1_100);
+    trio.kill(second);
+    trio.ahead_us.insert(id(third), -HOUR_US);
+    assert_not_ready(trio.put(third, "k", "wrong"));
 }

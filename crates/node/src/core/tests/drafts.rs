@@ -83,7 +83,7 @@ pub(super) fn is_done_once(keys: &[&'static str], mishap: Mishap, steps: usize) 
         trio.lost = [second, third].map(|other| (id(first), id(other))).into();
         trio.run();
     }
-    let now = trio.now;
+    let now = trio.time();
     match mishap {
         Mishap::IsGivenUp => trio.node(third).core.on_peer_lost(now, id(first)),
         Mishap::Dies | Mishap::DiesUnheard => {
@@ -155,7 +155,7 @@ fn a_late_answer_does_not_have_the_version_of_what_others_wrote_since() {
     trio.run();
     let next = trio.submit(first, update("INCR k"), RequestOptions::default());
     let next = trio.wait_for(next, "the next count");
-    let now = trio.now;
+    let now = trio.time();
     trio.node(third).core.take_over(now, *with_draft.unwrap());
     match (trio.wait_for(late, "the first count"), next) {
         (Ok(Outcome::Updated { reply, version }), Ok(Outcome::Updated { version: next, .. })) => {

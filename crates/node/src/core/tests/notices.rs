@@ -8,7 +8,7 @@ use crate::api::Submit as _;
 
 impl Trio {
     fn tell(&mut self, number: u64, letters: &str) {
-        let (now, events) = (self.now, Events::parse(letters).unwrap());
+        let (now, events) = (self.time(), Events::parse(letters).unwrap());
         let core = &mut self.node(number).core;
         crate::api::Submit::choose_events(core, now, events);
         self.run();
@@ -22,7 +22,7 @@ impl Trio {
 
     /// Writes a key that ends after so many milliseconds.
     fn put_for_ms(&mut self, number: u64, key: &str, ms: u64) {
-        let expires_at_ms = Some(self.now.wall_ms() + ms);
+        let expires_at_ms = Some(self.time().wall_ms() + ms);
         let (key, value) = (Bytes::from(key.to_owned()), Bytes::from_static(b"v"));
         let op = Op::Put {
             key,

@@ -215,7 +215,7 @@ fn pages_that_only_seemed_to_be_dead_stay() {
         let mut trio = knowing_all();
         let [first, ..] = replicas(&mut trio, "h");
         fill(&mut trio, first, 7);
-        let (now, node) = (trio.now, trio.node(first));
+        let (now, node) = (trio.time(), trio.node(first));
         let records = node
             .io
             .store()

@@ -100,7 +100,7 @@ fn members_describe_themselves_and_say_nothing_twice() {
 fn who_does_not_answer_is_told_apart_from_who_is_away() {
     let mut trio = Trio::knowing(FeatureLevel::SURVEYS);
     trio.pass_ms(100);
-    let lost_ms = trio.now.wall_ms();
+    let lost_ms = trio.time().wall_ms();
     trio.kill(2);
     trio.pass_ms(5_000);
     trio.frozen.insert(id(3));

@@ -16,7 +16,7 @@ use mds_types::{
 };
 
 use super::super::*;
-use crate::api::{FRONT_HTTP, Op, RequestOptions, Submit as _};
+use crate::api::{FRONT_HTTP, Op, RequestOptions};
 use crate::store_io::{StoreBatch, StoreIo, StoreQueue, read};
 
 const START_US: u64 = 1_800_000_000_000_000;
@@ -44,7 +44,7 @@ pub(in super::super) struct Trio {
     pub(in super::super) delayed: BTreeSet<(NodeId, NodeId)>,
     /// Nodes that take nothing in: stopped processes.
     pub(in super::super) frozen: BTreeSet<NodeId>,
-    pub(in super::super) now: Now,
+    pub(in super::super) now: MachineTime,
     /// By how much the physical clocks of nodes are ahead of `now`, microseconds.
     pub(in super::super) ahead_us: BTreeMap<NodeId, i64>,
     pub(in super::super) next_tag: u64,
@@ -103,11 +103,11 @@ pub(in super::super) fn view_of(me: NodeId) -> Arc<ClusterView> {
 
 impl TestNode {
     /// Has the store do what waits for it; if nothing does, what is due by itself.
-    fn work(&mut self, now: Now) {
+    fn work(&mut self, now: MachineTime) {
         if self.is_store_slow {
             return;
         }
-        let mut begun = self.io.begin(self.queue.next_group(now));
+        let mut begun = self.io.begin(self.queue.next_group(self.core.now(now)));
         let answers = begun.take_answers();
         for done in answers.into_iter().chain(self.io.finish(begun)) {
             self.core.on_store_done(now, done);
@@ -126,7 +126,7 @@ struct Outputs<'a> {
 }
 
 impl Driver for Outputs<'_> {
-    fn read(&mut self, core: &mut Core, now: Now, questions: Vec<(Ticket, ReadQuery)>) {
+    fn read(&mut self, core: &mut Core, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>) {
         self.is_any = true;
         for (ticket, query) in questions {
             let answer = read(&self.reader, &query, &mds_storage::pace::Unpaced).ok();
@@ -142,7 +142,7 @@ impl Driver for Outputs<'_> {
         }
     }
 
-    fn run(&mut self, core: &mut Core, now: Now, run: LongRun) {
+    fn run(&mut self, core: &mut Core, now: MachineTime, run: LongRun) {
         match self.long_runs {
             Some(waiting) => waiting.push(run),
             None => core.on_long_run(now, run.run(now)),
@@ -175,7 +175,7 @@ impl Driver for Outputs<'_> {
 
 impl Trio {
     pub(in super::super) fn new() -> Trio {
-        let now = Now {
+        let now = MachineTime {
             mono_ns: 1_000_000_000,
             wall_us: START_US,
         };
@@ -242,10 +242,16 @@ impl Trio {
         self.node(number).core.on_view(Arc::new(view));
     }
 
+    /// The time of a node whose clock is right.
+    pub(in super::super) fn time(&self) -> Now {
+        let MachineTime { mono_ns, wall_us } = self.now;
+        Now { mono_ns, wall_us }
+    }
+
     /// What a node's clocks show.
-    pub(in super::super) fn now_at(&self, node: NodeId) -> Now {
+    pub(in super::super) fn now_at(&self, node: NodeId) -> MachineTime {
         let ahead_us = self.ahead_us.get(&node).copied().unwrap_or(0);
-        Now {
+        MachineTime {
             wall_us: self.now.wall_us.saturating_add_signed(ahead_us),
             ..self.now
         }

@@ -599,7 +599,7 @@ fn a_replica_that_missed_something_holds_no_vote_while_others_do() {
     both(&mut trio);
     let votes = |trio: &mut Trio| trio.node(third).core.stats().votes;
     let before = votes(&mut trio);
-    let now = trio.now;
+    let now = trio.time();
     let missed = KEYS.map(|key| Bytes::from_static(key.as_bytes()));
     trio.node(third).core.on_kept_out(now, missed.to_vec());
     (0..15).for_each(|_| both(&mut trio));

@@ -19,7 +19,7 @@ use mds_types::{Record, Version};
 
 use super::running::{Before, LENT_PAGES_MAX, Limits, Ran, Run};
 use super::{Motion, Phase};
-use crate::api::Now;
+use crate::api::{MachineTime, Now};
 use crate::core::exchange::ReplicaRequest;
 use crate::core::{Core, Pending};
 
@@ -50,7 +50,7 @@ pub struct LongRunDone {
 
 impl LongRun {
     /// Runs them, on any thread.
-    pub fn run(self, now: Now) -> LongRunDone {
+    pub fn run(self, now: MachineTime) -> LongRunDone {
         let found: Vec<Option<&Record>> = self.found.iter().map(Option::as_ref).collect();
         let run = Run {
             name: self.name,
@@ -103,7 +103,7 @@ impl Core {
     }
 
     /// A long run is over.
-    pub fn on_long_run(&mut self, now: Now, done: LongRunDone) {
+    pub fn on_long_run(&mut self, now: MachineTime, done: LongRunDone) {
         self.pulse.stir();
         let now = self.judge_time(now);
         if let Some(Pending::Vote(op)) = self.pending.get_mut(done.id) {

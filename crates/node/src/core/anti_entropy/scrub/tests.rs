@@ -222,7 +222,7 @@ fn without_a_majority_nothing_is_decided() {
 #[test]
 fn expired_values_are_collected_when_they_have_expired_on_all_clocks() {
     let mut trio = filled(20);
-    let expires_at_ms = trio.now.wall_ms() + 1_000;
+    let expires_at_ms = trio.time().wall_ms() + 1_000;
     let mut op = put("brief", "v");
     if let Op::Put {
         expires_at_ms: at, ..
@@ -253,7 +253,7 @@ fn expired_values_are_collected_when_they_have_expired_on_all_clocks() {
 #[test]
 fn a_pass_that_began_while_all_clocks_were_ahead_takes_nothing_that_is_alive_again() {
     let mut trio = filled(20);
-    let expires_at_ms = Some(trio.now.wall_ms() + 60_000);
+    let expires_at_ms = Some(trio.time().wall_ms() + 60_000);
     let names: Vec<String> = (0..40).map(|number| format!("brief-{number}")).collect();
     for name in &names {
         let op = Op::Put {
