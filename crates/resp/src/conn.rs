@@ -123,7 +123,7 @@ pub(super) struct Conn {
     redirected: Vec<Bytes>,
     /// A command that waits for others in flight. Nothing is parsed meanwhile.
     pub(super) stalled: Option<Action>,
-    pub(super) hazards: Box<Hazards>,
+    pub(super) hazards: Hazards,
     /// Whether it goes by the map of slots.
     pub(super) routing: Routing,
     pub(super) protocol: Protocol,
@@ -183,7 +183,7 @@ impl Conn {
             kept: Vec::new(),
             redirected: Vec::new(),
             stalled: None,
-            hazards: Box::new(Hazards::new()),
+            hazards: Hazards::default(),
             routing: Routing::default(),
             protocol: Protocol::default(),
             consistency: Consistency::default(),

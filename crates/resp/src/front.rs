@@ -7,9 +7,9 @@
 //! # Order
 //!
 //! Requests complete in any order; replies leave in the order of the commands. Each command has a
-//! slot in its connection; a reply that comes early waits in it. A command that would race with one
-//! before it (same key, one of them writes) waits until that is done, and the commands behind it
-//! too ([`Hazards`](super::hazards)); changes of one key in a row go [together](super::series).
+//! slot in its connection; a reply that comes early waits in it. A command waits for earlier ones
+//! on the same key, and the commands behind it wait too ([`Hazards`](super::hazards)), unless it
+//! can share their request ([`batch`](super::batch), [`series`](super::series)).
 //!
 //! # Bounds
 //!
@@ -32,10 +32,11 @@ use mds_node::api::{
 };
 use mds_node::front::{Errand, ErrandDone, ErrandError, Frontend};
 use mds_node::wire::{News, Publish};
-use mds_types::NodeId;
+use mds_types::{NodeId, planted};
 
 use super::action::{Action, Then};
 use super::answer::Answer;
+use super::batch::{Batch, is_batched};
 use super::codec::Command;
 use super::commands::{self, Call, Shared, Which};
 use super::conn::Conn;
@@ -86,6 +87,7 @@ pub struct RespFront {
     command: Command,
     /// Requests that a job wants to submit; kept for its memory.
     pub(super) wanted: Vec<(u32, Op)>,
+    pub(super) batch: Batch,
     pub(super) shared: Shared,
 }
 
@@ -100,6 +102,8 @@ pub(super) enum Pending {
         space: Space,
         access: Access,
         then: Then,
+        /// Later commands that get the same answer, with their slots.
+        sharing: Vec<(u64, Then)>,
     },
     /// Several commands as one.
     Series(Box<Series>),
@@ -128,6 +132,7 @@ impl RespFront {
             again: VecDeque::new(),
             command: Command::default(),
             wanted: Vec::new(),
+            batch: Batch::default(),
             shared: Shared::new(seed, settings),
         }
     }
@@ -170,10 +175,19 @@ impl RespFront {
                 return;
             };
             if !may_start(conn, &action) {
-                conn.stalled = Some(action);
+                let Some(action) = self.share(key, action, core) else {
+                    continue;
+                };
+                if let Some(conn) = self.conns.get_mut(key) {
+                    conn.stalled = Some(action);
+                }
                 break;
             }
-            match (!conn.input.is_empty())
+            let has_more = !conn.input.is_empty();
+            if !is_batched(&action) {
+                self.submit_batch(now, core);
+            }
+            match has_more
                 .then(|| Joinable::of(&action, core.view().level))
                 .flatten()
             {
@@ -181,6 +195,7 @@ impl RespFront {
                 None => self.start(now, key, action, core),
             }
         }
+        self.submit_batch(now, core);
         self.command.clear();
         self.mark_dirty(key);
     }
@@ -276,9 +291,12 @@ impl RespFront {
                     space,
                     access,
                     then,
+                    sharing: Vec::new(),
                 };
                 let options = conn.options(&op);
-                submit(&mut self.pending, now, (op, space), options, pending, core);
+                let request = request_of((op, space), options, core);
+                let pending = self.pending.insert(pending);
+                self.batch.requests.push((pending, request));
             }
             Action::Exec(queue, replicas) => {
                 let action = commands::execute(now, conn, *queue, replicas, core.view().level);
@@ -314,7 +332,9 @@ impl RespFront {
                     is_answered: false,
                     space: conn.space,
                     job: *job,
+                    following: VecDeque::new(),
                 };
+                let reads_one_key = running.job.only_read().is_some();
                 let is_census = matches!(running.job, Job::Census(_));
                 if is_census {
                     self.shared
@@ -325,6 +345,9 @@ impl RespFront {
                 let job = self.jobs.insert(running);
                 if is_census {
                     self.censuses.push(job);
+                }
+                if reads_one_key {
+                    self.batch.snapshots.push(job);
                 }
                 let mut wanted = std::mem::take(&mut self.wanted);
                 if let Some(running) = self.jobs.get_mut(job) {
@@ -399,8 +422,16 @@ pub(super) fn answer_later(
 fn may_start(conn: &Conn, action: &Action) -> bool {
     match action {
         Action::Answer(_) | Action::Quit | Action::ClientList(_) | Action::ClientKill(..) => true,
-        Action::Ask { key, access, .. } => {
+        Action::Ask {
+            op, key, access, ..
+        } => {
             conn.hazards.allows_all(std::slice::from_ref(key), *access)
+                || planted!(PipelinedWritesRace)
+                    && matches!(op, Op::Put { .. })
+                    && conn.hazards.are_all(Access::Write)
+                || planted!(PipelinedReadsRace)
+                    && matches!(op, Op::Get { .. })
+                    && conn.hazards.are_all(Access::Read)
         }
         Action::Exec(..)
         | Action::Listen(_)
@@ -417,7 +448,7 @@ fn may_start(conn: &Conn, action: &Action) -> bool {
 pub(super) fn submit(
     all: &mut Slab<Pending>,
     now: Now,
-    (op, space): (Op, Space),
+    op: (Op, Space),
     options: RequestOptions,
     pending: Pending,
     core: &mut dyn Submit,
@@ -426,9 +457,15 @@ pub(super) fn submit(
         front: FRONT_RESP,
         id: all.insert(pending).to_u64(),
     };
+    let request = request_of(op, options, core);
+    core.submit(now, request, tag);
+}
+
+/// A request with the names that its keys have in the cluster.
+fn request_of((op, space): (Op, Space), options: RequestOptions, core: &dyn Submit) -> Request {
     let config = core.view().config.as_ref();
     let op = space.inner(op, config.map_or(1, |config| config.partition_count));
-    core.submit(now, Request { op, options }, tag);
+    Request { op, options }
 }
 
 /// The version that an answer lets the client know of.
@@ -489,9 +526,12 @@ impl Frontend for RespFront {
                 space,
                 access,
                 then,
+                sharing,
             } => {
                 if then.looks_up() {
-                    self.note_look(space, &name, &result, core);
+                    for _ in 0..=sharing.len() {
+                        self.note_look(space, &name, &result, core);
+                    }
                 }
                 let Some(conn) = self.conns.get_mut(key) else {
                     return;
@@ -502,9 +542,13 @@ impl Frontend for RespFront {
                     let was = commands::watched(&result);
                     commands::begin_watch(conn, *space, name.clone(), was);
                 }
-                let answer = then.answer(now, &name, result);
                 let keys = std::slice::from_ref(&name);
-                answer_later(conn, &mut self.shared, now, slot, (keys, false), answer);
+                let results = std::iter::repeat_n(result, sharing.len() + 1);
+                let commands = std::iter::once((slot, then)).chain(sharing);
+                for ((slot, then), result) in commands.zip(results) {
+                    let answer = then.answer(now, &name, result);
+                    answer_later(conn, &mut self.shared, now, slot, (keys, false), answer);
+                }
                 self.resume(now, key, core);
             }
             Pending::Series(series) => self.on_series_voted(now, series, result, core),
@@ -519,7 +563,9 @@ impl Frontend for RespFront {
                 }
                 if let Some(name) = running.job.looks_up(part) {
                     let (space, name) = (running.space, name.clone());
-                    self.note_look(space, &name, &result, core);
+                    for _ in 0..=running.following.len() {
+                        self.note_look(space, &name, &result, core);
+                    }
                 }
                 let Some(running) = self.jobs.get_mut(job) else {
                     return;

@@ -1,37 +1,38 @@
 //! Which commands of one pipeline may run together.
+//!
+//! **Invariant**: a connection has at most one request in flight for each key. The core keeps no
+//! order among requests in flight. A write can be refused and stamped again after its successor,
+//! or take a longer route; a read can be retried and return a newer value than its successor.
+//! Commands on one key are fast nevertheless, because they share requests
+//! ([`batch`](super::batch), [`series`](super::series)).
+
+use std::collections::HashSet;
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Keys in flight are counted by hash, in this many counters; two keys that share one merely wait
-/// for each other.
-const BUCKETS: usize = 128;
+/// An idle connection keeps memory for this many keys, at most.
+const IDLE_KEYS_MAX: usize = 256;
 
-/// How a request touches its key, for the order within a pipeline.
+/// How a command uses its keys, for the order within a pipeline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Access {
-    /// Must not run beside a write of the same key.
+    /// It waits for earlier commands on its keys.
     Read,
-    /// Must not run beside a read of the same key. Two writes may: their stamps grow in the order
-    /// in which they are submitted.
+    /// It waits for earlier commands on its keys, and a later handover waits for it.
     Write,
-    /// Both: a deletion reads before it writes, so its stamp comes later than its turn.
-    ReadWrite,
-    /// Both, and it hands something to other clients, who then look for what was written before it.
-    /// So it must not run beside an earlier write of any key.
+    /// A write that hands something to other clients, who then look for what was written before
+    /// it. So it also waits for earlier writes of all other keys.
     Handover,
     /// It may touch any key: nothing runs beside it.
     Everything,
 }
 
-/// The requests of a connection that are in flight, by key.
-///
-/// Redis runs the commands of a pipeline one after the other. Here they run together, which their
-/// own client cannot tell as long as no two touch the same key with one of them writing.
-#[derive(Debug)]
+/// The commands of a connection that are in flight.
+#[derive(Debug, Default)]
 pub(super) struct Hazards {
-    reads: [u32; BUCKETS],
-    writes: [u32; BUCKETS],
+    /// The hashes of their keys. Two keys with the same hash merely wait for each other.
+    keys: HashSet<u64>,
     /// Commands in flight that have keys.
     running: usize,
     /// Those of them that write.
@@ -41,37 +42,25 @@ pub(super) struct Hazards {
 }
 
 impl Hazards {
-    pub(super) fn new() -> Hazards {
-        Hazards {
-            reads: [0; BUCKETS],
-            writes: [0; BUCKETS],
-            running: 0,
-            writing: 0,
-            exclusive: false,
-        }
-    }
-
-    fn bucket(key: &[u8]) -> usize {
-        xxh3_64(key) as usize % BUCKETS
-    }
-
-    fn allows(&self, key: &[u8], access: Access) -> bool {
-        let bucket = Hazards::bucket(key);
-        let (reads, writes) = (self.reads[bucket], self.writes[bucket]);
-        match access {
-            Access::Read => writes == 0,
-            Access::Write => reads == 0,
-            Access::Handover => reads == 0 && self.writing == 0,
-            Access::ReadWrite | Access::Everything => reads == 0 && writes == 0,
-        }
-    }
-
     /// Whether a command over these keys may start now.
     pub(super) fn allows_all(&self, keys: &[Bytes], access: Access) -> bool {
-        self.running == 0
-            || !self.exclusive
-                && access != Access::Everything
-                && keys.iter().all(|key| self.allows(key, access))
+        let is_free = |key: &Bytes| !self.keys.contains(&xxh3_64(key));
+        let allows_others = match access {
+            Access::Read | Access::Write => true,
+            Access::Handover => self.writing == 0,
+            Access::Everything => false,
+        };
+        self.running == 0 || !self.exclusive && allows_others && keys.iter().all(is_free)
+    }
+
+    /// Whether all commands in flight only read, or all write. Planted bugs ask this.
+    pub(super) fn are_all(&self, access: Access) -> bool {
+        let writing = if access == Access::Read {
+            0
+        } else {
+            self.running
+        };
+        !self.exclusive && self.writing == writing
     }
 
     /// Whether a command over all keys may start now.
@@ -85,11 +74,7 @@ impl Hazards {
         }
         self.running += 1;
         self.writing += usize::from(access != Access::Read);
-        for key in keys {
-            let bucket = Hazards::bucket(key);
-            self.reads[bucket] += u32::from(access != Access::Write);
-            self.writes[bucket] += u32::from(access != Access::Read);
-        }
+        self.keys.extend(keys.iter().map(|key| xxh3_64(key)));
     }
 
     pub(super) fn leave(&mut self, keys: &[Bytes], access: Access) {
@@ -99,9 +84,10 @@ impl Hazards {
         self.running -= 1;
         self.writing -= usize::from(access != Access::Read);
         for key in keys {
-            let bucket = Hazards::bucket(key);
-            self.reads[bucket] -= u32::from(access != Access::Write);
-            self.writes[bucket] -= u32::from(access != Access::Read);
+            self.keys.remove(&xxh3_64(key));
+        }
+        if self.running == 0 {
+            self.keys.shrink_to(IDLE_KEYS_MAX);
         }
     }
 

@@ -35,6 +35,7 @@
 
 mod action;
 mod answer;
+mod batch;
 mod census;
 pub mod codec;
 mod commands;

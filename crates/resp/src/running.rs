@@ -1,5 +1,7 @@
 //! Commands that need several requests, while they run.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use mds_node::api::{Now, Op, Submit};
 
@@ -21,6 +23,24 @@ pub(super) struct RunningJob {
     pub(super) is_answered: bool,
     pub(super) job: Job,
     pub(super) space: Space,
+    /// Later reads of the same key that [share](super::batch) this one's record, with their slots.
+    pub(super) following: VecDeque<(u64, Box<Job>)>,
+}
+
+impl RunningJob {
+    /// The next of the reads that follow this one, which has ended.
+    fn take_next(&mut self) -> Option<RunningJob> {
+        let (slot, mut job) = self.following.pop_front()?;
+        if let (Job::Snapshot(next), Job::Snapshot(previous)) = (&mut *job, &self.job) {
+            next.follow(previous);
+        }
+        Some(RunningJob {
+            slot,
+            job: *job,
+            following: std::mem::take(&mut self.following),
+            ..*self
+        })
+    }
 }
 
 impl RespFront {
@@ -28,11 +48,11 @@ impl RespFront {
     pub(super) fn go_on(
         &mut self,
         now: Now,
-        key: Key,
+        mut key: Key,
         mut wanted: Vec<(u32, Op)>,
         core: &mut dyn Submit,
     ) {
-        if let Some(running) = self.jobs.get_mut(key) {
+        while let Some(running) = self.jobs.get_mut(key) {
             let conn = self.conns.get(running.conn);
             match conn {
                 _ if conn.is_some() || matches!(running.job, Job::Census(_)) => {
@@ -50,8 +70,20 @@ impl RespFront {
                 // Nobody waits for it any more: it ends when what is in flight has come back.
                 _ => wanted.clear(),
             }
-            if running.in_flight == 0 {
-                self.end_job(now, key);
+            if running.in_flight > 0 {
+                break;
+            }
+            let next = running.take_next();
+            self.end_job(now, key);
+            let Some(mut next) = next else {
+                break;
+            };
+            if let (Some(conn), Some((keys, access))) =
+                (self.conns.get_mut(next.conn), next.job.keys())
+            {
+                conn.hazards.enter(keys, access);
+                next.job.start(now, &mut wanted);
+                key = self.jobs.insert(next);
             }
         }
         self.wanted = wanted;

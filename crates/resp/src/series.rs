@@ -189,8 +189,8 @@ impl RespFront {
         let (space, options) = (conn.space, conn.options(&first.op()));
         let (keys_max, access) = match first.access {
             Access::Everything => (SERIES_KEYS_MAX, Access::Everything),
-            Access::Handover => (SERIES_KEYS_MAX, Access::ReadWrite),
-            _ => (1, Access::ReadWrite),
+            Access::Handover => (SERIES_KEYS_MAX, Access::Write),
+            _ => (1, Access::Write),
         };
         let slot = (space == Space::Cluster).then(|| slot_of(&first.keys[0]));
         let mut load = Load::default();

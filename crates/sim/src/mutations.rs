@@ -56,6 +56,10 @@ pub fn settings_for(mutation: Mutation) -> Settings {
             votes: Some(true),
             ..Settings::default()
         },
+        Mutation::FateByFirstKey
+        | Mutation::PipelinedWritesRace
+        | Mutation::PipelinedReadsRace
+        | Mutation::FrontOnMachineClock => Settings::resp(),
         // Where last write wins, a single node with a wrong clock does harm.
         Mutation::WrongClockBelieved => Settings {
             votes: Some(false),

@@ -245,15 +245,17 @@ fn live(seed: u64, settings: &Settings) -> Report {
     if rings.is_auto() {
         world.env.reached.count("leader looks after the ring");
     }
-    let (suffer, heal): (fn(&mut World, &_, &_, &_), fn(&mut World)) = match settings.is_resp {
-        true => (redis::suffer, redis::heal),
-        false => (suffer, heal),
-    };
     if birth(&mut world, &random, settings.is_birth_hard) {
-        suffer(&mut world, &random, settings, &rings);
+        match settings.is_resp {
+            true => redis::suffer(&mut world, &random, settings, &rings),
+            false => suffer(&mut world, &random, settings, &rings),
+        }
     }
     if world.env.violations.is_empty() {
-        heal(&mut world);
+        match settings.is_resp {
+            true => redis::heal(&mut world),
+            false => heal(&mut world),
+        }
     }
     report(seed, world)
 }

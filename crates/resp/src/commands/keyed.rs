@@ -134,7 +134,7 @@ pub(super) fn vote(
     Action::Ask {
         key: keys[0].clone(),
         access: match keys.len() {
-            1 if !finds_keys => Access::ReadWrite,
+            1 if !finds_keys => Access::Write,
             _ => Access::Everything,
         },
         op: Op::Update { keys, words },

@@ -1,5 +1,6 @@
 //! Values: `GET`, `SET` and their kin. What their words mean is known to the protocol crate.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -45,8 +46,11 @@ pub(super) fn mset(call: &mut Call<'_>) -> Planned {
     if !call.is_cluster() && call.len() > 3 {
         return keyed::run(call);
     }
-    let pairs = (1..call.len()).step_by(2);
-    let (keys, values) = pairs
+    // Of several values for one key, only the last is written.
+    let pairs = || (1..call.len()).step_by(2);
+    let last: BTreeMap<&[u8], usize> = pairs().map(|index| (call.arg(index), index)).collect();
+    let (keys, values) = pairs()
+        .filter(|index| last[call.arg(*index)] == *index)
         .map(|index| own_pair_of(call.command, index, index + 1))
         .unzip();
     gather_writes(call, GatherKind::Write(values), keys)

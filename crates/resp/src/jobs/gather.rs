@@ -26,7 +26,7 @@ pub(crate) enum GatherKind {
     Delete,
     /// Read: what is there is remembered, for `EXEC`.
     Watch,
-    /// Written, in order: of two values for one key, the later one has the later stamp.
+    /// Written. No key is named twice, since the writes keep no order.
     Write(Vec<Bytes>),
 }
 
@@ -86,8 +86,7 @@ impl Gather {
     pub(super) fn access(&self) -> Access {
         match self.kind {
             GatherKind::Values | GatherKind::Exists | GatherKind::Watch => Access::Read,
-            GatherKind::Delete => Access::ReadWrite,
-            GatherKind::Write(_) => Access::Write,
+            GatherKind::Delete | GatherKind::Write(_) => Access::Write,
         }
     }
 

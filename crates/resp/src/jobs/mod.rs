@@ -91,6 +91,17 @@ impl Job {
         }
     }
 
+    /// The key, if the job reads exactly one and does nothing else.
+    pub(super) fn only_read(&self) -> Option<&Bytes> {
+        match self {
+            Job::Snapshot(snapshot) => match snapshot.keys()? {
+                [key] => Some(key),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
     /// The key at which its client looks with this part, if it does, and for the first time.
     pub(super) fn looks_up(&self, part: u32) -> Option<&Bytes> {
         match self {

@@ -60,6 +60,7 @@ pub(crate) struct Snapshot {
     bytes: usize,
     now: Now,
     is_voted: bool,
+    is_answered_from_read: bool,
     /// Pages that need not be read.
     pub(crate) pages: Option<PageCache>,
     answer: Option<Reply>,
@@ -83,6 +84,7 @@ impl Snapshot {
             bytes: 0,
             now: Now::default(),
             is_voted: false,
+            is_answered_from_read: false,
             pages: None,
             answer: None,
         }
@@ -101,6 +103,15 @@ impl Snapshot {
     /// Whether this part is a page that one replica may have as it should be.
     pub(super) fn needs_one_replica(&self, part: u32) -> bool {
         part as usize >= self.named && self.rounds == 0
+    }
+
+    /// Begins with the record that the previous command on the same key was answered from, if any.
+    pub(crate) fn follow(&mut self, previous: &Snapshot) {
+        self.pages = previous.pages.clone();
+        if previous.is_answered_from_read {
+            self.found[0] = previous.found[0].clone();
+            (self.versions[0], self.next) = (previous.versions[0], 1);
+        }
     }
 
     pub(super) fn start(&mut self, now: Now, wanted: &mut Vec<(u32, Op)>) {
@@ -144,7 +155,7 @@ impl Snapshot {
             scene.settle();
             let missing = scene.missing();
             if missing.is_empty() && !scene.is_torn() {
-                self.answer = Some(said.into());
+                (self.answer, self.is_answered_from_read) = (Some(said.into()), true);
                 return self.keep_pages();
             }
             let are_pages = missing.iter().all(|key| is_page(key));

@@ -27,11 +27,12 @@ use mds_types::{
 pub(super) struct FakeCore {
     pub(super) view: Arc<ClusterView>,
     pub(super) records: BTreeMap<Bytes, Record>,
-    pub(super) waiting: VecDeque<(Tag, Request, Version)>,
+    pub(super) waiting: VecDeque<(Tag, Request)>,
     /// Every request ever submitted.
     pub(super) log: Vec<Request>,
     /// What the next requests come to instead.
     pub(super) failures: VecDeque<RequestError>,
+    pub(super) value_bytes_max: usize,
     stamp: u64,
     events: Events,
     /// Messages for those that listen at this node.
@@ -144,6 +145,7 @@ impl FakeCore {
             waiting: VecDeque::new(),
             log: Vec::new(),
             failures: VecDeque::new(),
+            value_bytes_max: usize::MAX,
             stamp: 0,
             events: Events::NONE,
             said: Vec::new(),
@@ -170,7 +172,13 @@ impl FakeCore {
             return Some((tag, Ok(Outcome::Updated { reply, version })));
         }
         let pick = pick % self.waiting.len().max(1);
-        let (tag, request, version) = self.waiting.remove(pick)?;
+        let (tag, request) = self.waiting.remove(pick)?;
+        // As in the core, requests in flight take effect in any order.
+        self.stamp += 1;
+        let version = Version {
+            hlc: Hlc(self.stamp),
+            node: NodeId(1),
+        };
         let result = match self.failures.pop_front() {
             Some(error) => Err(error),
             None => self.execute(request.op, version, now),
@@ -335,17 +343,16 @@ impl Submit for FakeCore {
             let until_ns = now.mono_ns + u64::from(timeout_ms) * 1_000_000;
             return self.awaits.push((tag, keys, seen, until_ns));
         }
-        self.stamp += 1;
-        let version = Version {
-            hlc: Hlc(self.stamp),
-            node: NodeId(1),
-        };
         self.log.push(request.clone());
-        self.waiting.push_back((tag, request, version));
+        self.waiting.push_back((tag, request));
     }
 
     fn view(&self) -> &Arc<ClusterView> {
         &self.view
+    }
+
+    fn value_bytes_max(&self) -> usize {
+        self.value_bytes_max
     }
 
     fn events(&self) -> Events {

@@ -1,5 +1,6 @@
 //! The front-end over a stand-in for the database: golden scripts, and properties.
 
+mod batches;
 mod blocked;
 mod fake;
 mod pipelines;

@@ -50,6 +50,8 @@ fn any_command() -> impl Strategy<Value = Vec<String>> {
         1 => keys().prop_map(words("MGET")),
         1 => pairs.prop_map(words("MSET")),
         1 => key().prop_map(|key| vec!["STRLEN".to_owned(), key]),
+        2 => key().prop_map(|key| vec!["HLEN".to_owned(), key]),
+        1 => key().prop_map(|key| vec!["HINCRBY".to_owned(), key, "f".to_owned(), "1".to_owned()]),
         1 => Just(vec!["DBSIZE".to_owned()]),
         1 => Just(vec!["PING".to_owned()]),
         1 => Just(vec!["WAIT".to_owned(), "1".to_owned(), "0".to_owned()]),
@@ -245,7 +247,7 @@ fn a_client_that_does_not_read_is_paused_and_then_ended_with_an_error() {
     // What was in flight before there was any output is answered, up to the limit.
     let many = UNTAKEN_MAX / VALUE_BYTES_MAX + 2;
     client.send(&encode(&[b"GET", b"k"]).repeat(many));
-    assert_eq!(client.front.in_flight(), many);
+    assert_eq!(client.front.in_flight(), 1, "they share a read");
     assert!(!client.front.wants_close(CONN));
     client.answer_all();
     assert!(client.front.wants_close(CONN));

@@ -1,0 +1,130 @@
+//! Reads and plain writes that arrive together, and share a request if they have the same key.
+//!
+//! The front-end collects the requests of one pass over a connection's input, and submits them at
+//! its end. A command whose key is in the batch need not wait for the reply:
+//!
+//! - A read takes the record that the earlier read finds.
+//! - A plain write replaces the value of the earlier one. Both take effect at the same instant, in
+//!   their order, so no client can tell that the first value was never stored.
+//!
+//! **Invariants**
+//!
+//! 1. A command shares only a request that is submitted after the command has arrived.
+//! 2. A batch ends before any other kind of command, so all of its requests have the same database
+//!    and quorums.
+//! 3. Each command gets the reply that it would have had alone.
+
+use bytes::Bytes;
+use mds_node::api::{FRONT_RESP, Now, Op, Request, Submit, Tag};
+
+use super::action::{Action, Then};
+use super::front::{Pending, RespFront};
+use super::jobs::Job;
+use super::slab::Key;
+
+/// A command looks for its key among this many of the latest requests. Beyond them it waits.
+const WINDOW: usize = 128;
+
+/// The requests of the pass in hand.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    /// Not submitted yet, with their places among the pending requests.
+    pub(super) requests: Vec<(Key, Request)>,
+    /// Jobs that read one key. Their requests are submitted, and cannot be answered in this pass.
+    pub(super) snapshots: Vec<Key>,
+}
+
+/// Whether an action may be part of a batch.
+pub(super) fn is_batched(action: &Action) -> bool {
+    match action {
+        Action::Ask { op, then, .. } => matches!(op, Op::Put { .. }) || then.looks_up(),
+        Action::Run(job) => job.only_read().is_some(),
+        _ => false,
+    }
+}
+
+impl RespFront {
+    /// Submits the requests of the batch, and ends it.
+    pub(super) fn submit_batch(&mut self, now: Now, core: &mut dyn Submit) {
+        self.batch.snapshots.clear();
+        for (pending, request) in self.batch.requests.drain(..) {
+            let tag = Tag {
+                front: FRONT_RESP,
+                id: pending.to_u64(),
+            };
+            core.submit(now, request, tag);
+        }
+    }
+
+    /// Lets a command share an earlier request on its key. Returns the command if it cannot.
+    pub(super) fn share(&mut self, conn: Key, action: Action, core: &dyn Submit) -> Option<Action> {
+        match action {
+            action if !is_batched(&action) => Some(action),
+            Action::Ask {
+                ref op,
+                ref key,
+                ref then,
+                ..
+            } => match self.share_request(conn, key, op, then, core) {
+                Some(()) => None,
+                None => Some(action),
+            },
+            Action::Run(job) => self.follow_snapshot(conn, job).map(Action::Run),
+            action => Some(action),
+        }
+    }
+
+    fn share_request(
+        &mut self,
+        conn: Key,
+        name: &Bytes,
+        op: &Op,
+        then: &Then,
+        core: &dyn Submit,
+    ) -> Option<()> {
+        let mut latest = self.batch.requests.iter_mut().rev().take(WINDOW);
+        let (pending, request) = latest.find(|(pending, _)| {
+            matches!(self.pending.get(*pending), Some(Pending::Single { key, .. }) if key == name)
+        })?;
+        match (&mut request.op, op) {
+            (Op::Get { .. }, Op::Get { .. }) => {}
+            (
+                Op::Put {
+                    value,
+                    expires_at_ms,
+                    ..
+                },
+                Op::Put {
+                    value: later,
+                    expires_at_ms: later_expiry,
+                    ..
+                },
+                // Each write has a keyspace event, and a value that is too long its own error.
+            ) if !core.events().is_any()
+                && value.len().max(later.len()) <= core.value_bytes_max() =>
+            {
+                (*value, *expires_at_ms) = (later.clone(), *later_expiry);
+            }
+            _ => return None,
+        }
+        if let Pending::Single { sharing, .. } = self.pending.get_mut(*pending)? {
+            sharing.push((self.conns.get_mut(conn)?.reserve_slot(), then.clone()));
+        }
+        Some(())
+    }
+
+    fn follow_snapshot(&mut self, conn: Key, job: Box<Job>) -> Option<Box<Job>> {
+        let reads_same = |earlier: &&Key| {
+            let earlier = self.jobs.get(**earlier);
+            earlier.is_some_and(|earlier| earlier.job.only_read() == job.only_read())
+        };
+        let mut latest = self.batch.snapshots.iter().rev().take(WINDOW);
+        let earlier = latest.find(reads_same).copied();
+        let earlier = earlier.and_then(|earlier| self.jobs.get_mut(earlier));
+        let (Some(earlier), Some(conn)) = (earlier, self.conns.get_mut(conn)) else {
+            return Some(job);
+        };
+        earlier.following.push_back((conn.reserve_slot(), job));
+        None
+    }
+}

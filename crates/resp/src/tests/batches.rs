@@ -1,0 +1,63 @@
+//! Commands of a pipeline on one key keep their order, and share requests where they can.
+
+use super::*;
+
+#[test]
+fn a_key_has_one_request_in_flight() {
+    let commands = [
+        "get k", "set k v", "strlen k", "hlen k", "exists k", "del k", "mset k v",
+    ];
+    for (first, second) in commands
+        .iter()
+        .flat_map(|one| commands.map(|other| (one, other)))
+    {
+        let mut client = Client::new();
+        client.send(format!("{first}\r\n").as_bytes());
+        client.send(format!("{second}\r\n").as_bytes());
+        assert_eq!(client.core.log.len(), 1, "{first}; {second}");
+    }
+}
+
+#[test]
+fn commands_that_arrive_together_share_a_request_for_each_key() {
+    let mut client = Client::single();
+    for (pipeline, replies, requests) in [
+        (
+            "set a 1;set b 2;set a 33 ex 100;set a 444",
+            "+OK +OK +OK +OK",
+            2,
+        ),
+        ("get a;get b;strlen a;ttl a", "$3 444 $1 2 :3 :-1", 2),
+        ("hset h f 1 g 22", ":2", 1),
+        (
+            "hlen h;get b;hstrlen h g;llen x;hget h f",
+            ":2 $1 2 :2 :0 $1 1",
+            3,
+        ),
+        (
+            "set a 5;select 1;set a 6;select 0;get a",
+            "+OK +OK +OK +OK $1 5",
+            3,
+        ),
+    ] {
+        client.core.log.clear();
+        assert_eq!(client.pipeline(pipeline), replies);
+        assert_eq!(client.core.log.len(), requests, "{pipeline}");
+    }
+}
+
+#[test]
+fn a_write_that_has_an_error_or_an_event_of_its_own_is_not_dropped() {
+    let mut client = Client::new();
+    client.core.value_bytes_max = 3;
+    client.pipeline("set a 1;set a long;set a 2");
+    assert_eq!(client.core.log.len(), 3);
+    client.pipeline("config set notify-keyspace-events K$;set a 1;set a 2");
+    assert_eq!(client.core.log.len(), 5);
+}
+
+#[test]
+fn the_last_value_of_a_key_in_mset_stays() {
+    let replies = Client::new().pipeline("mset a 1 b 2 a 3;get a;get b");
+    assert_eq!(replies, "+OK $1 3 $1 2");
+}
