@@ -17,6 +17,10 @@ use super::tree::{Entry, Tree, cmp_numbered};
 /// number.
 const CURSOR_SHIFT: u32 = 12;
 
+/// Fields are removed from a map up to this length, which moves all later ones. A longer map, as
+/// one request can build before it is stored, becomes a tree first.
+const SHIFTED_MAX: usize = 4_096;
+
 /// A name with its value.
 #[derive(Clone, Debug)]
 pub(crate) struct Field {
@@ -128,10 +132,7 @@ impl Fields {
         if let Fields::Few(few, bytes) = self
             && !desk.is_whole(few.len(), *bytes, false)
         {
-            let fields = few.drain(..).map(|(name, value)| Field { name, value });
-            let mut fields: Vec<Field> = fields.collect();
-            fields.sort_by_cached_key(Entry::mark);
-            *self = Fields::Many(Tree::of(fields));
+            self.make_tree();
         }
         if let Fields::Many(tree) = self {
             if !tree.pack(desk) {
@@ -150,6 +151,15 @@ impl Fields {
             }
         }
         out.freeze()
+    }
+
+    fn make_tree(&mut self) {
+        if let Fields::Few(few, _) = self {
+            let fields = few.drain(..).map(|(name, value)| Field { name, value });
+            let mut fields: Vec<Field> = fields.collect();
+            fields.sort_by_cached_key(Entry::mark);
+            *self = Fields::Many(Tree::of(fields));
+        }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -203,6 +213,9 @@ impl Fields {
     }
 
     pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
+        if matches!(self, Fields::Few(few, _) if few.len() > SHIFTED_MAX) {
+            self.make_tree();
+        }
         match self {
             Fields::Few(few, bytes) => {
                 let removed = few.shift_remove_entry(name);

@@ -208,6 +208,7 @@ fn combined(
         .flat_map(|set| set.members())
         .cloned()
         .collect();
+    let mut subtracted = IndexSet::new();
     for key in others {
         let other = call.scene.see::<Set>(key)?;
         let holds = |member: &Bytes| other.is_some_and(|other| other.members.contains(member));
@@ -217,8 +218,18 @@ fn combined(
                 result.extend(members.cloned());
             }
             Operation::Intersection => result.retain(holds),
-            Operation::Difference => result.retain(|member| !holds(member)),
+            // Go through the smaller of the two: there may be thousands of small sets.
+            Operation::Difference => match other {
+                Some(other) if other.members.len() < result.len() => {
+                    subtracted.extend(other.members().cloned());
+                }
+                Some(_) => result.retain(|member| !holds(member)),
+                None => {}
+            },
         }
+    }
+    if !subtracted.is_empty() {
+        result.retain(|member| !subtracted.contains(member));
     }
     Ok(result)
 }

@@ -51,6 +51,10 @@ const FORK_WITH_LATE: u8 = 2;
 /// A leaf in memory is cut when it has more entries: putting some into its middle takes time.
 const LEAF_ENTRIES_MAX: usize = 1024;
 
+/// A fork in memory is cut when it has more links: each change goes through them one by one. A
+/// fork that fits into a page has fewer.
+const FORK_LINKS_MAX: usize = 256;
+
 /// Bytes of a link, but for its `from`, as a rule.
 const LINK_BYTES: usize = 20;
 
@@ -246,20 +250,48 @@ impl<E: Entry> Node<E> {
         let Some((index, place)) = way else { return };
         links[index].change(place, change);
         // Here and not there, so that all leaves stay equally deep.
-        if links[index].is_too_long() {
-            self.cut_leaf(index);
+        if links[index].node.get().is_some_and(|it| it.is_too_wide()) {
+            self.cut_child(index);
         }
     }
 
-    /// Makes two of a leaf.
-    fn cut_leaf(&mut self, index: usize) {
+    /// Its entries, or its links.
+    fn width(&self) -> usize {
+        match self {
+            Node::Leaf(leaf) => leaf.len(),
+            Node::Fork(links) => links.len(),
+        }
+    }
+
+    fn is_too_wide(&self) -> bool {
+        match self {
+            Node::Leaf(leaf) => leaf.len() > LEAF_ENTRIES_MAX,
+            Node::Fork(links) => links.len() > FORK_LINKS_MAX,
+        }
+    }
+
+    /// Keeps so many entries or links, and returns a link to a new node with the others.
+    fn split_off(&mut self, width: usize) -> Link<E> {
+        match self {
+            Node::Leaf(leaf) => {
+                let others = leaf.split_off(width);
+                Link::of(between(leaf.last(), others.first()), Node::Leaf(others))
+            }
+            Node::Fork(links) => {
+                let others = links.split_off(width);
+                let from = others.first().map(|link| link.from.clone());
+                Link::of(from.unwrap_or_default(), Node::Fork(others))
+            }
+        }
+    }
+
+    /// Makes two of the node behind a link.
+    fn cut_child(&mut self, index: usize) {
         let Node::Fork(links) = self else { return };
-        let Some(Node::Leaf(leaf)) = links[index].node.get_mut().map(|node| &mut **node) else {
+        let Some(child) = links[index].node.get_mut() else {
             return;
         };
-        let other = leaf.split_off(leaf.len() / 2);
-        let from = between(leaf.last(), other.first());
-        let link = Link::of(from, Node::Leaf(other));
+        let link = child.split_off(child.width() / 2);
         let first = &mut links[index];
         first.entries = first.entries.saturating_sub(link.entries);
         first.bytes = first.bytes.saturating_sub(link.bytes);
@@ -363,12 +395,6 @@ impl<E: Entry> Link<E> {
         if let Some(node) = self.node.get_mut() {
             node.change(place, change);
         }
-    }
-
-    /// Whether it leads to a leaf in memory that is to be cut.
-    fn is_too_long(&self) -> bool {
-        let node = self.node.get().map(|node| &**node);
-        matches!(node, Some(Node::Leaf(leaf)) if leaf.len() > LEAF_ENTRIES_MAX)
     }
 
     /// Its page is to be written.
@@ -543,10 +569,10 @@ impl<E: Entry> Tree<E> {
 
     fn change(&mut self, place: usize, change: &Change<E>) {
         self.top.change(place, change);
-        if matches!(&self.top, Node::Leaf(leaf) if leaf.len() > LEAF_ENTRIES_MAX) {
+        if self.top.is_too_wide() {
             let link = Link::of(Bytes::new(), std::mem::take(&mut self.top));
             self.top = Node::Fork(vec![link]);
-            self.top.cut_leaf(0);
+            self.top.cut_child(0);
         }
     }
 

@@ -176,6 +176,9 @@ impl<E: Entry> Entries<E> {
     /// Leaves so many here, and returns the others.
     pub(super) fn split_off(&mut self, length: usize) -> Entries<E> {
         let slots = self.slots.split_off(length);
+        if self.slots.capacity() > 2 * length {
+            self.slots.shrink_to_fit();
+        }
         let bytes = slots.iter().map(|slot| slot.bytes as usize).sum();
         self.bytes -= bytes;
         Entries {

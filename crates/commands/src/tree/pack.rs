@@ -7,7 +7,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Entry, Link, Node, Pages, Tree, between};
+use super::{Entry, Link, Node, Pages, Tree};
 use crate::pages::{Desk, Sizes};
 
 /// A fork has so many links, however long they are: else trees would grow without end.
@@ -253,35 +253,20 @@ impl<E: Entry> Link<E> {
         };
         let (from, page, at) = (self.from, self.page, parts.len());
         let page_bytes_max = shape.bytes_max(&node);
-        match *node {
-            Node::Leaf(mut entries) => {
-                let lengths = lengths_of(entries.sizes(), 1, page_bytes_max, edges);
-                let mut from = from;
-                for length in lengths {
-                    let others = entries.split_off(length);
-                    let next = between(entries.last(), others.first());
-                    let leaf = std::mem::replace(&mut entries, others);
-                    parts.push(Link::of(
-                        std::mem::replace(&mut from, next),
-                        Node::Leaf(leaf),
-                    ));
-                }
-            }
-            Node::Fork(mut links) => {
+        let mut node = *node;
+        let lengths = match &node {
+            Node::Leaf(entries) => lengths_of(entries.sizes(), 1, page_bytes_max, edges),
+            Node::Fork(links) => {
                 let sizes = links.iter().map(Link::own_bytes);
-                for length in lengths_of(sizes.collect(), LINKS_MIN, page_bytes_max, edges) {
-                    let others = links.split_off(length);
-                    let from = links
-                        .first()
-                        .map_or_else(Bytes::new, |link| link.from.clone());
-                    parts.push(Link::of(
-                        from,
-                        Node::Fork(std::mem::replace(&mut links, others)),
-                    ));
-                }
-                parts[at].from = from;
+                lengths_of(sizes.collect(), LINKS_MIN, page_bytes_max, edges)
             }
+        };
+        // From the end, so that each split moves only the part that it takes off.
+        for length in lengths.into_iter().skip(1).rev() {
+            parts.push(node.split_off(node.width() - length));
         }
+        parts.push(Link::of(from, node));
+        parts[at..].reverse();
         parts[at].page = page;
     }
 }

@@ -120,3 +120,39 @@ fn a_change_among_ten_times_as_many_fields_writes_little_more() {
     let (short, long) = (written_by_change(20_000), written_by_change(200_000));
     assert!(long < 1_600 && long < 2 * short, "{short} and {long} bytes");
 }
+
+/// The most links or entries of any node in memory.
+fn widest<E: Entry>(node: &Node<E>) -> (usize, usize) {
+    let Node::Fork(links) = node else {
+        return (0, node.width());
+    };
+    let below = links.iter().filter_map(|link| link.node.get());
+    below.fold((links.len(), 0), |most, node| {
+        let (links, entries) = widest(node);
+        (most.0.max(links), most.1.max(entries))
+    })
+}
+
+/// Each change goes through the links of the forks above it, so their width bounds its cost.
+#[test]
+fn nodes_stay_narrow_however_many_entries_one_vote_adds() {
+    const ADDED: u64 = 140_000;
+    let entry = |score: u64| -> Scored { (score as f64, Bytes::new()) };
+    let mut kept = Kept::new(Tree::default(), Sizes::default());
+    // First a new tree grows, then a stored one in its middle.
+    let first = (0..ADDED / 2).chain(3 * ADDED / 2..2 * ADDED);
+    for scores in [first.collect(), Vec::from_iter(ADDED / 2..3 * ADDED / 2)] {
+        for score in scores {
+            kept.tree.put(entry(score));
+        }
+        assert_eq!(kept.tree.iter().count(), kept.tree.len());
+        let (links, entries) = widest(&kept.tree.top);
+        assert!(links <= FORK_LINKS_MAX && entries <= LEAF_ENTRIES_MAX);
+        kept.store();
+    }
+    for score in (0..2 * ADDED).step_by(61) {
+        let found = kept.tree.find(&entry(score).mark());
+        assert_eq!(found, Some((score as usize, entry(score))));
+    }
+    assert!(kept.tree.iter().cloned().eq((0..2 * ADDED).map(entry)));
+}
