@@ -5,6 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use mds_protocol::strings::{Reply, integer, parse_double};
 use mds_types::Collection;
+use rustc_hash::FxHashMap;
 
 use super::fields::{self, Field, Fields};
 use super::tree::Tree;
@@ -260,8 +261,12 @@ impl Draw {
         }
         // Of pairs there can be half as many.
         let is_too_much = call.len() > 3 && number.abs() > i64::MAX / 2;
-        if number < -DRAWN_MAX || is_too_much {
-            return Err("ERR value is out of range".into());
+        let why = "ERR value is out of range";
+        if is_too_much {
+            return Err(why.into());
+        }
+        if number < -DRAWN_MAX {
+            return Err(call.scene.over_limit(why));
         }
         let count = number.unsigned_abs() as usize;
         Ok(match number < 0 {
@@ -282,13 +287,14 @@ impl Draw {
             Draw::Any(count) => (0..count).map(|_| below(length)).collect(),
             Draw::Different(count) if count >= length => (0..length).collect(),
             Draw::Different(count) => {
-                let mut places: Vec<usize> = (0..length).collect();
-                for drawn in 0..count {
+                // A Fisher-Yates shuffle that stores only the places it has changed.
+                let mut moved = FxHashMap::default();
+                let draw = |drawn| {
                     let other = drawn + below(length - drawn);
-                    places.swap(drawn, other);
-                }
-                places.truncate(count);
-                places
+                    let displaced = moved.get(&drawn).copied().unwrap_or(drawn);
+                    moved.insert(other, displaced).unwrap_or(other)
+                };
+                (0..count).map(draw).collect()
             }
         }
     }

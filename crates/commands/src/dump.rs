@@ -14,16 +14,17 @@ use bytes::Bytes;
 use crc::{CRC_64_REDIS, Crc, Table};
 use mds_protocol::strings::{Reply, double_text, parse_double};
 use mds_types::Collection;
+use mds_types::limits::VALUE_BYTES_MAX;
 
 pub use self::libraries::{dump_of_libraries, libraries_of_dump};
-use self::raw::{BAD_DATA, Reader, Writer};
+use self::raw::{BAD_DATA, Reader, TOO_LONG, Writer};
 use super::call::{Call, Outcome, SYNTAX_ERROR};
 use super::hash::Hash;
 use super::list::List;
 use super::set::Set;
 use super::sorted_set::SortedSet;
 use super::stream::{Stream, dumped as stream};
-use super::value::{Data, Value};
+use super::value::{Data, Form, Value};
 use super::{Refusal, Scene};
 
 /// The version and the checksum.
@@ -235,7 +236,14 @@ impl Dumped {
                 };
                 scene.replace(key, Some(value));
             }
-            Dumped::Stream(stream) => scene.put(key, stream),
+            Dumped::Stream(stream) => {
+                // A dump has field names once for many entries, so it can be far smaller. No vote
+                // stores this much; refuse it before its pages are built.
+                if stream.bytes() > 2 * VALUE_BYTES_MAX {
+                    return Err(scene.over_limit(TOO_LONG));
+                }
+                scene.put(key, stream);
+            }
             Dumped::Made(command, words, elements) => {
                 let made = scene.rebuild(key, command, words)?;
                 if made != Reply::length(elements) {
@@ -308,7 +316,11 @@ pub(crate) fn restore(call: &mut Call<'_>) -> Outcome {
         at_ms if options.is_ttl_absolute => Some(at_ms),
         ttl_ms => Some(now_ms.saturating_add(ttl_ms)),
     };
-    let dumped = Dumped::read(call.word(3), call.scene.bytes_max())?;
+    let dumped = Dumped::read(call.word(3), call.scene.bytes_max());
+    let dumped = dumped.map_err(|why| match why == TOO_LONG {
+        true => call.scene.over_limit(why),
+        false => why,
+    })?;
     call.scene.begin_step();
     let outcome = dumped.put(call.scene, key);
     call.scene.end_step(outcome.is_ok());
@@ -456,6 +468,19 @@ mod tests {
             assert_eq!(restore(&whole(value, 6)).unwrap_err(), BAD_DATA);
         }
         assert!(restore(&whole(b"\x01\x02\x01a\x01a", 6)).is_ok());
+    }
+
+    #[test]
+    fn a_stream_that_expands_beyond_what_can_be_stored_is_refused() {
+        let (mut source, name) = (scene(), Bytes::from(vec![b'f'; 400_000]));
+        let add = ["XADD".into(), "k".into(), "*".into(), name, "v".into()];
+        for _ in 0..100 {
+            source.run(&add).unwrap();
+        }
+        let Ok(Reply::Bulk(dump)) = run(&mut source, &[b"DUMP", b"k"]) else {
+            panic!("no dump");
+        };
+        assert_eq!(restore(&dump).unwrap_err(), TOO_LONG);
     }
 
     #[test]

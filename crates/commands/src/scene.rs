@@ -9,6 +9,7 @@
 //!
 //! The pages of long collections are keys too, that only these collections know ([`super::pages`]).
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -109,6 +110,8 @@ pub struct Scene {
     changes: u64,
     now_ms: u64,
     bytes_max: usize,
+    /// See [`Scene::over_limit`].
+    exceeded_limit: RefCell<Option<Refusal>>,
     is_read_only: bool,
     random: SplitMix64,
     shelf: Shelf,
@@ -140,6 +143,7 @@ impl Scene {
             changes: 0,
             now_ms,
             bytes_max,
+            exceeded_limit: RefCell::new(None),
             is_read_only: false,
             random: SplitMix64::new(seed),
             shelf: Shelf::default(),
@@ -453,6 +457,19 @@ impl Scene {
         outcome
     }
 
+    /// Records that a command has exceeded a limit of this database, where Redis has none or a
+    /// higher one, and returns the error. A transaction is aborted then.
+    pub fn over_limit(&self, why: impl Into<Refusal>) -> Refusal {
+        let why = why.into();
+        self.exceeded_limit.replace(Some(why.clone()));
+        why
+    }
+
+    /// The last error given to [`Scene::over_limit`] since this was last called.
+    pub fn take_exceeded_limit(&mut self) -> Option<Refusal> {
+        self.exceeded_limit.take()
+    }
+
     /// What a command counts for among the steps that a script may take.
     pub fn steps_of(&self, words: &[Bytes]) -> usize {
         let spec = words.first().and_then(|name| table::find(name));
@@ -495,11 +512,10 @@ impl Scene {
 
     pub(crate) fn check_length(&self, bytes: usize) -> Result<(), Refusal> {
         match bytes > self.bytes_max {
-            true => Err(format!(
+            true => Err(self.over_limit(format!(
                 "ERR the value would be longer than the limit of {} bytes",
                 self.bytes_max
-            )
-            .into()),
+            ))),
             false => Ok(()),
         }
     }

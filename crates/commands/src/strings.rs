@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use mds_protocol::strings::{
-    Change, MultiKeyCommand, OfOtherType, Reply, Step, StringCommand, Value as Text,
+    Change, MultiKeyCommand, OfOtherType, Reply, Step, StringCommand, Value as Text, is_over_limit,
 };
 
 use super::value::{Data, Value};
@@ -82,6 +82,7 @@ impl Scene {
             Change::Delete => drop(self.replace(key, None)),
         }
         match reply {
+            Reply::Error(why) if is_over_limit(&why) => Err(self.over_limit(why)),
             Reply::Error(why) => Err(why),
             reply => Ok(reply),
         }
@@ -107,6 +108,7 @@ fn run_on_several(scene: &mut Scene, command: &MultiKeyCommand) -> Result<Reply,
     let texts: Vec<Option<Text>> = texts.collect::<Result<_, _>>()?;
     let target = command.target().cloned().unwrap_or_default();
     match command.apply(scene.bytes_max(), &texts) {
+        Step::Answer(Reply::Error(why)) if is_over_limit(&why) => Err(scene.over_limit(why)),
         Step::Answer(Reply::Error(why)) => Err(why),
         Step::Answer(reply) => Ok(reply),
         Step::Put { value, reply } => {

@@ -4,7 +4,9 @@ use mlua::{Lua, Table, Variadic};
 
 /// The low bits of a number, which may have a sign or not.
 fn bits_of(number: f64) -> u32 {
-    number.round_ties_even() as i64 as u32
+    // Adding 2^52 + 2^51 rounds it into the low bits of the mantissa. Redis does the same, so the
+    // results also agree for numbers that are too large for that.
+    (number + 6_755_399_441_055_744.0).to_bits() as u32
 }
 
 fn number_of(bits: u32) -> i32 {

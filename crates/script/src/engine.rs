@@ -13,7 +13,8 @@ use mds_types::FeatureLevel;
 use mlua::Error;
 use mlua::chunk::ChunkMode;
 use mlua::{
-    Function, HookTriggers, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Value, VmState,
+    Function, HookTriggers, Lua, LuaOptions, LuaString, MultiValue, RegistryKey, StdLib, Table,
+    Value, VmState,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -22,7 +23,7 @@ use super::library::{Function as Registered, is_name};
 use super::listings::Listings;
 use super::meter::{Allowance, INSTRUCTIONS_PER_LOOK, Meter};
 use super::random::Random;
-use super::values::{self, REPLY_BYTES_MAX, REPLY_ITEMS_MAX, Room};
+use super::values::{self, REPLY_BYTES_MAX, REPLY_ITEMS_MAX, Room, Unfit};
 use super::{bits, json, msgpack, redis, sha1_hex, structs, text};
 
 /// Texts that are kept compiled, at most; beyond that all are compiled anew.
@@ -30,9 +31,6 @@ const COMPILED_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// What each of them counts for beside its length.
 const COMPILED_BYTES_MORE: usize = 512;
-
-/// Garbage is collected while a script runs whenever it has taken so much more.
-const GROWTH_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Garbage that may lie around between scripts.
 const GARBAGE_BYTES_MAX: usize = 512 * 1024;
@@ -47,6 +45,8 @@ const UNCOUNTED_BYTES_MAX: usize = 4 * 1024;
 /// What Lua says when it gets no more; it reports that to nobody.
 const NO_MEMORY: &str = "not enough memory";
 
+const TEXT_TOO_LONG: &str = "the text is longer than a script may be";
+
 const PRELUDE: &str = include_str!("prelude.lua");
 
 /// What the functions of a state share.
@@ -57,8 +57,6 @@ pub(crate) struct Host {
     pub(crate) random: Rc<Random>,
     /// The script wants the replies of commands as RESP 3 has them.
     pub(crate) is_resp3: Rc<Cell<bool>>,
-    /// Memory that the state took when garbage was last collected.
-    live_bytes: Rc<Cell<usize>>,
     /// Whose rights commands need; none: nobody's.
     pub(crate) user: Rc<RefCell<Option<Arc<User>>>>,
     pub(crate) listings: Rc<RefCell<Option<Arc<Listings>>>>,
@@ -76,8 +74,9 @@ pub(crate) struct Engine {
     start_function: Function,
     /// Only has it register them.
     load: Function,
-    /// Texts with what they were compiled to, by what errors call them and their hashes.
-    compiled: HashMap<(&'static str, u64), (Bytes, Function)>,
+    /// Texts with what they were compiled to, by what errors call them and their hashes. These
+    /// are in the registry: a `Function` would take a slot of mlua's small reference stack.
+    compiled: HashMap<(&'static str, u64), (Bytes, RegistryKey)>,
     compiled_bytes: usize,
     /// Memory that the state takes between scripts, without garbage.
     rest_bytes: usize,
@@ -99,8 +98,6 @@ impl Engine {
     pub(crate) fn new() -> mlua::Result<Engine> {
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
         let lua = Lua::new_with(libraries, LuaOptions::new())?;
-        // What scripts allocate bounds what they can do between two looks at the meter.
-        lua.gc_stop();
         let host = Host::default();
         host.meter.begin(Allowance::MODEST);
         let globals = lua.globals();
@@ -123,14 +120,11 @@ impl Engine {
         let prelude = lua.load(PRELUDE).set_name("=prelude").into_function()?;
         let (start, start_function, load) =
             prelude.call((globals, libraries, host_functions(&lua, &host)?))?;
-        let own = host.clone();
+        let meter = host.meter.clone();
         let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_LOOK);
-        lua.set_global_hook(triggers, move |lua, _| {
+        lua.set_global_hook(triggers, move |_, _| {
             let steps = INSTRUCTIONS_PER_LOOK as usize;
-            own.meter.charge(steps).map_err(stopped)?;
-            if lua.used_memory() > own.live_bytes.get() + GROWTH_BYTES_MAX {
-                own.live_bytes.set(collect(lua)?);
-            }
+            meter.charge(steps).map_err(stopped)?;
             Ok(VmState::Continue)
         })?;
         let rest_bytes = collect(&lua)?;
@@ -177,8 +171,14 @@ impl Engine {
         if let Some(why) = host.unlisted.take() {
             return Some(Err(why.into()));
         }
+        if host.meter.is_stopped() && !allowance.is_last {
+            return None;
+        }
+        if let Some(why) = host.meter.exceeded_limit() {
+            scene.over_limit(why);
+        }
         match host.meter.why_stopped() {
-            Some(why) => allowance.is_last.then_some(Err(why.into())),
+            Some(why) => Some(Err(why.into())),
             None => Some(outcome.map_err(|why| values::on_one_line(why.as_bytes()))),
         }
     }
@@ -205,6 +205,7 @@ impl Engine {
         self.limit_memory(Allowance::MODEST)
             .map_err(out_of_memory)?;
         let mut room = Room {
+            meter: &self.host.meter,
             items: REPLY_ITEMS_MAX,
             bytes: REPLY_BYTES_MAX,
             is_resp3: self.host.is_resp3.get(),
@@ -212,7 +213,10 @@ impl Engine {
         };
         let value = returned.get(1).unwrap_or(&Value::Nil);
         match returned.front() {
-            Some(Value::Boolean(true)) => Ok(room.reply_of(value, 0)?),
+            Some(Value::Boolean(true)) => room.reply_of(value, 0).map_err(|why| match why {
+                Unfit::Limit(why) => self.host.meter.over_limit(why).to_owned(),
+                Unfit::Lua(error) => out_of_memory(error),
+            }),
             _ => Err(match value {
                 why if is_no_memory(why) => {
                     self.host.meter.exhaust();
@@ -231,6 +235,8 @@ impl Engine {
         let strings = |strings: &[Bytes]| -> mlua::Result<Table> {
             let table = self.lua.create_table_with_capacity(strings.len(), 0)?;
             for (index, string) in (1..).zip(strings) {
+                let charged = self.host.meter.charge_value(string.len());
+                charged.map_err(stopped)?;
                 table.raw_seti(index, self.lua.create_string(string)?)?;
             }
             Ok(table)
@@ -246,10 +252,8 @@ impl Engine {
     }
 
     fn limit_memory(&self, allowance: Allowance) -> mlua::Result<()> {
-        let used_bytes = self.lua.used_memory();
-        self.host.live_bytes.set(used_bytes);
-        self.lua
-            .set_memory_limit(used_bytes + allowance.memory_bytes)?;
+        let bytes = allowance.memory_bytes + allowance.garbage_bytes;
+        self.lua.set_memory_limit(self.lua.used_memory() + bytes)?;
         Ok(())
     }
 
@@ -302,17 +306,19 @@ impl Engine {
     /// Scripts cannot change what a text was compiled to, and each run gives it a scope of its own.
     fn function_of(&mut self, text: &[u8], chunk: &'static str) -> Result<Function, String> {
         let name = (chunk, xxh3_64(text));
-        if let Some((_, function)) = self.compiled.get(&name).filter(|(known, _)| known == text) {
-            return Ok(function.clone());
+        let explain = |error| text_of(&error).into_owned();
+        if let Some((_, key)) = self.compiled.get(&name).filter(|(known, _)| known == text) {
+            return self.lua.registry_value(key).map_err(explain);
         }
-        let function = self.read(text, chunk);
-        let function = function.map_err(|error| text_of(&error).into_owned())?;
+        let function = self.read(text, chunk).map_err(explain)?;
         if self.compiled_bytes > COMPILED_BYTES_MAX {
             (self.compiled, self.compiled_bytes) = Default::default();
+            self.lua.expire_registry_values();
         }
+        let key = self.lua.create_registry_value(&function).map_err(explain)?;
         self.compiled_bytes += text.len() + COMPILED_BYTES_MORE;
         self.compiled
-            .insert(name, (Bytes::copy_from_slice(text), function.clone()));
+            .insert(name, (Bytes::copy_from_slice(text), key));
         Ok(function)
     }
 
@@ -345,10 +351,9 @@ impl Engine {
     }
 }
 
-/// Collects all garbage, this once. Returns the bytes that are left.
+/// Collects all garbage. Returns the bytes that are left.
 fn collect(lua: &Lua) -> mlua::Result<usize> {
     lua.gc_collect()?;
-    lua.gc_stop();
     Ok(lua.used_memory())
 }
 
@@ -378,6 +383,10 @@ fn host_functions(lua: &Lua, host: &Host) -> mlua::Result<mlua::Table> {
     table.raw_set("charge", lua.create_function(charge)?)?;
     table.raw_set("instructions_per_look", INSTRUCTIONS_PER_LOOK)?;
     table.raw_set("script_bytes_max", super::SCRIPT_BYTES_MAX)?;
+    let meter = host.meter.clone();
+    let too_long = move |_: &Lua, ()| Ok(meter.over_limit(TEXT_TOO_LONG));
+    table.raw_set("text_too_long", lua.create_function(too_long)?)?;
+    text::add_gmatch_steps(lua, &table, &host.meter)?;
     let meter = host.meter.clone();
     // Every error comes by here that anybody catches: nobody goes on after memory has run out.
     let caught = move |lua: &Lua, problem: Value| {

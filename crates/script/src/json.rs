@@ -1,5 +1,7 @@
 //! The library `cjson`.
 
+mod decode;
+
 use std::rc::Rc;
 
 use mlua::{Lua, LuaString, Table, Value};
@@ -8,14 +10,14 @@ use super::failure::{failure, stopped};
 use super::meter::Meter;
 use super::number;
 
-/// Tables within tables, at most.
-const DEPTH_MAX: usize = 128;
+/// Tables within tables, at most, as in Redis.
+const DEPTH_MAX: usize = 1_000;
 
 /// A list may have so many places, or twice as many as items: further gaps are taken for a mistake.
 const PLACES_SAFE: usize = 10;
 
-/// What a byte of text may take once it is decoded, about.
-const DECODED_BYTES: usize = 16;
+/// Steps that a value or a token counts for, besides its bytes.
+const VALUE_STEPS: usize = 10;
 
 pub(crate) fn library(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Table> {
     let library = lua.create_table()?;
@@ -30,39 +32,10 @@ pub(crate) fn library(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Table> {
     library.raw_set("encode", encode)?;
     let meter = meter.clone();
     let decode = lua.create_function(move |lua, text: LuaString| {
-        let text = text.as_bytes();
-        meter.charge(text.len() / 4).map_err(stopped)?;
-        meter.fit(text.len() * DECODED_BYTES).map_err(stopped)?;
-        match serde_json::from_slice(&text) {
-            Ok(value) => to_lua(lua, value),
-            Err(error) => Err(failure(lua, &format!("this is not JSON: {error}"))),
-        }
+        decode::decode(lua, &meter, &text.as_bytes())
     })?;
     library.raw_set("decode", decode)?;
     Ok(library)
-}
-
-fn to_lua(lua: &Lua, value: serde_json::Value) -> mlua::Result<Value> {
-    Ok(match value {
-        serde_json::Value::Null => Value::NULL,
-        serde_json::Value::Bool(value) => Value::Boolean(value),
-        serde_json::Value::Number(number) => Value::Number(number.as_f64().unwrap_or(f64::NAN)),
-        serde_json::Value::String(text) => Value::String(lua.create_string(text)?),
-        serde_json::Value::Array(items) => {
-            let table = lua.create_table_with_capacity(items.len(), 0)?;
-            for (index, item) in (1..).zip(items) {
-                table.raw_set(index, to_lua(lua, item)?)?;
-            }
-            Value::Table(table)
-        }
-        serde_json::Value::Object(fields) => {
-            let table = lua.create_table_with_capacity(0, fields.len())?;
-            for (name, value) in fields {
-                table.raw_set(name, to_lua(lua, value)?)?;
-            }
-            Value::Table(table)
-        }
-    })
 }
 
 struct Encoder<'a> {
@@ -76,7 +49,7 @@ impl Encoder<'_> {
     }
 
     fn write(&self, text: &mut Vec<u8>, value: &Value, depth: usize) -> mlua::Result<()> {
-        self.meter.charge(10).map_err(stopped)?;
+        self.meter.charge(VALUE_STEPS).map_err(stopped)?;
         self.meter.fit(text.len()).map_err(stopped)?;
         match value {
             Value::Nil => text.extend(b"null"),
@@ -126,7 +99,12 @@ impl Encoder<'_> {
                 10 => text.extend(b"\\n"),
                 12 => text.extend(b"\\f"),
                 13 => text.extend(b"\\r"),
-                0..32 | 127 => text.extend(format!("\\u{byte:04x}").bytes()),
+                0..32 | 127 => {
+                    // Six bytes for one, and slow.
+                    self.meter.charge(VALUE_STEPS).map_err(stopped)?;
+                    self.meter.fit(text.len()).map_err(stopped)?;
+                    text.extend(format!("\\u{byte:04x}").bytes());
+                }
                 _ => text.push(*byte),
             }
         }
@@ -134,23 +112,38 @@ impl Encoder<'_> {
         Ok(())
     }
 
+    fn write_name(&self, text: &mut Vec<u8>, name: &Value) -> mlua::Result<()> {
+        let number = match name {
+            Value::String(name) => return self.write_string(text, &name.as_bytes()),
+            Value::Integer(number) => *number as f64,
+            Value::Number(number) => *number,
+            other => {
+                let kind = if other.is_null() {
+                    "userdata"
+                } else {
+                    other.type_name()
+                };
+                return self.refuse(&format!(" {kind}: table key must be a number or string"));
+            }
+        };
+        text.push(b'"');
+        self.write_number(text, number)?;
+        text.push(b'"');
+        Ok(())
+    }
+
     fn write_fields(&self, text: &mut Vec<u8>, table: &Table, depth: usize) -> mlua::Result<()> {
         text.push(b'{');
-        let mut is_first = true;
-        table.for_each(|name: Value, value: Value| {
-            if !std::mem::replace(&mut is_first, false) {
+        // Not `for_each`: that is a call in Lua, of which only 200 can be nested.
+        for (index, field) in table.pairs::<Value, Value>().enumerate() {
+            let (name, value) = field?;
+            if index > 0 {
                 text.push(b',');
             }
-            let name = match name {
-                Value::String(name) => name.as_bytes().to_vec(),
-                Value::Integer(number) => number.to_string().into_bytes(),
-                Value::Number(number) => number::text_of(number, 14).into_bytes(),
-                _ => return self.refuse(" table: table key must be a number or string"),
-            };
-            self.write_string(text, &name)?;
+            self.write_name(text, &name)?;
             text.push(b':');
-            self.write(text, &value, depth + 1)
-        })?;
+            self.write(text, &value, depth + 1)?;
+        }
         text.push(b'}');
         Ok(())
     }

@@ -13,7 +13,8 @@
 //! - `transaction.rs`: what `MULTI` collects, as a command;
 //! - `engine.rs` and `prelude.lua`: the state that it runs in, and what it sees there;
 //! - `redis.rs`: what it can call; `listings.rs`: `KEYS` and `SCAN` among that;
-//! - `meter.rs`: the bound on its steps.
+//! - `meter.rs`: the bound on its steps;
+//! - `../build.rs` and `lua.rs`: how this Lua differs from the stock 5.1.5.
 
 mod bits;
 mod command;
@@ -22,6 +23,7 @@ mod failure;
 mod json;
 mod library;
 mod listings;
+mod lua;
 mod meter;
 mod msgpack;
 mod number;
@@ -42,7 +44,7 @@ pub use command::Command;
 pub use library::{Function, LIBRARIES_MAX, Libraries, Library, Policy};
 pub use listings::Listings;
 pub use meter::{Allowance, MEMORY_BYTES_MAX, STEPS_MAX, TIME_MAX, limit_time};
-pub use script::{SCRIPT_BYTES_MAX, Script, check};
+pub use script::{SCRIPT_BYTES_MAX, Script, check, check_length};
 pub use transaction::{COMMANDS_MAX, Transaction, Watched};
 pub use values::{REPLY_BYTES_MAX, REPLY_DEPTH_MAX, REPLY_ITEMS_MAX};
 

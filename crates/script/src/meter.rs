@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use mds_protocol::strings::Reply;
 
+use super::lua::GARBAGE_BYTES_MAX;
+
 /// Steps of a script: its instructions, and what library functions count for.
 pub const STEPS_MAX: usize = 200_000_000;
 
@@ -45,6 +47,8 @@ pub struct Allowance {
     /// When that is over. Most scripts end before anybody has asked the clock.
     ends_at: Option<Duration>,
     pub(crate) memory_bytes: usize,
+    /// Additional room for garbage that Lua has not collected yet.
+    pub(crate) garbage_bytes: usize,
     /// There is no greater one: a script that needs more has failed.
     pub(crate) is_last: bool,
 }
@@ -56,6 +60,7 @@ impl Allowance {
         time: Duration::from_micros(700),
         ends_at: None,
         memory_bytes: 512 * 1024,
+        garbage_bytes: 0,
         is_last: false,
     };
 
@@ -64,6 +69,7 @@ impl Allowance {
         steps: 1_000_000,
         time: Duration::from_millis(25),
         memory_bytes: MEMORY_BYTES_MAX,
+        garbage_bytes: GARBAGE_BYTES_MAX,
         ..Allowance::BRIEF
     };
 
@@ -104,6 +110,8 @@ pub(crate) struct Meter {
     /// The clock is asked when no more steps than these are left.
     look_at: Cell<usize>,
     stop: Cell<Option<Reason>>,
+    /// See [`Meter::over_limit`].
+    limit: Cell<Option<&'static str>>,
 }
 
 impl Meter {
@@ -113,6 +121,7 @@ impl Meter {
         self.left.set(allowance.steps);
         self.look_later();
         self.stop.set(None);
+        self.limit.set(None);
     }
 
     /// What it has left over.
@@ -137,6 +146,23 @@ impl Meter {
             true => Err(Stopped),
             false => Ok(()),
         }
+    }
+
+    /// Charges for converting one value, of this length, between Lua and Rust.
+    pub(crate) fn charge_value(&self, bytes: usize) -> Result<(), Stopped> {
+        self.charge(2 + bytes / 64)
+    }
+
+    /// Records that the script has exceeded a limit that Redis does not have, and returns the
+    /// error. The script may catch it; a transaction around the script is aborted either way.
+    pub(crate) fn over_limit(&self, why: &'static str) -> &'static str {
+        self.limit.set(Some(why));
+        why
+    }
+
+    /// The limit that the script has exceeded, whether or not that stopped it.
+    pub(crate) fn exceeded_limit(&self) -> Option<&'static str> {
+        self.why_stopped().or(self.limit.get())
     }
 
     fn look_at_clock(&self) {

@@ -14,6 +14,8 @@ const DEPTH_MAX: usize = 16;
 /// Lists within lists that are unpacked, at most.
 const READ_DEPTH_MAX: usize = 128;
 
+const TOO_DEEP: &str = "MessagePack input has too many tables within tables.";
+
 /// Why something cannot be read.
 enum Wrong {
     TooShort,
@@ -141,6 +143,11 @@ fn read_from(
     let Some(rest) = at.and_then(|at| text.get(at..)) else {
         return Err(failure(lua, "Start offset is not within the input."));
     };
+    // Without a limit and an offset, Redis answers as `unpack` does.
+    if (limit, at) == (0, Some(0)) {
+        let (values, _) = read_all(lua, meter, rest, usize::MAX)?;
+        return Ok(MultiValue::from_iter(values));
+    }
     let (values, left) = read_all(lua, meter, rest, limit)?;
     let next = match left {
         0 => -1,
@@ -173,7 +180,7 @@ fn read_all(
 fn read(lua: &Lua, meter: &Meter, text: &mut &[u8], depth: usize) -> Result<Value, Wrong> {
     meter.charge(10).map_err(stopped)?;
     if depth > READ_DEPTH_MAX {
-        return Err(Wrong::Malformed);
+        return Err(failure(lua, meter.over_limit(TOO_DEEP)).into());
     }
     let mut ahead = *text;
     let marker = decode::read_marker(&mut ahead).map_err(|_| Wrong::TooShort)?;

@@ -7,13 +7,30 @@ local error, type, tostring, select = globals.error, globals.type, globals.tostr
 local rawget, rawset, setfenv = globals.rawget, globals.rawset, globals.setfenv
 local setmetatable = globals.setmetatable
 
+-- An iterator keeps its state in Lua. A closure in Rust would hold a slot of mlua's reference stack
+-- until it is collected, and memory that no limit counts.
+local check_gmatch, next_match = host.check_gmatch, host.next_match
+function libraries.string.gmatch(text, pattern)
+    text, pattern = check_gmatch(text, pattern)
+    local from = 0
+    local function advance(offset, ...)
+        from = offset
+        return ...
+    end
+    return function()
+        return advance(next_match(text, pattern, from))
+    end
+end
+
+libraries.string.gfind = libraries.string.gmatch
+
 local builtins = { _VERSION = globals._VERSION }
 for name in ([[assert error getmetatable ipairs next pairs rawequal rawget rawset select
         setmetatable tonumber tostring type]]):gmatch('%a+') do
     builtins[name] = globals[name]
 end
 
--- As many as a function in C may return.
+-- The arguments and results of a function in C together, as in Redis.
 local RESULTS_MAX = 8000
 
 -- Lua's own counts the results in an int, and writes past its stack if that overflows.
@@ -28,11 +45,10 @@ function builtins.unpack(list, ...)
     if from and to then
         if to < from then
             return
-        elseif not (to - from < RESULTS_MAX) then
+        elseif not (to - from + 1 + select('#', ...) < RESULTS_MAX) then
             error('too many results to unpack', 2)
         end
     end
-    -- With as many arguments as it was given: they take room from the results.
     return raw_unpack(list, ...)
 end
 
@@ -122,7 +138,7 @@ function builtins.loadstring(text, name)
     elseif text:byte() == 27 then
         return nil, 'attempt to load a binary chunk'
     elseif #text > host.script_bytes_max then
-        return nil, 'the text is longer than a script may be'
+        return nil, host.text_too_long()
     end
     host.charge(4 * #text)
     local chunk, problem = raw_loadstring(text, name)

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use mds_access::Asked;
 use mds_commands::{Published, Refusal, Scene, find};
 use mds_protocol::strings::{Reply, double_text};
-use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
+use mlua::{Lua, MultiValue, Table, Value, Variadic};
 
 use super::engine::Host;
 use super::failure::{refusal, stopped};
@@ -53,10 +53,14 @@ pub(crate) fn library(lua: &Lua, host: &Host) -> mlua::Result<Table> {
         lua.create_function(|lua, text| single(lua, "err", text))?,
     )?;
     let meter = host.meter.clone();
-    let sha1hex = lua.create_function(move |_, text: Option<LuaString>| {
-        let text = text.ok_or_else(|| refusal("ERR wrong number of arguments"))?;
-        meter.charge(text.as_bytes().len() / 8).map_err(stopped)?;
-        Ok(sha1_hex(&text.as_bytes()))
+    let sha1hex = lua.create_function(move |lua, mut values: MultiValue| {
+        let value = values.pop_front().filter(|_| values.is_empty());
+        let value = value.ok_or_else(|| refusal("ERR wrong number of arguments"))?;
+        // As in Redis, a value other than a string or a number counts as the empty string.
+        let text = lua.coerce_string(value)?.map(|text| text.as_bytes());
+        let text = text.as_deref().unwrap_or_default();
+        meter.charge(text.len() / 8).map_err(stopped)?;
+        Ok(sha1_hex(text))
     })?;
     redis.raw_set("sha1hex", sha1hex)?;
     let is_resp3 = host.is_resp3.clone();
@@ -70,19 +74,30 @@ pub(crate) fn library(lua: &Lua, host: &Host) -> mlua::Result<Table> {
     })?;
     redis.raw_set("setresp", setresp)?;
     let meter = host.meter.clone();
-    let log = lua.create_function(move |_, (level, texts): (Value, Variadic<LuaString>)| {
-        if texts.is_empty() {
+    let log = lua.create_function(move |lua, (level, values): (Value, Variadic<Value>)| {
+        if values.is_empty() {
             return Err(refusal("ERR redis.log() requires two arguments or more."));
         }
         meter.charge(LOG_STEPS).map_err(stopped)?;
-        let texts = texts.iter().map(|text| text.to_string_lossy());
-        let mut text = texts.collect::<Vec<_>>().join(" ");
-        text.truncate(text.floor_char_boundary(LOG_BYTES_MAX));
-        match level {
-            Value::Integer(0) => tracing::trace!("a script says: {text}"),
-            Value::Integer(1) => tracing::debug!("a script says: {text}"),
-            Value::Integer(2) => tracing::info!("a script says: {text}"),
-            Value::Integer(3) => tracing::warn!("a script says: {text}"),
+        let Some(level) = lua.coerce_number(level)? else {
+            return Err(refusal("ERR First argument must be a number (log level)."));
+        };
+        let mut line = Vec::new();
+        for value in values {
+            // As in Redis, values other than strings and numbers are left out.
+            if let Some(text) = lua.coerce_string(value)? {
+                line.extend((!line.is_empty()).then_some(b' '));
+                let room = LOG_BYTES_MAX.saturating_sub(line.len());
+                line.extend(text.as_bytes().iter().take(room));
+                line.truncate(LOG_BYTES_MAX);
+            }
+        }
+        let text = String::from_utf8_lossy(&line);
+        match level as i64 {
+            0 => tracing::trace!("a script says: {text}"),
+            1 => tracing::debug!("a script says: {text}"),
+            2 => tracing::info!("a script says: {text}"),
+            3 => tracing::warn!("a script says: {text}"),
             _ => return Err(refusal("ERR Invalid log level.")),
         }
         Ok(())
@@ -177,7 +192,10 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
         host.meter.go_on_blind();
     }
     match outcome {
-        Ok(reply) => Ok((values::to_lua(lua, reply, host.is_resp3.get())?, Value::Nil)),
+        Ok(reply) => {
+            let reply = values::to_lua(lua, &host.meter, reply, host.is_resp3.get())?;
+            Ok((reply, Value::Nil))
+        }
         // What a command finds wrong by itself it says in its own words.
         Err(why) if find(&name).is_some_and(|spec| spec.check(&command).is_ok()) => error(&why),
         Err(why)
@@ -198,7 +216,7 @@ fn list(
     scene: &mut Scene,
 ) -> Result<Result<Reply, Refusal>, Stopped> {
     let Some(listings) = &*host.listings.borrow() else {
-        return Ok(Err(NO_LISTINGS.into()));
+        return Ok(Err(scene.over_limit(NO_LISTINGS)));
     };
     host.meter.charge(listings.steps(scene))?;
     match listings.answer(command, scene) {

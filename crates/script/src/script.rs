@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_access::User;
-use mds_commands::Scene;
+use mds_commands::{Refusal, Scene};
 use mds_protocol::strings::Reply;
 use mds_types::planted;
 
@@ -55,12 +55,7 @@ impl Script {
     /// # Errors
     /// The text is too long, or its first line asks for what is not there.
     pub fn new(text: Bytes, keys: Vec<Bytes>, arguments: Vec<Bytes>) -> Result<Script, String> {
-        if text.len() > SCRIPT_BYTES_MAX {
-            let length = text.len();
-            return Err(format!(
-                "ERR the script has {length} bytes: {SCRIPT_BYTES_MAX} are allowed"
-            ));
-        }
+        check_length(&text)?;
         Ok(Script {
             is_read_only: is_without_writes(&text)?,
             text,
@@ -226,6 +221,18 @@ impl Script {
 
     /// None: it needs a greater allowance, and has changed nothing.
     pub(crate) fn run_within(&self, scene: &mut Scene, allowance: &mut Allowance) -> Option<Reply> {
+        scene.begin_step();
+        let outcome = self.run_without_undo(scene, allowance);
+        scene.end_step(matches!(outcome, Some(Ok(_))) || planted!(FailedScriptKept));
+        Some(outcome?.unwrap_or_else(Reply::Error))
+    }
+
+    /// As [`Script::run_within`], but the caller has to take back its writes unless it succeeds.
+    pub(crate) fn run_without_undo(
+        &self,
+        scene: &mut Scene,
+        allowance: &mut Allowance,
+    ) -> Option<Result<Reply, Refusal>> {
         let task = Task {
             text: &self.text,
             function: self.function.as_ref(),
@@ -234,15 +241,26 @@ impl Script {
             user: self.user.as_ref(),
             listings: self.listings.as_ref(),
         };
-        scene.begin_step();
         scene.set_read_only(self.is_read_only);
         let outcome = match with_engine(|engine| engine.run(&task, scene, allowance)) {
             Ok(outcome) => outcome,
             Err(why) => Some(Err(why.into())),
         };
         scene.set_read_only(false);
-        scene.end_step(matches!(outcome, Some(Ok(_))) || planted!(FailedScriptKept));
-        Some(outcome?.unwrap_or_else(Reply::Error))
+        outcome
+    }
+}
+
+/// Checks a script's text against [`SCRIPT_BYTES_MAX`].
+///
+/// # Errors
+/// The text is longer.
+pub fn check_length(text: &[u8]) -> Result<(), String> {
+    match text.len() {
+        ..=SCRIPT_BYTES_MAX => Ok(()),
+        length => Err(format!(
+            "ERR the script has {length} bytes: {SCRIPT_BYTES_MAX} are allowed"
+        )),
     }
 }
 

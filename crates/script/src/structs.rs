@@ -178,11 +178,7 @@ impl<'a> Format<'a> {
                         Kind::Float => (number as f32).to_le_bytes().to_vec(),
                         Kind::Double => number.to_le_bytes().to_vec(),
                         _ => {
-                            let whole = match number < 0.0 {
-                                true => (number as i64).cast_unsigned(),
-                                false => number as u64,
-                            };
-                            let mut bytes = whole.to_le_bytes().to_vec();
+                            let mut bytes = bits_of(number).to_le_bytes().to_vec();
                             bytes.resize(field.size, 0);
                             bytes
                         }
@@ -288,6 +284,17 @@ impl<'a> Format<'a> {
             }
         }
         Ok(position)
+    }
+}
+
+/// The 64 bits of a number's integer part. C leaves them undefined for numbers out of range; these
+/// are the ones that Redis produces on x86-64.
+fn bits_of(number: f64) -> u64 {
+    match number {
+        ..0.0 => (number as i64).cast_unsigned(),
+        0.0..18_446_744_073_709_551_616.0 => number as u64,
+        _ if number.is_nan() => 1 << 63,
+        _ => 0,
     }
 }
 

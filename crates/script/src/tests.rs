@@ -256,6 +256,10 @@ fn whatever_a_script_tries_it_is_stopped() {
             "{endless}: {why}"
         );
     }
+}
+
+#[test]
+fn what_is_too_large_is_refused_by_name() {
     for too_much in [
         ("return ('x'):rep(1e9)", "resulting string too large"),
         ("table.insert({}, -2e9, 1)", "position out of bounds"),
@@ -496,4 +500,93 @@ fn numbers_reach_commands_in_their_shortest_text() {
             Reply::text(text)
         );
     }
+}
+
+/// The expected texts are what Redis 7.4 answers.
+#[test]
+fn json_is_decoded_as_in_redis() {
+    let shown = |json: &str| {
+        let text = "local is_done, value = pcall(cjson.decode, ARGV[1])
+            if not is_done then return (value:gsub('^user_script:1: ', '')) end
+            return type(value) == 'number' and ('%.17g'):format(value) or cjson.encode(value)";
+        script(text, &[json]).answer(NOW_MS, None)
+    };
+    let nested = |depth| format!("{}1{}", "[{\"a\":".repeat(depth), "}]".repeat(depth));
+    assert_eq!(shown(&nested(500)), bulk(&nested(500)));
+    let too_deep = "Found too many nested data structures (1001) at character 3001";
+    assert_eq!(shown(&nested(501)), bulk(too_deep));
+    for (json, expected) in [
+        ("NaN", "nan"),
+        ("-Infinity", "-inf"),
+        ("1e999", "inf"),
+        ("-0", "-0"),
+        ("[+1, 007, 0x1.8p1, 1., -.5]", "[1,7,3,1,-0.5]"),
+        ("\"a\tb\n\"", r#""a\tb\n""#),
+        (r#""\u00e9\ud83d\ude00\u0000\/""#, r#""é😀\u0000\/""#),
+        ("[null, true, {}]\0x", "[null,true,{}]"),
+        ("", "Expected value but found T_END at character 1"),
+        ("[1,]", "Expected value but found T_ARR_END at character 4"),
+        ("1 2", "Expected the end but found T_NUMBER at character 3"),
+        (
+            "-",
+            "Expected value but found invalid number at character 1",
+        ),
+        (
+            r#""\ud83d""#,
+            "Expected value but found invalid unicode escape code at character 2",
+        ),
+        (
+            r#"{"a" 1}"#,
+            "Expected colon but found T_NUMBER at character 6",
+        ),
+    ] {
+        assert_eq!(shown(json), bulk(expected), "{json}");
+    }
+}
+
+#[test]
+fn json_keeps_numbers_bytes_and_long_strings() {
+    for text in [
+        "for i = 1, 1000 do
+            local time = 1760000000 + i / 7919
+            if cjson.decode(('%.17g'):format(time)) ~= time then return time end
+        end
+        return true",
+        r"return cjson.decode(cjson.encode({'caf\233'}))[1] == 'caf\233'",
+        r#"return #cjson.decode('"' .. ('x'):rep(7e6) .. '"') == 7e6"#,
+        // The order of a table's keys depends on the order in which they were set.
+        r#"local t, fields = {}, {}
+        for i = 40, 1, -1 do t['k' .. i], fields[#fields + 1] = i, '"k' .. i .. '":' .. i end
+        local decoded = cjson.decode('{' .. table.concat(fields, ',') .. '}')
+        return cjson.encode(decoded) == cjson.encode(t)"#,
+    ] {
+        assert_eq!(reply(text), Reply::Integer(1), "{text}");
+    }
+}
+
+/// Each expression is true in Redis 7.4.
+#[test]
+fn libraries_treat_unusual_values_as_redis_does() {
+    for expression in [
+        "pcall(redis.log, redis.LOG_DEBUG, 'found', false, nil, {}, 1)",
+        "not pcall(redis.log, {}, 'x')",
+        "redis.sha1hex(false) == redis.sha1hex('')",
+        r#"cjson.encode({[1e15] = 1, a = 2}):find('"1e+15":1', 1, true)"#,
+        "not pcall(cjson.encode, {[1 / 0] = 1, a = 2})",
+        "bit.tobit(2 ^ 53 + 2) == 1",
+        r"struct.pack('B', 2 ^ 64) == '\0'",
+        r"select('#', cmsgpack.unpack_limit('\1\2\3', 0)) == 3",
+        "select('#', (''):gmatch('a')()) == 0",
+    ] {
+        let said = reply(&format!("return ({expression}) and 1"));
+        assert_eq!(said, Reply::Integer(1), "{expression}");
+    }
+}
+
+#[test]
+fn a_search_is_charged_for_what_it_passes() {
+    let text = "local s, at, n = (('x'):rep(99) .. ','):rep(2e4), 0, 0
+        repeat at, n = s:find(',', at + 1, true), n + 1 until not at
+        return n";
+    assert_eq!(reply(text), Reply::Integer(20_001));
 }

@@ -1,7 +1,6 @@
 //! The functions of `string` that Lua's own could not be stopped in: those with patterns, and
 //! `rep`.
 
-use std::cell::Cell;
 use std::rc::Rc;
 
 use memchr::memmem;
@@ -14,6 +13,8 @@ use super::pattern::{Capture, Pattern};
 /// Bytes of a string that these functions make, at most.
 const STRING_BYTES_MAX: usize = 32 * 1024 * 1024;
 
+const TOO_LARGE: &str = "resulting string too large";
+
 /// Adds the functions to the library.
 pub(crate) fn install(lua: &Lua, string: &Table, meter: &Rc<Meter>) -> mlua::Result<()> {
     let of = |meter: &Rc<Meter>| meter.clone();
@@ -23,17 +24,31 @@ pub(crate) fn install(lua: &Lua, string: &Table, meter: &Rc<Meter>) -> mlua::Res
     let match_ =
         lua.create_function(move |lua, args: SearchArgs| search(lua, &own, args, false))?;
     let own = of(meter);
-    let gmatch = lua.create_function(move |lua, args| each_match(lua, &own, args))?;
-    let own = of(meter);
     let gsub = lua.create_function(move |lua, args| substitute(lua, &own, args))?;
     let own = of(meter);
     let rep = lua.create_function(move |lua, args| repeat(lua, &own, args))?;
     string.raw_set("find", find)?;
     string.raw_set("match", match_)?;
-    string.raw_set("gfind", &gmatch)?;
-    string.raw_set("gmatch", gmatch)?;
     string.raw_set("gsub", gsub)?;
     string.raw_set("rep", rep)
+}
+
+/// Adds the functions from which the prelude builds `gmatch`.
+pub(crate) fn add_gmatch_steps(lua: &Lua, host: &Table, meter: &Rc<Meter>) -> mlua::Result<()> {
+    let own = meter.clone();
+    let check = lua.create_function(move |lua, (text, pattern): (LuaString, LuaString)| {
+        parse(lua, &own, &pattern.as_bytes(), false)?;
+        Ok((text, pattern))
+    })?;
+    host.raw_set("check_gmatch", check)?;
+    let own = meter.clone();
+    let next = lua.create_function(move |lua, args| next_match(lua, &own, args))?;
+    host.raw_set("next_match", next)
+}
+
+fn parse(lua: &Lua, meter: &Meter, pattern: &[u8], may_anchor: bool) -> mlua::Result<Pattern> {
+    meter.charge(pattern.len()).map_err(stopped)?;
+    Pattern::parse(pattern, may_anchor).map_err(|why| failure(lua, why))
 }
 
 /// The text, the pattern, where to begin, and whether the pattern is plain text.
@@ -54,17 +69,20 @@ fn search(
         }
         init => usize::try_from(init - 1).unwrap_or(0).min(length),
     };
-    meter.charge(length / 64).map_err(stopped)?;
+    meter.charge(pattern.len() / 64).map_err(stopped)?;
     let is_plain =
         is_plain.unwrap_or(false) || !pattern.iter().any(|it| b"^$*+?.([%-".contains(it));
     if is_find && is_plain {
-        let Some(at) = memmem::find(&text[start..], &pattern) else {
+        let found = memmem::find(&text[start..], &pattern);
+        let passed = found.unwrap_or(length - start);
+        meter.charge(passed / 64).map_err(stopped)?;
+        let Some(at) = found else {
             return Ok(MultiValue::from_iter([Value::Nil]));
         };
         let ends = [start + at + 1, start + at + pattern.len()];
         return Ok(ends.into_iter().map(place).collect());
     }
-    let pattern = Pattern::parse(&pattern, true).map_err(|why| failure(lua, why))?;
+    let pattern = parse(lua, meter, &pattern, true)?;
     for at in start..=length {
         let Some((end, captures)) = pattern.match_at(&text, at, meter).map_err(stopped)? else {
             match pattern.is_anchored {
@@ -97,32 +115,29 @@ fn value_of(lua: &Lua, text: &[u8], capture: Capture) -> mlua::Result<Value> {
     })
 }
 
-fn each_match(
+/// One step of `gmatch`: the offset at which the next step begins, and the captures, if any.
+fn next_match(
     lua: &Lua,
-    meter: &Rc<Meter>,
-    (text, pattern): (LuaString, LuaString),
-) -> mlua::Result<mlua::Function> {
-    let pattern = Pattern::parse(&pattern.as_bytes(), false).map_err(|why| failure(lua, why))?;
-    let (next, meter) = (Cell::new(0), meter.clone());
-    lua.create_function(move |lua, ()| {
-        let text = text.as_bytes();
-        for at in next.get()..=text.len() {
-            if let Some((end, captures)) = pattern.match_at(&text, at, &meter).map_err(stopped)? {
-                next.set(end + usize::from(end == at));
-                let whole = [Capture::Part(at, end)];
-                let captures = match captures.is_empty() {
-                    true => &whole[..],
-                    false => &captures,
-                };
-                let values = captures
-                    .iter()
-                    .map(|capture| value_of(lua, &text, *capture));
-                return values.collect::<mlua::Result<MultiValue>>();
-            }
+    meter: &Meter,
+    (text, pattern, from): (LuaString, LuaString, usize),
+) -> mlua::Result<(usize, MultiValue)> {
+    let text = text.as_bytes();
+    let pattern = parse(lua, meter, &pattern.as_bytes(), false)?;
+    for at in from..=text.len() {
+        if let Some((end, captures)) = pattern.match_at(&text, at, meter).map_err(stopped)? {
+            let whole = [Capture::Part(at, end)];
+            let captures = match captures.is_empty() {
+                true => &whole[..],
+                false => &captures,
+            };
+            let values = captures
+                .iter()
+                .map(|capture| value_of(lua, &text, *capture));
+            let values = values.collect::<mlua::Result<_>>()?;
+            return Ok((end + usize::from(end == at), values));
         }
-        next.set(text.len() + 1);
-        Ok(MultiValue::from_iter([Value::Nil]))
-    })
+    }
+    Ok((text.len() + 1, MultiValue::new()))
 }
 
 /// The text, the pattern, what comes instead, and how often at most.
@@ -148,7 +163,7 @@ fn substitute(
         }
     };
     let text = text.as_bytes();
-    let pattern = Pattern::parse(&pattern.as_bytes(), true).map_err(|why| failure(lua, why))?;
+    let pattern = parse(lua, meter, &pattern.as_bytes(), true)?;
     let times = times.map_or(usize::MAX, |times| usize::try_from(times).unwrap_or(0));
     let (mut result, mut at, mut count) = (Vec::with_capacity(text.len()), 0, 0);
     while count < times {
@@ -160,7 +175,7 @@ fn substitute(
             meter.charge(result.len() / 65_536).map_err(stopped)?;
             meter.fit(result.len()).map_err(stopped)?;
             if result.len() > STRING_BYTES_MAX {
-                return Err(failure(lua, "resulting string too large"));
+                return Err(failure(lua, meter.over_limit(TOO_LARGE)));
             }
         }
         if end > at {
@@ -252,6 +267,6 @@ fn repeat(lua: &Lua, meter: &Meter, (text, times): (LuaString, i64)) -> mlua::Re
             meter.fit(length).map_err(stopped)?;
             lua.create_string(text.repeat(times))
         }
-        _ => Err(failure(lua, "resulting string too large")),
+        _ => Err(failure(lua, meter.over_limit(TOO_LARGE))),
     }
 }

@@ -1,9 +1,17 @@
 //! `MULTI` to `EXEC`: commands that are carried out as one step.
+//!
+//! **Invariants**
+//!
+//! 1. A command that fails as it would in Redis fails alone, and the others take effect.
+//! 2. A command that exceeds a limit of this database ([`Scene::over_limit`]) aborts the whole
+//!    transaction, even if a script catches the error. In Redis it would have succeeded, so
+//!    applications do not expect a part of their transaction to be missing.
+//! 3. The commands of a [series](Transaction::series) are independent: each fails alone.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::Scene;
+use mds_commands::{Refusal, Scene};
 use mds_protocol::strings::Reply;
 use mds_types::{FeatureLevel, Hlc, NodeId, Version, planted};
 
@@ -17,6 +25,8 @@ const STEPS_MAX: usize = 1_000_000;
 
 /// Commands of a transaction, at most.
 pub const COMMANDS_MAX: usize = 10_000;
+
+const STOPPED: &str = "ERR the transaction was stopped, and wrote nothing";
 
 /// What a transaction is called among the words of commands.
 const NAME: &str = "mds.exec";
@@ -79,6 +89,16 @@ impl Watched {
             None => version.map_or(Watched::Absent, Watched::Version),
         })
     }
+}
+
+/// Why the commands of a transaction are taken back.
+enum Abort {
+    /// A script needs a greater allowance.
+    Allowance,
+    /// A script has failed whose writes cannot be taken back separately.
+    ScriptFailed,
+    /// A limit was exceeded; the client gets this error.
+    Limit(Refusal),
 }
 
 /// Several commands.
@@ -174,48 +194,74 @@ impl Transaction {
         if !self.watched.iter().all(is_as_watched) {
             return Some(Reply::NilArray);
         }
-        scene.begin_step();
-        let outcome = self.run_all(scene, allowance);
-        scene.end_step(matches!(outcome, Ok(Some(_))));
+        let mut attempt = |undoes_each| {
+            scene.begin_step();
+            let outcome = self.run_all(scene, allowance, undoes_each);
+            scene.end_step(outcome.is_ok());
+            outcome
+        };
+        // To undo one script, the scene copies each collection that it changes. For many scripts
+        // on one collection that is quadratic, so it is done only once a script has failed.
+        let outcome = match attempt(self.is_series) {
+            Err(Abort::ScriptFailed) => attempt(true),
+            outcome => outcome,
+        };
         match outcome {
-            Ok(replies) => replies.map(Reply::Array),
-            Err(why) => Some(Reply::Error(why.into())),
+            Ok(replies) => Some(Reply::Array(replies)),
+            Err(Abort::Limit(why)) => Some(Reply::Error(why)),
+            Err(Abort::Allowance | Abort::ScriptFailed) => None,
         }
     }
 
-    /// One that fails leaves the others.
+    /// Runs the commands in order. `undoes_each`: a script that fails is taken back alone.
     fn run_all(
         &self,
         scene: &mut Scene,
         allowance: &mut Allowance,
-    ) -> Result<Option<Vec<Reply>>, &'static str> {
+        undoes_each: bool,
+    ) -> Result<Vec<Reply>, Abort> {
         let (mut steps, mut bytes) = (0, 0);
         let mut replies = Vec::with_capacity(self.commands.len());
-        for command in &self.commands {
+        // Other requests may have run on this scene before.
+        scene.take_exceeded_limit();
+        for (number, command) in (1..).zip(&self.commands) {
             steps += scene.steps_of(command);
             if steps > STEPS_MAX {
-                return Err("ERR the transaction was stopped, and wrote nothing: it is too long");
+                return Err(Abort::Limit(format!("{STOPPED}: it is too long").into()));
             }
             let may_wait = self.is_series && !replies.is_empty();
             if may_wait {
                 *allowance = Allowance::BRIEF;
             }
             let reply = match Command::parse(command) {
+                Some(Ok(Command::Script(script))) if !undoes_each => {
+                    let outcome = script.run_without_undo(scene, allowance);
+                    outcome.ok_or(Abort::Allowance)?.ok()
+                }
                 Some(Ok(parsed)) => match parsed.run_within(command, scene, allowance) {
-                    Some(reply) => reply,
                     None if may_wait => break,
-                    None => return Ok(None),
+                    None => return Err(Abort::Allowance),
+                    reply => reply,
                 },
-                Some(Err(why)) => Reply::Error(why.into()),
-                None => Reply::Error("ERR a command that no transaction takes".into()),
+                Some(Err(why)) => Some(Reply::Error(why.into())),
+                None => Some(Reply::Error(
+                    "ERR a command that no transaction takes".into(),
+                )),
             };
+            if let Some(why) = scene.take_exceeded_limit().filter(|_| !self.is_series) {
+                let why = why.strip_prefix("ERR ").unwrap_or(&why);
+                let why = format!("{STOPPED}: command {number} exceeds a limit: {why}");
+                return Err(Abort::Limit(why.into()));
+            }
+            let reply = reply.ok_or(Abort::ScriptFailed)?;
             bytes += bytes_of(&reply);
             if bytes > REPLY_BYTES_MAX {
-                return Err("ERR the transaction wrote nothing: its replies are too long");
+                let why = "ERR the transaction wrote nothing: its replies are too long";
+                return Err(Abort::Limit(why.into()));
             }
             replies.push(reply);
         }
-        Ok(Some(replies))
+        Ok(replies)
     }
 }
 

@@ -4,7 +4,10 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use mds_protocol::strings::{Reply, parse_double};
-use mlua::{Lua, Table, Value};
+use mlua::{Lua, LuaString, Table, Value};
+
+use super::failure::stopped;
+use super::meter::Meter;
 
 /// Lists within lists that a script may return.
 pub const REPLY_DEPTH_MAX: usize = 8;
@@ -16,7 +19,17 @@ pub const REPLY_ITEMS_MAX: usize = 100_000;
 pub const REPLY_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// What a command answers, for the script, as RESP 2 has it or RESP 3.
-pub(crate) fn to_lua(lua: &Lua, reply: Reply, is_resp3: bool) -> mlua::Result<Value> {
+pub(crate) fn to_lua(
+    lua: &Lua,
+    meter: &Meter,
+    reply: Reply,
+    is_resp3: bool,
+) -> mlua::Result<Value> {
+    let bytes = match &reply {
+        Reply::Bulk(bytes) => bytes.len(),
+        _ => 0,
+    };
+    meter.charge_value(bytes).map_err(stopped)?;
     let named = |name, value: Value| lua.create_table_from([(name, value)]).map(Value::Table);
     let status = |text: &[u8]| named("ok", Value::String(lua.create_string(text)?));
     let in_twos = |pairs: Vec<(Reply, Reply)>| -> Vec<Reply> {
@@ -28,7 +41,7 @@ pub(crate) fn to_lua(lua: &Lua, reply: Reply, is_resp3: bool) -> mlua::Result<Va
     let list = |replies: Vec<Reply>| -> mlua::Result<Value> {
         let table = lua.create_table_with_capacity(replies.len(), 0)?;
         for (index, reply) in (1..).zip(replies) {
-            table.raw_set(index, to_lua(lua, reply, is_resp3)?)?;
+            table.raw_set(index, to_lua(lua, meter, reply, is_resp3)?)?;
         }
         Ok(Value::Table(table))
     };
@@ -42,14 +55,17 @@ pub(crate) fn to_lua(lua: &Lua, reply: Reply, is_resp3: bool) -> mlua::Result<Va
         Reply::Map(pairs) | Reply::ByKey(pairs) if is_resp3 => {
             let map = lua.create_table()?;
             for (name, value) in pairs {
-                map.raw_set(to_lua(lua, name, true)?, to_lua(lua, value, true)?)?;
+                map.raw_set(
+                    to_lua(lua, meter, name, true)?,
+                    to_lua(lua, meter, value, true)?,
+                )?;
             }
             named("map", Value::Table(map))?
         }
         Reply::Set(members) if is_resp3 => {
             let set = lua.create_table()?;
             for member in members {
-                set.raw_set(to_lua(lua, member, true)?, true)?;
+                set.raw_set(to_lua(lua, meter, member, true)?, true)?;
             }
             named("set", Value::Table(set))?
         }
@@ -88,8 +104,39 @@ pub(crate) fn on_one_line(text: &[u8]) -> Cow<'static, str> {
         .into()
 }
 
+/// Why what a script returns cannot become a reply.
+pub(crate) enum Unfit {
+    /// It exceeds a limit on replies.
+    Limit(&'static str),
+    /// Reading it has failed, or the script was stopped meanwhile.
+    Lua(mlua::Error),
+}
+
+impl From<mlua::Error> for Unfit {
+    fn from(error: mlua::Error) -> Unfit {
+        Unfit::Lua(error)
+    }
+}
+
+/// The string in a field of a table, if it holds one.
+fn string_at(table: &Table, name: &str) -> mlua::Result<Option<LuaString>> {
+    Ok(match table.raw_get(name)? {
+        Value::String(text) => Some(text),
+        _ => None,
+    })
+}
+
+/// The table in a field of a table, if it holds one.
+fn table_at(table: &Table, name: &str) -> mlua::Result<Option<Table>> {
+    Ok(match table.raw_get(name)? {
+        Value::Table(inner) => Some(inner),
+        _ => None,
+    })
+}
+
 /// What is left for the reply that is being made.
-pub(crate) struct Room {
+pub(crate) struct Room<'a> {
+    pub(crate) meter: &'a Meter,
     pub(crate) items: usize,
     pub(crate) bytes: usize,
     /// The script has asked for RESP 3: `false` is not nil then.
@@ -98,16 +145,19 @@ pub(crate) struct Room {
     pub(crate) has_all_types: bool,
 }
 
-impl Room {
+impl Room<'_> {
     /// What a script returns, for the client.
     ///
     /// # Errors
-    /// It is too large, or lists hold each other.
-    pub(crate) fn reply_of(&mut self, value: &Value, depth: usize) -> Result<Reply, &'static str> {
+    /// It is too large, lists hold each other, or a part of it cannot be read.
+    pub(crate) fn reply_of(&mut self, value: &Value, depth: usize) -> Result<Reply, Unfit> {
         let Some(items) = self.items.checked_sub(1) else {
-            return Err("ERR the reply of the script has too many items");
+            return Err(Unfit::Limit(
+                "ERR the reply of the script has too many items",
+            ));
         };
         self.items = items;
+        self.meter.charge_value(0).map_err(stopped)?;
         Ok(match value {
             Value::Integer(number) => Reply::Integer(*number),
             Value::Number(number) => Reply::Integer(truncated(*number)),
@@ -119,35 +169,30 @@ impl Room {
         })
     }
 
-    fn bytes_of(&mut self, text: &[u8]) -> Result<Bytes, &'static str> {
+    fn bytes_of(&mut self, text: &[u8]) -> Result<Bytes, Unfit> {
         let Some(bytes) = self.bytes.checked_sub(text.len()) else {
-            return Err("ERR the reply of the script is too long");
+            return Err(Unfit::Limit("ERR the reply of the script is too long"));
         };
         self.bytes = bytes;
         Ok(Bytes::copy_from_slice(text))
     }
 
-    fn list_of(&mut self, table: &Table, depth: usize) -> Result<Reply, &'static str> {
-        let named = |name| match table.raw_get(name) {
-            Ok(Value::String(text)) => Some(text),
-            _ => None,
-        };
-        if let Some(text) = named("err") {
+    fn list_of(&mut self, table: &Table, depth: usize) -> Result<Reply, Unfit> {
+        if let Some(text) = string_at(table, "err")? {
             return Ok(Reply::Error(on_one_line(&self.bytes_of(&text.as_bytes())?)));
         }
-        if let Some(text) = named("ok") {
+        if let Some(text) = string_at(table, "ok")? {
             return Ok(match &*text.as_bytes() {
                 b"OK" => Reply::Ok,
                 other => Reply::line(&self.bytes_of(other)?),
             });
         }
-        match table.raw_get("double") {
-            Ok(Value::Number(number)) => return Ok(Reply::double(number)),
-            Ok(Value::Integer(number)) => return Ok(Reply::double(number as f64)),
+        match table.raw_get("double")? {
+            Value::Number(number) => return Ok(Reply::double(number)),
+            Value::Integer(number) => return Ok(Reply::double(number as f64)),
             _ => {}
         }
-        let inner = |name| table.raw_get::<Option<Table>>(name).ok().flatten();
-        if let Some(text) = named("big_number") {
+        if let Some(text) = string_at(table, "big_number")? {
             let text = self.bytes_of(&text.as_bytes())?;
             return Ok(if self.has_all_types {
                 Reply::big_number(&text)
@@ -155,9 +200,9 @@ impl Room {
                 Reply::Bulk(text)
             });
         }
-        if let Some(verbatim) = inner("verbatim_string")
-            && let Ok(Value::String(format)) = verbatim.raw_get("format")
-            && let Ok(Value::String(text)) = verbatim.raw_get("string")
+        if let Some(verbatim) = table_at(table, "verbatim_string")?
+            && let Some(format) = string_at(&verbatim, "format")?
+            && let Some(text) = string_at(&verbatim, "string")?
         {
             let format = std::array::from_fn(|at| *format.as_bytes().get(at).unwrap_or(&b' '));
             let text = self.bytes_of(&text.as_bytes())?;
@@ -168,24 +213,28 @@ impl Room {
             });
         }
         if depth >= REPLY_DEPTH_MAX {
-            return Err("ERR the reply of the script has too many lists within lists");
+            return Err(Unfit::Limit(
+                "ERR the reply of the script has too many lists within lists",
+            ));
         }
-        if let Some(map) = inner("map") {
+        if let Some(map) = table_at(table, "map")? {
             let mut reply = |value| self.reply_of(&value, depth + 1);
-            let pairs = map.pairs().flatten();
-            let pairs = pairs.map(|(name, value)| Ok((reply(name)?, reply(value)?)));
+            let pairs = map.pairs().map(|pair| {
+                let (name, value) = pair?;
+                Ok((reply(name)?, reply(value)?))
+            });
             return pairs.collect::<Result<_, _>>().map(Reply::Map);
         }
-        if let Some(set) = inner("set") {
-            let members = set.pairs::<Value, Value>().flatten();
-            let members = members.map(|(member, _)| self.reply_of(&member, depth + 1));
+        if let Some(set) = table_at(table, "set")? {
+            let members = set.pairs::<Value, Value>();
+            let members = members.map(|pair| self.reply_of(&pair?.0, depth + 1));
             return members.collect::<Result<_, _>>().map(Reply::Set);
         }
         let mut replies = Vec::new();
         for index in 1.. {
-            match table.raw_get(index) {
-                Ok(Value::Nil) | Err(_) => break,
-                Ok(value) => replies.push(self.reply_of(&value, depth + 1)?),
+            match table.raw_get(index)? {
+                Value::Nil => break,
+                value => replies.push(self.reply_of(&value, depth + 1)?),
             }
         }
         Ok(Reply::Array(replies))

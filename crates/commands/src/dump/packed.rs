@@ -44,7 +44,8 @@ fn is_count(said: u16, elements: &[Bytes]) -> bool {
     said == u16::MAX || usize::from(said) == elements.len()
 }
 
-/// How many bytes say at the end of an element that it has so many.
+/// How many bytes Redis 5 to 7 use for the length at the end of an element. At 2^14 - 1, 2^21 - 1
+/// and 2^28 - 1 that is one more than the length needs; Valkey 9.1 and Redis 8.8 leave it out.
 fn bytes_behind(length: usize) -> usize {
     match length {
         0..128 => 1,
@@ -53,6 +54,26 @@ fn bytes_behind(length: usize) -> usize {
         2_097_151..268_435_455 => 4,
         _ => 5,
     }
+}
+
+/// The length at the end of an element, in so many bytes. Each has seven bits, the highest first;
+/// all but the first have their top bit set.
+fn length_behind(length: usize, bytes: usize) -> impl Iterator<Item = u8> {
+    (0..bytes).map(move |place| {
+        let bits = (length >> (7 * (bytes - 1 - place)) & 0x7f) as u8;
+        if place == 0 { bits } else { bits | 0x80 }
+    })
+}
+
+/// Checks and skips the length at the end of an element, in either form. The longer form begins
+/// with a zero, which the shorter one never does.
+fn skip_length_behind(rest: &mut Bytes, length: usize) -> Option<()> {
+    let bytes = match rest.first()? {
+        0 => bytes_behind(length),
+        _ => length.ilog2() as usize / 7 + 1,
+    };
+    let found = take(rest, bytes)?;
+    length_behind(length, bytes).eq(found).then_some(())
 }
 
 fn read_listpack(mut rest: Bytes) -> Option<Vec<Bytes>> {
@@ -90,7 +111,7 @@ fn read_listpack(mut rest: Bytes) -> Option<Vec<Bytes>> {
             _ => return None,
         };
         let length = before - rest.len();
-        take(&mut rest, bytes_behind(length))?;
+        skip_length_behind(&mut rest, length)?;
         elements.push(element);
     }
 }
@@ -182,12 +203,9 @@ impl Listpack {
         self.bytes.extend_from_slice(head);
         self.bytes.extend_from_slice(content);
         let length = head.len() + content.len();
-        // Seven bits in a byte, the highest first; all but the first byte have the highest bit set.
-        let last = bytes_behind(length) - 1;
-        for place in 0..=last {
-            let bits = (length >> (7 * (last - place)) & 0x7f) as u8;
-            self.bytes.push(if place == 0 { bits } else { bits | 0x80 });
-        }
+        // The form of the version that a dump names. No form is read by all servers.
+        self.bytes
+            .extend(length_behind(length, bytes_behind(length)));
         self.elements += 1;
     }
 
@@ -207,6 +225,48 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    /// A listpack of a long string with these bytes behind it, and of `c`.
+    fn with_length_behind(string: &[u8], behind: &[u8]) -> Bytes {
+        let length = (string.len() as u32).to_le_bytes();
+        let rest = [
+            b"\x02\x00\xf0",
+            &length[..],
+            string,
+            behind,
+            b"\x81c\x02\xff",
+        ]
+        .concat();
+        let all = (rest.len() as u32 + 4).to_le_bytes();
+        [&all[..], &rest].concat().into()
+    }
+
+    #[test]
+    fn the_length_behind_an_element_is_checked_and_read_in_both_forms() {
+        for (length, old, new) in [
+            (16_382, &b"\x7f\xfe"[..], &b"\x7f\xfe"[..]),
+            (16_383, b"\x00\xff\xff", b"\x7f\xff"),
+            (16_384, b"\x01\x80\x80", b"\x01\x80\x80"),
+            (2_097_150, b"\x7f\xff\xfe", b"\x7f\xff\xfe"),
+            (2_097_151, b"\x00\xff\xff\xff", b"\x7f\xff\xff"),
+            (2_097_152, b"\x01\x80\x80\x80", b"\x01\x80\x80\x80"),
+        ] {
+            let string = vec![b'x'; length - 5];
+            for behind in [old, new] {
+                let read = listpack(&with_length_behind(&string, behind)).unwrap();
+                assert!(read == [&string[..], b"c"], "{length}");
+                for place in 0..behind.len() {
+                    let mut wrong = behind.to_vec();
+                    wrong[place] ^= 2;
+                    assert!(listpack(&with_length_behind(&string, &wrong)).is_err());
+                }
+            }
+            let mut written = Listpack::new();
+            written.string(&string);
+            written.string(b"c");
+            assert!(written.finish() == with_length_behind(&string, old));
+        }
+    }
 
     proptest! {
         #[test]

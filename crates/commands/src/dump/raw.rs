@@ -19,6 +19,8 @@ use crate::Refusal;
 
 pub(crate) const BAD_DATA: &str = "ERR Bad data format";
 
+pub(crate) const TOO_LONG: &str = "ERR the value would be longer than the limit";
+
 /// What is written.
 #[derive(Default)]
 pub(crate) struct Writer(Vec<u8>);
@@ -132,7 +134,7 @@ impl Reader {
                 let length = bytes_of(self.length()?)?;
                 let packed = self.take(packed_length)?;
                 let room = self.room.checked_sub(length);
-                self.room = room.ok_or("ERR the value would be longer than the limit")?;
+                self.room = room.ok_or(TOO_LONG)?;
                 return Ok(expanded(&packed, length).ok_or(BAD_DATA)?.into());
             }
             Err(_) => return Err(BAD_DATA.into()),

@@ -7,6 +7,9 @@ use bytes::Bytes;
 use super::Reply;
 use super::words::{SYNTAX_ERROR, Words};
 
+pub(super) const NO_MEMORY: &str =
+    "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len";
+
 /// `LCS`, which reads two keys.
 #[derive(Clone, Debug)]
 pub struct LcsCommand {
@@ -76,9 +79,7 @@ impl LcsCommand {
     /// lengths: four bytes for each pair of theirs, and `memory_bytes_max` at most.
     pub fn apply(&self, memory_bytes_max: usize, first: &[u8], second: &[u8]) -> Reply {
         let Some(lengths) = Lengths::of(first, second, memory_bytes_max) else {
-            let why = "ERR Insufficient memory, transient memory for LCS exceeds \
-                       proto-max-bulk-len";
-            return Reply::Error(why.into());
+            return Reply::Error(NO_MEMORY.into());
         };
         let length = Reply::length(lengths.at(first.len(), second.len()) as usize);
         if self.is_length_wanted {

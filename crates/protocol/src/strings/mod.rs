@@ -320,6 +320,11 @@ impl Context {
     }
 }
 
+/// Whether an error from applying a command means that `bytes_max` was too small for it.
+pub fn is_over_limit(error: &str) -> bool {
+    [TOO_LONG, bits::INVALID_OFFSET, lcs::NO_MEMORY].contains(&error)
+}
+
 /// The bytes that are there; none if nothing is.
 fn bytes_of(current: Option<&Value>) -> &[u8] {
     current.map_or(&[], |value| &value.bytes)

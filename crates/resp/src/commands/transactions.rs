@@ -211,6 +211,14 @@ fn put_into(
 ) -> Result<(), Cow<'static, str>> {
     let space = call.conn.space;
     let refusal = |name| Err(format!("ERR {name} cannot be part of a transaction").into());
+    // Other mistakes in a script fail that command only, as in Redis. A limit fails them all.
+    match name {
+        "EVAL" | "EVAL_RO" => mds_script::check_length(&call.command.share(1))?,
+        "SCRIPT" if call.is(1, "LOAD") && call.len() == 3 => {
+            mds_script::check_length(&call.command.share(2))?;
+        }
+        _ => {}
+    }
     match name {
         "EVAL" | "EVALSHA" | "EVAL_RO" | "EVALSHA_RO" => {
             return queue.put_script(space, scripts::script_of(call));

@@ -143,3 +143,22 @@ fn commands_that_are_too_much_together_are_done_in_parts() {
         ":1 :1 *1 $1 a $1 1"
     );
 }
+
+#[test]
+fn a_limit_aborts_the_whole_transaction() {
+    let long = "x".repeat(mds_script::SCRIPT_BYTES_MAX + 1);
+    for (command, error) in [
+        (vec!["eval", &long, "0"], "-EXECABORT"),
+        (vec!["script", "load", &long], "-EXECABORT"),
+        (vec!["setrange", "l", "20000000", "x"], "command 2 exceeds"),
+    ] {
+        let mut client = Client::single();
+        client.pipeline("multi;incr k");
+        let words = command
+            .iter()
+            .map(|it| format!("${}\r\n{it}\r\n", it.len()));
+        client.send(format!("*{}\r\n{}", command.len(), String::from_iter(words)).as_bytes());
+        let said = heard(&mut client, "incr k;exec;exists k");
+        assert!(said.contains(error) && said.ends_with(":0"), "{said}");
+    }
+}

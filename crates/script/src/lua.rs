@@ -1,0 +1,22 @@
+//! The Rust side of the changes that `build.rs` makes to Lua.
+
+use std::ffi::c_uint;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Lua collects all garbage whenever its heap has grown by this much.
+pub(crate) const GARBAGE_BYTES_MAX: usize =
+    match usize::from_str_radix(env!("LUA_GARBAGE_BYTES_MAX"), 10) {
+        Ok(bytes) => bytes,
+        Err(_) => panic!("build.rs sets a number"),
+    };
+
+/// The hash under which Lua interns a long string.
+///
+/// # Safety
+/// `bytes` points to `length` readable bytes.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn mds_lua_hash(bytes: *const u8, length: usize) -> c_uint {
+    // SAFETY: as the caller promises.
+    xxh3_64(unsafe { std::slice::from_raw_parts(bytes, length) }) as c_uint
+}
