@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::history::{Ending, Group, Operation, Port, Request};
 use super::reply::Reply;
 use super::search::OPERATIONS_MAX;
-use super::workload::{PIPELINE_MAX, Workload, draw_group, read_all};
+use super::workload::{Duel, PIPELINE_MAX, Workload, draw_group, read_all};
 use crate::env::Env;
 use crate::event::Event;
 use crate::faults::{MILLISECOND_NS, SECOND_NS};
@@ -102,6 +102,7 @@ pub(crate) struct RedisClients {
     nodes: usize,
     clients: Vec<Client>,
     pub(super) groups: Vec<Group>,
+    pub(super) duel: Option<Duel>,
     /// When the newest group begins.
     begins_ns: u64,
     connections: u64,
@@ -117,6 +118,7 @@ impl RedisClients {
             nodes,
             clients: (0..CLIENTS).map(|_| Client::default()).collect(),
             groups: Vec::new(),
+            duel: None,
             begins_ns: 0,
             connections: 0,
             values: 0,
@@ -183,7 +185,7 @@ impl RedisClients {
         }
         let is_full = |group: &Group| group.operations.len() >= GROUP_OPERATIONS;
         if self.groups.last().is_none_or(is_full) {
-            let group = draw_group(&mut self.random, self.groups.len());
+            let group = draw_group(&mut self.random, self.groups.len(), self.duel);
             self.groups.push(group);
             self.begins_ns = env.now_ns + self.random.below(PAUSE_NS_MAX);
         }
@@ -196,7 +198,10 @@ impl RedisClients {
             group: &self.groups[group],
             values: &mut self.values,
         };
-        let pipeline = workload.pipeline();
+        let pipeline = match self.duel {
+            Some(_) if !group.is_multiple_of(3) => workload.duel(client % 2),
+            _ => workload.pipeline(),
+        };
         self.send(client, group, pipeline, env);
     }
 
@@ -213,7 +218,10 @@ impl RedisClients {
         let connection = Connection {
             id: self.connections,
             client: index,
-            node: self.random.index(self.nodes),
+            node: match self.duel {
+                Some(duel) if self.unread.is_none() => duel.nodes[index % 2],
+                _ => self.random.index(self.nodes),
+            },
             port: self.groups[group].port,
             latency_ns: self.random.between(20_000, 200_000),
         };

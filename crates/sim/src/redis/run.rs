@@ -1,5 +1,7 @@
 //! The phases of a run with Redis clients, after the cluster is formed.
 
+use bytes::Bytes;
+use mds_protocol::database::key_in;
 use mds_types::FeatureLevel;
 use mds_types::limits::CLOCK_SKEW_US_MAX;
 
@@ -7,6 +9,7 @@ use super::history::{Ending, Group, Operation, Port, Request};
 use super::model::Rules;
 use super::reply::Reply;
 use super::search::{Verdict, check};
+use super::workload::{DUEL_TAG, Duel, draw_port};
 use crate::clock::wall_error_us_max;
 use crate::env::Env;
 use crate::faults::{Action, SECOND_NS, Schedule, Traffic};
@@ -26,7 +29,7 @@ const LEVEL_NS_MAX: u64 = 30 * SECOND_NS;
 const READ_NS_MAX: u64 = 120 * SECOND_NS;
 
 /// The link between two nodes is down throughout one run in this many.
-const LINK_DOWN_ONE_IN: u64 = 3;
+const DUEL_ONE_IN: u64 = 3;
 
 /// One clock is wrong by an hour throughout one run in this many.
 const WRONG_CLOCK_ONE_IN: u64 = 6;
@@ -38,13 +41,31 @@ pub(crate) fn draw_nodes(random: &Random) -> usize {
     [3, 3, 4, 4, 5][random.part("nodes", 0).index(5)]
 }
 
+/// Chooses a slot's first replica, and a node that is no replica of it if there is one.
+fn draw_duel(world: &World, random: &mut Random) -> Option<Duel> {
+    let port = draw_port(random);
+    let key = match port {
+        Port::Cluster => Bytes::from_static(DUEL_TAG.as_bytes()),
+        Port::Single => key_in(0, DUEL_TAG.as_bytes()),
+    };
+    let replicas = world.processes().next()?.holders(&key);
+    let place = |node: &usize| {
+        let id = world.machines[*node].node_id();
+        let place = replicas.iter().position(|replica| Some(*replica) == id);
+        place.unwrap_or(usize::MAX)
+    };
+    let all = 0..world.founders;
+    let nodes = [all.clone().min_by_key(place)?, all.max_by_key(place)?];
+    Some(Duel { port, nodes })
+}
+
 /// Faults that last as long as the clients work.
-fn draw_lasting_faults(random: &mut Random, nodes: usize, for_ns: u64) -> Schedule {
-    let mut schedule = Schedule::new();
-    if random.below(LINK_DOWN_ONE_IN) == 0 {
-        // Both nodes then propose for the same keys.
-        let one = random.index(nodes);
-        let other = (one + 1 + random.index(nodes - 1)) % nodes;
+fn draw_lasting_faults(world: &mut World, random: &mut Random, for_ns: u64) -> Schedule {
+    let (mut schedule, nodes) = (Schedule::new(), world.founders);
+    if random.below(DUEL_ONE_IN) == 0 {
+        world.redis.duel = draw_duel(world, random);
+    }
+    if let Some([one, other]) = world.redis.duel.map(|duel| duel.nodes) {
         let cut = Action::Cut {
             name: "bridge left",
             traffic: Traffic::Everything,
@@ -74,8 +95,8 @@ pub(crate) fn suffer(world: &mut World, random: &Random, settings: &Settings, ri
     let mut drawn = draw_faults(world, random, settings, rings);
     // Keys are linearizable only while R and W are majorities.
     drawn.retain(|(_, action)| !matches!(action, Action::Ring(act) if act.ends_majorities()));
-    let (mut lasting, nodes) = (random.part("lasting faults", 0), world.founders);
-    drawn.extend(draw_lasting_faults(&mut lasting, nodes, settings.faults_ns));
+    let mut lasting = random.part("lasting faults", 0);
+    drawn.extend(draw_lasting_faults(world, &mut lasting, settings.faults_ns));
     plan_faults(world, drawn, settings);
     world.redis.start(&mut world.env);
     world.run(world.env.now_ns + settings.faults_ns, |_| false);

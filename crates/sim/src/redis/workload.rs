@@ -18,11 +18,33 @@ const FIELDS: u64 = 10;
 /// Times to live, milliseconds: one that ends within a run, and one that never does.
 const TTLS_MS: [u64; 2] = [600, 600_000];
 
-pub(super) fn draw_group(random: &mut Random, number: usize) -> Group {
-    let shape = SHAPES[random.index(SHAPES.len())].chars();
-    let keys: Vec<String> = shape.map(|kind| format!("{{{number}}}{kind}")).collect();
+/// Two nodes that cannot reach each other, so that their clients' commands on one slot go to
+/// different proposers.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Duel {
+    pub(super) port: Port,
+    /// The first replica of the slot, and the other node.
+    pub(super) nodes: [usize; 2],
+}
+
+/// The hash tag of all keys in a duel.
+pub(super) const DUEL_TAG: &str = "{duel}";
+
+pub(super) fn draw_port(random: &mut Random) -> Port {
+    [Port::Cluster, Port::Single][random.index(2)]
+}
+
+pub(super) fn draw_group(random: &mut Random, number: usize, duel: Option<Duel>) -> Group {
+    let (port, prefix) = match duel {
+        Some(duel) => (duel.port, format!("{DUEL_TAG}{number}")),
+        None => (draw_port(random), format!("{{{number}}}")),
+    };
+    // The keys sort in the order of the shape, so plain writes race for a proposal's first key.
+    let shape = SHAPES[random.index(SHAPES.len())].chars().enumerate();
+    let key = |(place, kind)| format!("{prefix}.{place}{kind}");
+    let keys: Vec<String> = shape.map(key).collect();
     Group {
-        port: [Port::Cluster, Port::Single][random.index(2)],
+        port,
         expiring: keys.get(random.index(2 * keys.len())).cloned(),
         keys,
         operations: Vec::new(),
@@ -69,6 +91,24 @@ impl Workload<'_> {
             3 | 4 => (0..length).map(|_| self.request()).collect(),
             _ => vec![self.request()],
         }
+    }
+
+    /// The request of one side of a duel: the first replica's clients overwrite a key that the
+    /// other node's clients write in transactions.
+    pub(super) fn duel(&mut self, side: usize) -> Vec<Request> {
+        let (first, others) = self.group.keys.split_at(1);
+        let set = Command(format!("SET {} {}", first[0], self.value()));
+        if side == 0 {
+            return vec![Request::Single(set)];
+        }
+        let append = |key: &String| match key.chars().last() {
+            Some('l' | 'm') => Command(format!("RPUSH {key} {}", self.value())),
+            Some('h') => Command(format!("HSET {key} {} {}", self.field(), self.value())),
+            Some('x') => Command(format!("XADD {key} 1-* f {}", self.value())),
+            _ => Command(format!("APPEND {key} {}", self.value())),
+        };
+        let commands = [set].into_iter().chain(others.iter().map(append));
+        vec![Request::Transaction(commands.collect(), None)]
     }
 
     fn request(&mut self) -> Request {

@@ -6,5 +6,6 @@
 mod determinism;
 mod experiments;
 mod plays;
+mod redis;
 mod regressions;
 mod schedules;

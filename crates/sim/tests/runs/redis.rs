@@ -1,0 +1,25 @@
+//! Runs in which the clients speak RESP.
+
+use mds_sim::batch::{cores, for_each_seed};
+use mds_sim::{Coverage, Settings, run};
+
+#[test]
+fn redis_clients_see_serializable_histories_under_faults() {
+    let (settings, mut coverage) = (Settings::resp(), Coverage::default());
+    let make = |seed| run(seed, &settings);
+    for_each_seed(1..41, cores(), make, |report| {
+        assert_eq!(report.violations, [], "seed {}", report.seed);
+        coverage.add(&report);
+    });
+    assert_eq!(coverage.missing(&settings), [""; 0]);
+    let count = |name| coverage.reached.0.get(name).copied().unwrap_or(0);
+    let decided = count("Cluster port serializable") + count("single port serializable");
+    assert!(count("history undecided") * 50 < decided);
+}
+
+#[test]
+fn a_run_with_redis_clients_follows_from_its_seed() {
+    let hash = |seed| run(seed, &Settings::resp()).trace_hash;
+    assert_eq!(hash(3), hash(3));
+    assert_ne!(hash(3), hash(4));
+}
