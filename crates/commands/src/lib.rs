@@ -14,6 +14,7 @@
 //! - `hash.rs`, `list.rs`, `set.rs`, `sorted_set.rs`, `stream.rs`: a type each, with its form in
 //!   records;
 //! - `events.rs`: what is told of changes; `eviction.rs`: keys that make room;
+//! - `expiry.rs`: deleting expired keys;
 //! - `sort.rs`: what is at other keys, in the order of a collection;
 //! - `geo.rs`: places on earth, as members of sorted sets;
 //! - `dump.rs`: what Redis serializes of each type;
@@ -30,6 +31,7 @@ mod call;
 mod dump;
 mod events;
 mod eviction;
+mod expiry;
 mod fields;
 mod geo;
 pub mod glob;
@@ -58,8 +60,9 @@ use std::borrow::Cow;
 pub use dump::{dump_of_libraries, libraries_of_dump};
 pub use events::{Change, Events};
 pub use eviction::Eviction;
+pub use expiry::Expiry;
 pub use keys::{Wait, type_name};
-pub use pages::{Litter, PAGES_FROM, PageCache, Sizes, Sweep, TreeName, is_in_pages, is_page};
+pub use pages::{Litter, PageCache, Sizes, Sweep, TreeName, is_in_pages, is_page};
 pub use scene::{Found, Published, Scene, Stored};
 pub use show::{Elements, bytes_in_pages, elements};
 pub use sort::check_sorted_slots;

@@ -20,9 +20,9 @@
 //! 2. So no page changes unless the collection's own record does, and a vote that only looks into a
 //!    page need not be on it.
 //! 3. No name is given twice: trees are named after the vote that makes them.
-//! 4. A tree that the record at its owner's key does not name is dead, and stays dead. So an
-//!    expired record that names it goes before the first page does: a clock that is set back would
-//!    find the collection damaged.
+//! 4. A tree that the record at its owner's key does not name is dead, and stays dead. An expired
+//!    record keeps its trees until it is deleted: a clock that is set back would otherwise find the
+//!    collection damaged.
 
 mod litter;
 mod shelf;
@@ -42,7 +42,7 @@ const WHOLE: u8 = 0;
 const PAGED: u8 = 1;
 
 /// What the names of pages begin with, as clients would know them.
-pub const PAGES_FROM: &[u8] = b"\0p{";
+const PAGES_FROM: &[u8] = b"\0p{";
 
 // Bytes of the parts of such a name.
 const TAG_BYTES: usize = 2;
@@ -182,18 +182,35 @@ impl TreeName {
 
     /// Whether this is a record's collection, and it has the tree.
     pub fn is_in(&self, body: &Body) -> bool {
-        let Body::Collection(collection, bytes) = body else {
-            return false;
-        };
-        if *collection == Collection::Page {
-            return false;
-        }
-        let opened = Opened::new(bytes.clone(), Shelf::default());
-        let homes = opened.map_or_else(Vec::new, |opened| opened.homes);
-        homes
-            .iter()
-            .any(|home| home.page(OWNER).starts_with(&self.0))
+        paged_record(body).is_some_and(|record| self.is_named_by(record))
     }
+
+    fn is_named_by(&self, record: &Bytes) -> bool {
+        homes_in(record).any(|home| home.name_of(OWNER).starts_with(&self.0))
+    }
+
+    /// The owner pages of the trees that `old` names and `new` does not.
+    pub fn dropped<'a>(old: &'a Body, new: &'a Body) -> impl Iterator<Item = Bytes> + 'a {
+        let homes = |body| paged_record(body).into_iter().flat_map(homes_in);
+        let is_kept = move |home: &Home| homes(new).any(|kept| kept.name == home.name);
+        let dropped = homes(old).filter(move |home| !is_kept(home));
+        dropped.map(|home| home.page(OWNER))
+    }
+}
+
+/// The bytes of a collection's own record, if the collection lies in pages.
+pub(crate) fn paged_record(body: &Body) -> Option<&Bytes> {
+    match body {
+        Body::Collection(Collection::Page, _) | Body::Value(_) | Body::Tombstone => None,
+        Body::Collection(_, bytes) => (bytes.first() == Some(&PAGED)).then_some(bytes),
+    }
+}
+
+/// The homes that such a record names.
+fn homes_in(record: &Bytes) -> impl Iterator<Item = Home> + use<> {
+    let mut rest = record.slice(1..);
+    let count = rest.try_get_u8().unwrap_or(0);
+    (0..count).map_while(move |_| Home::take(&mut rest))
 }
 
 /// Deletes pages of a tree that no collection names.
@@ -208,18 +225,25 @@ pub struct Sweep {
 }
 
 impl Sweep {
-    /// Does so, unless the tree has another owner by now, or that still has it.
-    pub fn run(&self, scene: &mut Scene) {
-        let owner = scene.page(&self.tree.owner_page());
-        let is_alive = owner
-            .as_ref()
-            .is_some_and(|owner| scene.may_have(owner, |body| self.tree.is_in(body)));
-        if owner == self.owner && !is_alive || planted!(LivingTreeSwept) {
-            owner.iter().for_each(|owner| scene.bury(owner));
-            for page in &self.pages {
-                scene.replace(page, None);
-            }
+    /// Deletes the pages and returns their number. None, with nothing deleted, if the tree has
+    /// another owner by now, or its owner still names it.
+    ///
+    /// The owner is judged as it was found: an earlier command of the same vote may have renamed
+    /// it, which the owner page shows only when the scene is settled.
+    pub fn run(&self, scene: &mut Scene) -> Option<usize> {
+        let is_alive = scene.page(&self.tree.owner_page()).is_some_and(|owner| {
+            let is_named = |record| self.tree.is_named_by(record);
+            self.owner.as_ref() != Some(&owner)
+                || scene.paged_as_found(&owner).is_some_and(is_named)
+        });
+        if is_alive && !planted!(LivingTreeSwept) {
+            return None;
         }
+        let deleted = self
+            .pages
+            .iter()
+            .filter_map(|page| scene.replace(page, None));
+        Some(deleted.count())
     }
 }
 

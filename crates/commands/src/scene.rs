@@ -21,7 +21,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::call::Call;
 use super::events::Teller;
-use super::pages::{Desk, Opened, PageCache, PageName, Shelf, Sizes, is_page};
+use super::pages::{Desk, Opened, PageCache, PageName, Shelf, Sizes, is_page, paged_record};
 use super::value::{Data, Form, Value};
 use super::{Refusal, WRONG_TYPE, strings, table};
 
@@ -72,8 +72,11 @@ struct Cell {
     value: Option<Value>,
     /// The version that was found; none once it has changed.
     version: Option<Version>,
-    /// Something was found whose time is over.
-    is_over: bool,
+    /// When the value that was found expired, if it has.
+    expired_at_ms: Option<u64>,
+    /// The record that was found, if it is that of a paged collection, expired or not. Commands do
+    /// not change this.
+    paged: Option<Bytes>,
     is_changed: bool,
 }
 
@@ -175,7 +178,10 @@ impl Scene {
     pub fn place(&mut self, key: Bytes, found: Option<Found>) {
         let is_alive = |found: &Found| found.expires_at_ms.is_none_or(|at_ms| at_ms > self.now_ms);
         let version = found.as_ref().and_then(|found| found.version);
-        let is_over = found.as_ref().is_some_and(|found| !is_alive(found));
+        let expired = found.as_ref().filter(|found| !is_alive(found));
+        let expired_at_ms = expired.and_then(|found| found.expires_at_ms);
+        let paged = found.as_ref().and_then(|found| paged_record(&found.body));
+        let paged = paged.cloned();
         let found = found.filter(is_alive);
         if is_page(&key) {
             let page = found.as_ref().and_then(|found| match &found.body {
@@ -199,7 +205,8 @@ impl Scene {
         let cell = Cell {
             value,
             version,
-            is_over,
+            expired_at_ms,
+            paged,
             is_changed: false,
         };
         self.cells.insert(key, cell);
@@ -366,6 +373,7 @@ impl Scene {
                 data,
                 expires_at_ms,
             }),
+            paged: self.cells[index].paged.take(),
             is_changed: true,
             ..Cell::default()
         };
@@ -546,16 +554,10 @@ impl Scene {
         }
     }
 
-    /// Whether what is at a key may have pages that a test of its record finds there.
-    pub(crate) fn may_have(&mut self, key: &Bytes, is_in: impl Fn(&Body) -> bool) -> bool {
-        match self.value(key).map(|value| &value.data) {
-            None | Some(Data::String(_)) => false,
-            Some(Data::Closed(collection, bytes)) => {
-                is_in(&Body::Collection(*collection, bytes.clone()))
-            }
-            // A command has looked into it: then nobody knows.
-            Some(_) => true,
-        }
+    /// The record of the paged collection that was at a key before any command ran, expired or not.
+    pub(crate) fn paged_as_found(&mut self, key: &Bytes) -> Option<&Bytes> {
+        let index = self.index_of(key);
+        self.cells[index].paged.as_ref()
     }
 
     /// What is at a key, as it is.
@@ -619,12 +621,16 @@ impl Scene {
         before
     }
 
-    /// Deletes what is at a key and is absent only because its time is over.
-    pub(crate) fn bury(&mut self, key: &Bytes) {
+    /// Deletes the value at a key if it had expired by `by_ms` and no command has written the key.
+    /// Returns whether it did.
+    pub(crate) fn delete_expired(&mut self, key: &Bytes, by_ms: u64) -> bool {
         let index = self.index_of(key);
-        if std::mem::take(&mut self.cells[index].is_over) && self.cells[index].value.is_none() {
+        let cell = &self.cells[index];
+        let is_due = !cell.is_changed && cell.expired_at_ms.is_some_and(|at_ms| at_ms <= by_ms);
+        if is_due {
             self.changed(key);
         }
+        is_due
     }
 
     /// A copy of what is at a key, to be put elsewhere.

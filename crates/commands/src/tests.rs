@@ -595,23 +595,17 @@ fn commands_that_name_their_help_have_it() {
     }
 }
 
-#[test]
-fn an_expired_collection_goes_before_its_pages_do() {
+/// A scene with a paged list at `k` that expires at `NOW_MS + 10`, and a sweep of all its pages.
+fn list_to_sweep(now_ms: u64) -> (Scene, Sweep) {
     let mut bench = Bench::with_small_pages();
     for number in 0..60 {
         bench.run(&split(&format!("RPUSH k element-{number}")));
     }
-    let at_ms = NOW_MS + 10;
-    bench.run(&split(&format!("PEXPIREAT k {at_ms}")));
+    bench.run(&split(&format!("PEXPIREAT k {}", NOW_MS + 10)));
     let pages = bench.keys.keys().filter(|key| is_page(key)).cloned();
     let pages: Vec<Bytes> = pages.collect();
     let (tree, _) = TreeName::of_page(&pages[0]).unwrap();
-    let sweep = Sweep {
-        owner: Some("k".into()),
-        pages: pages[pages.len() - 2..].to_vec(),
-        tree,
-    };
-    let mut scene = Scene::new(at_ms, BYTES_MAX, 7);
+    let mut scene = Scene::new(now_ms, BYTES_MAX, 7);
     for (key, stored) in &bench.keys {
         let found = Found {
             body: stored.body.clone(),
@@ -620,13 +614,40 @@ fn an_expired_collection_goes_before_its_pages_do() {
         };
         scene.place(key.clone(), Some(found));
     }
-    sweep.run(&mut scene);
-    for (key, stored) in scene.into_results() {
-        bench.keep(key, stored);
-    }
-    assert!(!bench.keys.contains_key(&pages[pages.len() - 1]));
-    // The clock is set back.
-    check_on(&mut bench, "LRANGE k 0 -1 -> []\nEXISTS k -> 0");
+    let owner = Some("k".into());
+    (scene, Sweep { tree, owner, pages })
+}
+
+/// A clock that is set back must find the collection whole.
+#[test]
+fn an_expired_collection_keeps_its_pages_until_it_is_deleted() {
+    let (mut scene, sweep) = list_to_sweep(NOW_MS + 10);
+    assert_eq!(sweep.run(&mut scene), None);
+    assert!(!scene.is_changed());
+    scene.place("k".into(), None);
+    assert_eq!(sweep.run(&mut scene), Some(sweep.pages.len()));
+}
+
+#[test]
+fn a_collection_that_is_renamed_in_the_vote_of_a_sweep_keeps_its_pages() {
+    let (mut scene, sweep) = list_to_sweep(NOW_MS);
+    scene.place("other".into(), None);
+    assert_eq!(scene.run(&split("RENAME k other")), Ok(Reply::Ok));
+    assert_eq!(sweep.run(&mut scene), None);
+}
+
+#[test]
+fn a_key_is_deleted_as_expired_only_by_both_clocks_and_if_it_was_not_written() {
+    let deleted = |now_ms, by_ms, command: &str| {
+        let (mut scene, _) = list_to_sweep(NOW_MS + now_ms);
+        scene.run(&split(command)).unwrap();
+        let (keys, by_ms) = (vec!["k".into()], NOW_MS + by_ms);
+        Expiry { keys, by_ms }.run(&mut scene)
+    };
+    assert_eq!(deleted(10, 10, "EXISTS k"), 1);
+    assert_eq!(deleted(9, 10, "EXISTS k"), 0);
+    assert_eq!(deleted(10, 9, "EXISTS k"), 0);
+    assert_eq!(deleted(10, 10, "RPUSH k new"), 0);
 }
 
 #[test]

@@ -19,6 +19,7 @@
 
 mod batch;
 mod flush;
+mod garbage;
 mod hints;
 mod orders;
 mod queries;
@@ -37,6 +38,7 @@ use mds_types::{ClusterId, Epoch, EpochFloors, Hlc, PartitionId, Record};
 
 pub use batch::{EndedVote, Merge, MergeResult, ReplyTo, StoreBatch, StoreDone, Ticket};
 pub use flush::{Flushed, flush};
+pub use garbage::{Candidate, GarbageAnswer, GarbageQuery, Orphans};
 pub use hints::{HINT_BATCH_BYTES_MAX, HINT_SYNC_EVERY_MS};
 pub use orders::{LedgerOrder, ROWS_JOINED_MAX};
 pub use queries::{PAGE_BYTES_MAX, ReadAnswer, ReadQuery, read, read_in_memory};
@@ -45,8 +47,8 @@ pub use queue::StoreQueue;
 /// Dead records removed with a group, at most.
 const REMOVALS_MAX: usize = 1_024;
 
-/// Dead records removed with a group that merges records, at most: whoever sent those has sent more
-/// by then, which waits for the next group.
+/// Dead records removed with a group that merges records, beyond one for each of these: few, as the
+/// next group waits, but tombstones must go at least as fast as they come.
 const REMOVALS_BETWEEN_MERGES_MAX: usize = 128;
 
 /// Between two steps of wiping and collecting, while nothing else comes in, milliseconds: short, so
@@ -201,7 +203,7 @@ impl StoreIo {
         }
         let removals_max = match merges.is_empty() {
             true => REMOVALS_MAX,
-            false => REMOVALS_BETWEEN_MERGES_MAX,
+            false => REMOVALS_BETWEEN_MERGES_MAX + merges.len(),
         };
         Begun {
             rest: group,
@@ -418,6 +420,11 @@ impl StoreIo {
         }
         match result {
             Ok(merged) => {
+                let outcomes = merges.iter().zip(&merged);
+                let applied = outcomes.filter(|(_, merged)| **merged == Merged::Applied);
+                for (((purpose, new), _), old) in applied.zip(self.store.take_replaced()) {
+                    garbage::of_merge(*purpose, old.as_ref(), new, &mut done.candidates);
+                }
                 let (merges, joint_merges) = merges.split_at(tickets.len());
                 let (merged, joint_merged) = merged.split_at(tickets.len());
                 let is_rebuilt = |((purpose, _), merged): &(&(Purpose, Record), &Merged)| {

@@ -165,6 +165,12 @@ impl Clocks {
         }
     }
 
+    /// The time on the slowest clock among this node's and the known ones, microseconds since 1970.
+    pub fn slowest_us(&self, now: Moment) -> u64 {
+        let slowest = self.offsets.first().map(|first| now.at_offset(*first));
+        slowest.map_or(now.wall_us, |slowest| slowest.min(now.wall_us))
+    }
+
     /// Whether this node's clock is wrong now.
     pub fn wrong(&self, now: Moment) -> Option<WrongClock> {
         let own = now.offset_us();

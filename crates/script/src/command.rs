@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use mds_commands::{Eviction, Litter, Scene, Spec, Sweep, find};
+use mds_commands::{Eviction, Expiry, Litter, Scene, Spec, Sweep, find};
 use mds_protocol::strings::{MultiKeyCommand, Reply, StringCommand};
 
 use super::{Allowance, Script, Transaction};
@@ -25,6 +25,8 @@ pub enum Command {
     Litter(Box<Litter>),
     /// Keys make room in a database with a bound: nodes do that by themselves.
     Eviction(Eviction),
+    /// Garbage collection deletes expired keys.
+    Expiry(Expiry),
 }
 
 impl Command {
@@ -61,7 +63,8 @@ impl Command {
             | Command::Script(_)
             | Command::Sweep(_)
             | Command::Litter(_)
-            | Command::Eviction(_) => false,
+            | Command::Eviction(_)
+            | Command::Expiry(_) => false,
             Command::Transaction(transaction) => transaction.is_watching(),
         }
     }
@@ -78,7 +81,8 @@ impl Command {
             | Command::Transaction(_)
             | Command::Sweep(_)
             | Command::Litter(_)
-            | Command::Eviction(_) => true,
+            | Command::Eviction(_)
+            | Command::Expiry(_) => true,
         }
     }
 
@@ -88,9 +92,11 @@ impl Command {
             Command::Script(script) => script.finds_keys(),
             Command::Transaction(transaction) => transaction.finds_keys(),
             Command::Other(words) => may_find_keys(words),
-            Command::Single(_) | Command::Sweep(_) | Command::Litter(_) | Command::Eviction(_) => {
-                false
-            }
+            Command::Single(_)
+            | Command::Sweep(_)
+            | Command::Litter(_)
+            | Command::Eviction(_)
+            | Command::Expiry(_) => false,
         }
     }
 
@@ -125,14 +131,9 @@ impl Command {
             Command::Script(script) => return script.run(scene),
             Command::Transaction(transaction) => return transaction.run(scene),
             Command::Eviction(eviction) => return Reply::length(eviction.run(scene)),
-            Command::Litter(litter) => {
-                litter.run(scene);
-                return Reply::Ok;
-            }
-            Command::Sweep(sweep) => {
-                sweep.run(scene);
-                return Reply::Ok;
-            }
+            Command::Expiry(expiry) => return Reply::length(expiry.run(scene)),
+            Command::Litter(litter) => return Reply::length(litter.run(scene)),
+            Command::Sweep(sweep) => return sweep.run(scene).map_or(Reply::Nil, Reply::length),
         };
         outcome.unwrap_or_else(Reply::Error)
     }

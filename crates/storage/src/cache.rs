@@ -250,7 +250,7 @@ mod tests {
             let (record, encoded) = record(key, hlc, 10);
             match is_gone {
                 true => table.put_gone(P, &record, encoded),
-                false => table.put(P, &record, encoded),
+                false => drop(table.put(P, &record, encoded)),
             }
         }
         table

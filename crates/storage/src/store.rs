@@ -41,6 +41,7 @@ mod past;
 mod promises;
 mod reader;
 mod recover;
+mod replaced;
 mod scan;
 mod scrub;
 mod shared;
@@ -60,6 +61,7 @@ use mds_types::{Body, Epoch, Record, Version};
 use self::judge::{Accepted, Joint, Judged, What};
 use self::past::Past;
 use self::promises::{Promise, Promises};
+use self::replaced::Replaced;
 use self::shared::{Counter, Shared};
 use self::ties::{Tie, Ties};
 use crate::disk::Disk;
@@ -179,6 +181,7 @@ pub struct Store {
     past: Past,
     /// When [`Store::tick`] last found the log synced or synced it, nanoseconds.
     synced_at_ns: Option<u64>,
+    replaced: Replaced,
 }
 
 impl Store {
@@ -288,6 +291,7 @@ impl Store {
         joints: &[Joint],
     ) -> Result<Vec<Merged>, StoreError> {
         self.shared.check_sound()?;
+        self.replaced.clear();
         self.check_limits(merges.clone())?;
         let mut judged = self.judge(merges.clone(), joints)?;
         if !judged.accepted.is_empty() {
@@ -421,7 +425,10 @@ impl Store {
             let (partition, record) = (accepted.partition, accepted.record);
             let payload = encoded.slice(place);
             match accepted.what {
-                What::Record => tables.active.put(partition, record, payload),
+                What::Record => {
+                    let old = tables.active.put(partition, record, payload);
+                    self.replaced.note(accepted, old, &mut tables.active);
+                }
                 What::Removal => tables.active.put_gone(partition, record, payload),
                 What::RowAlone(rank) => {
                     // The log's bytes, not the record's: those may belong to something larger.
@@ -592,12 +599,14 @@ impl Store {
                 .is_some_and(|first| first.0 + EPOCHS_IN_LOG_MAX <= epoch.0)
     }
 
-    /// The passing of time, nanoseconds of a monotonic clock: syncs when the interval is over.
+    /// The passing of time, nanoseconds of a monotonic clock: syncs when the interval is over, and
+    /// cuts a segment whose tombstones would free much space in the engine.
     ///
     /// # Errors
     /// If the store is or becomes poisoned.
     pub fn tick(&mut self, mono_ns: u64) -> Result<(), StoreError> {
         self.shared.check_sound()?;
+        self.cut_for_tombstones(mono_ns)?;
         let FsyncPolicy::Interval { ms } = self.shared.options.fsync else {
             return Ok(());
         };

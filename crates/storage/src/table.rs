@@ -175,6 +175,7 @@ pub(crate) struct Table {
     /// these alone.
     tombstones: HashMap<PartitionId, Vec<u32>>,
     has_removals: bool,
+    superseded_bytes: u64,
     /// Of the partitions that were scanned.
     orders: Mutex<HashMap<PartitionId, Arc<order::KeyOrder>>>,
 }
@@ -193,6 +194,7 @@ impl Table {
             epochs: None,
             tombstones: HashMap::new(),
             has_removals: false,
+            superseded_bytes: 0,
             orders: Mutex::default(),
         }
     }
@@ -226,6 +228,19 @@ impl Table {
         self.has_removals
     }
 
+    pub(crate) fn has_tombstones(&self) -> bool {
+        !self.tombstones.is_empty()
+    }
+
+    /// Bytes of values in older tables and in the engine that its tombstones supersede.
+    pub(crate) fn superseded_bytes(&self) -> u64 {
+        self.superseded_bytes
+    }
+
+    pub(crate) fn note_superseded(&mut self, bytes: u64) {
+        self.superseded_bytes += bytes;
+    }
+
     /// Bytes of all records put in, replaced ones included, as their memory is shared.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
@@ -238,8 +253,14 @@ impl Table {
     }
 
     /// Puts a record that won over whatever was here; `encoded` is its binary form.
-    pub(crate) fn put(&mut self, partition: PartitionId, record: &Record, encoded: Bytes) {
-        self.enter(partition, record, encoded, false);
+    /// Returns the entry that it replaces in this table.
+    pub(crate) fn put(
+        &mut self,
+        partition: PartitionId,
+        record: &Record,
+        encoded: Bytes,
+    ) -> Option<Entry> {
+        self.enter(partition, record, encoded, false)
     }
 
     /// Says that the record of this key is gone; `encoded` is the binary form of `header`, which is
@@ -285,7 +306,13 @@ impl Table {
         });
     }
 
-    fn enter(&mut self, partition: PartitionId, record: &Record, encoded: Bytes, gone: bool) {
+    fn enter(
+        &mut self,
+        partition: PartitionId,
+        record: &Record,
+        encoded: Bytes,
+        gone: bool,
+    ) -> Option<Entry> {
         self.bytes += encoded.len();
         self.note_epoch(record.epoch);
         let key_at = Record::key_offset(&encoded);
@@ -312,12 +339,13 @@ impl Table {
             if !old.gone && (gone || old.epoch != record.epoch) {
                 self.keep_aside(old.written());
             }
-            return;
+            return Some(old).filter(|old| !old.gone);
         }
         let index = self.entries.len() as u32;
         *head = index;
         self.entries.push(entry);
         self.by_key.insert(key, index);
+        None
     }
 
     /// The entries of a partition, in no useful order.

@@ -57,8 +57,11 @@ impl FeatureLevel {
     /// Scripts of one pipeline may share a vote.
     pub const SERIES_OF_SCRIPTS: FeatureLevel = FeatureLevel(6);
 
+    /// Expired keys of different slots of a partition may be deleted in one vote.
+    pub const EXPIRY_ACROSS_SLOTS: FeatureLevel = FeatureLevel(7);
+
     /// What this version knows.
-    pub const KNOWN: FeatureLevel = FeatureLevel::SERIES_OF_SCRIPTS;
+    pub const KNOWN: FeatureLevel = FeatureLevel(7);
 }
 
 impl fmt::Display for FeatureLevel {

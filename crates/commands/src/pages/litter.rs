@@ -73,6 +73,12 @@ pub struct Litter {
 }
 
 impl Litter {
+    /// Pages on one list, at most.
+    pub const PAGES_MAX: usize = LISTED_MAX;
+
+    /// Their bytes, at most, unless it is one page.
+    pub const BYTES_MAX: usize = LISTED_BYTES_MAX;
+
     /// Of the page with this name, if that is such a list.
     pub fn of_page(name: &Bytes) -> Option<Litter> {
         let (tree, _) = TreeName::of_page(name)?;
@@ -80,8 +86,9 @@ impl Litter {
         (list > tree.before_litter()).then_some(Litter { tree, list })
     }
 
-    /// Does so, unless it was done.
-    pub fn run(&self, scene: &mut Scene) {
+    /// Does so, unless it was done. Returns the number of pages deleted.
+    pub fn run(&self, scene: &mut Scene) -> usize {
+        let mut count = 0;
         let list = scene.page(&self.list).unwrap_or_default();
         let mut numbers = &list[..];
         while let Some(number) = read_number(&mut numbers) {
@@ -91,7 +98,8 @@ impl Litter {
                 expires_at_ms: None,
             };
             scene.write(&self.tree.page(number), tombstone);
+            count += 1;
         }
-        scene.replace(&self.list, None);
+        count + usize::from(scene.replace(&self.list, None).is_some())
     }
 }

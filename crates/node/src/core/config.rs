@@ -29,6 +29,8 @@ pub struct CoreConfig {
     pub clock_skew_us_max: u64,
     /// From which length on collections are cut, and into what.
     pub collections: Sizes,
+    /// Timings and limits of garbage collection.
+    pub gc: GcConfig,
     /// All that is here is read and compared with the other replicas this often; 0: never.
     pub scrub_interval_ms: u64,
     /// At this rate at most, records and index rows in a second.
@@ -51,10 +53,42 @@ impl Default for CoreConfig {
             value_bytes_max: VALUE_BYTES_MAX,
             clock_skew_us_max: CLOCK_SKEW_US_MAX,
             collections: Sizes::default(),
+            gc: GcConfig::default(),
             scrub_interval_ms: SCRUB_INTERVAL_MS,
             scrub_rows_per_s: SCRUB_ROWS_PER_S,
             events: Events::NONE,
             confirms_all_drafts: false,
+        }
+    }
+}
+
+/// Timings and limits of the garbage collection of expired keys and orphaned pages.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct GcConfig {
+    /// How long after a key has expired, or pages were orphaned, their deletion begins.
+    pub delay_ms: u64,
+    /// The shortest pause between two scans of a partition. It doubles while deletions fail.
+    pub retry_ms: u64,
+    /// A partition is scanned this often even if nothing is known to be missed, unless that would
+    /// take more than 1% of the time.
+    pub scan_interval_ms: u64,
+    /// Records that scans read in a second, at most. Each KiB counts as one more record.
+    pub scan_rows_per_s: u32,
+    /// Deletion votes in flight, at most.
+    pub votes_max: usize,
+    /// Memory of the expiry index, and of the queue of orphaned pages, at most.
+    pub index_bytes_max: usize,
+}
+
+impl Default for GcConfig {
+    fn default() -> Self {
+        GcConfig {
+            delay_ms: 1_000,
+            retry_ms: 5_000,
+            scan_interval_ms: 600_000,
+            scan_rows_per_s: 50_000,
+            votes_max: 512,
+            index_bytes_max: 32 * 1024 * 1024,
         }
     }
 }

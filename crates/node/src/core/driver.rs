@@ -128,6 +128,7 @@ impl Core {
             || !self.store.reads.is_empty()
             || !self.done.is_empty()
             || !self.long_runs.is_empty()
+            || self.gc.can_continue()
             || self.turns.is_next_due()
     }
 }

@@ -22,7 +22,7 @@
 //! - [`anti_entropy`]: compares closed epochs with the other replicas, repairs, copies partitions;
 //! - [`notices`]: what clients are told of changes of keys; [`publish`]: how messages spread;
 //!   [`news`]: what else front-ends tell each other;
-//! - [`bounds`]: databases that are caches;
+//! - [`bounds`]: databases that are caches; [`gc`]: deletes expired keys and orphaned pages;
 //! - [`hinting`]: delivers what other nodes missed;
 //! - [`survey`]: what each replica has, and how each node is, for those who only look; [`trace`]:
 //!   what becomes of single requests;
@@ -50,6 +50,7 @@ mod condition;
 mod config;
 mod driver;
 mod exchange;
+mod gc;
 mod hinting;
 mod homes;
 mod lately;
@@ -69,7 +70,6 @@ mod scan;
 mod slab;
 mod stats;
 mod survey;
-mod sweep;
 #[cfg(test)]
 mod tests;
 mod timekeeping;
@@ -92,7 +92,7 @@ use mds_types::{Epoch, Hlc, HlcClock, NodeId, PartitionId};
 
 pub use anti_entropy::{Copying, RingReport, ScrubStats, SyncReport, SyncStats};
 pub use condition::{Condition, Trouble, Unserved};
-pub use config::CoreConfig;
+pub use config::{CoreConfig, GcConfig};
 pub use driver::{Driver, Due};
 pub use hinting::HINT_BACKLOG_BYTES_MAX;
 pub use links::{Direction, LINK_BACKLOG_BYTES_MAX, LinkId};
@@ -110,6 +110,7 @@ use awaits::Awaits;
 use bounds::Bounds;
 use condition::Judgement;
 use exchange::{ReplicaReply, ReplicaRequest};
+use gc::Collector;
 use hinting::Hinting;
 use homes::Homes;
 use links::Links;
@@ -120,7 +121,6 @@ use pulse::Pulse;
 use results::Results;
 use rings::{Replicas, RingMap};
 use slab::{Deadlines, Slab};
-use sweep::Sweeper;
 use timekeeping::Timekeeping;
 use trace::Traces;
 use turns::Turns;
@@ -147,7 +147,6 @@ enum Pending {
     Update(Box<update::UpdateOp>),
     Vote(Box<vote::VoteOp>),
     Await(Box<awaits::AwaitOp>),
-    Sweep(Box<sweep::SweepOp>),
     /// A page of the walk through this database, which has a bound.
     Stocktaking(u8),
     Survey(Box<survey::SurveyOp>),
@@ -174,7 +173,7 @@ pub struct Core {
     /// Smoothed latency of replica reads and its deviation, microseconds.
     read_latency_us: (u64, u64),
     local_requests: VecDeque<(u64, ReplicaRequest)>,
-    sweeper: Sweeper,
+    gc: Collector,
     local_replies: VecDeque<(u64, ReplicaReply)>,
     turns: Turns,
     /// Writes that wait for a durable clock mark, or for the clock to be compared; and whether a
@@ -228,7 +227,7 @@ impl Core {
             hedges: Deadlines::default(),
             read_latency_us: (2_000, 1_000),
             local_requests: VecDeque::new(),
-            sweeper: Sweeper::default(),
+            gc: Collector::default(),
             local_replies: VecDeque::new(),
             turns: Turns::default(),
             awaiting_mark: Vec::new(),
@@ -405,6 +404,7 @@ impl Core {
         }
         self.on_asked(std::mem::take(&mut done.asked));
         self.on_merged(done.merges);
+        self.note_candidates(now, done.candidates);
         self.stats.hints_stored += done.hints_stored;
         self.stats.hints_dropped += done.hints_dropped;
         if let Some(pending) = done.hints_pending {
@@ -454,7 +454,7 @@ impl Core {
             self.tick_clock(now);
             self.tick_hints(now);
             self.tick_votes(now);
-            self.tick_sweeper(now);
+            self.collect_garbage(now);
             self.tick_notices(now);
             self.tick_news(now);
             self.tick_bounds(now);
@@ -495,6 +495,9 @@ impl Core {
     fn settle(&mut self, now: MachineTime) {
         let now = self.judge_time(now);
         self.take_turns(now);
+        if self.gc.can_continue() {
+            self.collect_garbage(now);
+        }
         loop {
             if let Some((id, request)) = self.local_requests.pop_front() {
                 let version = self.rings.version();
@@ -697,7 +700,6 @@ impl Core {
             (Some(Pending::Stocktaking(_)), ReplicaReply::Page(status, page)) => {
                 self.on_stock(now, id, (status == Status::Ok).then_some(page));
             }
-            (Some(Pending::Sweep(_)), reply) => self.on_swept_reply(now, id, reply),
             (Some(Pending::Survey(_)), ReplicaReply::Get(status, reading)) => {
                 self.on_inspected(id, from, status, reading);
             }
@@ -735,7 +737,6 @@ impl Core {
                     Pending::HintDelivery(_)
                     | Pending::Update(_)
                     | Pending::Await(_)
-                    | Pending::Sweep(_)
                     | Pending::Stocktaking(_),
                 )
                 | None => {}
@@ -754,7 +755,6 @@ impl Core {
             Some(Pending::Update(_)) => self.on_update_lost(now, id),
             Some(Pending::Vote(_)) => self.on_vote_deadline(now, id),
             Some(Pending::Await(_)) => self.end_await(now, id),
-            Some(Pending::Sweep(_)) => self.end_sweep(id),
             Some(Pending::Stocktaking(_)) => self.on_stock(now, id, None),
             Some(Pending::Survey(_)) => self.end_survey(id),
             None => {}

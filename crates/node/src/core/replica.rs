@@ -353,6 +353,9 @@ impl Core {
         query: &ReadQuery,
         answer: Option<ReadAnswer>,
     ) {
+        if let ReadQuery::Garbage(_) = query {
+            return self.on_garbage_read(now, ticket.id, answer);
+        }
         if let ReadQuery::Sync(question) = query {
             let answer = answer.and_then(ReadAnswer::into_sync);
             let newest = answer.as_ref().and_then(SyncAnswer::newest_stamp);
@@ -406,7 +409,8 @@ impl Core {
                 ReplicaReply::Count(Status::StorageFailed, Census::default())
             }
             // Dealt with above.
-            (ReadQuery::Sync(_), _) | (_, Some(ReadAnswer::Sync(_))) => return,
+            (ReadQuery::Sync(_) | ReadQuery::Garbage(_), _)
+            | (_, Some(ReadAnswer::Sync(_) | ReadAnswer::Garbage(_))) => return,
         };
         self.answer(ticket.reply_to, ticket.id, reply);
     }

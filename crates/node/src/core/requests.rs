@@ -317,7 +317,6 @@ impl Core {
             Pending::Update(op) => !op.is_await(),
             Pending::HintDelivery(_)
             | Pending::Await(_)
-            | Pending::Sweep(_)
             | Pending::Stocktaking(_)
             | Pending::Survey(_) => false,
         };
@@ -355,7 +354,6 @@ impl Core {
                 Some(Pending::Update(_)) => self.on_update_lost(now, id),
                 Some(Pending::Vote(_)) => self.end_vote(now, id, Err(leaving())),
                 Some(Pending::Await(_)) => self.end_await(now, id),
-                Some(Pending::Sweep(_)) => self.end_sweep(id),
                 Some(Pending::Stocktaking(_)) => self.on_stock(now, id, None),
                 Some(Pending::Survey(_)) => self.end_survey(id),
                 None => {}

@@ -78,6 +78,12 @@ pub struct CoreStats {
     pub votes: u64,
     /// Keys evicted from databases with a bound.
     pub evicted_keys: u64,
+    /// Expired keys that garbage collection has deleted.
+    pub gc_expired_keys: u64,
+    /// Orphaned pages that garbage collection has deleted.
+    pub gc_pages: u64,
+    /// Records that its scans have read.
+    pub gc_scanned_records: u64,
     /// What those databases hold whose bound this node keeps.
     pub bounded_bytes: u64,
     /// Scan and count requests.

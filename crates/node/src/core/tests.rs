@@ -5,8 +5,10 @@ mod clocks;
 mod collections;
 mod condition;
 mod drafts;
+mod gc;
 mod homes;
 mod notices;
+mod pages;
 #[cfg(feature = "mutations")]
 mod planted;
 mod retries;

@@ -154,6 +154,14 @@ impl Core {
         }
     }
 
+    /// The time on the slowest known clock of the cluster, milliseconds since 1970. None while this
+    /// node's clock is wrong.
+    pub(super) fn slowest_clock_ms(&self, now: Now) -> Option<u64> {
+        let own = Timekeeping::moment(self.own_time(now));
+        let slowest_us = self.time.clocks.slowest_us(own);
+        self.time.wrong.is_none().then_some(slowest_us / 1_000)
+    }
+
     /// The time to stamp by, and to hold stamps against, microseconds since 1970. `now` is judged
     /// already.
     pub(super) fn stamping_us(&self, now: Now) -> u64 {

@@ -29,6 +29,7 @@ mod rivals;
 mod running;
 mod storing;
 mod trial;
+mod unanimity;
 
 use std::collections::BTreeSet;
 
@@ -94,8 +95,8 @@ pub(super) enum Caller {
     },
     /// This node, to keep a database within its bound.
     Bound(u8),
-    /// This node does it by itself.
-    Nobody,
+    /// This node's garbage collection, with the number of its job.
+    Collector(u64),
 }
 
 /// A result that too few replicas have taken, and the version of the rings in which they are

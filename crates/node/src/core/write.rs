@@ -849,7 +849,7 @@ impl Core {
                 },
                 verdict,
             )) => self.finish_kind(now, started_ns, kind, tag, verdict),
-            Some((Caller::Client { .. } | Caller::Nobody | Caller::Bound(_), _)) | None => {}
+            Some((Caller::Client { .. } | Caller::Collector(_) | Caller::Bound(_), _)) | None => {}
         }
         if let Some(record) = written {
             self.tell_of_write(&record);

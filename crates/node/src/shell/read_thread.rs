@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::courtesy::{Courtesy, RequestThreads};
-use crate::store_io::{ReadAnswer, ReadQuery, Ticket, read};
+use crate::store_io::{GarbageQuery, ReadAnswer, ReadQuery, Ticket, read};
 
 /// Questions that wait for the threads, at most; further ones are refused, and their coordinators
 /// ask another replica.
@@ -114,8 +114,12 @@ impl ReadThreads {
         self.waiting += 1;
         match question.1 {
             ReadQuery::Get { .. } => self.keys.next.push(question),
-            ReadQuery::Count { .. } => self.counts.next.push(question),
-            ReadQuery::Page { .. } => self.scans.next.push(question),
+            ReadQuery::Count { .. } | ReadQuery::Garbage(GarbageQuery::Scan { .. }) => {
+                self.counts.next.push(question)
+            }
+            ReadQuery::Page { .. } | ReadQuery::Garbage(GarbageQuery::Orphans { .. }) => {
+                self.scans.next.push(question)
+            }
             ReadQuery::Sync(_) => self.walks.next.push(question),
         }
         Ok(())

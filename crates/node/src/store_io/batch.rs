@@ -9,6 +9,7 @@ use mds_storage::hints::HintToken;
 use mds_storage::store::{Ask, Asked, Ledger, Purpose};
 use mds_types::{Epoch, EpochFloors, Hlc, NodeId, PartitionId, Record, Version};
 
+use super::Candidate;
 use super::LedgerOrder;
 use crate::core::LinkId;
 
@@ -203,6 +204,8 @@ pub struct StoreDone {
     pub left_over: Option<Vec<(Version, Bytes)>>,
     /// Keys of records that other replicas have, and that a promise keeps out here.
     pub kept_out: Vec<Bytes>,
+    /// What the merged records mean for garbage collection, in the order of their merges.
+    pub candidates: Vec<Candidate>,
     /// The mark is durable.
     pub mark: Option<Hlc>,
     /// The mark could not be made durable; it may be tried again.

@@ -5,6 +5,7 @@ use mds_storage::pace::Pace;
 use mds_storage::store::{Lookup, StoreError, StoreReader};
 use mds_types::{Census, Epoch, PartitionId, Record};
 
+use super::garbage::{self, GarbageAnswer, GarbageQuery};
 use crate::sync_io::{self, SyncAnswer, SyncQuery};
 
 /// Bytes of records in one page of a scan, at most (but always one record).
@@ -29,6 +30,8 @@ pub enum ReadQuery {
     },
     /// Something that anti-entropy wants to know.
     Sync(SyncQuery),
+    /// Something that garbage collection wants to know.
+    Garbage(GarbageQuery),
     /// The number of live records of a partition.
     Count {
         /// The partition.
@@ -54,6 +57,8 @@ pub enum ReadAnswer {
     },
     /// To `Sync`.
     Sync(SyncAnswer),
+    /// To `Garbage`.
+    Garbage(GarbageAnswer),
     /// To `Page`.
     Page {
         /// Records in key order, tombstones included.
@@ -96,6 +101,7 @@ pub fn read(
             })
         }
         ReadQuery::Sync(query) => Ok(ReadAnswer::Sync(sync_io::answer(reader, query, pace)?)),
+        ReadQuery::Garbage(query) => Ok(ReadAnswer::Garbage(garbage::answer(reader, query)?)),
         ReadQuery::Page {
             partition,
             after,

@@ -169,6 +169,11 @@ impl VoteQuorum {
         self.holders() == self.those(|_| true)
     }
 
+    /// Whether every replica has promised, and holds exactly what was found.
+    pub fn is_unanimous(&self) -> bool {
+        self.holders() == ReplicaSet::all(self.tally.of)
+    }
+
     fn holders(&self) -> ReplicaSet {
         let found = self.found();
         self.those(|one| {

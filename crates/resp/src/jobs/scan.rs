@@ -39,6 +39,9 @@ pub(crate) struct Scan {
     count: usize,
     seen: usize,
     pages: u32,
+    /// The smallest page to ask for. It grows while pages hold tombstones, expired keys or pages of
+    /// collections, so that a small `COUNT` does not take many calls to get past them.
+    limit_min: u32,
     keys: Vec<Reply>,
     over: bool,
     error: Option<Reply>,
@@ -61,6 +64,7 @@ impl Scan {
             count: count.clamp(1, SCAN_RECORDS_MAX),
             seen: 0,
             pages: 0,
+            limit_min: 1,
             keys: Vec::new(),
             over: false,
             error: None,
@@ -77,12 +81,17 @@ impl Scan {
         self.type_name = Some(Bytes::copy_from_slice(name));
     }
 
+    /// Keys that this call has still to look at.
+    fn missing(&self) -> usize {
+        self.count.saturating_sub(self.seen).max(1)
+    }
+
     pub(super) fn next_page(&mut self) -> Op {
         let (after, limit) = match &self.from {
             ScanFrom::Key(after) => {
-                let missing = self.count.saturating_sub(self.seen).max(1);
                 // At most `SCAN_RECORDS_MAX`, which fits.
-                (after.clone(), (missing as u32).min(PAGE_RECORDS))
+                let limit = (self.missing() as u32).max(self.limit_min);
+                (after.clone(), limit.min(PAGE_RECORDS))
             }
             ScanFrom::Hash(_) => (self.searched.clone(), PAGE_RECORDS),
         };
@@ -125,7 +134,14 @@ impl Scan {
         }
     }
 
-    fn take_page(&mut self, records: Vec<Record>, next: Option<Bytes>) {
+    fn take_page(&mut self, mut records: Vec<Record>, mut next: Option<Bytes>) {
+        let missing = self.missing();
+        if records.len() > missing {
+            records.truncate(missing);
+            next = records.last().map(|record| record.key.clone());
+        } else if next.is_some() {
+            self.limit_min = (self.limit_min.max(missing as u32) * 2).min(PAGE_RECORDS);
+        }
         self.seen += records.len();
         let pattern = self.pattern.as_deref();
         let is_of_type = |record: &Record| {

@@ -52,6 +52,23 @@ fn an_undisturbed_scan_returns_each_key_once() {
 }
 
 #[test]
+fn deleted_keys_add_hardly_any_calls() {
+    let mut client = Client::new();
+    client.front.close(CONN);
+    client.front.open_single(CONN, "192.0.2.1:5556".to_owned());
+    for index in 0..2_000 {
+        client.text(&format!("set gone{index} v"));
+        client.text(&format!("del gone{index}"));
+    }
+    for index in 0..25 {
+        client.text(&format!("set key{index} v"));
+    }
+    let mut calls = 1;
+    let found = scan_all(&mut client, "count 10", |_| calls += 1);
+    assert_eq!((found.len(), calls), (25, 3));
+}
+
+#[test]
 fn match_and_type_filter() {
     let mut client = filled(30);
     assert_eq!(scan_all(&mut client, "match key1*", |_| {}).len(), 11);

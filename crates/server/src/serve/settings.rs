@@ -48,6 +48,7 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> shell::NodeConfig {
             pending_bytes_max: size(config.pending_bytes_max),
             value_bytes_max,
             collections: core.collections,
+            gc: core.gc,
             clock_skew_us_max: config.max_clock_skew_ms * 1_000,
             scrub_interval_ms: config.scrub_interval_ms,
             scrub_rows_per_s: config.scrub_rows_per_s,

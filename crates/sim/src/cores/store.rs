@@ -152,7 +152,10 @@ impl MapStore {
                 })
             }
             // Nobody asks.
-            ReadQuery::Page { .. } | ReadQuery::Count { .. } | ReadQuery::Sync(_) => None,
+            ReadQuery::Page { .. }
+            | ReadQuery::Count { .. }
+            | ReadQuery::Sync(_)
+            | ReadQuery::Garbage(_) => None,
         }
     }
 }

@@ -42,7 +42,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -114,6 +114,8 @@ struct Health {
     closing: AtomicBool,
     /// Why no further run is taken.
     failure: Mutex<Option<Failure>>,
+    /// Bytes that tombstones have superseded since the last purge.
+    superseded_bytes: AtomicU64,
     work: Mutex<bool>,
     work_or_closing: Condvar,
 }
@@ -174,6 +176,11 @@ impl FjallEngine {
         let companion = Companion::new(Arc::new(sync_directory));
         let (db, records) = unwound(|| open_database(path, options, &companion))?;
         let health = Arc::new(Health::default());
+        // The count is not durable. A purge leaves one run, so only further runs can hide values.
+        let version = records.tree.current_version();
+        let runs: usize = version.iter_levels().map(|level| level.run_count()).sum();
+        let may_hide = u64::from(runs > 1);
+        health.superseded_bytes.store(may_hide, Ordering::SeqCst);
         let folders = [TABLES_DIRECTORY, BLOBS_DIRECTORY].map(|name| records.path().join(name));
         let write_behind = Arc::new(WriteBehind::start(folders.into())?);
         let ingesting = Arc::default();
@@ -294,6 +301,12 @@ impl Engine for FjallEngine {
             });
             ingest(&open.records, &open.companion, &mut tombstones)
         })
+    }
+
+    fn note_superseded(&self, bytes: u64) {
+        let superseded = &self.health.superseded_bytes;
+        superseded.fetch_add(bytes, Ordering::SeqCst);
+        self.health.wake_compactor();
     }
 
     fn is_behind(&self) -> bool {

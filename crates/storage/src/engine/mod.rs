@@ -200,6 +200,10 @@ pub trait Engine: Send + Sync + 'static {
     /// removed.
     fn drop_ranges(&self, ranges: &[KeyRange]) -> Result<(), EngineError>;
 
+    /// The last run replaced values of about this many bytes with tombstones. To the engine a
+    /// tombstone is an ordinary value, so only the caller knows that a purge would free space.
+    fn note_superseded(&self, _bytes: u64) {}
+
     /// Whether the engine is behind with its background work, so that the flusher should wait.
     fn is_behind(&self) -> bool {
         false

@@ -236,6 +236,10 @@ impl Engine for ReopeningEngine {
         self.change(|engine| engine.drop_ranges(ranges))
     }
 
+    fn note_superseded(&self, bytes: u64) {
+        self.glance(|engine| engine.note_superseded(bytes));
+    }
+
     fn is_behind(&self) -> bool {
         self.glance(|engine| engine.is_behind()).unwrap_or(false)
     }

@@ -234,6 +234,7 @@ impl Store {
             .iter()
             .map(|(partition, record)| Accepted {
                 replaced: None,
+                beneath: None,
                 record,
                 what: What::Removal,
                 partition: *partition,

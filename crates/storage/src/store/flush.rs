@@ -213,7 +213,11 @@ impl Flusher {
                 || (planted!(TombstoneDropped) && entry.record().is_ok_and(is_tombstone));
             (key, (!is_gone).then(|| entry.encoded.clone()))
         });
-        Ok(self.shared.engine.ingest(&mut run)?)
+        self.shared.engine.ingest(&mut run)?;
+        if table.superseded_bytes() > 0 {
+            self.shared.engine.note_superseded(table.superseded_bytes());
+        }
+        Ok(())
     }
 
     /// [`Flusher::step`] for every so many rows.

@@ -67,6 +67,8 @@ pub(super) struct Accepted<'a> {
     pub(super) index: IndexChange,
     /// The version that was current before.
     pub(super) replaced: Option<Version>,
+    /// The record that was current before, if it is in a frozen table or in the engine.
+    pub(super) beneath: Option<Record>,
 }
 
 impl Accepted<'_> {
@@ -400,7 +402,12 @@ impl<'a> Arriving<'a, '_> {
             (Ordering::Greater, current) => {
                 let index = self.change_of_winner(current.as_ref())?;
                 let accepted = Accepted {
-                    replaced: current.map(|current| current.version()),
+                    replaced: current.as_ref().map(Current::version),
+                    beneath: match current {
+                        Some(Current::Older(entry)) => entry.record().ok(),
+                        Some(Current::Engine(record)) => Some(*record),
+                        Some(Current::Active { .. } | Current::Batch(_)) | None => None,
+                    },
                     ..self.accept(What::Record, index)
                 };
                 Ok((Merged::Applied, Some(accepted)))
@@ -612,6 +619,7 @@ impl<'a> Arriving<'a, '_> {
             partition: self.partition,
             index,
             replaced: None,
+            beneath: None,
         }
     }
 

@@ -28,6 +28,7 @@ use mds_types::{DecodeError, Epoch, Record, Version};
 
 use super::past::{self, Past};
 use super::promises::{self, Promise, Promises};
+use super::replaced::{self, Replaced};
 use super::shared::Shared;
 use super::ties::{self, Ties};
 use super::{Store, StoreError, StoreOptions, Tables};
@@ -75,10 +76,13 @@ pub(super) fn open(
         Some((&newest, sealed)) => {
             let mut frozen = VecDeque::new();
             for &id in sealed {
-                frozen.push_back(Arc::new(replay_sealed(&*disk, id, &options)?));
+                let mut table = replay_sealed(&*disk, id, &options)?;
+                replaced::estimate_after_replay(&mut table, &options);
+                frozen.push_back(Arc::new(table));
             }
             // It began with all promises that were in force.
-            let (log, active) = replay_newest(&*disk, newest, &options, &mut votes)?;
+            let (log, mut active) = replay_newest(&*disk, newest, &options, &mut votes)?;
+            replaced::estimate_after_replay(&mut active, &options);
             (log, active, frozen)
         }
     };
@@ -102,6 +106,7 @@ pub(super) fn open(
         log,
         cut_pending: false,
         synced_at_ns: None,
+        replaced: Replaced::default(),
     })
 }
 

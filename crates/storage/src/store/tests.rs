@@ -12,6 +12,7 @@ mod faults;
 mod hashes;
 mod model;
 mod order;
+mod replaced;
 mod scan;
 mod scrub;
 mod ties;

@@ -24,6 +24,9 @@ pub(super) fn core_samples(core: &CoreStats) -> Vec<Sample> {
         gauge "pending_requests" = core.pending, "Requests being coordinated now.";
         counter "votes" = core.votes, "Votes held on keys.";
         counter "evicted_keys" = core.evicted_keys, "Keys evicted from databases with a bound.";
+        counter "gc_expired_keys" = core.gc_expired_keys, "Expired keys deleted by this node.";
+        counter "gc_pages" = core.gc_pages, "Orphaned pages deleted by this node.";
+        counter "gc_scanned_records" = core.gc_scanned_records, "Records read to find garbage.";
         gauge "bounded_bytes" = core.bounded_bytes, "In databases whose bound this node keeps.";
         counter "replica_writes" = core.replica_puts, "Records stored on behalf of coordinators.";
         counter "replica_reads" = core.replica_gets, "Reads answered on behalf of coordinators.";

@@ -165,7 +165,7 @@ impl Core {
             Pending::Vote(op) => op.ring >= version,
             // The votes are held elsewhere.
             Pending::HintDelivery(_) | Pending::Update(_) | Pending::Await(_) => true,
-            Pending::Sweep(_) | Pending::Stocktaking(_) | Pending::Survey(_) => true,
+            Pending::Stocktaking(_) | Pending::Survey(_) => true,
         })
     }
 }

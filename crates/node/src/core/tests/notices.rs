@@ -104,11 +104,23 @@ fn a_read_that_meets_a_dead_key_has_it_told() {
     trio.put_for_ms(1, "k", 100);
     trio.pass_ms(200);
     trio.tell(1, "Ex");
-    trio.pass_ms(2_000);
-    assert!(trio.heard(1).is_empty(), "nobody remembers when it ended");
+    trio.pass_ms(300);
+    assert!(
+        trio.heard(1).is_empty(),
+        "garbage collection is not due yet"
+    );
     assert_eq!(trio.get(2, "k"), Ok(None));
     assert_eq!(trio.get(3, "k"), Ok(None));
     trio.pass_ms(500);
+    assert_eq!(trio.heard(1), ["__keyevent@0__:expired k"]);
+}
+
+#[test]
+fn garbage_collection_tells_of_a_key_that_was_written_before_events_were_on() {
+    let mut trio = voting();
+    trio.put_for_ms(1, "k", 100);
+    trio.tell(1, "Ex");
+    trio.pass_ms(3_000);
     assert_eq!(trio.heard(1), ["__keyevent@0__:expired k"]);
 }
 

@@ -227,7 +227,7 @@ fn pages_that_only_seemed_to_be_dead_stay() {
             owner: Some("h".into()),
             pages: keys[..keys.len() - 1].to_vec(),
         };
-        let errand = Errand::of_node(Caller::Nobody, keys, now.mono_ns + 1_000_000_000);
+        let errand = Errand::of_node(Caller::Collector(0), keys, now.mono_ns + 1_000_000_000);
         node.core
             .enqueue(now, errand, Some(Command::Sweep(Box::new(sweep))));
         usize::from(trio.command(first, "HINCRBY h field-9 1") != Ok(Reply::Integer(8)))

@@ -120,7 +120,7 @@ impl Core {
             }
             Caller::Peer { link, id, .. } => self.reply_to_update(link, id, result),
             Caller::Bound(database) => self.on_evicted(now, database, result.ok()),
-            Caller::Nobody => {}
+            Caller::Collector(job) => self.on_collected(now, job, result.ok()),
         }
     }
 }

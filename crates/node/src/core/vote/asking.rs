@@ -188,6 +188,9 @@ impl Core {
 
     /// `ran_aside`: what the commands have come to on another thread.
     pub(super) fn settle_promises_with(&mut self, now: Now, id: u64, ran_aside: Option<Ran>) {
+        if !self.confirm_expiries(now, id) {
+            return;
+        }
         let version = self.rings.version();
         let limits = self.vote_limits(now);
         let Some(Pending::Vote(op)) = self.pending.get(id) else {

@@ -243,8 +243,10 @@ impl VoteOp {
         if !unread.is_empty() {
             return Some(Verdict::Fetch(unread));
         }
-        let slot = slot_of(&self.keys[0]);
-        if missing.iter().any(|key| slot_of(key) != slot) {
+        // Garbage collection may have brought keys of other slots of the partition into the vote.
+        let named = self.motions.iter().flat_map(|one| one.errand.keys.first());
+        let slots: Vec<u16> = named.map(|key| slot_of(key)).collect();
+        if missing.iter().any(|key| !slots.contains(&slot_of(key))) {
             return refuse("Script attempted to access a non local key in a cluster node");
         }
         let pages = self.keys.iter().chain(missing);

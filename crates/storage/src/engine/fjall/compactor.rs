@@ -2,6 +2,7 @@
 //! changes nothing; and now and then a [purge](super::purge).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use fjall::{AbstractTree, Database, Keyspace};
@@ -40,11 +41,14 @@ impl Compactor {
             let worked = unwound(|| {
                 self.settle()?;
                 let now = Instant::now();
-                if purges
-                    .next(Held::of(&self.records))
-                    .is_some_and(|at| at <= now)
-                {
-                    purges.done(self.purge()?, Held::of(&self.records));
+                let held = self.held();
+                if purges.next(held).is_some_and(|at| at <= now) {
+                    let purged = self.purge()?;
+                    if purged == Purged::Whole {
+                        let superseded = &self.health.superseded_bytes;
+                        superseded.fetch_sub(held.superseded_bytes, Ordering::SeqCst);
+                    }
+                    purges.done(purged, Held::of(&self.records));
                 }
                 Ok(())
             });
@@ -57,7 +61,14 @@ impl Compactor {
                 }
                 Ok(()) => {}
             }
-            purge_at = purges.next(Held::of(&self.records));
+            purge_at = purges.next(self.held());
+        }
+    }
+
+    fn held(&self) -> Held {
+        Held {
+            superseded_bytes: self.health.superseded_bytes.load(Ordering::SeqCst),
+            ..Held::of(&self.records)
         }
     }
 

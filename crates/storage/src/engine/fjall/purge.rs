@@ -62,6 +62,8 @@ pub(super) struct Held {
     pub(super) bytes: u64,
     /// Of them, bytes of values stored apart that nothing refers to.
     pub(super) stale_bytes: u64,
+    /// Bytes of values that the store has replaced with tombstones, as the store reports them.
+    pub(super) superseded_bytes: u64,
 }
 
 impl Held {
@@ -71,6 +73,7 @@ impl Held {
             removals: records.tree.tombstone_count(),
             bytes: records.tree.disk_space(),
             stale_bytes: records.tree.stale_blob_bytes(),
+            superseded_bytes: 0,
         }
     }
 
@@ -85,8 +88,10 @@ impl Held {
 
     /// How long after the last purge the next one is due; `None` if there is nothing to purge.
     pub(super) fn pause(self) -> Option<Duration> {
-        let is_stale = self.removals > 0 || self.stale_bytes > 0;
-        is_stale.then(|| pause_for(self.lasting_bytes()))
+        let is_stale = self.removals > 0 || self.stale_bytes > 0 || self.superseded_bytes > 0;
+        let rewritten = self.lasting_bytes().saturating_sub(self.superseded_bytes);
+        // Each byte freed pays for one byte rewritten, so purging keeps up with any delete rate.
+        is_stale.then(|| pause_for(rewritten.saturating_sub(self.superseded_bytes)))
     }
 }
 
@@ -251,6 +256,7 @@ mod tests {
             removals,
             bytes,
             stale_bytes,
+            superseded_bytes: 0,
         }
     }
 
@@ -266,6 +272,21 @@ mod tests {
         assert_eq!(seconds(held(100, 0, GIB, GIB / 2)), 256);
         // More removals than pairs: some removed nothing.
         assert_eq!(seconds(held(5, 5, GIB, 2 * GIB)), 0);
+    }
+
+    #[test]
+    fn a_purge_is_due_at_once_when_tombstones_supersede_half_of_the_bytes() {
+        let seconds = |superseded_bytes| {
+            let held = Held {
+                superseded_bytes,
+                ..held(100, 0, GIB, 0)
+            };
+            held.pause().unwrap().as_secs()
+        };
+        assert_eq!(
+            [1, GIB / 4, GIB / 2, 2 * GIB].map(seconds),
+            [511, 256, 0, 0]
+        );
     }
 
     #[test]

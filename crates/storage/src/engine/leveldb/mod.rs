@@ -161,6 +161,10 @@ impl Engine for LevelDbEngine {
         ingested
     }
 
+    fn note_superseded(&self, _: u64) {
+        self.purger.removed();
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.call(|handle| handle.get(key))
     }

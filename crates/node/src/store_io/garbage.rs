@@ -1,0 +1,242 @@
+//! Finding garbage in the local replica: in the records that are merged, and by scanning.
+//!
+//! All results are candidates. The replica may be stale, so only a vote decides what is deleted.
+
+use bytes::Bytes;
+use mds_commands::{Litter, Sweep, TreeName};
+use mds_protocol::database::{client_key, database_of, key_in};
+use mds_storage::store::{Purpose, StoreError, StoreReader};
+use mds_types::{Collection, PartitionId, Record};
+
+/// Records and bytes that one step of a scan reads, at most.
+const SCAN_STEP: (usize, usize) = (1_024, 1024 * 1024);
+
+/// Pages and bytes of a vote that includes the owner's key, at most. Clients of that key wait for
+/// the vote, so it is small.
+const PAGES_WITH_OWNER: (usize, usize) = (64, 256 * 1024);
+
+/// Pages and bytes of the later votes on a tree, at most.
+const PAGES_WITHOUT_OWNER: (usize, usize) = (Litter::PAGES_MAX, Litter::BYTES_MAX);
+
+/// Something that is, or will become, garbage. Keys are as the cluster knows them.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Candidate {
+    /// A record has an expiry.
+    Expiring {
+        /// Its key.
+        key: Bytes,
+        /// Its expiry, milliseconds since 1970.
+        at_ms: u64,
+        /// Its length.
+        bytes: usize,
+    },
+    /// A record that had an expiry was replaced.
+    Replaced {
+        /// Its key.
+        key: Bytes,
+        /// The expiry that it had.
+        at_ms: u64,
+    },
+    /// The owner page of a tree that may be orphaned, or a page that lists [`Litter`].
+    Orphans(Bytes),
+}
+
+/// A question of garbage collection.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum GarbageQuery {
+    /// One step of a scan for candidates.
+    Scan {
+        /// The partition.
+        partition: PartitionId,
+        /// Where the last step ended.
+        after: Option<Bytes>,
+    },
+    /// The next pages of a tree, if it is orphaned.
+    Orphans {
+        /// A page of the tree: its owner page at first, then [`Orphans::next`].
+        after: Bytes,
+    },
+}
+
+/// The answer to a [`GarbageQuery`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum GarbageAnswer {
+    /// To `Scan`.
+    Scanned {
+        /// What the step found.
+        candidates: Vec<Candidate>,
+        /// Where the next step begins; none at the end of the partition.
+        next: Option<Bytes>,
+        /// Records read.
+        records: usize,
+        /// Their bytes.
+        bytes: usize,
+    },
+    /// To `Orphans`; none if the tree is alive, or has no pages left.
+    Orphans(Option<Box<Orphans>>),
+}
+
+/// Orphaned pages for one vote.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Orphans {
+    /// The command that deletes them.
+    pub sweep: Sweep,
+    /// The keys of its vote, sorted.
+    pub keys: Vec<Bytes>,
+    /// The bytes of the pages.
+    pub bytes: usize,
+    /// The last key that was read, if the tree may have more pages.
+    pub next: Option<Bytes>,
+}
+
+/// The cluster's name for `key`, which is in the same database as `neighbour`.
+fn beside(neighbour: &[u8], key: &Bytes) -> Bytes {
+    database_of(neighbour).map_or_else(|| key.clone(), |database| key_in(database, key))
+}
+
+/// The tree of a page that is not deleted.
+fn tree_of(record: &Record) -> Option<TreeName> {
+    let is_page = record.collection() == Some(Collection::Page);
+    let (tree, _) = is_page.then(|| TreeName::of_page(&client_key(&record.key)))??;
+    Some(tree)
+}
+
+/// What a record says by itself: that it expires, or lists litter.
+fn of_record(record: &Record) -> Option<Candidate> {
+    if record.collection() == Some(Collection::Page) {
+        let litter = Litter::of_page(&client_key(&record.key));
+        return litter.map(|_| Candidate::Orphans(record.key.clone()));
+    }
+    record.value()?;
+    Some(Candidate::Expiring {
+        at_ms: record.expires_at_ms?,
+        key: record.key.clone(),
+        bytes: record.encoded_len(),
+    })
+}
+
+/// Appends what follows from `new` having replaced `old`.
+pub(super) fn of_merge(
+    purpose: Purpose,
+    old: Option<&Record>,
+    new: &Record,
+    found: &mut Vec<Candidate>,
+) {
+    if let Some(old) = old {
+        found.extend(old.expires_at_ms.map(|at_ms| Candidate::Replaced {
+            key: new.key.clone(),
+            at_ms,
+        }));
+        let dropped = TreeName::dropped(&old.body, &new.body);
+        found.extend(dropped.map(|page| Candidate::Orphans(beside(&new.key, &page))));
+    }
+    found.extend(of_record(new));
+    // A replica that catches up may get the pages of a collection without ever seeing its record.
+    if !matches!(purpose, Purpose::Vote { .. }) {
+        let tree = tree_of(new).map(|tree| beside(&new.key, &tree.owner_page()));
+        found.extend(tree.map(Candidate::Orphans));
+    }
+}
+
+pub(super) fn answer(
+    reader: &StoreReader,
+    query: &GarbageQuery,
+) -> Result<GarbageAnswer, StoreError> {
+    match query {
+        GarbageQuery::Scan { partition, after } => scan(reader, *partition, after.as_deref()),
+        GarbageQuery::Orphans { after } => Ok(GarbageAnswer::Orphans(orphans(reader, after)?)),
+    }
+}
+
+enum Ownership {
+    Alive,
+    /// With the key that the owner page names, if that page is still there.
+    Orphaned(Option<Bytes>),
+}
+
+/// `page` is the key of any page of the tree.
+fn ownership(reader: &StoreReader, tree: &TreeName, page: &[u8]) -> Result<Ownership, StoreError> {
+    let owner_page = reader.get(&beside(page, &tree.owner_page()))?;
+    let owner_page = owner_page.filter(|record| tree_of(record).is_some());
+    let Some(owner) = owner_page.as_ref().and_then(Record::value) else {
+        return Ok(Ownership::Orphaned(None));
+    };
+    Ok(match reader.get(&beside(page, owner))? {
+        Some(record) if tree.is_in(&record.body) => Ownership::Alive,
+        _ => Ownership::Orphaned(Some(owner.clone())),
+    })
+}
+
+fn scan(
+    reader: &StoreReader,
+    partition: PartitionId,
+    after: Option<&[u8]>,
+) -> Result<GarbageAnswer, StoreError> {
+    let (records, more) = reader.scan_page(partition, after, SCAN_STEP.0, SCAN_STEP.1)?;
+    let mut candidates = Vec::new();
+    // The rest of a tree that was judged is skipped, up to this key.
+    let mut skipped_to = Bytes::new();
+    for record in &records {
+        let key = &record.key;
+        let Some(tree) = tree_of(record) else {
+            candidates.extend(of_record(record));
+            continue;
+        };
+        if *key <= skipped_to {
+            continue;
+        }
+        skipped_to = match ownership(reader, &tree, key)? {
+            Ownership::Alive => {
+                candidates.extend(of_record(record));
+                beside(key, &tree.before_litter())
+            }
+            Ownership::Orphaned(_) => {
+                candidates.push(Candidate::Orphans(beside(key, &tree.owner_page())));
+                beside(key, &tree.end())
+            }
+        };
+    }
+    let last = records.last().filter(|_| more);
+    Ok(GarbageAnswer::Scanned {
+        candidates,
+        next: last.map(|last| last.key.clone().max(skipped_to)),
+        records: records.len(),
+        bytes: records.iter().map(Record::encoded_len).sum(),
+    })
+}
+
+fn orphans(reader: &StoreReader, after: &Bytes) -> Result<Option<Box<Orphans>>, StoreError> {
+    let Some((tree, _)) = TreeName::of_page(&client_key(after)) else {
+        return Ok(None);
+    };
+    let Ownership::Orphaned(owner) = ownership(reader, &tree, after)? else {
+        return Ok(None);
+    };
+    let (limit, bytes_max) = match owner {
+        Some(_) => PAGES_WITH_OWNER,
+        None => PAGES_WITHOUT_OWNER,
+    };
+    let partition = reader.partition_of(after);
+    let (mut records, more) = reader.scan_page(partition, Some(after), limit, bytes_max)?;
+    let (prefix, read) = (beside(after, tree.prefix()), records.len());
+    records.retain(|record| record.key.starts_with(&prefix));
+    let last = records.last().filter(|_| more && records.len() == read);
+    let next = last.map(|last| last.key.clone());
+    records.retain(|record| tree_of(record).is_some());
+    if records.is_empty() && owner.is_none() && next.is_none() {
+        return Ok(None);
+    }
+    let pages = records.iter().map(|record| client_key(&record.key));
+    // The owner page goes with the first vote, which marks the rest of the tree as orphaned.
+    let pages: Vec<Bytes> = pages.chain([tree.owner_page()]).collect();
+    let keys = pages.iter().chain(&owner).map(|key| beside(after, key));
+    let mut keys: Vec<Bytes> = keys.collect();
+    keys.sort_unstable();
+    keys.dedup();
+    Ok(Some(Box::new(Orphans {
+        sweep: Sweep { tree, owner, pages },
+        keys,
+        bytes: records.iter().map(Record::encoded_len).sum(),
+        next,
+    })))
+}

@@ -1,0 +1,92 @@
+//! Records that a merge has replaced: the input of garbage collection.
+//!
+//! The caller learns of replaced records that had an expiry or were collections, to keep its expiry
+//! index current and to find orphaned pages. The engine learns how many of its bytes tombstones
+//! supersede, so that it frees them without waiting for the tombstones to be collected.
+//!
+//! **Invariant**: once the tombstones of the active segment supersede [`flush_worthy_bytes`], the
+//! segment is cut [`CUT_DELAY_NS`] later, or as soon after that as the flusher allows.
+
+use mds_types::{Kind, Record};
+
+use super::judge::Accepted;
+use super::{Store, StoreError, StoreOptions};
+use crate::table::{Entry, Table};
+
+/// Deletes cause at most one extra flush in this time.
+const CUT_DELAY_NS: u64 = 10_000_000_000;
+
+/// Superseded bytes that justify a flush, as a fraction of a segment: 1 MiB by default.
+const SEGMENT_PARTS: usize = 48;
+
+fn flush_worthy_bytes(options: &StoreOptions) -> u64 {
+    (options.segment_bytes_max / SEGMENT_PARTS).max(1) as u64
+}
+
+/// The log does not record what tombstones supersede, so a replayed table that has any is assumed
+/// to justify a flush.
+pub(super) fn estimate_after_replay(table: &mut Table, options: &StoreOptions) {
+    if table.has_tombstones() {
+        table.note_superseded(flush_worthy_bytes(options));
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Replaced {
+    /// One for each record that the last merge applied.
+    records: Vec<Option<Record>>,
+    /// A segment that justifies a flush, and when to cut it.
+    cut_at_ns: Option<(u64, u64)>,
+}
+
+impl Replaced {
+    pub(super) fn clear(&mut self) {
+        self.records.clear();
+    }
+
+    /// `accepted` was put into the `active` table, where it replaced `entry`.
+    pub(super) fn note(
+        &mut self,
+        accepted: &Accepted<'_>,
+        entry: Option<Entry>,
+        active: &mut Table,
+    ) {
+        if let Some(old) = &accepted.beneath
+            && (old.kind(), accepted.record.kind()) == (Kind::Value, Kind::Tombstone)
+        {
+            active.note_superseded(old.encoded_len() as u64);
+        }
+        let is_reported = |old: &Record| old.expires_at_ms.is_some() || old.collection().is_some();
+        self.records.push(match entry {
+            Some(entry) => entry.record().ok().filter(is_reported),
+            None => accepted
+                .beneath
+                .as_ref()
+                .filter(|old| is_reported(old))
+                .cloned(),
+        });
+    }
+}
+
+impl Store {
+    /// For each record that the last merge applied, in order: the record that it replaced, if that
+    /// had an expiry or was a collection.
+    pub fn take_replaced(&mut self) -> impl Iterator<Item = Option<Record>> {
+        self.replaced.records.drain(..)
+    }
+
+    pub(super) fn cut_for_tombstones(&mut self, mono_ns: u64) -> Result<(), StoreError> {
+        let superseded = self.shared.tables.read().active.superseded_bytes();
+        if superseded < flush_worthy_bytes(&self.shared.options) {
+            return Ok(());
+        }
+        match self.replaced.cut_at_ns {
+            Some((segment, at_ns)) if segment == self.log.id() && mono_ns < at_ns => Ok(()),
+            Some((segment, _)) if segment == self.log.id() => self.try_cut(),
+            _ => {
+                self.replaced.cut_at_ns = Some((self.log.id(), mono_ns + CUT_DELAY_NS));
+                Ok(())
+            }
+        }
+    }
+}
