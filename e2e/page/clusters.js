@@ -9,6 +9,7 @@
  * @property {{n: number, r: number, w: number}} [quorums]
  * @property {string[]} [away]                      names of nodes that do not answer
  * @property {(node: any, name: string) => void} [each]  changes what a node tells
+ * @property {any[]} [findings]                     what the node has found; by default that all is well
  * @property {(document: any) => void} [all]        changes the whole
  */
 
@@ -56,6 +57,59 @@ function layout(many, nodes, n) {
   return made
 }
 
+/** A finding as a node writes it. @param {string} level @param {string} title @param {string} why @param {[string, string?][]} todo @param {string[]} nodes */
+const finding = (level, title, why, todo = [], nodes = []) => ({
+  level,
+  title,
+  why,
+  todo: todo.map(([text, command]) => ({ text, command })),
+  nodes,
+})
+
+const WELL = finding(
+  'well',
+  'All is well: 5 nodes serve.',
+  'Every partition has 3 replicas. Any one node may be restarted.',
+)
+
+/**
+ * Something in the shape of a node's assessment, to be drawn. What real nodes conclude is tested in crates/health.
+ * @param {Wanted} wanted @param {{id: string, name: string, alive: boolean}[]} members @param {number[][]} partitions @param {Record<string, any>} told
+ */
+function health({ away = [], findings = [WELL] }, members, partitions, told) {
+  const map = partitions.map((set) => '.dxx'[set.filter((i) => !members[i].alive).length]).join('')
+  const may = away.length
+    ? { answer: 'no', reason: '96 partitions would have no quorum' }
+    : { answer: 'yes', reason: '' }
+  return {
+    findings,
+    nodes: members.map(({ id, name, alive }) => ({
+      id,
+      label: name,
+      state: !alive ? 'down' : told[name].status.ready ? 'serving' : 'not_serving',
+      down_since_ms: alive ? undefined : 1797529934000,
+      missed_writes: alive ? 0 : 180,
+      restart: alive ? may : { answer: 'down', reason: '' },
+    })),
+    partitions: { unavailable: map.split('x').length - 1, map },
+  }
+}
+
+/** Some nodes are down. @param {string} level @param {string} title @param {string[]} away */
+const down = (level, title, away) => ({
+  away,
+  findings: [
+    finding(level, title, `${away.join(' and ')} cannot be reached.`, [
+      [`Start ${away.join(' and ')}.`],
+      [
+        'If the disk is lost, start an empty node and let it take over:',
+        `mydatastore replace ${away[0]} --with NEW --wait`,
+      ],
+      ['Until then, stop no other node.'],
+    ]),
+  ],
+})
+
 /** The document so many seconds after the first. Counters grow with it. @param {Wanted} wanted */
 export function cluster(wanted = {}, seconds = 0) {
   const { nodes = named(5), partitions: many = 256, quorums = { n: 3, r: 2, w: 2 }, away = [] } = wanted
@@ -80,6 +134,7 @@ export function cluster(wanted = {}, seconds = 0) {
     .map((m, i) => {
       const load = 300 + ((i * 37) % 90)
       const node = {
+        id: m.id,
         status: {
           standing: 'active',
           ready: true,
@@ -150,6 +205,7 @@ export function cluster(wanted = {}, seconds = 0) {
     away: Object.fromEntries(
       away.map((name) => [name, { reason: 'it cannot be reached', since_ms: 1797529934000 }]),
     ),
+    health: health(wanted, members, partitions, Object.fromEntries(told)),
     may: { user: 'default', administer: true, read: true, write: true },
   }
   wanted.all?.(document)
@@ -157,7 +213,7 @@ export function cluster(wanted = {}, seconds = 0) {
 }
 
 /** A node's trouble, as its status tells it. @param {any} node @param {string} kind @param {string} reason */
-export function trouble(node, kind, reason) {
+function trouble(node, kind, reason) {
   node.status.ready = false
   node.status.reason = `not ready: ${reason}`
   node.status.numbers[`trouble kind=${kind}`] = 1
@@ -169,15 +225,72 @@ const CLOCK =
 /** States by name, each worth a look. @type {Record<string, Wanted>} */
 export const STATES = {
   well: {},
-  away: { nodes: named(5, ['oslo', 'riga', 'wien']), away: ['riga-1'] },
-  quorum: { nodes: named(5, ['oslo', 'riga', 'wien']), away: ['riga-1', 'wien-1'] },
-  all: { nodes: named(3), away: ['node-2', 'node-3'] },
+  away: {
+    nodes: named(5, ['oslo', 'riga', 'wien']),
+    ...down('warning', '4 of 5 nodes alive: all requests are served, with less in reserve.', ['riga-1']),
+  },
+  quorum: {
+    nodes: named(5, ['oslo', 'riga', 'wien']),
+    ...down('critical', '3 of 5 nodes alive: reads and writes of some keys fail.', ['riga-1', 'wien-1']),
+  },
+  all: {
+    nodes: named(3),
+    ...down('critical', '1 of 3 nodes alive: reads and writes fail.', ['node-2', 'node-3']),
+  },
+  emptied: {
+    nodes: named(3),
+    away: ['node-3'],
+    findings: [
+      finding(
+        'warning',
+        'node-3 came back with an empty data directory: keys have 2 of 3 replicas.',
+        'node-3 (000000) is down. 256 of 256 partitions lack a replica.',
+        [
+          [
+            'Let the new node-3 take over from the old one:',
+            `mydatastore replace ${id(2)} --with ab00000000000000 --wait`,
+          ],
+        ],
+        [id(2)],
+      ),
+    ],
+    all: ({ members, nodes, health }) => {
+      const other = 'ab00000000000000'
+      members.members.push({ ...members.members[2], id: other, stage: 'waiting', alive: true })
+      nodes['node-3'] = { ...nodes['node-1'], id: other, epochs: null }
+      health.nodes[2].label = 'node-3 (000000)'
+      health.nodes.push({
+        ...health.nodes[0],
+        id: other,
+        label: 'node-3 (ab0000)',
+        restart: { answer: 'yes', reason: '' },
+      })
+    },
+  },
   clock: {
+    findings: [
+      finding(
+        'critical',
+        'node-3 does not serve.',
+        CLOCK,
+        [['Fix its time synchronization (NTP).']],
+        [id(2)],
+      ),
+    ],
     each: (node, name) => {
       if (name === 'node-3') trouble(node, 'clock_wrong', CLOCK)
     },
   },
   disk: {
+    findings: [
+      finding(
+        'critical',
+        'node-2 does not serve.',
+        'The disk is full.',
+        [['Delete data or enlarge its disk.']],
+        [id(1)],
+      ),
+    ],
     each: (node, name) => {
       if (name === 'node-2')
         trouble(
@@ -217,20 +330,36 @@ export const STATES = {
     },
   },
   behind: {
+    findings: [
+      WELL,
+      finding('note', 'node-2 is catching up.', 'Hinted handoff is delivering 31 missed writes.'),
+    ],
     all: (document) => {
       document.nodes['node-3'].hints = { 'node-2': 31 }
+      document.health.nodes[1].missed_writes = 31
     },
   },
   upgrade: {
+    findings: [
+      finding('warning', 'The health of 4 nodes is unknown.', 'They could not be asked.', [
+        ['Upgrade all nodes.'],
+      ]),
+    ],
     all: (document) => {
       const reason = 'some node is of an older version: upgrade it'
       for (const name of ['node-2', 'node-3', 'node-4', 'node-5']) {
         delete document.nodes[name]
         document.away[name] = { reason }
       }
+      for (const node of document.health.nodes.slice(1)) node.state = 'unknown'
     },
   },
   unborn: {
+    findings: [
+      finding('warning', 'No cluster yet.', '3 nodes see each other.', [
+        ['Run this on one of them:', 'mydatastore init --nodes 3'],
+      ]),
+    ],
     nodes: named(3),
     each: (node) => {
       node.epochs = null
@@ -244,7 +373,7 @@ export const STATES = {
   large: {
     nodes: named(100, ['ams', 'ber', 'cph', 'dub', 'fra']),
     partitions: 16384,
-    away: ['ber-7', 'dub-11'],
+    ...down('critical', '98 of 100 nodes alive: reads and writes of some keys fail.', ['ber-7', 'dub-11']),
   },
   names: {
     nodes: [
@@ -252,6 +381,6 @@ export const STATES = {
       { name: '\u202egnp.exe', zone: 'b' },
       { name: '$(reboot)', zone: 'c' },
     ],
-    away: ['$(reboot)'],
+    ...down('warning', '<img src=x onerror=alert(1)> is alone.', ['$(reboot)']),
   },
 }

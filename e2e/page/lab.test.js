@@ -41,7 +41,7 @@ async function same(page) {
     const [said, line] = [await page.locator('h1').textContent(), await status()]
     if (said === line) return said
     if (Date.now() > until) assert.equal(said, line)
-    await page.waitForTimeout(200) // gossip takes seconds to notice what the page sees at once
+    await page.waitForTimeout(200) // the page is up to a second behind
   }
 }
 
@@ -55,7 +55,7 @@ test('what breaks is told, and the advice mends it', async () => {
   await same(page)
   assert.match(
     (await page.locator('.nodes td.restart').allTextContents()).join(),
-    /No: \d+ partitions would fail/,
+    /No: \d+ partitions would have no quorum/,
   )
   await lab.lab('kill-node', '5')
   await says(page, 'h1', /^3 of 5 nodes alive: reads and writes of some keys fail\.$/)
@@ -66,6 +66,24 @@ test('what breaks is told, and the advice mends it', async () => {
     await lab.lab('start-node', node)
     await says(page, 'h1', then)
   }
+  quiet()
+  await close()
+})
+
+test('a node that returns with an empty disk is told from its old self, and the command replaces it', async () => {
+  const { page, quiet, close } = await open(browser, lab.url(1))
+  await lab.lab('wipe-node', '5')
+  await lab.lab('start-node', '5')
+  await says(page, 'h1', /^node-5 came back with an empty data directory: keys have 2 of 3 replicas\.$/)
+  await says(page, '.nodes tr', /^node-5 \(\w{6}\)waits, holds no data/)
+  await says(page, '.nodes tr', /^node-5 \(\w{6}\)away/)
+  assert.equal(await page.locator('.ring .node').count(), 6)
+  if (process.env.SHOTS) await page.screenshot({ path: `${process.env.SHOTS}/lost-disk.png` })
+  const [replace] = /replace \w{16} --with \w{16} --wait/.exec(await says(page, '.todo li', /replace/)) ?? [
+    '',
+  ]
+  await lab.command(replace.split(' '))
+  await says(page, 'h1', /^All is well: 5 nodes serve\.$/)
   quiet()
   await close()
 })

@@ -230,6 +230,7 @@ mod tests {
             ("HEAD /v1/kv/a", Some("GET a")),
             ("POST /v1/incr/a", Some("INCRBYFLOAT a")),
             ("GET /v1/replicas/a%20b", Some("GET a b")),
+            ("GET /v1/health", Some("MDS.STATUS")),
             ("GET /v1/watch", Some("MDS.STATUS")),
             ("GET /v1/trace", Some("MONITOR")),
             ("GET /set?value=1&key=a+b", Some("SET a b")),

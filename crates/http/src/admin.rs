@@ -42,6 +42,7 @@ MyDataStore, a leaderless replicated key-value database.
   curl -X POST /v1/incr/KEY                     add to a number (?by= &timeout_ms=)
   curl '/v1/list?prefix=&limit=&values=true'    list;  /v1/scan?partition= for one partition
   curl /v1/status /v1/ring /v1/members /v1/config /v1/digest
+  curl /v1/health                               the health of the whole cluster
   curl /v1/epochs                               how far epochs are verified here
   curl '/v1/verify?partition=P&epoch=E'         what this replica has of one of them
   curl -X POST -d '{\"nodes\":3}' /v1/init        give birth to a cluster

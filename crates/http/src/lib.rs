@@ -8,6 +8,7 @@
 //! | `GET /v1/scan`, `GET /v1/list` | a page of one partition, of everything; see [`scan`] |
 //! | `GET /v1/epochs`, `GET /v1/verify` | how far epochs are verified; see [`epochs`] |
 //! | `GET /v1/status`, `/v1/ring`, `/v1/members`, `/v1/config`, `/v1/digest` | see [`admin`] |
+//! | `GET /v1/health` | the health of the whole cluster; see [`watch`] and [`mds_health`] |
 //! | `GET /v1/watch` | the whole cluster, as a stream of what changes; see [`watch`] |
 //! | `GET /v1/trace` | what becomes of single requests, as a stream; see [`trace`] |
 //! | `POST /v1/init` | gives birth to a cluster |
@@ -208,6 +209,7 @@ pub fn router(app: Arc<App>) -> Router {
         .route("/v1/members", get(admin::members))
         .route("/v1/config", get(admin::config))
         .route("/v1/epochs", get(epochs::epochs))
+        .route("/v1/health", get(watch::health))
         .route("/v1/watch", get(watch::watch))
         .route("/v1/trace", get(trace::trace))
         .route("/v1/init", post(admin::init))

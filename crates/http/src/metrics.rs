@@ -37,6 +37,7 @@ pub(super) fn route_label(path: &str) -> &'static str {
         "/v1/digest",
         "/v1/epochs",
         "/v1/verify",
+        "/v1/health",
         "/v1/watch",
         "/v1/trace",
         "/v1/init",

@@ -182,7 +182,14 @@ fn node_of(view: &ClusterView, text: &str) -> Result<NodeId, String> {
         [node] => return Ok(*node),
         [] => {}
         several => {
-            let ids: Vec<String> = several.iter().map(NodeId::to_string).collect();
+            let members = admin::members_of(view, &[]).into_iter();
+            let ids: Vec<String> = members
+                .filter(|member| several.iter().any(|node| node.to_string() == member.id))
+                .map(|member| {
+                    let state = if member.alive { "alive" } else { "down" };
+                    format!("{} ({}, {state})", member.id, member.stage)
+                })
+                .collect();
             return Err(format!(
                 "several members are called `{text}`: say which by its id: {}",
                 ids.join(", ")

@@ -25,6 +25,7 @@ use ureq::tls::{PemItem, RootCerts, TlsConfig};
 use ureq::unversioned::resolver::{ResolvedSocketAddrs, Resolver};
 use ureq::unversioned::transport::{DefaultConnector, NextTimeout};
 
+use crate::assessment::Assessment;
 use crate::decide::{Cluster, Member, Node, Quorums, Stage};
 
 /// A node that does not answer a question within this time is taken for silent.
@@ -248,6 +249,7 @@ impl Report {
             blocked_by: ids(&self.transition.blocked_by),
             excluded: ids(&self.transition.excluded),
             members: members.collect(),
+            health: None,
         })
     }
 }
@@ -256,6 +258,9 @@ impl Report {
 pub trait Database: Send + Sync + 'static {
     /// Asks a node for all that it tells.
     fn report(&self, node: Address) -> impl Future<Output = Result<Report, Silence>> + Send;
+
+    /// Has a node assess the health of its cluster. None: it does not, or is of an older version.
+    fn assessment(&self, node: Address) -> impl Future<Output = Option<Assessment>> + Send;
 
     /// Has a node do something; what it answers.
     ///
@@ -432,6 +437,12 @@ impl Database for HttpDatabase {
             })
         });
         asked.await.unwrap_or(Err(Silence::Down))
+    }
+
+    async fn assessment(&self, node: Address) -> Option<Assessment> {
+        let this = self.clone();
+        let ask = move || Session::new(&this, &node).ok()?.get("/v1/health").ok();
+        tokio::task::spawn_blocking(ask).await.ok()?
     }
 
     async fn ask(

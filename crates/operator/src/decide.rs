@@ -14,7 +14,7 @@
 //! 2. A ring change is asked for only when none is under way, and never to a ring of fewer than N
 //!    nodes.
 //! 3. A node that serves is restarted for an upgrade only when all nodes on the ring serve, no
-//!    change is under way, no hints wait and verification waits for nobody: one at a time.
+//!    change is under way, and the cluster's [`Health`] allows it: one at a time.
 //! 4. A volume is deleted only when no pod uses it and no member of the cluster lives on it.
 //! 5. A cluster is born once: never again while the status remembers one, and never while some pod
 //!    cannot be asked.
@@ -25,10 +25,12 @@
 //! What it does not do: judge whether a change is safe in the ring's own terms. The cluster does,
 //! and refuses; the refusal is reported and asked again.
 
+mod health;
 mod observed;
 
 use std::collections::BTreeSet;
 
+pub use health::Health;
 pub use observed::{Cluster, Member, Node, Observed, Pod, Quorums, Stage, Wanted};
 
 /// One thing to do.
@@ -162,22 +164,17 @@ pub fn degraded(seen: &Observed) -> Option<String> {
     (!is_expected).then(|| format!("down: {}", down.join(", ")))
 }
 
+/// What the cluster's health says needs attention, apart from nodes that are down.
+pub fn problem(seen: &Observed) -> Option<String> {
+    seen.cluster.as_ref()?.health.as_ref()?.problem.clone()
+}
+
 /// Why some keys cannot be read or written, if that may be.
 pub fn unavailable(seen: &Observed) -> Option<String> {
     let Some(cluster) = &seen.cluster else {
         return Some("no node of the cluster answers the operator".to_owned());
     };
-    let Quorums { n, r, w } = cluster.quorums;
-    let members = cluster.members.values();
-    let silent = members.filter(|member| member.stage.is_on_ring() && !member.alive);
-    let silent: Vec<&str> = silent.map(|member| member.name.as_str()).collect();
-    let borne = n.saturating_sub(r.max(w));
-    (silent.len() as u32 > borne).then(|| {
-        format!(
-            "{} do not answer, and n={n}, r={r}, w={w} bear {borne}",
-            silent.join(", ")
-        )
-    })
+    health::of(seen, cluster).unavailable
 }
 
 fn act(action: Action, why: impl Into<String>) -> Decision {
@@ -355,28 +352,11 @@ impl Eye<'_> {
         None
     }
 
-    /// Why a node that serves should not be restarted now, beyond that.
-    fn unconverged(&self) -> Option<String> {
-        let disturbed = self.disturbed();
-        if disturbed.is_some() {
-            return disturbed;
-        }
-        self.on_ring().find_map(|(_, member)| {
-            let node = self
-                .ordinal(member)
-                .and_then(|ordinal| self.node(ordinal))?;
-            if node.hints > 0 {
-                return Some(format!(
-                    "{} keeps {} writes that another node has missed",
-                    member.name, node.hints
-                ));
-            }
-            (node.lag_epochs > 1).then(|| {
-                format!(
-                    "{} has {} closed epochs to verify",
-                    member.name, node.lag_epochs
-                )
-            })
+    /// Why the node in this pod should not be restarted now.
+    fn restart_blocked(&self, ordinal: u32) -> Option<String> {
+        self.disturbed().or_else(|| {
+            let mut blocked = health::of(self.seen, self.cluster).restart_blocked;
+            blocked.remove(&self.node(ordinal)?.id)
         })
     }
 
@@ -679,7 +659,7 @@ impl Eye<'_> {
             .values()
             .filter(|pod| !pod.up_to_date)
             .count();
-        if let Some(reason) = self.unconverged() {
+        if let Some(reason) = self.restart_blocked(*ordinal) {
             return Some(Decision::Wait(format!("upgrade, {left} to go: {reason}")));
         }
         Some(act(

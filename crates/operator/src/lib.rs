@@ -5,6 +5,7 @@
 //! pure function ([`decide`]) from what was seen; looking and acting is [`reconcile`]'s part. It
 //! keeps no state of its own.
 
+pub mod assessment;
 mod certificates;
 mod chart;
 pub mod children;

@@ -257,7 +257,21 @@ impl<D: Database> Context<D> {
             let cluster = report.cluster()?;
             Some((report.rank(), address, report, cluster))
         });
-        let best = born.max_by_key(|(rank, ..)| *rank);
+        let mut born: Vec<_> = born.collect();
+        born.sort_by_key(|(rank, ..)| *rank);
+        // One assessment is enough, because its node asks all others. During an upgrade only some
+        // nodes can make one.
+        let mut assessment = None;
+        for (_, address, ..) in born.iter().rev() {
+            assessment = self.database.assessment((*address).clone()).await;
+            if assessment.is_some() {
+                break;
+            }
+        }
+        let mut best = born.pop();
+        if let Some((.., cluster)) = &mut best {
+            cluster.health = assessment.and_then(|assessment| assessment.health());
+        }
 
         let status = stateful_set.as_ref().and_then(|set| set.status.clone());
         let revision = status.and_then(|status| status.update_revision);

@@ -5,7 +5,7 @@
 //! | `Ready` | all is as the resource asks for, and all nodes serve |
 //! | `Available` | every key can be read and written |
 //! | `Progressing` | the operator does something, or waits for the database to |
-//! | `Degraded` | somebody should look: a node is down, or something was refused |
+//! | `Degraded` | somebody should look: a node is down, health says so, or a refusal |
 //!
 //! Each holds for the generation that it names: `kubectl wait` goes by that.
 
@@ -119,7 +119,10 @@ fn conditions(
     let degraded = match (round.failed, &round.degraded) {
         (true, _) => condition("Degraded", "True", round.reason, round.message.clone()),
         (_, Some(why)) => condition("Degraded", "True", "NodesDown", why.clone()),
-        _ => condition("Degraded", "False", "AsExpected", String::new()),
+        _ => match decide::problem(observed) {
+            Some(why) => condition("Degraded", "True", "Unhealthy", why),
+            None => condition("Degraded", "False", "AsExpected", String::new()),
+        },
     };
     vec![ready, available, progressing, degraded]
 }

@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mds_operator::decide::{
-    Action, Change, Cluster, Decision, Member, Node, Observed, Pod, Quorums, Stage, Wanted, decide,
-    request_id,
+    Action, Change, Cluster, Decision, Health, Member, Node, Observed, Pod, Quorums, Stage, Wanted,
+    decide, request_id, unavailable,
 };
 use proptest::prelude::*;
 
@@ -149,6 +149,14 @@ impl World {
                 .flat_map(|open| open.excluded.iter().cloned())
                 .collect(),
             members: born.members.clone(),
+            // Every third template is of a version that does not assess health.
+            health: (!self.revision.is_multiple_of(3)).then(|| Health {
+                restart_blocked: (born.members.keys())
+                    .filter(|_| self.hints > 0)
+                    .map(|id| (id.clone(), "a node is catching up".to_owned()))
+                    .collect(),
+                ..Health::default()
+            }),
         });
         Observed {
             wanted: self.wanted.clone(),
@@ -533,6 +541,28 @@ fn a_cluster_is_born_grows_shrinks_and_is_upgraded() {
         world.revision += 1;
         settle(&mut world);
     }
+}
+
+#[test]
+fn the_cluster_says_whether_a_node_may_be_restarted_and_keys_are_available() {
+    let mut world = World::new();
+    settle(&mut world);
+    world.revision += 1;
+    let mut seen = world.observed();
+    assert!(matches!(
+        decide(&seen),
+        Decision::Act(Action::RestartPod(2), _)
+    ));
+    assert_eq!(unavailable(&seen), None);
+    let reason = "mds-0 cannot reach mds-1".to_owned();
+    seen.cluster.as_mut().unwrap().health = Some(Health {
+        unavailable: Some("Writes fail.".to_owned()),
+        problem: None,
+        restart_blocked: [(world.volumes[&2].clone(), reason.clone())].into(),
+    });
+    let waiting = Decision::Wait(format!("upgrade, 3 to go: {reason}"));
+    assert_eq!(decide(&seen), waiting);
+    assert_eq!(unavailable(&seen).unwrap(), "Writes fail.");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_cluster::{ClusterView, Overheard};
-use mds_node::api::Request;
+use mds_node::api::{Described, Request};
 use mds_node::sync_io::RootOf;
 use mds_types::{Epoch, NodeId, PartitionId, TopologyVersion};
 
@@ -19,6 +19,9 @@ use crate::queue::Queue;
 use crate::random::Random;
 use crate::trace::Trace;
 use crate::under_hood::Loss;
+
+/// Which start of which node has surveyed the members, and what each of them said.
+pub(crate) type Surveyed = ((usize, u64), Vec<(NodeId, Described)>);
 
 /// The shared part of the world.
 pub(crate) struct Env {
@@ -83,6 +86,8 @@ pub(crate) struct Env {
     pub(crate) replicas_max: u8,
     /// A record that a disk has lost, and that has not been found yet.
     pub(crate) lost_record: Option<Loss>,
+    /// The latest survey of members, until it is taken.
+    pub(crate) surveyed: Option<Surveyed>,
     /// Takes down what happens, for programs. Most runs have none.
     pub(crate) tape: Option<Box<Tape>>,
     /// How long an answer is on its way to a client, nanoseconds.
@@ -152,6 +157,7 @@ impl Env {
             votes_from_start: false,
             replicas_max: 0,
             lost_record: None,
+            surveyed: None,
             tape: None,
             client_ns: (20_000, 200_000),
         }

@@ -144,6 +144,9 @@ struct ClusterArgs {
     /// commands, on three to five nodes.
     #[arg(long, conflicts_with = "no_votes")]
     resp: bool,
+    /// Nodes assess the health of the cluster, and that is checked against the truth.
+    #[arg(long, conflicts_with_all = ["no_votes", "resp"])]
+    health: bool,
 }
 
 fn main() -> ExitCode {
@@ -236,6 +239,7 @@ fn settings(cluster: &ClusterArgs) -> Settings {
     let is_auto = (cluster.auto || cluster.operator).then_some(cluster.auto);
     let usual = match cluster.resp {
         true => Settings::resp(),
+        false if cluster.health => Settings::checking_health(),
         false => Settings::default(),
     };
     let votes = (cluster.votes || cluster.no_votes).then_some(cluster.votes);

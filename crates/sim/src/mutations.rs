@@ -60,6 +60,7 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         | Mutation::PipelinedWritesRace
         | Mutation::PipelinedReadsRace
         | Mutation::FrontOnMachineClock => Settings::resp(),
+        Mutation::SilentNodeIsWell => Settings::checking_health(),
         // Where last write wins, a single node with a wrong clock does harm.
         Mutation::WrongClockBelieved => Settings {
             votes: Some(false),

@@ -7,6 +7,7 @@
 //!    drain, and the replicas must become equal. Then the oracle looks at everything.
 
 mod healing;
+mod health;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,6 +77,8 @@ pub struct Settings {
     pub votes: Option<bool>,
     /// The clients speak RESP to the front-end, instead of submitting requests to the core.
     pub is_resp: bool,
+    /// Nodes assess the health of the cluster again and again, and that is checked.
+    pub checks_health: bool,
     /// How much of the run is written down.
     pub detail: Detail,
     /// What of it is told to programs.
@@ -90,6 +93,17 @@ impl Settings {
             votes: Some(true),
             faults_ns: 5 * SECOND_NS,
             is_birth_hard: false,
+            ..Settings::default()
+        }
+    }
+
+    /// Health is checked, for longer than usual: nodes take seconds to notice some faults. All
+    /// nodes are of this version, so that they can ask each other.
+    pub fn checking_health() -> Settings {
+        Settings {
+            checks_health: true,
+            faults_ns: 20 * SECOND_NS,
+            votes: Some(true),
             ..Settings::default()
         }
     }
@@ -121,6 +135,7 @@ impl Default for Settings {
             keep: None,
             votes: None,
             is_resp: false,
+            checks_health: false,
             detail: Detail::Nothing,
             focus: None,
         }
@@ -256,6 +271,9 @@ fn live(seed: u64, settings: &Settings) -> Report {
             true => redis::heal(&mut world),
             false => heal(&mut world),
         }
+    }
+    if settings.checks_health {
+        health::check_healed(&mut world);
     }
     report(seed, world)
 }
@@ -394,7 +412,12 @@ fn suffer(world: &mut World, random: &Random, settings: &Settings, rings: &RingC
         world.counters.count(&mut world.env);
         world.lists.work(&mut world.env);
     }
-    world.run(world.env.now_ns + settings.faults_ns, |_| false);
+    let until_ns = world.env.now_ns + settings.faults_ns;
+    if settings.checks_health {
+        health::check_until(world, until_ns);
+    } else {
+        world.run(until_ns, |_| false);
+    }
 }
 
 fn report(seed: u64, mut world: World) -> Report {

@@ -206,11 +206,15 @@ pub enum Mutation {
     PipelinedReadsRace,
     /// Front-ends go by the machine's clock, even when the node knows it to be wrong.
     FrontOnMachineClock,
+
+    // Health.
+    /// A node that does not answer is counted as serving.
+    SilentNodeIsWell,
 }
 
 impl Mutation {
     /// All planted bugs.
-    pub const ALL: [Mutation; 89] = [
+    pub const ALL: [Mutation; 90] = [
         Mutation::StampInSeconds,
         Mutation::ClockMarkForgotten,
         Mutation::MergeByArrival,
@@ -300,6 +304,7 @@ impl Mutation {
         Mutation::PipelinedWritesRace,
         Mutation::PipelinedReadsRace,
         Mutation::FrontOnMachineClock,
+        Mutation::SilentNodeIsWell,
     ];
 
     /// Whether a run of the simulator can show it. What cannot be shown there is caught by a test

@@ -80,7 +80,7 @@ export function figures(nodes) {
       : figure(
           'Failures a second',
           0,
-          'all requests are answered',
+          'no request has failed just now',
           failed.some((f) => f >= 0.5) ? failed : null,
         ),
   ]
@@ -89,7 +89,7 @@ export function figures(nodes) {
 /** Writes that wait for nodes which missed them. @param {Node[]} nodes */
 export function kept(nodes) {
   const missed = nodes.filter((n) => n.missed)
-  const whom = missed.length > 3 ? `${count(missed.length)} nodes` : list(missed.map((n) => n.name))
+  const whom = missed.length > 3 ? `${count(missed.length)} nodes` : list(missed.map((n) => n.label))
   const waiting = missed.reduce((sum, n) => sum + n.missed, 0)
   return figure('Writes kept for others', waiting, whom ? `for ${whom}` : 'nobody missed any', null)
 }

@@ -1,11 +1,12 @@
 // Requests that fail or take long although no quorum is lost. Pure.
 
 import { about, list, span } from './dom.js'
-import { lost } from './missing.js'
-import { sentence } from './words.js'
 
 /** @typedef {import('./model.js').Model} Model @typedef {import('./model.js').Node} Node */
 /** @typedef {import('./health.js').Finding} Finding */
+
+/** With a capital and a full stop. @param {string} text */
+const sentence = (text) => `${text.charAt(0).toUpperCase()}${text.slice(1)}.`
 
 /** @type {Record<string, string>} */
 const FAILURES = {
@@ -17,7 +18,7 @@ const FAILURES = {
 
 /** Requests that fail although no partition lacks its quorum. @param {Model} model @returns {Finding | null} */
 export function failing(model) {
-  if (lost(model).all) return null
+  if (model.health?.partitions.unavailable) return null
   const latest = model.nodes.flatMap((n) => n.past.slice(-5))
   const failed = latest.reduce((sum, one) => sum + one.failed, 0) / 5
   if (failed < 1) return null

@@ -1,5 +1,5 @@
-// The document of `GET /v1/watch` as the screens want it: one list of nodes with all that is known of each, and for
-// each partition how many of its replicas are there. Pure, but for the history that it is given.
+// The document of `GET /v1/watch` as the screens want it: one list of nodes with all that is known of each, joined
+// by id, and the partitions. Pure, but for the history that it is given.
 
 const SAMPLES = 60 // kept for the small curves, one for each document
 
@@ -10,6 +10,7 @@ const SAMPLES = 60 // kept for the small curves, one for each document
  *
  * @typedef {object} Node
  * @property {string} name
+ * @property {string} label    its name, with the start of its id if another node has the same name
  * @property {string} id
  * @property {string} zone
  * @property {number} weight
@@ -18,11 +19,10 @@ const SAMPLES = 60 // kept for the small curves, one for each document
  * @property {string} peer
  * @property {number} boot
  * @property {string} stage     where it is in a member's life
- * @property {boolean} here     whether it is there, as far as anybody knows
- * @property {string} silent    why it is there and says nothing of itself, as nodes of older versions do
+ * @property {boolean} here     whether it is not known to be down
+ * @property {boolean} silent   whether it is there and could not be asked, as nodes of older versions cannot
  * @property {boolean} ready    whether most requests sent to it are served
- * @property {string} reason    why not
- * @property {string[]} troubles what makes requests fail there, by the names of the metric `trouble`
+ * @property {NodeHealth['restart'] | null} restart whether it may be restarted; null if it is no member
  * @property {{role: string, term: number, leader?: string, voters?: string[]} | null} raft
  * @property {{partitions: number, load_milli: number} | null} ring its part of the ring
  * @property {Sample} did       in the last second
@@ -34,8 +34,22 @@ const SAMPLES = 60 // kept for the small curves, one for each document
  * @property {any} transition   as `GET /v1/transition`
  * @property {number} awaySince milliseconds since 1970, 0 if it is here or nobody knows
  *
- * `set` is who holds it, as indices into the members of the ring; `gains` are the names of those that are getting it.
- * @typedef {{set: number[], gains: string[], alive: number, writable: number}} Partition
+ * `set` is who holds it, as indices into the members of the ring; `gains` are the ids of those that are getting it.
+ * @typedef {{set: number[], gains: string[], alive: number, state: 'full' | 'thin' | 'lost'}} Partition
+ *
+ * As `GET /v1/health`.
+ * @typedef {object} NodeHealth
+ * @property {string} id
+ * @property {string} label
+ * @property {'serving' | 'not_serving' | 'down' | 'unknown'} state
+ * @property {number} [down_since_ms]
+ * @property {number} missed_writes
+ * @property {{answer: 'yes' | 'later' | 'no' | 'down', reason: string}} restart
+ *
+ * @typedef {object} Health
+ * @property {(Omit<import('./health.js').Finding, 'level'> & {level: string})[]} findings
+ * @property {NodeHealth[]} nodes
+ * @property {{unavailable: number, map: string}} partitions
  *
  * @typedef {object} Model
  * @property {number} at        milliseconds since 1970
@@ -43,6 +57,7 @@ const SAMPLES = 60 // kept for the small curves, one for each document
  * @property {string} cluster
  * @property {{partition_count: number, n: number, r: number, w: number} | null} config null before there is a cluster
  * @property {any} ring         as `GET /v1/ring`, with `next` while it changes
+ * @property {Health | null} health as the node has assessed it
  * @property {Node[]} nodes     by zone and name
  * @property {Partition[]} partitions
  * @property {any} transition   how the ring changes, as the node says that knows most; null if it does not
@@ -95,20 +110,6 @@ function failures(now, then, seconds) {
   }
 }
 
-/** What others say of each node: writes that they keep for it, and since when they wait for it. @param {any[]} told */
-function hearsay(told) {
-  /** @type {Map<string, number>} */
-  const missed = new Map()
-  /** @type {Map<string, number>} */
-  const waited = new Map()
-  for (const { hints, epochs } of told) {
-    for (const [name, count] of Object.entries(hints ?? {})) missed.set(name, (missed.get(name) ?? 0) + count)
-    for (const { id, since_ms } of epochs?.blocked_by ?? [])
-      waited.set(id, Math.min(since_ms, waited.get(id) ?? since_ms))
-  }
-  return { missed, waited }
-}
-
 /** The samples of a node with the newest. @param {string} id @param {any} told @param {number} t @param {History} history */
 function remember(id, told, t, history) {
   const numbers = told?.status.numbers ?? {}
@@ -129,44 +130,44 @@ function remember(id, told, t, history) {
 
 /** @param {any} document @param {History} history @returns {Model} */
 export function model(document, history) {
-  const known = new Map(Object.entries(document.nodes ?? {}))
+  const known = new Map(Object.values(document.nodes ?? {}).map((told) => [told.id, told]))
+  /** @type {Health | null} */
+  const health = document.health ?? null
+  const assessed = new Map(health?.nodes.map((one) => [one.id, one]))
   const ring = document.ring?.partitions ? document.ring : null
   const onRing = new Map((ring?.members ?? []).map((/** @type {any} */ m) => [m.id, m]))
-  const { missed, waited } = hearsay([...known.values()])
 
   /** @param {any} m @returns {Node} */
   const node = (m) => {
-    const told = known.get(m.id) ?? known.get(m.name)
+    const told = known.get(m.id)
     const { status } = told ?? {}
-    const away = document.away?.[m.name]
-    const here = Boolean(told || (m.alive && !away?.since_ms))
+    const said = assessed.get(m.id)
+    const here = said && said.state !== 'unknown' ? said.state !== 'down' : m.alive
     const numbers = status?.numbers ?? {}
     const past = remember(m.id, told, document.t, history)
     return {
       ...m,
+      label: said?.label ?? m.name,
       here,
-      silent: here && !told ? (away?.reason ?? 'it says nothing') : '',
+      silent: here && !told,
       boot: status?.boot ?? m.boot,
-      ready: status?.ready ?? here,
-      reason: status?.reason ?? '',
-      troubles: Object.keys(numbers)
-        .filter((name) => name.startsWith('trouble kind=') && numbers[name])
-        .map((name) => name.slice(13)),
+      ready: said?.state === 'serving',
+      restart: said?.restart ?? null,
       raft: status?.raft ?? null,
       ring: onRing.get(m.id) ?? null,
       did: past[past.length - 1],
       past,
       keeps: told?.hints ?? {},
-      missed: missed.get(m.name) ?? 0,
+      missed: said?.missed_writes ?? 0,
       numbers,
       epochs: told?.epochs ?? null,
       transition: told?.transition ?? null,
-      awaySince: here ? 0 : (away?.since_ms ?? history.heard.get(m.id) ?? waited.get(m.id) ?? 0),
+      awaySince: here ? 0 : (said?.down_since_ms ?? history.heard.get(m.id) ?? 0),
     }
   }
   /** @type {Node[]} */
   const nodes = (document.members?.members ?? []).map(node)
-  nodes.sort((a, b) => a.zone.localeCompare(b.zone) || collate(a.name, b.name))
+  nodes.sort((a, b) => a.zone.localeCompare(b.zone) || collate(a.label, b.label))
   history.at = document.t
 
   const changes = nodes.map((n) => n.transition).filter((change) => change && change.stage !== 'stable')
@@ -176,8 +177,9 @@ export function model(document, history) {
     cluster: document.cluster,
     config: document.config ?? null,
     ring,
+    health,
     nodes,
-    partitions: partitions(ring, nodes, history),
+    partitions: partitions(ring, nodes, health?.partitions.map ?? '', history),
     transition: changes.sort((a, b) => b.version - a.version)[0] ?? null,
     may: document.may ?? { administer: false, read: false, write: false },
   }
@@ -186,32 +188,29 @@ export function model(document, history) {
 /** `node-2` stands before `node-10`. */
 const collate = new Intl.Collator('en', { numeric: true }).compare
 
-/** A store that takes nothing still reads. @param {Node} node */
-const takesWrites = (node) => node.here && !node.troubles.some((kind) => kind.startsWith('store_'))
+/** The characters of the map of partitions. @type {Record<string, Partition['state']>} */
+const STATES = { '.': 'full', d: 'thin', x: 'lost' }
 
-/** @param {any} ring @param {Node[]} nodes @param {History} history */
-function partitions(ring, nodes, history) {
-  const there = nodes.map((node) => `${node.id}${node.here}${takesWrites(node)}`).join()
+/** @param {any} ring @param {Node[]} nodes @param {string} map @param {History} history */
+function partitions(ring, nodes, map, history) {
+  const there = nodes.map((node) => `${node.id}${node.here}`).join() + map
   if (history.ring !== ring || history.there !== there) {
-    history.partitions = ring ? count(ring, nodes) : []
+    history.partitions = ring ? count(ring, nodes, map) : []
     history.ring = ring
     history.there = there
   }
   return history.partitions
 }
 
-/** How many replicas of each partition are there. @param {any} ring @param {Node[]} nodes @returns {Partition[]} */
-function count(ring, nodes) {
-  const byId = new Map(nodes.map((node) => [node.id, node]))
-  /** @type {(Node | undefined)[]} */
-  const members = ring.members.map((/** @type {any} */ m) => byId.get(m.id))
-  const here = members.map((node) => Boolean(node?.here))
-  const writes = members.map((node) => Boolean(node && takesWrites(node)))
+/** How many replicas of each partition are there. @param {any} ring @param {Node[]} nodes @param {string} map @returns {Partition[]} */
+function count(ring, nodes, map) {
+  const ids = new Set(nodes.filter((node) => node.here).map((node) => node.id))
+  const here = ring.members.map((/** @type {any} */ m) => ids.has(m.id))
   return ring.partitions.map((/** @type {number[]} */ set, /** @type {number} */ i) => ({
     set,
     gains: ring.next ? gains(ring, set, i) : [],
     alive: set.filter((index) => here[index]).length,
-    writable: set.filter((index) => writes[index]).length,
+    state: STATES[map[i]] ?? 'thin',
   }))
 }
 
@@ -221,5 +220,5 @@ function gains({ members, next }, set, partition) {
   const then = (next.partitions[partition] ?? []).map((/** @type {number} */ index) => next.members[index])
   return then
     .filter((/** @type {any} */ member) => member && !now.includes(member.id))
-    .map((/** @type {any} */ member) => member.name)
+    .map((/** @type {any} */ member) => member.id)
 }

@@ -1,21 +1,21 @@
 // One node: may it be restarted, what does it do, what does it hold.
 
-import { bytes, count, h, list, part, span, write } from './dom.js'
+import { bytes, command, count, h, list, part, span, write } from './dom.js'
 import { figures } from './figures.js'
 import { findings } from './health.js'
 import { grave } from './marks.js'
 import { state } from './nodes.js'
-import { mayRestart } from './restart.js'
+import { forHere } from './session.js'
 
 /** @typedef {import('./model.js').Model} Model @typedef {import('./model.js').Node} Node */
 
-/** The answer to the question at night. @param {Model} model @param {Node} node @returns {[import('./health.js').Level, string]} */
-function answer(model, node) {
-  const may = mayRestart(model, node)
-  if (may.answer === 'away') return ['stop', 'What is below is what the others know of it.']
-  if (may.answer === 'no') return ['watch', `Do not stop it now: ${may.text}.`]
-  if (may.answer === 'later')
-    return ['watch', `Nothing fails without it. Better restart it later: ${may.text}.`]
+/** The answer to the question at night. @param {Node} node @returns {[import('./health.js').Level, string]} */
+function answer(node) {
+  const may = node.restart
+  if (!may) return ['note', 'It is not a member of the cluster.']
+  if (may.answer === 'down') return ['stop', 'What is below is what the others know of it.']
+  if (may.answer === 'no') return ['watch', `Do not stop it now: ${may.reason}.`]
+  if (may.answer === 'later') return ['watch', `Restart it later: ${may.reason}.`]
   return [
     'well',
     node.ring
@@ -103,12 +103,12 @@ export function node([name = '']) {
     ),
     /** @param {Model} model */
     update(model) {
-      const node = model.nodes.find((n) => n.name === name)
-      const now = node ? `${name} ${state(node, model.at).text}.` : `The cluster has no node ${name}.`
+      const node = model.nodes.find((n) => n.id === name) ?? model.nodes.find((n) => n.name === name)
+      const now = node ? `${node.label} ${state(node, model.at).text}.` : `The cluster has no node ${name}.`
       write(title, now)
       if (!node) return
-      const [level, text] = answer(model, node)
-      const own = node.ready ? undefined : findings(model).find((one) => one.title.startsWith(`${name} `))
+      const [level, text] = answer(node)
+      const own = node.ready ? undefined : findings(model).find((one) => one.nodes?.includes(node.id))
       said.say([level, text, own], () =>
         own
           ? [
@@ -117,7 +117,9 @@ export function node([name = '']) {
                 'div',
                 null,
                 h('strong', null, own.why),
-                own.todo.map((one) => h('p', null, one.text)),
+                own.todo.map((one) =>
+                  h('p', null, one.text, one.command && [' ', command(forHere(one.command))]),
+                ),
               ),
             ]
           : [grave(level), h('strong', null, text)],

@@ -2,7 +2,6 @@
 
 import { count, h, plain, span } from './dom.js'
 import { curve } from './figures.js'
-import { mayRestart } from './restart.js'
 
 /** @typedef {import('./model.js').Model} Model @typedef {import('./model.js').Node} Node */
 
@@ -32,7 +31,7 @@ export function state(node, at) {
 /** @param {Node} node @param {number} at */
 const since = (node, at) => (node.awaySince ? ` for ${span(at - node.awaySince)}` : '')
 
-const LEAD = { yes: 'Yes', later: 'Later', no: 'No', away: '' }
+const LEAD = { yes: 'Yes', later: 'Later', no: 'No', down: '' }
 
 export function nodes() {
   const root = h('section', { class: 'nodes', 'aria-label': 'Nodes', tabindex: '0' })
@@ -63,10 +62,11 @@ export function nodes() {
     const body = nodes.map((node) => {
       const cells = COLUMNS.map(([, name]) => h('td', { class: name }))
       rows.set(node.id, cells)
+      const address = node.label === node.name ? node.name : node.id
       const link = h(
         'a',
-        { href: `#/node/${encodeURIComponent(node.name)}`, title: node.name.length > 16 && plain(node.name) },
-        node.name,
+        { href: `#/node/${encodeURIComponent(address)}`, title: node.label.length > 16 && plain(node.label) },
+        node.label,
       )
       return h(
         'tr',
@@ -113,16 +113,16 @@ export function nodes() {
     const time = (/** @type {number | null} */ ms) => (ms === null ? '–' : span(ms))
     read.textContent = says ? time(reads.p99) : ''
     write.textContent = says ? time(writes.p99) : ''
-    const may = mayRestart(model, node)
+    const may = node.restart ?? { answer: 'down', reason: '' }
     restart.className = `restart may-${may.answer}`
-    restart.replaceChildren(h('b', null, LEAD[may.answer]), may.text && h('span', null, `: ${may.text}`))
+    restart.replaceChildren(h('b', null, LEAD[may.answer]), may.reason && h('span', null, `: ${may.reason}`))
   }
 
   /** @param {Model} next */
   function update(next) {
     model = next
     const these = shown()
-    const key = JSON.stringify([everybody, model.nodes.length, these.map((n) => [n.id, n.name])])
+    const key = JSON.stringify([everybody, model.nodes.length, these.map((n) => [n.id, n.label])])
     if (key !== drawn) frame(these)
     drawn = key
     const top = Math.max(

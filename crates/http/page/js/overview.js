@@ -155,7 +155,7 @@ function census(model) {
   const need = Math.max(r, w)
   /** @type {Record<string, number>} */
   const many = { full: 0, moves: 0, thin: 0, lost: 0 }
-  for (const partition of model.partitions) many[stateOf(model, partition)]++
+  for (const partition of model.partitions) many[stateOf(partition)]++
   return [
     { kind: 'full', here: n, words: n > 1 ? 'all replicas' : 'there' },
     { kind: 'moves', here: n, words: 'all, and moving' },

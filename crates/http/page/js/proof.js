@@ -36,5 +36,5 @@ export function proof({ nodes }) {
 function words(settled, closed, lag_ms, blockers) {
   if (settled >= closed) return `All replicas are proved equal up to epoch ${settled}. Nobody is waited for.`
   if (!blockers.length) return `Epoch ${settled + 1} is being compared.`
-  return `Epoch ${settled + 1} has been closed for ${span(Math.max(1000, lag_ms))} and waits for ${list(blockers)}. Deleted data is kept until then; nothing else suffers.`
+  return `Epoch ${settled + 1} has been closed for ${span(Math.max(1000, lag_ms))} and waits for ${list(blockers)}. Deleted data is kept until then.`
 }

@@ -59,7 +59,7 @@ export function ticks(partitions, kind, r, lengths) {
   return { paths, width: Math.min(4, ((2 * Math.PI * r) / n) * 0.55) }
 }
 
-/** Nodes around the circle, zone by zone, with a gap between zones. @param {{name: string, zone: string}[]} nodes */
+/** Nodes around the circle, zone by zone, with a gap between zones. @param {{id: string, zone: string}[]} nodes */
 export function seats(nodes) {
   const zones = [...new Set(nodes.map((n) => n.zone))]
   const gap = zones.length > 1 ? 0.35 : 0
@@ -71,7 +71,7 @@ export function seats(nodes) {
     const inside = nodes.filter((n) => n.zone === zone)
     const from = place / total
     for (const n of inside) {
-      seat.set(n.name, (place + 0.5) / total)
+      seat.set(n.id, (place + 0.5) / total)
       place += 1
     }
     const to = place / total
@@ -86,13 +86,8 @@ const short = (/** @type {string} */ name) => (name.length > 18 ? `${name.slice(
 const LENGTHS = { other: 5, full: 9, moves: 14, thin: 19, lost: 36 }
 const SEATS = 165 // how far out the nodes are
 
-/** How a partition is: all replicas there, some moving, just enough, or too few. @param {Model} model @param {Partition} p */
-export function stateOf({ config }, p) {
-  const { n, r, w } = /** @type {NonNullable<Model['config']>} */ (config)
-  if (p.alive < r || p.writable < w) return 'lost'
-  if (p.alive < n) return 'thin'
-  return p.gains.length ? 'moves' : 'full'
-}
+/** How a partition is: all replicas there, some moving, just enough, or too few. @param {Partition} p */
+export const stateOf = (p) => (p.state === 'full' && p.gains.length ? 'moves' : p.state)
 
 /** The ring of the overview. One points at a partition, or goes along them by keys; a node leads to its screen. */
 export function ring() {
@@ -100,7 +95,7 @@ export function ring() {
   let model
   /** @type {number | null} */
   let partition = null
-  /** @type {string | null} the node that is pointed at */
+  /** @type {string | null} the id of the node that is pointed at */
   let over = null
   let drawn = ''
   const svg = s('svg', { viewBox: '-300 -300 600 600', class: 'ring', 'aria-hidden': 'true' })
@@ -118,8 +113,10 @@ export function ring() {
     middle,
   )
 
-  const names = (/** @type {number[] | null} */ set) =>
-    (set ?? []).map((i) => model.ring.members[i]?.name).filter(Boolean)
+  /** @param {number[]} set @returns {string[]} */
+  const ids = (set) => set.map((i) => model.ring.members[i]?.id).filter(Boolean)
+  const nodeOf = (/** @type {string} */ id) => model.nodes.find((node) => node.id === id)
+  const label = (/** @type {string} */ id) => nodeOf(id)?.label ?? id
 
   function choose(/** @type {number | null} */ p) {
     if (p === partition) return
@@ -168,13 +165,8 @@ export function ring() {
 
   function draw() {
     const { seat, arcs } = seats(model.nodes)
-    const isOver = (/** @type {Partition} */ p) => !over || names(p.set).includes(over)
-    const { paths, width } = ticks(
-      model.partitions,
-      (p) => (isOver(p) ? stateOf(model, p) : 'other'),
-      252,
-      LENGTHS,
-    )
+    const isOver = (/** @type {Partition} */ p) => !over || ids(p.set).includes(over)
+    const { paths, width } = ticks(model.partitions, (p) => (isOver(p) ? stateOf(p) : 'other'), 252, LENGTHS)
     const chosen = partition === null ? null : model.partitions[partition]
     svg.replaceChildren(
       ...Object.entries(paths).map(([kind, d]) =>
@@ -182,7 +174,7 @@ export function ring() {
       ),
       ...(arcs.length < 2 ? [] : arcs.flatMap(zone)),
       ...(chosen ? threads(chosen, seat) : []),
-      ...model.nodes.map((node) => disc(node, /** @type {number} */ (seat.get(node.name)), chosen)),
+      ...model.nodes.map((node) => disc(node, /** @type {number} */ (seat.get(node.id)), chosen)),
     )
     say(chosen)
   }
@@ -201,23 +193,23 @@ export function ring() {
   /** From a partition to its replicas, and to those that get it. @param {Partition} chosen @param {Map<string, number>} seat */
   function threads(chosen, seat) {
     const turn = ((partition ?? 0) + 0.5) / model.partitions.length
-    const now = names(chosen.set)
-    const thread = (/** @type {string} */ name, kind = '') =>
+    const now = ids(chosen.set)
+    const thread = (/** @type {string} */ id, kind = '') =>
       s('path', {
         class: `thread ${kind}`,
-        d: `M${at(turn, 250)}Q${at(turn, 170)} ${at(seat.get(name) ?? 0, SEATS)}`,
+        d: `M${at(turn, 250)}Q${at(turn, 170)} ${at(seat.get(id) ?? 0, SEATS)}`,
       })
     return [
       s('path', { class: 'chosen', d: `M${at(turn, 250)}L${at(turn, 290)}` }),
-      ...now.map((name) => thread(name)),
-      ...chosen.gains.map((name) => thread(name, 'next')),
+      ...now.map((id) => thread(id)),
+      ...chosen.gains.map((id) => thread(id, 'next')),
     ]
   }
 
   /** @param {import('./model.js').Node} node @param {number} turn @param {Partition | null} chosen */
   function disc(node, turn, chosen) {
     const many = model.nodes.length > 24
-    const keeps = Boolean(chosen && names(chosen.set).includes(node.name))
+    const keeps = Boolean(chosen && ids(chosen.set).includes(node.id))
     const small = Math.max(2, Math.min(27, 420 / model.nodes.length))
     const size = node.here && !keeps ? small : Math.max(small, 9)
     const [x, y] = polar(turn, SEATS).map((v) => v.toFixed(1))
@@ -230,7 +222,7 @@ export function ring() {
     ]
     const g = s(
       'g',
-      { class: kinds.filter(Boolean).join(' '), transform: `translate(${x} ${y})`, 'data-node': node.name },
+      { class: kinds.filter(Boolean).join(' '), transform: `translate(${x} ${y})`, 'data-node': node.id },
       s('circle', { r: size, class: 'disc' }),
     )
     if (!node.here) g.append(sign('away', size * 0.5))
@@ -246,7 +238,7 @@ export function ring() {
   function say(chosen) {
     const total = model.partitions.length
     const n = model.config?.n ?? 0
-    const good = model.partitions.filter((p) => stateOf(model, p) !== 'lost').length
+    const good = model.partitions.filter((p) => p.state !== 'lost').length
     const write = (/** @type {any} */ above, /** @type {string} */ big, /** @type {any} */ below) =>
       middle.replaceChildren(
         ...[above && h('span', { class: 'small' }, above), h('b', null, big), below].filter(Boolean),
@@ -254,12 +246,12 @@ export function ring() {
     const small = (/** @type {string} */ text) => h('span', { class: 'small' }, text)
     let text
     if (chosen) {
-      text = `partition ${partition}: ${list(names(chosen.set))}; ${chosen.alive} of ${n} are there`
+      text = `partition ${partition}: ${list(ids(chosen.set).map(label))}; ${chosen.alive} of ${n} are there`
       write('partition', String(partition), quorum(chosen.alive, n))
     } else if (over) {
-      const holds = count(model.nodes.find((node) => node.name === over)?.ring?.partitions ?? 0)
-      text = `${over} keeps ${holds} partitions`
-      write(over, holds, small('partitions'))
+      const holds = count(nodeOf(over)?.ring?.partitions ?? 0)
+      text = `${label(over)} keeps ${holds} partitions`
+      write(label(over), holds, small('partitions'))
     } else {
       text = `${good} of ${total} partitions have a quorum`
       write(
@@ -284,7 +276,8 @@ export function ring() {
         next.ring.version,
         Boolean(next.ring.next),
         next.partitions.length,
-        next.nodes.map((n) => [n.name, n.here, n.troubles, n.ring?.partitions]),
+        next.health?.partitions.map,
+        next.nodes.map((n) => [n.id, n.label, n.here, n.ring?.partitions]),
       ])
       if (key !== drawn) {
         drawn = key

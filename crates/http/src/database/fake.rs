@@ -47,6 +47,7 @@ struct State {
     condition: Option<Condition>,
     ring_asked: Vec<(RequestId, RingRequest)>,
     epochs: Option<EpochsReport>,
+    copying: Copying,
     epoch_set: Option<EpochSet>,
     holdings: Vec<(NodeId, Holding)>,
     said: Vec<(NodeId, Described)>,
@@ -84,6 +85,10 @@ pub(crate) fn three_members() -> ClusterView {
         version: TopologyVersion(1),
         members: members.collect(),
     });
+    Arc::make_mut(&mut view.rings).current = mds_types::Ring {
+        topology: view.topology.clone(),
+        config: view.config.clone().unwrap(),
+    };
     for number in 1..=3u64 {
         let member = MemberView {
             incarnation: IncarnationId(number.into()),
@@ -119,6 +124,11 @@ impl FakeDatabase {
                 condition: None,
                 ring_asked: Vec::new(),
                 epochs: None,
+                copying: Copying {
+                    partitions: 5,
+                    left: 3,
+                    ..Copying::default()
+                },
                 epoch_set: None,
                 holdings: Vec::new(),
                 said: Vec::new(),
@@ -151,6 +161,11 @@ impl FakeDatabase {
     /// What is told of epochs from now on.
     pub(crate) fn set_epochs(&self, report: EpochsReport) {
         self.state.lock().unwrap().epochs = Some(report);
+    }
+
+    /// What is told of partitions that are being copied here from now on.
+    pub(crate) fn set_copying(&self, copying: Copying) {
+        self.state.lock().unwrap().copying = copying;
     }
 
     /// What is told of any epoch of any partition from now on.
@@ -504,11 +519,7 @@ impl Database for FakeDatabase {
     }
 
     fn copying(&self) -> Copying {
-        Copying {
-            partitions: 5,
-            left: 3,
-            ..Copying::default()
-        }
+        self.state.lock().unwrap().copying
     }
 
     fn digest(&self) -> Answer<'_, Result<Vec<PartitionDigest>, AdminError>> {
@@ -533,6 +544,13 @@ impl Database for FakeDatabase {
 
     fn away(&self) -> Vec<(NodeId, u64)> {
         self.state.lock().unwrap().away.clone()
+    }
+
+    fn usable_peers(&self) -> Vec<NodeId> {
+        let state = self.state.lock().unwrap();
+        let is_away = |node: &NodeId| state.away.iter().any(|(away, _)| away == node);
+        let members = state.view.members.keys().copied();
+        members.filter(|node| !is_away(node)).collect()
     }
 
     fn inquiries(&self) -> Option<Inquiries> {

@@ -97,6 +97,9 @@ pub trait Database: Send + Sync + 'static {
     /// Whom this node cannot ask, and since when, milliseconds since 1970.
     fn away(&self) -> Vec<(NodeId, u64)>;
 
+    /// The peers to which this node has a working connection.
+    fn usable_peers(&self) -> Vec<NodeId>;
+
     /// Where other nodes ask how this one is. None: they do not, or somebody listens already.
     fn inquiries(&self) -> Option<Inquiries>;
 

@@ -194,6 +194,10 @@ impl Database for RunningNode {
         self.handle.away()
     }
 
+    fn usable_peers(&self) -> Vec<NodeId> {
+        self.handle.usable_peers()
+    }
+
     fn inquiries(&self) -> Option<Inquiries> {
         self.handle.inquiries()
     }

@@ -6,6 +6,7 @@ mod cluster;
 mod conditional;
 mod data;
 mod epochs;
+mod health;
 mod limits;
 mod metrics;
 mod page;

@@ -5,6 +5,9 @@
 //! asks the other members over the connections that nodes have anyway, and each describes itself
 //! ([`portrait`]).
 //!
+//! `GET /v1/health` asks in the same way, once ([`survey`]), and answers with the part `health` of
+//! that document. It never answers from an earlier look.
+//!
 //! **Invariants**
 //!
 //! 1. Nothing is kept for a reader: whoever is slow misses looks, and gets the document whole
@@ -16,6 +19,8 @@ mod cluster;
 mod document;
 mod patch;
 mod portrait;
+mod report;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod times;
@@ -26,12 +31,14 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
+use axum::http::StatusCode;
 use axum::http::header::{CACHE_CONTROL, HeaderName};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::stream;
 use mds_access::{Asked, CommandId, User};
+use mds_health::Layout;
 use mds_node::api::{Op, Outcome, Request, RequestOptions, Survey};
 use mds_node::shell::{Inquiries, now};
 use serde_json::{Map, Value, json};
@@ -42,6 +49,7 @@ pub(super) use self::portrait::name;
 
 use self::cluster::Seen;
 use self::document::Document;
+use self::survey::Surveyor;
 use self::times::Times;
 use super::access::Asker;
 use super::server::Stopping;
@@ -66,6 +74,7 @@ pub(super) struct Watch {
     /// that there is none.
     is_looking: Mutex<bool>,
     times: Mutex<Times>,
+    layout: Mutex<Option<Arc<Layout>>>,
 }
 
 /// One look at the cluster, and what is new in it.
@@ -83,6 +92,7 @@ impl Watch {
             latest: watch::Sender::new(None),
             is_looking: Mutex::new(false),
             times: Mutex::default(),
+            layout: Mutex::default(),
         }
     }
 
@@ -127,6 +137,14 @@ pub(super) async fn answer(app: Arc<App>, mut inquiries: Inquiries) {
         // Whoever asked may have gone away.
         let _ = inquiry.send(Bytes::from(portrait.to_string()));
     }
+}
+
+pub(super) async fn health(State(app): Shared) -> Response {
+    let round = Surveyor::default().ask(&app).await;
+    let mut response = reply::json(StatusCode::OK, &round.health);
+    let uncached = axum::http::HeaderValue::from_static("no-store");
+    response.headers_mut().insert(CACHE_CONTROL, uncached);
+    response
 }
 
 pub(super) async fn watch(

@@ -18,7 +18,7 @@ use crate::{App, admin, epochs, transition};
 const EPOCHS: usize = 8;
 
 /// Metrics that are told, by their names without labels, unless they are zero.
-const NUMBERS: [&str; 15] = [
+const NUMBERS: [&str; 19] = [
     "requests",
     "request_duration_seconds",
     "replica_reads",
@@ -30,14 +30,21 @@ const NUMBERS: [&str; 15] = [
     "hints_dropped",
     "clock_skew_refusals",
     "scrub_unresolved",
+    "scrub_undecided",
     "store_engine_bytes",
     "store_poisoned",
     "trouble",
+    "disk_total_bytes",
+    "disk_reserve_bytes",
+    DISK_FREE,
     CLOCK,
 ];
 
 /// By how much the node's clock is ahead of the others'.
 const CLOCK: &str = "clock_ahead_seconds";
+
+/// Free bytes on the node's disk.
+const DISK_FREE: &str = "disk_free_bytes";
 
 /// Describes this node. `times` remembers the looks before.
 pub(super) fn portrait(app: &App, times: &mut Times, now_ms: u64) -> Value {
@@ -49,6 +56,11 @@ pub(super) fn portrait(app: &App, times: &mut Times, now_ms: u64) -> Value {
         if name == CLOCK {
             // Good clocks differ by some milliseconds, and by others at each look.
             *number = (*number * 10.0).round() / 10.0;
+        }
+        if name == DISK_FREE && *number >= 1.0 {
+            // Two digits, rounded down: every write changes the others.
+            let unit = 10f64.powf((number.log10().floor() - 1.0).max(0.0));
+            *number = (*number / unit).floor() * unit;
         }
         NUMBERS.contains(&name) && *number != 0.0
     });
@@ -65,6 +77,9 @@ pub(super) fn portrait(app: &App, times: &mut Times, now_ms: u64) -> Value {
             .for_each(|epoch| epoch.index_bytes = 0);
         epochs
     });
+    let usable = app.database.usable_peers();
+    let members = view.members.keys();
+    let unreachable = members.filter(|node| **node != view.me && !usable.contains(node));
     without_nulls(json!({
         "status": {
             "standing": admin::standing_word(&view.standing),
@@ -84,17 +99,17 @@ pub(super) fn portrait(app: &App, times: &mut Times, now_ms: u64) -> Value {
         "epochs": epochs,
         "transition": transition::body(app, &view, &view.transition),
         "times": times.look(now_ms, &samples),
-        "hints": hints(app, &view),
+        "hints": hints(app, |node| name(&view, node)),
+        "hints_by_id": hints(app, |node| node.to_string()),
+        "unreachable": unreachable.map(ToString::to_string).collect::<Vec<_>>(),
     }))
 }
 
 /// How many hints this node keeps for whom.
-fn hints(app: &App, view: &ClusterView) -> BTreeMap<String, u64> {
+fn hints(app: &App, key: impl Fn(NodeId) -> String) -> BTreeMap<String, u64> {
     let hints = app.database.hints().into_iter();
     let hints = hints.filter(|(_, count)| *count > 0);
-    hints
-        .map(|(node, count)| (name(view, node), count))
-        .collect()
+    hints.map(|(node, count)| (key(node), count)).collect()
 }
 
 /// What a node is called; its id, if nobody has heard its name.

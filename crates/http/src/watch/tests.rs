@@ -89,7 +89,9 @@ async fn the_document_comes_whole_and_then_what_changes() {
     assert_eq!(whole["nodes"]["node-1"]["hints"], json!({"node-3": 412}));
     assert_eq!(whole["nodes"]["node-2"]["status"]["epoch"], 1);
     assert_eq!(whole["nodes"]["node-3"], Value::Null);
+    assert_eq!(whole["nodes"]["node-2"]["id"], NodeId(2).to_string());
     assert_eq!(whole["away"]["node-3"]["since_ms"], 5);
+    assert_eq!(whole["health"]["nodes"][2]["state"], "down");
     assert_eq!(whole["ring"]["partitions"].as_array().unwrap().len(), 16);
     assert_eq!(whole["members"]["members"][1]["name"], "node-2");
     let may = json!({"user": "default", "administer": true, "read": true, "write": true});

@@ -111,7 +111,7 @@ pub(super) struct DataLoopParts {
 pub(super) struct Health {
     pub(super) stats: CoreStats,
     pub(super) sync: SyncReport,
-    pub(super) usable_peers: usize,
+    pub(super) usable_peers: Vec<NodeId>,
     pub(super) hints: Vec<(NodeId, u64)>,
     pub(super) away: Vec<(NodeId, u64)>,
     /// Where each partition lives, by the present ring as the core knows it.
@@ -282,7 +282,7 @@ impl DataLoop {
         self.judged.notify_one();
         health.stats = core.stats();
         health.sync = core.sync_report();
-        health.usable_peers = core.usable_peers().len();
+        health.usable_peers = core.usable_peers();
         health.hints = core.hints_pending();
         health.away = core.away(now);
         health.ring = Some(core.ring().clone());

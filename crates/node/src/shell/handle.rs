@@ -173,9 +173,9 @@ impl NodeHandle {
         self.health.lock().hindrance.clone()
     }
 
-    /// Peers that can be asked now.
-    pub fn usable_peers(&self) -> usize {
-        self.health.lock().usable_peers
+    /// Peers that can be asked now, at most a moment old.
+    pub fn usable_peers(&self) -> Vec<NodeId> {
+        self.health.lock().usable_peers.clone()
     }
 
     /// How many hints wait here for whom, at most a moment old.

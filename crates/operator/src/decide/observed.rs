@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use super::Health;
+
 /// What a person asked for.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Wanted {
@@ -107,6 +109,8 @@ pub struct Cluster {
     pub excluded: Vec<String>,
     /// All members, by id.
     pub members: BTreeMap<String, Member>,
+    /// Its health, if some node has assessed it.
+    pub health: Option<Health>,
 }
 
 /// One member.

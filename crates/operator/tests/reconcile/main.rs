@@ -190,6 +190,32 @@ fn three_are_born_once() {
 }
 
 #[test]
+fn the_assessment_of_any_one_node_reaches_the_conditions() {
+    run(async {
+        let world = World::new(spec());
+        settle(&world, "birth").await;
+        let assessment = json!({
+            "findings": [
+                {"kind": "no_quorum", "title": "Writes fail.", "why": "Disks are full."},
+                {"kind": "verification_lag", "title": "It lags.", "why": "By an hour."},
+            ],
+            "nodes": [{"id": "any", "state": "serving"}],
+        });
+        for pod in ["shop-0", "shop-1", "shop-2"] {
+            world.inner().assessment = Some((pod.to_owned(), assessment.clone()));
+            settle(&world, pod).await;
+            let conditions = world.store().unwrap().status.unwrap().conditions;
+            let said = |type_: &str| {
+                let found = conditions.iter().find(|it| it.type_ == type_).unwrap();
+                format!("{}: {}", found.status, found.message)
+            };
+            assert_eq!(said("Available"), "False: Writes fail. Disks are full.");
+            assert_eq!(said("Degraded"), "True: It lags. By an hour.");
+        }
+    });
+}
+
+#[test]
 fn three_become_five_and_three_again_and_volumes_stay() {
     let volumes = [THREE_VOLUMES, &["data-shop-3", "data-shop-4"]].concat();
     check(

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mds_operator::assessment::Assessment;
 use mds_operator::database::{Address, Database, Report, Silence};
 use mds_operator::reconcile::Context;
 use mds_operator::rounds::{Counts, all_rounds};
@@ -15,6 +16,10 @@ use crate::api_server::ApiServer;
 struct Hanging;
 
 impl Database for Hanging {
+    async fn assessment(&self, _: Address) -> Option<Assessment> {
+        None
+    }
+
     async fn report(&self, _: Address) -> Result<Report, Silence> {
         std::future::pending().await
     }

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use mds_operator::assessment::Assessment;
 use mds_operator::children::speech_of;
 use mds_operator::crd::{MyDataStore, TlsMode};
 use mds_operator::database::{Address, Database, Report, Silence};
@@ -70,6 +71,8 @@ pub(crate) struct Inner {
     nodes: BTreeMap<String, String>,
     /// Address to pod uid.
     addresses: BTreeMap<String, String>,
+    /// The only pod whose node assesses health, and what it says.
+    pub(crate) assessment: Option<(String, Value)>,
 }
 
 /// All of it. A clone is the same world.
@@ -660,6 +663,14 @@ impl Inner {
 }
 
 impl Database for World {
+    async fn assessment(&self, node: Address) -> Option<Assessment> {
+        let inner = self.inner();
+        let (pod, document) = inner.assessment.as_ref()?;
+        let is_asked = inner.addresses.get(&node.at).and_then(|it| inner.up(it));
+        let name = &inner.ring.members.get(&is_asked?)?.name;
+        (name == pod).then(|| serde_json::from_value(document.clone()).unwrap())
+    }
+
     async fn report(&self, node: Address) -> Result<Report, Silence> {
         let inner = self.inner();
         inner.check(&node).map_err(Silence::Refused)?;

@@ -1,4 +1,4 @@
-//! `init`, `status`, `ring`, `digest`.
+//! `init`, `ring`, `digest`.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -9,7 +9,6 @@ use serde::Serialize;
 use ureq::http::Method;
 
 use super::NodeArgs;
-use super::headline::{answers, headline};
 use crate::client::{Call, Client, Tried, try_init};
 use crate::database::PartitionDigest;
 use crate::http::bodies::{ConfigBody, DigestBody, InitBody, MembersBody, RingBody, StatusBody};
@@ -140,7 +139,7 @@ fn hears_no_seed(client: &Client) -> bool {
     status.members.len() <= 1 && seeds.any(|seed| !seed.is_empty() && !own.contains(&seed))
 }
 
-fn agreed(status: &StatusBody) -> String {
+pub(super) fn agreed(status: &StatusBody) -> String {
     match &status.config {
         Some(config) => format!(
             "N={} R={} W={}, {} partitions",
@@ -148,59 +147,6 @@ fn agreed(status: &StatusBody) -> String {
         ),
         None => "not born yet: run `mydatastore init`".to_owned(),
     }
-}
-
-pub(super) fn status(args: &NodeArgs) -> Result<ExitCode, Failure> {
-    let status: StatusBody = args.client()?.get("/v1/status")?;
-    if args.json {
-        output::json(&status)?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    let (is_well, told) = headline(&status);
-    output::line(good_or_bad(is_well, &told))?;
-    output::line(format!("cluster  {}  {}", status.cluster, agreed(&status)))?;
-    output::line(format!(
-        "node     {} ({}), {}",
-        status.node.name,
-        good_or_bad(status.ready, &status.standing),
-        status.reason
-    ))?;
-    output::line(format!(
-        "ring     version {}, epoch {}; raft term {}, {} here, {} voters, applied {}",
-        status.ring_version,
-        status.epoch,
-        status.raft.term,
-        status.raft.role,
-        status.raft.voters.len(),
-        status.raft.applied
-    ))?;
-    // What stands further right in this order is left out first.
-    let heads = [
-        "node", "alive", "stage", "raft", "http", "redis", "zone", "id", "weight", "starts",
-    ];
-    let rows = status.members.iter().map(|member| {
-        // Nobody may have noticed yet that the leader is gone.
-        let leads = answers(member) && status.raft.leader.as_ref() == Some(&member.id);
-        let raft = match leads {
-            true => "leader",
-            false if status.raft.voters.contains(&member.id) => "voter",
-            false => "",
-        };
-        vec![
-            member.name.clone(),
-            good_or_bad(answers(member), if answers(member) { "yes" } else { "no" }),
-            member.stage.clone(),
-            raft.to_owned(),
-            member.http.clone(),
-            member.resp.clone(),
-            member.zone.clone(),
-            member.id.clone(),
-            member.weight.to_string(),
-            member.boot.to_string(),
-        ]
-    });
-    output::fitted(&heads, rows.collect())?;
-    Ok(ExitCode::SUCCESS)
 }
 
 pub(super) fn ring(args: &RingArgs) -> Result<ExitCode, Failure> {

@@ -12,7 +12,6 @@ mod cluster;
 mod data;
 mod database;
 mod epochs;
-mod headline;
 mod healthcheck;
 mod incr;
 mod manual;
@@ -24,6 +23,7 @@ mod ring;
 mod settings;
 #[cfg(feature = "simulator")]
 mod simulate;
+mod status;
 mod user;
 mod verify;
 
@@ -404,7 +404,7 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Init(args) => cluster::init(&args),
         Command::Healthcheck(args) => healthcheck::healthcheck(&args),
         Command::Lab(args) => crate::lab::main(&args),
-        Command::Status(args) => cluster::status(&args),
+        Command::Status(args) => status::status(&args),
         Command::Ring(args) => cluster::ring(&args),
         Command::Get(args) => data::get(&args),
         Command::Put(args) => data::put(&args),

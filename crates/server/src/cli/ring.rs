@@ -131,7 +131,9 @@ fn weight_of(text: &str) -> Result<(String, u32), String> {
 }
 
 pub(super) fn join(args: &NodesArgs) -> Result<ExitCode, Failure> {
-    of_nodes("join", args)
+    let code = of_nodes("join", args)?;
+    super::status::note_too_few_replicas(&args.ask.node.client()?);
+    Ok(code)
 }
 
 pub(super) fn leave(args: &NodesArgs) -> Result<ExitCode, Failure> {

@@ -110,3 +110,34 @@ fn a_real_request_is_told_by_the_clocks_of_all_who_did_it() {
     assert_eq!(holders, ["node-1", "node-2", "node-3"]);
     lab.stop();
 }
+
+#[test]
+fn status_tells_of_a_killed_node_at_once_and_its_advice_replaces_a_lost_disk() {
+    let lab = Lab::start("health");
+    let status = |node| String::from_utf8(lab.client(&[node], &["status"]).stdout).unwrap();
+    let is_well = || status(1).starts_with("all is well: 3 nodes serve\n");
+    lab.wait_until("all is well", is_well);
+
+    lab.act("wipe-node", 3);
+    let said = status(1);
+    assert!(said.starts_with("2 of 3 nodes alive: "), "{said}");
+
+    lab.act("start-node", 3);
+    let mut health = Value::Null;
+    lab.wait_until("the empty node is a member", || {
+        let shown = lab.client(&[2], &["status", "--json"]).stdout;
+        health = serde_json::from_slice::<Value>(&shown).unwrap()["health"].take();
+        health["nodes"][3].is_object() && health["findings"][0]["kind"] == "disk_lost"
+    });
+    for node in health["nodes"].as_array().unwrap() {
+        let is_refused = node["restart"]["answer"] == "no";
+        assert_eq!(is_refused, node["name"] != "node-3", "{node}");
+    }
+    let command = health["findings"][0]["todo"][0]["command"]
+        .as_str()
+        .unwrap();
+    let words: Vec<&str> = command.split(' ').skip(1).collect();
+    lab.eventually(&[1], &words);
+    lab.wait_until("all is well again", is_well);
+    lab.stop();
+}

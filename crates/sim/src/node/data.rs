@@ -125,6 +125,8 @@ impl Process {
         let (name, now) = (self.name(), self.clock.at(env.now_ns));
         let mut outputs = Outputs {
             name,
+            now,
+            view: self.control.view(),
             reader: self.store.as_ref().map(|store| &store.reader),
             calls: &mut self.data.calls,
             front: &mut self.front.front,

@@ -15,6 +15,7 @@ mod front;
 mod heard;
 mod machines;
 mod outputs;
+mod report;
 mod store;
 mod words;
 

@@ -1,10 +1,12 @@
 //! Where the outputs of a simulated node's core go: into the network, to the store, to clients.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::BytesMut;
+use mds_cluster::ClusterView;
 use mds_node::api::{FRONT_RESP, MachineTime, Now, Outcome, RequestError, Tag};
-use mds_node::core::{Core, Driver, LinkId, LongRun};
+use mds_node::core::{Core, Driver, Inquiry, LinkId, LongRun};
 use mds_node::front::Frontend;
 use mds_node::store_io::{ReadQuery, StoreBatch, Ticket, read};
 use mds_resp::RespFront;
@@ -22,6 +24,8 @@ use crate::play::Tape;
 /// Where the core's outputs go.
 pub(super) struct Outputs<'a> {
     pub(super) name: (usize, u64),
+    pub(super) now: MachineTime,
+    pub(super) view: Arc<ClusterView>,
     pub(super) reader: Option<&'a StoreReader>,
     pub(super) calls: &'a mut BTreeMap<u64, Call>,
     pub(super) front: &'a mut RespFront,
@@ -72,10 +76,21 @@ impl Driver for Outputs<'_> {
                 if let (Some(asked), Ok(outcome)) = (asked, &result) {
                     note_told(self.name.0, asked, outcome, self.env);
                 }
+                if let Ok(Outcome::Members(said)) = &result {
+                    self.env.surveyed = Some((self.name, said.clone()));
+                }
                 let (attempt, result) = (asker.attempt, Box::new(result));
                 self.env
                     .tell_client(asker.client, ClientEvent::Reply { attempt, result });
             }
+        }
+    }
+
+    fn describe(&mut self, core: &mut Core, inquiries: Vec<Inquiry>) {
+        let report = super::report::report(core, &self.view, self.reader, self.now);
+        let text = serde_json::to_vec(&report).unwrap_or_default();
+        for inquiry in inquiries {
+            core.describe(inquiry, text.clone().into());
         }
     }
 

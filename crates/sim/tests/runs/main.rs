@@ -5,6 +5,7 @@
 
 mod determinism;
 mod experiments;
+mod health;
 mod plays;
 mod redis;
 mod regressions;

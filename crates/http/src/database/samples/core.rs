@@ -51,6 +51,8 @@ pub(super) fn core_samples(core: &CoreStats) -> Vec<Sample> {
             core.scrub.damaged + core.scrub.unfound + core.scrub.unmatched + core.scrub.undecided,
             "Findings that need a person: damaged bytes, records that nobody else has, or no \
             majority.";
+        counter "scrub_undecided" = core.scrub.undecided,
+            "Unresolved findings that are differences without a majority.";
         counter "clock_skew_refusals" = core.clock_skew_refusals,
             "Stamps refused as too far in the future: some clock is wrong.";
         fraction "clock_ahead_seconds" = core.clock_ahead_us as f64 / 1e6,

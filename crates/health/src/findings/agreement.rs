@@ -1,0 +1,59 @@
+//! Findings about Raft and about changes of the ring.
+
+use super::Draft;
+use crate::cluster::Cluster;
+use crate::health::{Level, NodeState};
+use crate::words::{names, subject};
+
+/// No leader that a majority follows.
+pub(super) fn no_leader(cluster: &Cluster) -> Option<Draft> {
+    let unknown = cluster.those(|node| node.is_voter && node.state() == NodeState::Unknown);
+    if cluster.leader().is_some() || !unknown.is_empty() {
+        return None;
+    }
+    let down = cluster.those(|node| node.is_voter && node.is_down());
+    let advice = match cluster.is_majority(cluster.voters_up()) {
+        true => "An election takes seconds. If it lasts, check the network.".to_owned(),
+        false => format!(
+            "Raft needs a majority of its voters: start {}.",
+            names(&down)
+        ),
+    };
+    let draft = Draft::new("no_leader", Level::Warning, "Raft has no leader").why(
+        "Reads and writes need no leader. Ring changes, changes of users and new epochs wait for \
+         one.",
+    );
+    Some(draft.advise(advice))
+}
+
+/// Other nodes know a newer ring, so the members that were asked may not be the right ones.
+pub(super) fn stale_view(cluster: &Cluster) -> Option<Draft> {
+    // The next stage of a change has no members that this one lacks.
+    let known = cluster.view.topology.version.0 + u64::from(cluster.is_changing());
+    let ahead = cluster.those(|node| node.report().is_some_and(|it| it.ring_version > known));
+    (!ahead.is_empty()).then(|| {
+        let clause = "this node's view of the ring is out of date";
+        Draft::new("stale_view", Level::Warning, clause)
+            .why(format!(
+                "{} a newer ring.",
+                subject(&ahead, "knows", "know")
+            ))
+            .advise("Ask again, or ask another node.")
+            .remedy("ask again")
+    })
+}
+
+/// A ring change that waits for a node that is down.
+pub(super) fn blocked_change(cluster: &Cluster) -> Option<Draft> {
+    let blockers = &cluster.view.transition.blocked_by;
+    let down = cluster.those(|it| it.is_down() && blockers.iter().any(|by| by.node == it.id));
+    let first = down.first().filter(|_| cluster.is_changing())?;
+    let clause = format!("the ring change waits for {}", names(&down));
+    let draft = Draft::new("change_blocked", Level::Warning, clause)
+        .about(&down)
+        .why("It continues when every member has acknowledged the present stage.")
+        .advise(format!("Start {}.", names(&down)))
+        .remedy(format!("start {}", names(&down)));
+    let text = format!("If {} is gone for good, continue without it:", first.label);
+    Some(draft.command(text, &format!("exclude {}", first.argument)))
+}

@@ -1,0 +1,226 @@
+//! Findings about single nodes: their readiness, connections, disks and clocks.
+
+use mds_types::FeatureLevel;
+
+use super::Draft;
+use crate::cluster::{Cluster, Node};
+use crate::health::{Level, NodeState};
+use crate::report::{Disk, Report};
+use crate::words::{capital, duration, list, names, size, subject};
+
+/// A clock needs attention if it is off by this much, milliseconds.
+const CLOCK_OFFSET_MS_MAX: u64 = 500;
+
+/// A disk needs attention with less free space than this many times its reserve.
+const RESERVES_FREE_MIN: u64 = 2;
+
+const FIX_CLOCK: &str = "Fix its time synchronization (NTP). The node recovers by itself.";
+const FREE_DISK: &str = "Delete data or enlarge its disk. The node recovers by itself.";
+
+/// What to do about each kind of trouble, the most fundamental first.
+const ADVICE: [(&str, &str); 10] = [
+    (
+        "stopped",
+        "Its disk has failed. Repair it and restart the node. If in doubt, keep its data \
+         directory and replace the node.",
+    ),
+    (
+        "refused",
+        "Its log says why, and how it can join as a new node.",
+    ),
+    ("stuck", "Restart it. If that happens again, read its log."),
+    ("store_hindered", FREE_DISK),
+    ("disk_low", FREE_DISK),
+    (
+        "mark_not_durable",
+        "Check whether its disk is full or very slow.",
+    ),
+    ("clock_wrong", FIX_CLOCK),
+    ("clock_behind", FIX_CLOCK),
+    ("clock_set_back", FIX_CLOCK),
+    (
+        "no_quorum",
+        "Check its network connections to the other nodes.",
+    ),
+];
+
+/// Kinds of trouble that are part of an ordinary start or stop.
+const PASSING: [&str; 7] = [
+    "starting",
+    "joining",
+    "no_ring",
+    "behind_its_word",
+    "store_closed",
+    "stopping",
+    "behind_in_epochs",
+];
+
+/// Nodes that answer and fail some or all requests, each in its own words.
+pub(super) fn not_serving(cluster: &Cluster) -> Vec<Draft> {
+    // A node is not to blame for quorums that the whole cluster lacks.
+    let is_explained =
+        |kind: &str| kind == "no_quorum" && cluster.quorums.partitions.unavailable > 0;
+    let finding = |node: &Node| {
+        let report = node.report()?;
+        let kinds = report.troubles.iter().map(String::as_str);
+        let kinds: Vec<&str> = kinds.filter(|kind| !is_explained(kind)).collect();
+        let is_unexplained = !report.ready && report.troubles.is_empty();
+        (is_unexplained || !kinds.is_empty()).then(|| trouble(node, report, &kinds))
+    };
+    let nodes = cluster.reporting(|_| true);
+    nodes.into_iter().filter_map(finding).collect()
+}
+
+fn trouble(node: &Node, report: &Report, kinds: &[&str]) -> Draft {
+    let is_passing = !kinds.is_empty() && kinds.iter().all(|kind| PASSING.contains(kind));
+    let (kind, level, what) = match report.ready {
+        true if kinds.contains(&"disk_low") => ("disk_low", Level::Warning, "stores no new data"),
+        true => ("node_impaired", Level::Warning, "fails some requests"),
+        false if is_passing => ("not_serving", Level::Warning, "does not serve"),
+        false => ("not_serving", Level::Critical, "does not serve"),
+    };
+    // The reason begins with `ready: ` or `not ready: `.
+    let reason = report.reason.split_once(": ").map_or("", |(_, text)| text);
+    let draft = Draft::new(kind, level, format!("{} {what}", node.label)).about(&[node]);
+    let draft = match reason {
+        "" => draft.why("It gives no reason."),
+        _ => {
+            let why = capital(reason).replace("This node", "this node") + ".";
+            let named = |text: &str| text.replace("this node", &node.label);
+            draft.why(named(&why)).remedy(named(reason))
+        }
+    };
+    draft.advise(match ADVICE.iter().find(|(kind, _)| kinds.contains(kind)) {
+        Some((_, advice)) => advice,
+        None if is_passing => "Wait: this ends by itself.",
+        None => "Read its log.",
+    })
+}
+
+/// Members that could not be asked.
+pub(super) fn unknown(cluster: &Cluster) -> Option<Draft> {
+    let nodes = cluster.those(|it| it.is_in_service() && it.state() == NodeState::Unknown);
+    let clause = format!("the health of {} is unknown", names(&nodes));
+    let draft = Draft::new("unknown", Level::Warning, clause).about(&nodes);
+    let (level, needed) = (cluster.view.level, FeatureLevel::SURVEYS);
+    (!nodes.is_empty()).then(|| match level < needed {
+        true => draft
+            .why(format!(
+                "Nodes report to each other from feature level {needed} on, and the cluster is at \
+                 level {level}. The level rises when all members support it."
+            ))
+            .advise("Upgrade all nodes. Until then, check `/ready` on each of them.")
+            .remedy("check `/ready` on each node"),
+        false => draft
+            .why("This node could not ask them, or did not understand their answers.")
+            .advise("Ask again, or ask another node.")
+            .remedy("ask again"),
+    })
+}
+
+/// Members without data that are down.
+pub(super) fn down_without_data(cluster: &Cluster) -> Option<Draft> {
+    let nodes = cluster.those(|it| it.is_in_service() && !it.holds_data && it.is_down());
+    let first = nodes.first()?;
+    let clause = format!("{} down", subject(&nodes, "is", "are"));
+    let draft = Draft::new("member_down", Level::Warning, clause)
+        .about(&nodes)
+        .why("No data is affected, but ring changes and upgrades wait for every member.")
+        .advise(format!("Start {}.", names(&nodes)))
+        .remedy(format!("start or remove {}", names(&nodes)));
+    let text = format!("If {} is gone for good, remove it:", first.label);
+    Some(draft.command(text, &format!("remove {}", first.argument)))
+}
+
+/// Nodes that run and cannot reach each other.
+pub(super) fn broken_links(cluster: &Cluster) -> Option<Draft> {
+    let links = cluster.broken_links();
+    let (from, to) = links.first()?;
+    let clause = match links.len() {
+        1 => format!("{} cannot reach {}", from.label, to.label),
+        count => format!("{count} connections between running nodes are down"),
+    };
+    let pairs = links.iter();
+    let pairs = pairs.map(|(from, to)| format!("from {} to {}", from.label, to.label));
+    let why = format!(
+        "There is no working connection {}. Requests that need it have fewer replicas.",
+        list(pairs.collect(), "and")
+    );
+    let sources = cluster.those(|node| links.iter().any(|(from, _)| from.id == node.id));
+    let draft = Draft::new("links_down", Level::Warning, clause).about(&sources);
+    let advice = "After a restart this ends within seconds. If it lasts, check the network.";
+    Some(draft.why(why).advise(advice))
+}
+
+/// Damage that a scrub could not repair.
+pub(super) fn damage(cluster: &Cluster) -> Option<Draft> {
+    let nodes = cluster.reporting(|report| report.damaged_records > 0);
+    let clause = format!("{} damaged data", subject(&nodes, "has", "have"));
+    (!nodes.is_empty()).then(|| {
+        Draft::new("damage", Level::Warning, clause)
+            .about(&nodes)
+            .why("The scrub could not repair it. The node's log names the partition and the keys.")
+            .advise("Delete nothing. Read these keys through another node and write them again.")
+    })
+}
+
+/// Differences that a scrub could not decide. Sound replicas show them now and then, and the count
+/// never falls, so it is a note.
+pub(super) fn undecided(cluster: &Cluster) -> Option<Draft> {
+    let nodes = cluster.reporting(|report| report.undecided_differences > 0);
+    let clause = format!("a scrub on {} saw replicas differ", names(&nodes));
+    (!nodes.is_empty()).then(|| {
+        Draft::new("scrub_undecided", Level::Note, clause)
+            .why("No majority could decide. The node's log names the partition.")
+            .command("Check whether they still differ:", "digest")
+    })
+}
+
+/// Disks that approach their reserve. Below it, a node reports a trouble.
+pub(super) fn disk_space(cluster: &Cluster) -> Option<Draft> {
+    let is_short = |it: Disk| it.free_bytes < it.reserve_bytes.saturating_mul(RESERVES_FREE_MIN);
+    let nodes = cluster.reporting(|it| it.writes() && it.disk.is_some_and(is_short));
+    let spaces = nodes.iter().filter_map(|node| {
+        let disk = node.report()?.disk?;
+        let (free, total) = (size(disk.free_bytes), size(disk.total_bytes));
+        Some(format!("{free} of {total} on {}", node.label))
+    });
+    let why = format!(
+        "Free space: {}. A node stores no new data once it reaches its reserve.",
+        list(spaces.collect(), "and")
+    );
+    let clause = format!("{} running out of disk space", subject(&nodes, "is", "are"));
+    (!nodes.is_empty()).then(|| {
+        Draft::new("disk_space", Level::Warning, clause)
+            .about(&nodes)
+            .why(why)
+            .advise("Delete data, enlarge the disk, or add nodes.")
+    })
+}
+
+/// Clocks that differ, before they differ so much that their nodes refuse writes.
+pub(super) fn clocks(cluster: &Cluster) -> Option<Draft> {
+    let is_off = |it: &Report| it.clock_ahead_ms.unsigned_abs() >= CLOCK_OFFSET_MS_MAX;
+    let nodes = cluster.reporting(|report| !report.has("clock_wrong") && is_off(report));
+    let offsets = nodes.iter().filter_map(|node| {
+        let ahead_ms = node.report()?.clock_ahead_ms;
+        let way = if ahead_ms > 0 { "ahead" } else { "behind" };
+        let offset = duration(ahead_ms.unsigned_abs());
+        Some(format!("{} is {offset} {way}", node.label))
+    });
+    let why = format!(
+        "{}. Timestamps order writes, and a node whose clock is too far off refuses them.",
+        list(offsets.collect(), "and")
+    );
+    let clause = format!("{} a wrong clock", subject(&nodes, "has", "have"));
+    (!nodes.is_empty()).then(|| {
+        Draft::new("clock_offset", Level::Warning, clause)
+            .about(&nodes)
+            .why(why)
+            .advise(format!(
+                "Fix the time synchronization (NTP) of {}.",
+                names(&nodes)
+            ))
+            .remedy("check NTP")
+    })
+}

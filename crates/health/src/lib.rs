@@ -1,0 +1,64 @@
+//! The health of a whole cluster, as a pure function of what its nodes report: [`assess`].
+//!
+//! A node asks all members for a [`Report`] and assesses the answers against its own view of the
+//! ring. The page, `mydatastore status` and the Kubernetes operator show the resulting [`Health`].
+//! The simulator compares it with what is true (`sim/src/run/health.rs`).
+//!
+//! **Invariants**
+//!
+//! 1. Nodes are identified by id. Names appear only in text.
+//! 2. A member without a report is never counted as well, whatever gossip says about it.
+//! 3. The level is `well` only if every member serves and reaches every node that holds data, every
+//!    partition has N complete replicas, Raft has a leader, verification keeps up, and no disk or
+//!    clock needs attention.
+//! 4. A node may be restarted only if reads, writes and Paxos keep a quorum in every partition of
+//!    every ring in use, and Raft keeps a majority, without it.
+//! 5. Equal inputs give equal results: nothing here reads a clock or remembers an earlier call.
+
+mod cluster;
+mod findings;
+mod health;
+mod layout;
+mod report;
+mod restart;
+#[cfg(test)]
+mod tests;
+mod words;
+
+use std::collections::BTreeMap;
+
+use mds_cluster::ClusterView;
+use mds_types::NodeId;
+
+pub use health::{
+    Advice, Finding, Health, Level, NodeHealth, NodeState, Partitions, Restart, RestartAnswer,
+};
+pub use layout::Layout;
+pub use report::{Answer, Disk, Report};
+
+use cluster::Cluster;
+
+/// Assesses the cluster that `view` describes. `layout` must [fit](Layout::fits) the view's rings.
+/// `answers` includes the assessing node's own report; a member that it lacks is unknown.
+pub fn assess(view: &ClusterView, layout: &Layout, answers: &BTreeMap<NodeId, Answer>) -> Health {
+    let cluster = Cluster::new(view, layout, answers);
+    let restarts = restart::of_all(&cluster);
+    let drafts = findings::of(&cluster, &restarts);
+    let nodes = cluster.nodes.iter().zip(restarts);
+    let nodes = nodes.map(|(node, restart)| NodeHealth {
+        id: node.id.to_string(),
+        name: node.name.to_owned(),
+        label: node.label.clone(),
+        state: node.state(),
+        down_since_ms: node.down_since_ms(),
+        missed_writes: node.missed_writes,
+        restart,
+    });
+    Health {
+        level: drafts[0].level,
+        summary: drafts[0].summary(),
+        findings: drafts.into_iter().map(findings::Draft::finish).collect(),
+        nodes: nodes.collect(),
+        partitions: cluster.quorums.partitions,
+    }
+}

@@ -1,0 +1,97 @@
+//! The input of an assessment: what each node says about itself.
+
+use std::sync::Arc;
+
+use mds_types::NodeId;
+use serde::{Deserialize, Serialize};
+
+/// The result of asking one node for its report.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Answer {
+    /// The node answered.
+    Report(Arc<Report>),
+    /// The node could not be reached, or did not answer in time.
+    Down {
+        /// Since when it has been unreachable, milliseconds since 1970, if that is known.
+        since_ms: Option<u64>,
+    },
+    /// The node could not be asked, or its answer was not understood.
+    Unknown,
+}
+
+/// What one node says about itself.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Report {
+    /// Whether its `/ready` succeeds.
+    pub ready: bool,
+    /// The text of its `/ready`.
+    pub reason: String,
+    /// What makes requests fail there, by the kinds of the metric `trouble`.
+    pub troubles: Vec<String>,
+    /// The version of the ring that it knows.
+    pub ring_version: u64,
+    /// The Raft leader that it knows.
+    pub leader: Option<NodeId>,
+    /// Members to which it has no working connection.
+    pub unreachable: Vec<NodeId>,
+    /// The number of hints that it stores for each node.
+    pub hints: Vec<(NodeId, u64)>,
+    /// Partitions of which it has a complete replica.
+    pub partitions_held: u64,
+    /// Partitions that it still has to copy from other replicas.
+    pub partitions_to_copy: u64,
+    /// Epochs that are closed and not verified there.
+    pub lag_epochs: u64,
+    /// How long the oldest of these epochs has been closed, at least, milliseconds.
+    pub lag_ms: u64,
+    /// How far its clock is ahead of the members' median, milliseconds.
+    pub clock_ahead_ms: i64,
+    /// Damaged records that its scrub has found and could not repair.
+    pub damaged_records: u64,
+    /// Differences between replicas that its scrub has seen and no majority could decide.
+    pub undecided_differences: u64,
+    /// The file system of its data directory, if it has been measured.
+    pub disk: Option<Disk>,
+}
+
+/// The space on the file system of a data directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Disk {
+    /// Bytes that are free.
+    pub free_bytes: u64,
+    /// The size of the file system.
+    pub total_bytes: u64,
+    /// With fewer free bytes than this, the node stores no new data.
+    pub reserve_bytes: u64,
+}
+
+/// Troubles with which a node does not answer as a replica.
+const NO_REPLICA: [&str; 8] = [
+    "starting",
+    "unborn",
+    "joining",
+    "refused",
+    "stopped",
+    "store_closed",
+    "no_ring",
+    "stuck",
+];
+
+/// Troubles with which a replica answers reads and refuses writes.
+const READ_ONLY: [&str; 2] = ["store_hindered", "disk_low"];
+
+impl Report {
+    pub(crate) fn has(&self, kind: &str) -> bool {
+        self.troubles.iter().any(|trouble| trouble == kind)
+    }
+
+    /// Whether the node answers reads as a replica.
+    pub(crate) fn reads(&self) -> bool {
+        !NO_REPLICA.iter().any(|kind| self.has(kind))
+    }
+
+    /// Whether the node stores writes as a replica.
+    pub(crate) fn writes(&self) -> bool {
+        self.reads() && !READ_ONLY.iter().any(|kind| self.has(kind))
+    }
+}

@@ -1,0 +1,451 @@
+//! Clusters and what is said about them. `sim/src/run/health.rs` tests the same against real nodes.
+
+use std::sync::Arc;
+
+use mds_cluster::state::{Blocker, WaitsFor};
+use mds_cluster::{MemberStage, MemberView, PeerView};
+use mds_types::{
+    ClusterConfig, ClusterId, FeatureLevel, IncarnationId, MemberInfo, Ring, RingStage, RingUse,
+    Rings, Topology, TopologyMember, TopologyVersion,
+};
+
+use super::*;
+use crate::RestartAnswer::{Down, Later, No, Yes};
+
+/// A cluster as node 1 sees it. Gossip says that all nodes are alive, whatever they answer.
+struct Scene {
+    view: ClusterView,
+    answers: BTreeMap<NodeId, Answer>,
+}
+
+fn info(number: u64) -> MemberInfo {
+    MemberInfo {
+        name: format!("node-{number}"),
+        peer_addr: format!("host-{number}:9101"),
+        ..MemberInfo::default()
+    }
+}
+
+fn ring(nodes: u64, (replicas, read_quorum, write_quorum): (u8, u8, u8)) -> Ring {
+    let member = |number| TopologyMember {
+        node: NodeId(number),
+        zone: String::new(),
+        weight: 100,
+    };
+    Ring {
+        topology: Arc::new(Topology {
+            version: TopologyVersion(1),
+            members: (1..=nodes).map(member).collect(),
+        }),
+        config: ClusterConfig {
+            replicas,
+            read_quorum,
+            write_quorum,
+            ..ClusterConfig::default()
+        },
+    }
+}
+
+impl Scene {
+    fn new(nodes: u64, quorums: (u8, u8, u8)) -> Scene {
+        let current = ring(nodes, quorums);
+        let mut view = ClusterView::unborn(NodeId(1), info(1), 1);
+        view.config = Some(current.config.clone());
+        view.level = FeatureLevel::KNOWN;
+        view.topology = current.topology.clone();
+        let voters = nodes - (nodes + 1) % 2;
+        view.raft.voters = (1..=voters).map(NodeId).collect();
+        view.rings = Arc::new(Rings {
+            current,
+            ..Rings::default()
+        });
+        let answers = BTreeMap::new();
+        let mut scene = Scene { view, answers };
+        (1..=nodes).for_each(|number| scene.add(number, info(number), MemberStage::Active));
+        scene
+    }
+
+    fn three() -> Scene {
+        Scene::new(3, (3, 2, 2))
+    }
+
+    fn add(&mut self, number: u64, info: MemberInfo, stage: MemberStage) {
+        let id = NodeId(number);
+        let peer = PeerView {
+            alive: true,
+            boot: 1,
+            cluster: ClusterId(7),
+            info: info.clone(),
+        };
+        let member = MemberView {
+            incarnation: IncarnationId(number.into()),
+            boot: 1,
+            boot_nonce: number,
+            info,
+            stage,
+        };
+        self.view.peers.insert(id, peer);
+        self.view.members.insert(id, member);
+        let report = Report {
+            ready: true,
+            reason: "ready".to_owned(),
+            ring_version: 1,
+            leader: Some(NodeId(1)),
+            partitions_held: Layout::new(&self.view.rings).load(id, RingUse::CURRENT),
+            ..Report::default()
+        };
+        self.answers.insert(id, Answer::Report(Arc::new(report)));
+    }
+
+    fn down(mut self, numbers: &[u64]) -> Scene {
+        for number in numbers {
+            let answer = Answer::Down { since_ms: None };
+            self.answers.insert(NodeId(*number), answer);
+        }
+        self
+    }
+
+    fn says(mut self, number: u64, change: impl Fn(&mut Report)) -> Scene {
+        let Some(Answer::Report(report)) = self.answers.get_mut(&NodeId(number)) else {
+            panic!("node {number} does not answer");
+        };
+        change(Arc::make_mut(report));
+        self
+    }
+
+    fn troubled(self, number: u64, kind: &str, ready: bool, reason: &str) -> Scene {
+        self.says(number, |report| {
+            report.troubles.push(kind.to_owned());
+            report.ready = ready;
+            report.reason = format!("{}ready: {reason}", if ready { "" } else { "not " });
+        })
+    }
+
+    /// Node 4 joins three nodes.
+    fn joining(stage: RingStage) -> Scene {
+        let mut scene = Scene::three();
+        scene.add(4, info(4), MemberStage::Joining);
+        let rings = Arc::make_mut(&mut scene.view.rings);
+        (rings.stage, rings.next) = (stage, Some(ring(4, (3, 2, 2))));
+        scene
+    }
+
+    fn health(&self) -> Health {
+        assess(&self.view, &Layout::new(&self.view.rings), &self.answers)
+    }
+
+    fn summary(&self) -> String {
+        self.health().summary
+    }
+
+    fn kinds(&self) -> Vec<String> {
+        let findings = self.health().findings.into_iter();
+        findings.map(|finding| finding.kind).collect()
+    }
+
+    fn restarts(&self) -> Vec<RestartAnswer> {
+        let nodes = self.health().nodes.into_iter();
+        nodes.map(|node| node.restart.answer).collect()
+    }
+
+    fn commands(&self) -> Vec<String> {
+        let todo = self.health().findings.remove(0).todo.into_iter();
+        todo.filter_map(|advice| advice.command).collect()
+    }
+}
+
+#[test]
+fn a_healthy_cluster_is_well_and_any_node_may_be_restarted() {
+    let health = Scene::three().health();
+    assert_eq!(health.level, Level::Well);
+    assert_eq!(health.summary, "all is well: 3 nodes serve");
+    assert_eq!(health.findings[0].title, "All is well: 3 nodes serve.");
+    assert_eq!(
+        health.findings[0].why,
+        "Every partition has 3 replicas. Any one node may be restarted."
+    );
+    assert_eq!(health.partitions.map, ".".repeat(256));
+    assert_eq!(Scene::three().restarts(), [Yes; 3]);
+    let single = Scene::new(1, (1, 1, 1));
+    assert_eq!(single.summary(), "all is well: 1 node serves");
+}
+
+#[test]
+fn a_node_that_does_not_answer_is_down_although_gossip_says_it_is_alive() {
+    let scene = Scene::three().down(&[3]);
+    assert_eq!(
+        scene.summary(),
+        "2 of 3 nodes alive: all requests are served, with less in reserve; start node-3, or \
+         check it if it is running"
+    );
+    assert_eq!(scene.restarts(), [No, No, Down]);
+    let health = scene.health();
+    assert_eq!(health.partitions.degraded, 256);
+    assert!(health.nodes.iter().all(|node| !node.restart.unavoidable));
+}
+
+#[test]
+fn the_requests_that_fail_are_named() {
+    let title = |scene: Scene| scene.health().findings.remove(0).title;
+    assert_eq!(
+        title(Scene::new(5, (3, 2, 2)).down(&[2, 3])),
+        "3 of 5 nodes alive: reads and writes of some keys fail."
+    );
+    assert_eq!(
+        title(Scene::new(3, (3, 1, 3)).down(&[3])),
+        "2 of 3 nodes alive: writes fail."
+    );
+    assert_eq!(
+        title(Scene::new(3, (3, 3, 1)).down(&[3])),
+        "2 of 3 nodes alive: reads fail."
+    );
+    assert_eq!(
+        title(Scene::new(3, (3, 1, 1)).down(&[2, 3])),
+        "1 of 3 nodes alive: transactions and conditional writes fail."
+    );
+    let full = |scene: Scene, node| scene.troubled(node, "disk_low", true, "the disk is low");
+    assert_eq!(
+        title(full(full(Scene::three(), 2), 3)),
+        "3 of 3 nodes alive: writes fail."
+    );
+}
+
+#[test]
+fn the_last_node_is_not_blamed_and_must_not_be_restarted() {
+    let scene = Scene::three().down(&[2, 3]);
+    let scene = scene.troubled(1, "no_quorum", false, "too few replicas can be reached");
+    assert_eq!(scene.kinds(), ["no_quorum", "no_leader"]);
+    assert_eq!(scene.commands(), ["mydatastore reform"]);
+    assert_eq!(scene.restarts(), [No, Down, Down]);
+}
+
+#[test]
+fn a_node_with_a_new_disk_is_not_taken_for_the_old_one() {
+    let elsewhere = MemberInfo {
+        peer_addr: "other:9101".to_owned(),
+        ..info(3)
+    };
+    let renamed = MemberInfo {
+        name: "other".to_owned(),
+        ..info(3)
+    };
+    for new in [info(3), elsewhere, renamed] {
+        let mut scene = Scene::three().down(&[3]);
+        scene.add(0xab << 56, new, MemberStage::Waiting);
+        assert_eq!(
+            scene.summary(),
+            "node-3 came back with an empty data directory: keys have 2 of 3 replicas; run \
+             `mydatastore replace 0000000000000003 --with ab00000000000000 --wait`"
+        );
+        assert_eq!(scene.restarts(), [No, No, Down, Yes]);
+        let finding = scene.health().findings.remove(0);
+        assert!(finding.title.starts_with("node-3 came back"));
+        assert!(finding.todo.iter().all(|it| !it.text.contains("Start")));
+    }
+}
+
+#[test]
+fn a_second_node_on_a_host_is_not_taken_for_a_lost_disk() {
+    let mut scene = Scene::three().down(&[3]);
+    let neighbour = MemberInfo {
+        peer_addr: "host-3:9102".to_owned(),
+        ..info(3)
+    };
+    scene.add(4, neighbour, MemberStage::Waiting);
+    assert_eq!(scene.kinds(), ["nodes_down"]);
+}
+
+#[test]
+fn too_few_replicas_for_the_nodes_are_not_well() {
+    assert_eq!(
+        Scene::new(3, (1, 1, 1)).summary(),
+        "3 nodes hold data, but each key has only one copy; run `mydatastore quorums --n 3 --r 2 \
+         --w 2 --wait`"
+    );
+    assert_eq!(Scene::new(2, (1, 1, 1)).kinds(), ["too_few_replicas"]);
+    assert_eq!(Scene::new(3, (2, 2, 2)).kinds(), ["too_few_replicas"]);
+    assert_eq!(Scene::new(2, (2, 2, 2)).kinds(), ["well"]);
+    // What `quorums --n 3` alone makes of a cluster that began with one node.
+    assert_eq!(Scene::new(3, (3, 1, 1)).kinds(), ["well", "weak_quorums"]);
+}
+
+#[test]
+fn after_a_reform_the_replicas_that_are_left_are_the_quorum() {
+    let mut scene = Scene::new(1, (3, 2, 2));
+    Arc::make_mut(&mut scene.view.rings).lost = Some([].into());
+    assert_eq!(scene.kinds(), ["too_few_nodes"]);
+    assert_eq!(scene.health().partitions.unavailable, 0);
+    assert_eq!(scene.restarts(), [No]);
+}
+
+#[test]
+fn another_node_that_does_not_serve_is_reported_in_its_own_words() {
+    let scene = Scene::three().troubled(2, "clock_wrong", false, "this node's clock is ahead");
+    assert_eq!(
+        scene.summary(),
+        "node-2 does not serve; node-2's clock is ahead"
+    );
+    assert_eq!(scene.health().level, Level::Critical);
+    assert_eq!(scene.restarts(), [Later, Yes, Later]);
+    let starting = Scene::three().troubled(2, "joining", false, "this node is joining");
+    assert_eq!(starting.health().level, Level::Warning);
+    assert_eq!(starting.restarts(), [No, Yes, No]);
+}
+
+#[test]
+fn each_defect_of_one_node_is_a_finding() {
+    let disk = |free_bytes| Disk {
+        free_bytes,
+        total_bytes: 10_000,
+        reserve_bytes: 100,
+    };
+    let of = |change: &dyn Fn(&mut Report)| {
+        let scene = Scene::three().says(2, change);
+        (scene.kinds().join(" "), scene.restarts()[0])
+    };
+    let is = |kinds: &str, restart| (kinds.to_owned(), restart);
+    assert_eq!(of(&|it| it.partitions_held -= 1), is("rebuilding", Later));
+    assert_eq!(of(&|it| it.partitions_to_copy = 1), is("rebuilding", Later));
+    assert_eq!(
+        of(&|it| it.unreachable = vec![NodeId(3)]),
+        is("links_down", Later)
+    );
+    assert_eq!(
+        of(&|it| it.hints = vec![(NodeId(3), 5)]),
+        is("well catching_up", Later)
+    );
+    assert_eq!(of(&|it| it.ring_version = 2), is("stale_view", Later));
+    assert_eq!(of(&|it| it.leader = None), is("well", Later));
+    assert_eq!(of(&|it| it.clock_ahead_ms = -499), is("well", Yes));
+    assert_eq!(of(&|it| it.clock_ahead_ms = -500), is("clock_offset", Yes));
+    assert_eq!(of(&|it| it.damaged_records = 1), is("damage", Yes));
+    assert_eq!(
+        of(&|it| it.undecided_differences = 1),
+        is("well scrub_undecided", Yes)
+    );
+    assert_eq!(of(&|it| it.disk = Some(disk(200))), is("well", Yes));
+    assert_eq!(of(&|it| it.disk = Some(disk(199))), is("disk_space", Yes));
+    let trouble = |kind: &str| of(&|it| it.troubles = vec![kind.to_owned()]);
+    assert_eq!(trouble("disk_low"), is("disk_low", No));
+    assert_eq!(trouble("of_a_newer_version"), is("node_impaired", Later));
+    assert_eq!(of(&|it| it.ready = false), is("not_serving", Later));
+}
+
+#[test]
+fn verification_that_stays_behind_is_not_well() {
+    let level = |lag_epochs, lag_ms| {
+        let lag = |it: &mut Report| (it.lag_epochs, it.lag_ms) = (lag_epochs, lag_ms);
+        Scene::three().says(3, lag).health().level
+    };
+    assert_eq!(level(1, 600_000), Level::Well, "a large epoch takes time");
+    assert_eq!(level(20, 2_000), Level::Well, "short epochs in a lab");
+    assert_eq!(level(1, 3_600_000), Level::Warning);
+    assert_eq!(level(4, 10_000), Level::Warning);
+    assert_eq!(level(4_726, 0), Level::Warning, "just restarted");
+}
+
+#[test]
+fn a_node_that_could_not_be_asked_is_not_counted_as_well() {
+    let mut scene = Scene::three();
+    scene.answers.remove(&NodeId(2));
+    assert_eq!(
+        scene.summary(),
+        "the health of node-2 is unknown; ask again"
+    );
+    assert_eq!(scene.restarts(), [Later; 3]);
+}
+
+#[test]
+fn a_member_without_data_matters_until_it_has_left() {
+    for (stage, kind) in [
+        (MemberStage::Waiting, "member_down"),
+        (MemberStage::Left, "well"),
+    ] {
+        let mut scene = Scene::three();
+        scene.add(4, info(4), stage);
+        let scene = scene.down(&[4]);
+        assert_eq!(scene.kinds(), [kind]);
+        assert_eq!(scene.restarts(), [Yes, Yes, Yes, Down]);
+    }
+}
+
+#[test]
+fn a_restart_that_always_costs_requests_is_unavoidable_only_when_nothing_else_is_wrong() {
+    let unavoidable = |scene: Scene| {
+        let restart = scene.health().nodes.remove(0).restart;
+        assert_eq!(restart.answer, No);
+        restart.unavoidable
+    };
+    assert!(unavoidable(Scene::new(1, (1, 1, 1))));
+    assert!(unavoidable(Scene::new(3, (3, 1, 3))));
+    assert!(!unavoidable(Scene::new(3, (3, 1, 3)).down(&[2])));
+}
+
+#[test]
+fn raft_keeps_its_majority() {
+    let mut scene = Scene::new(1, (1, 1, 1));
+    for number in [2, 3] {
+        scene.add(number, info(number), MemberStage::Waiting);
+    }
+    scene.view.raft.voters = [1, 2, 3].map(NodeId).into();
+    let restart = scene.down(&[3]).health().nodes.remove(1).restart;
+    assert_eq!(restart.reason, "Raft would have no majority");
+    let electing = Scene::three().says(1, |report| report.leader = None);
+    assert_eq!(electing.kinds(), ["no_leader"]);
+    assert_eq!(electing.restarts(), [Later; 3]);
+}
+
+#[test]
+fn during_a_ring_change_both_rings_need_their_quorums() {
+    let scene = Scene::joining(RingStage::Stream);
+    assert_eq!(scene.kinds(), ["well"]);
+    assert_eq!(scene.restarts(), [Later; 4]);
+    let unavailable = |stage| {
+        let scene = Scene::joining(stage).down(&[3, 4]);
+        scene.health().partitions.unavailable
+    };
+    assert_eq!(unavailable(RingStage::Prepare), 0);
+    assert!(unavailable(RingStage::Stream) > 0);
+    let mut blocked = scene.down(&[4]);
+    blocked.view.transition.blocked_by = vec![Blocker {
+        node: NodeId(4),
+        waits_for: WaitsFor::Ready,
+    }];
+    assert_eq!(blocked.kinds(), ["nodes_down", "change_blocked"]);
+}
+
+#[test]
+fn a_layout_fits_until_placement_changes() {
+    let layout = Layout::new(&Scene::joining(RingStage::Prepare).view.rings);
+    assert!(layout.fits(&Scene::joining(RingStage::Cleanup).view.rings));
+    assert!(!layout.fits(&Scene::three().view.rings));
+}
+
+#[test]
+fn init_is_advised_only_where_no_cluster_is_in_sight() {
+    let mut scene = Scene::three();
+    scene.view = ClusterView {
+        peers: scene.view.peers.split_off(&NodeId(2)),
+        ..ClusterView::unborn(NodeId(1), info(1), 1)
+    };
+    assert_eq!(scene.kinds(), ["not_joined"]);
+    for peer in scene.view.peers.values_mut() {
+        peer.cluster = ClusterId::NONE;
+    }
+    assert_eq!(scene.commands(), ["mydatastore init --nodes 3"]);
+}
+
+#[test]
+fn names_in_commands_are_single_words() {
+    for (name, argument) in [
+        ("$(reboot)", "'$(reboot)'"),
+        ("it's", r"'it'\''s'"),
+        ("-f", "0000000000000003"),
+        ("", "0000000000000003"),
+    ] {
+        let mut scene = Scene::three().down(&[3]);
+        scene.view.peers.get_mut(&NodeId(3)).unwrap().info.name = name.to_owned();
+        let command = format!("mydatastore replace {argument} --with NEW --wait");
+        assert_eq!(scene.commands(), [command]);
+    }
+}

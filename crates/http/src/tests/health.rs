@@ -1,0 +1,115 @@
+//! `/v1/health`: that what nodes say of themselves reaches the assessment.
+
+use mds_node::api::Described;
+use mds_node::core::{Condition, Copying, Trouble};
+
+use super::*;
+use crate::database::{EpochsReport, PartitionCounts};
+
+/// What a healthy node of the release before this route says of itself, shortened.
+fn older_portrait() -> Value {
+    json!({
+        "status": {
+            "ready": true, "reason": "ready", "ring_version": 1,
+            "raft": {"leader": NodeId(1).to_string()}, "numbers": {},
+        },
+        "epochs": {"lag_epochs": 0, "lag_ms": 0, "partitions": {"held": 16}},
+        "transition": {"copying": {"left": 0}},
+        "hints": {},
+    })
+}
+
+/// Three healthy nodes, of which the second says this.
+fn cluster(second: &Value) -> Served {
+    let served = Served::new();
+    let mut view = three_members();
+    view.raft.leader = Some(NodeId(1));
+    view.raft.voters = view.members.keys().copied().collect();
+    served.database.set_view(view);
+    served.database.set_copying(Copying::default());
+    served.database.set_epochs(EpochsReport {
+        partitions: PartitionCounts {
+            held: 16,
+            ..PartitionCounts::default()
+        },
+        ..EpochsReport::default()
+    });
+    let says = |portrait: &Value| Described::Anew {
+        mark: 1,
+        text: portrait.to_string().into(),
+    };
+    let said = vec![
+        (NodeId(2), says(second)),
+        (NodeId(3), says(&older_portrait())),
+    ];
+    served.database.set_said(said);
+    served
+}
+
+fn kinds(served: &Served) -> String {
+    let health = served.get("/v1/health").json();
+    let findings = health["findings"].as_array().unwrap().iter();
+    let kinds: Vec<&str> = findings.map(|it| it["kind"].as_str().unwrap()).collect();
+    kinds.join(" ")
+}
+
+#[test]
+fn every_part_of_another_nodes_portrait_counts() {
+    assert_eq!(kinds(&cluster(&older_portrait())), "well");
+    let disk = json!({"disk_free_bytes": 15, "disk_total_bytes": 99, "disk_reserve_bytes": 10});
+    for (path, value, expected) in [
+        ("/status/ready", json!(false), "not_serving"),
+        ("/status/ring_version", json!(2), "stale_view"),
+        (
+            "/status/numbers",
+            json!({"trouble kind=disk_low": 1}),
+            "disk_low",
+        ),
+        (
+            "/status/numbers",
+            json!({"clock_ahead_seconds": -0.7}),
+            "clock_offset",
+        ),
+        ("/status/numbers", json!({"scrub_unresolved": 1}), "damage"),
+        ("/status/numbers", disk, "disk_space"),
+        ("/epochs/lag_epochs", json!(4_726), "verification_lag"),
+        ("/epochs/lag_ms", json!(3_600_000), "verification_lag"),
+        ("/epochs/partitions/held", json!(15), "rebuilding"),
+        ("/transition/copying/left", json!(1), "rebuilding"),
+        ("/hints", json!({"node-3": 4}), "well catching_up"),
+        ("/status", json!("of another shape"), "unknown"),
+    ] {
+        let mut portrait = older_portrait();
+        *portrait.pointer_mut(path).unwrap() = value;
+        assert_eq!(kinds(&cluster(&portrait)), expected, "{path}");
+    }
+}
+
+#[test]
+fn each_request_asks_all_nodes_again() {
+    let served = cluster(&older_portrait());
+    assert_eq!(kinds(&served), "well");
+    served.database.set_hints(vec![(NodeId(3), 4)]);
+    let health = served.get("/v1/health").json();
+    assert_eq!(health["nodes"][2]["missed_writes"], 4);
+    served.database.set_away(vec![(NodeId(2), 1)]);
+    assert_eq!(kinds(&served), "links_down catching_up");
+    let troubles = vec![Trouble::MarkNotDurable];
+    served.database.set_condition(Condition { troubles });
+    assert_eq!(kinds(&served), "not_serving links_down catching_up");
+    let said = vec![
+        (NodeId(2), Described::Silent),
+        (NodeId(3), Described::Unasked),
+    ];
+    served.database.set_said(said);
+    let nodes = &served.get("/v1/health").json()["nodes"];
+    let states = [0, 1, 2].map(|index| nodes[index]["state"].as_str().unwrap());
+    assert_eq!(states, ["not_serving", "down", "unknown"]);
+}
+
+#[test]
+fn a_node_that_cannot_ask_does_not_say_that_all_is_well() {
+    let served = cluster(&older_portrait());
+    served.database.fail_next(RequestError::Overloaded("busy"));
+    assert_eq!(kinds(&served), "unknown");
+}

@@ -1,0 +1,67 @@
+//! Reads from a portrait what the cluster's health depends on.
+//!
+//! Nodes of older versions send portraits too. Theirs lack `unreachable`, `hints_by_id`,
+//! `scrub_undecided` and the numbers about the disk.
+
+use mds_cluster::ClusterView;
+use mds_health::{Disk, Report};
+use mds_types::NodeId;
+use serde_json::Value;
+
+use super::portrait::name;
+
+/// None: it is not a portrait.
+pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
+    let (status, epochs) = (&portrait["status"], &portrait["epochs"]);
+    let numbers = &status["numbers"];
+    // Numbers that are zero are left out.
+    let whole = |value: &Value| value.as_u64().unwrap_or(0);
+    let id = |value: &Value| value.as_str()?.parse::<NodeId>().ok();
+    let troubles = fields(numbers).filter_map(|(name, _)| name.strip_prefix("trouble kind="));
+    let unreachable = portrait["unreachable"].as_array().into_iter().flatten();
+    let clock_ahead_s = numbers["clock_ahead_seconds"].as_f64().unwrap_or(0.0);
+    let undecided = whole(&numbers["scrub_undecided"]);
+    Some(Report {
+        ready: status["ready"].as_bool()?,
+        reason: status["reason"].as_str()?.to_owned(),
+        troubles: troubles.map(str::to_owned).collect(),
+        ring_version: status["ring_version"].as_u64()?,
+        leader: id(&status["raft"]["leader"]),
+        unreachable: unreachable.filter_map(id).collect(),
+        hints: hints(view, portrait),
+        partitions_held: whole(&epochs["partitions"]["held"]),
+        partitions_to_copy: whole(&portrait["transition"]["copying"]["left"]),
+        lag_epochs: whole(&epochs["lag_epochs"]),
+        lag_ms: whole(&epochs["lag_ms"]),
+        clock_ahead_ms: (clock_ahead_s * 1e3).round() as i64,
+        damaged_records: whole(&numbers["scrub_unresolved"]).saturating_sub(undecided),
+        undecided_differences: undecided,
+        disk: numbers["disk_total_bytes"]
+            .as_u64()
+            .map(|total_bytes| Disk {
+                free_bytes: whole(&numbers["disk_free_bytes"]),
+                total_bytes,
+                reserve_bytes: whole(&numbers["disk_reserve_bytes"]),
+            }),
+    })
+}
+
+fn fields(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    value.as_object().into_iter().flatten()
+}
+
+/// Hints by node id. Where they are told by name only, they count for every member of that name.
+fn hints(view: &ClusterView, portrait: &Value) -> Vec<(NodeId, u64)> {
+    match portrait.get("hints_by_id") {
+        Some(hints) => fields(hints)
+            .filter_map(|(id, count)| Some((id.parse().ok()?, count.as_u64()?)))
+            .collect(),
+        None => {
+            let count = |node: NodeId| portrait["hints"][name(view, node)].as_u64();
+            let members = view.members.keys();
+            members
+                .filter_map(|node| Some((*node, count(*node)?)))
+                .collect()
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Asks all members for their portraits, and has the cluster's health assessed from them.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError};
+
+use mds_cluster::ClusterView;
+use mds_health::{Answer, Health, Layout, Report};
+use mds_node::api::{Described, Outcome, Survey};
+use mds_node::shell;
+use mds_types::NodeId;
+use serde_json::Value;
+
+use super::patch::without_nulls;
+use super::report::report;
+use crate::App;
+
+/// Moments that are no further apart are one, milliseconds.
+const SAME_MOMENT_MS: u64 = 500;
+
+/// What one node has said of itself.
+#[derive(Clone)]
+pub(super) struct Said {
+    /// Identifies the text, so that the node need not repeat it.
+    mark: u64,
+    pub(super) portrait: Arc<Value>,
+    /// None: the portrait is not one that this version understands.
+    report: Option<Arc<Report>>,
+}
+
+/// Why there is no portrait of a member.
+pub(super) struct Absence {
+    pub(super) reason: &'static str,
+    /// Since when it has been unreachable, milliseconds since 1970.
+    pub(super) since_ms: Option<u64>,
+}
+
+/// The result of asking all members once.
+pub(super) struct Round {
+    pub(super) at_ms: u64,
+    pub(super) view: Arc<ClusterView>,
+    pub(super) absent: BTreeMap<NodeId, Absence>,
+    pub(super) health: Health,
+}
+
+/// Asks again and again. Nodes repeat only what has changed, so it keeps their latest answers.
+#[derive(Default)]
+pub(super) struct Surveyor {
+    /// The nodes that answered in the latest round, this one included.
+    pub(super) said: BTreeMap<NodeId, Said>,
+    /// Since when others have been unreachable, as it was told first.
+    away_since_ms: BTreeMap<NodeId, u64>,
+}
+
+impl Said {
+    fn new(view: &ClusterView, node: NodeId, mark: u64, mut portrait: Value) -> Said {
+        if let Some(fields) = portrait.as_object_mut() {
+            fields.insert("id".to_owned(), node.to_string().into());
+        }
+        Said {
+            mark,
+            report: report(view, &portrait).map(Arc::new),
+            portrait: Arc::new(portrait),
+        }
+    }
+}
+
+impl Surveyor {
+    /// Asks all members now.
+    pub(super) async fn ask(&mut self, app: &App) -> Round {
+        let known = self.said.iter().map(|(node, said)| (*node, said.mark));
+        let known = known.collect();
+        let described = match super::ask(app, Survey::Members { known }).await {
+            Some(Outcome::Members(described)) => described,
+            // This node is on its way up or down: it speaks for itself alone.
+            _ => Vec::new(),
+        };
+        let (view, at_ms) = (app.database.view(), shell::now().wall_ms());
+        let mut before = std::mem::take(&mut self.said);
+        let own = Said::new(&view, view.me, 0, app.watch.portrait(app, at_ms));
+        self.said.insert(view.me, own);
+        let (mut absent, mut answers) = (BTreeMap::new(), BTreeMap::new());
+        for (node, described) in described {
+            let (reason, answer) = match (described, before.remove(&node)) {
+                (Described::AsKnown, Some(said)) => {
+                    self.said.insert(node, said);
+                    continue;
+                }
+                (Described::Anew { mark, text }, _) => match serde_json::from_slice(&text) {
+                    Ok(portrait) => {
+                        let said = Said::new(&view, node, mark, without_nulls(portrait));
+                        self.said.insert(node, said);
+                        continue;
+                    }
+                    Err(_) => (
+                        "it says something that this node does not understand",
+                        Answer::Unknown,
+                    ),
+                },
+                (Described::AsKnown | Described::Silent, _) => (
+                    "it does not answer in time",
+                    Answer::Down { since_ms: None },
+                ),
+                (Described::Away(since_ms), _) => {
+                    let since_ms = Some(self.first_told(node, since_ms.unwrap_or(app.started_ms)));
+                    ("it cannot be reached", Answer::Down { since_ms })
+                }
+                (Described::Unasked, _) => (
+                    "some node is of an older version: upgrade it",
+                    Answer::Unknown,
+                ),
+            };
+            let since_ms = match answer {
+                Answer::Down { since_ms } => since_ms,
+                Answer::Report(_) | Answer::Unknown => None,
+            };
+            absent.insert(node, Absence { reason, since_ms });
+            answers.insert(node, answer);
+        }
+        self.away_since_ms
+            .retain(|node, _| absent.contains_key(node));
+        let reports = self.said.iter();
+        let reports = reports.filter_map(|(node, said)| Some((*node, said.report.clone()?)));
+        answers.extend(reports.map(|(node, report)| (node, Answer::Report(report))));
+        Round {
+            health: mds_health::assess(&view, &layout(app, &view), &answers),
+            at_ms,
+            view,
+            absent,
+        }
+    }
+
+    /// The moment that was told first, if it is meant again: it is counted back from now each time,
+    /// by two clocks.
+    fn first_told(&mut self, node: NodeId, since_ms: u64) -> u64 {
+        let known = self.away_since_ms.entry(node).or_insert(since_ms);
+        if known.abs_diff(since_ms) > SAME_MOMENT_MS {
+            *known = since_ms;
+        }
+        *known
+    }
+}
+
+/// The layout of the view's rings, computed once per placement.
+fn layout(app: &App, view: &ClusterView) -> Arc<Layout> {
+    let kept = app.watch.layout.lock();
+    let mut kept = kept.unwrap_or_else(PoisonError::into_inner);
+    let fitting = kept.take().filter(|layout| layout.fits(&view.rings));
+    let layout = fitting.unwrap_or_else(|| Arc::new(Layout::new(&view.rings)));
+    Arc::clone(kept.insert(layout))
+}

@@ -1,0 +1,61 @@
+//! The cluster's health, as far as decisions depend on it.
+//!
+//! A node assesses it (`GET /v1/health`). Only a cluster in which no node can, because it runs an
+//! older version, gets an [`estimate`]: such a cluster must still be upgraded.
+
+use std::collections::BTreeMap;
+
+use super::{Cluster, Observed, Quorums};
+
+/// What a node has concluded from the reports of all members.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Health {
+    /// Why some keys cannot be read or written.
+    pub unavailable: Option<String>,
+    /// What needs attention, apart from nodes that are down or restarting.
+    pub problem: Option<String>,
+    /// Why a member should not be restarted now, by id. Members that may be are absent.
+    pub restart_blocked: BTreeMap<String, String>,
+}
+
+/// The health that a node has reported, or else an estimate.
+pub(super) fn of(seen: &Observed, cluster: &Cluster) -> Health {
+    let reported = cluster.health.clone();
+    reported.unwrap_or_else(|| estimate(seen, cluster))
+}
+
+/// A cautious substitute, from gossip and from what each node says of itself.
+fn estimate(seen: &Observed, cluster: &Cluster) -> Health {
+    let Quorums { n, r, w } = cluster.quorums;
+    let on_ring = || {
+        cluster
+            .members
+            .iter()
+            .filter(|(_, it)| it.stage.is_on_ring())
+    };
+    let down = on_ring().filter(|(_, member)| !member.alive);
+    let down: Vec<&str> = down.map(|(_, member)| member.name.as_str()).collect();
+    let borne = n.saturating_sub(r.max(w));
+    let behind = on_ring().find_map(|(id, member)| {
+        let mut nodes = seen.pods.values().filter_map(|pod| pod.node.as_ref());
+        let (node, name) = (nodes.find(|node| node.id == *id)?, &member.name);
+        match (node.hints, node.lag_epochs) {
+            (0, 0..=1) => None,
+            (0, lag) => Some(format!("{name} has {lag} closed epochs to verify")),
+            (hints, _) => Some(format!(
+                "{name} keeps {hints} writes that another node has missed"
+            )),
+        }
+    });
+    let ids = cluster.members.keys();
+    Health {
+        unavailable: (down.len() as u32 > borne).then(|| {
+            let down = down.join(", ");
+            format!("{down} do not answer, and n={n}, r={r}, w={w} bear {borne}")
+        }),
+        problem: None,
+        restart_blocked: ids
+            .filter_map(|id| Some((id.clone(), behind.clone()?)))
+            .collect(),
+    }
+}

@@ -1,0 +1,168 @@
+//! `status`: the cluster's health as a node assesses it, and the members as that node knows them.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use mds_health::{Finding, Health, Level, NodeState, RestartAnswer};
+use serde::Serialize;
+use ureq::http::Method;
+
+use super::NodeArgs;
+use super::cluster::agreed;
+use crate::client::{Call, Client};
+use crate::http::bodies::{MemberBody, StatusBody};
+use crate::output::{self, Failure, good_or_bad};
+
+/// How long another member has to answer, if the node that was asked cannot assess health.
+const MEMBER_PATIENCE: Duration = Duration::from_secs(2);
+
+/// What `status --json` prints.
+#[derive(Serialize)]
+struct Document<'a> {
+    #[serde(flatten)]
+    status: &'a StatusBody,
+    health: Option<&'a Health>,
+}
+
+pub(super) fn status(args: &NodeArgs) -> Result<ExitCode, Failure> {
+    let client = args.client()?;
+    let status: StatusBody = client.get("/v1/status")?;
+    let health = health(&client, &status);
+    if args.json {
+        let (status, health) = (&status, health.as_ref().ok());
+        output::json(&Document { status, health })?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    output::line(match &health {
+        Ok(health) => good_or_bad(health.level == Level::Well, &health.summary),
+        Err(why) => good_or_bad(false, &format!("health is unknown: {why}")),
+    })?;
+    output::line(format!("cluster  {}  {}", status.cluster, agreed(&status)))?;
+    output::line(format!(
+        "node     {} ({}), {}",
+        status.node.name,
+        good_or_bad(status.ready, &status.standing),
+        status.reason
+    ))?;
+    output::line(format!(
+        "ring     version {}, epoch {}; raft term {}, {} here, {} voters, applied {}",
+        status.ring_version,
+        status.epoch,
+        status.raft.term,
+        status.raft.role,
+        status.raft.voters.len(),
+        status.raft.applied
+    ))?;
+    let health = health.ok();
+    // What stands further right in this order is left out first.
+    let heads = [
+        "node", "alive", "stage", "raft", "restart", "http", "redis", "zone", "id", "weight",
+        "starts",
+    ];
+    let rows = status.members.iter();
+    let rows = rows.map(|member| row(&status, health.as_ref(), member));
+    output::fitted(&heads, rows.collect())?;
+    for finding in health.iter().flat_map(|health| &health.findings) {
+        output::line(explained(finding))?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Asks for the cluster's health. A node of an older version does not assess it; during an upgrade
+/// another member may.
+///
+/// # Errors
+/// Why no node has told it.
+fn health(client: &Client, status: &StatusBody) -> Result<Health, String> {
+    let call = Call::new(Method::GET, "/v1/health");
+    let reply = client.call(&call).map_err(|error| error.to_string())?;
+    if reply.status.is_success() {
+        return reply.json().map_err(|error| error.to_string());
+    }
+    if reply.status != ureq::http::StatusCode::NOT_FOUND {
+        return Err(reply.error().error);
+    }
+    let call = call.timeout(MEMBER_PATIENCE);
+    let others = status.members.iter();
+    let mut others = others.filter(|member| member.id != status.node.id && is_reached(member));
+    let assessed = others.find_map(|member| {
+        let health: Health = client.call_at(&member.http, &call).ok()?.json().ok()?;
+        // An advertised address may lead to another cluster from where this command runs.
+        let is_ours = health.nodes.iter().any(|node| node.id == status.node.id);
+        is_ours.then_some(health)
+    });
+    assessed.ok_or_else(|| {
+        let name = &status.node.name;
+        format!("{name} runs an older version, and no upgraded node answers")
+    })
+}
+
+/// Whether the node that was asked believes that it reaches a member.
+fn is_reached(member: &MemberBody) -> bool {
+    member.alive && member.away_since_ms.is_none()
+}
+
+fn row(status: &StatusBody, health: Option<&Health>, member: &MemberBody) -> Vec<String> {
+    let mut nodes = health.iter().flat_map(|health| &health.nodes);
+    let node = nodes.find(|node| node.id == member.id);
+    let is_alive = match node.map(|node| node.state) {
+        Some(NodeState::Serving | NodeState::NotServing) => true,
+        Some(NodeState::Down) => false,
+        Some(NodeState::Unknown) | None => is_reached(member),
+    };
+    // Nobody may have noticed yet that the leader is gone.
+    let raft = match is_alive && status.raft.leader.as_ref() == Some(&member.id) {
+        true => "leader",
+        false if status.raft.voters.contains(&member.id) => "voter",
+        false => "",
+    };
+    let restart = match node.map(|node| node.restart.answer) {
+        Some(RestartAnswer::Yes) => "yes",
+        Some(RestartAnswer::Later) => "later",
+        Some(RestartAnswer::No) => "no",
+        Some(RestartAnswer::Down) | None => "",
+    };
+    vec![
+        node.map_or(&member.name, |node| &node.label).clone(),
+        good_or_bad(is_alive, if is_alive { "yes" } else { "no" }),
+        member.stage.clone(),
+        raft.to_owned(),
+        restart.to_owned(),
+        member.http.clone(),
+        member.resp.clone(),
+        member.zone.clone(),
+        member.id.clone(),
+        member.weight.to_string(),
+        member.boot.to_string(),
+    ]
+}
+
+/// A finding with its advice, on several lines.
+fn explained(finding: &Finding) -> String {
+    let Finding { title, why, .. } = finding;
+    let mut text = match finding.level {
+        Level::Critical => format!("{} {title}\n  {why}", good_or_bad(false, "critical:")),
+        Level::Warning => format!("{} {title}\n  {why}", good_or_bad(false, "warning:")),
+        Level::Note => format!("note: {title}\n  {why}"),
+        // The title is the first line of the output.
+        Level::Well => why.clone(),
+    };
+    for advice in &finding.todo {
+        text += &format!("\n  - {}", advice.text);
+        if let Some(command) = &advice.command {
+            text += &format!("\n      {command}");
+        }
+    }
+    text
+}
+
+/// Tells the user if the cluster keeps fewer replicas than its nodes would allow.
+pub(super) fn note_too_few_replicas(client: &Client) {
+    let health = client.get::<Health>("/v1/health").ok();
+    let mut findings = health.iter().flat_map(|health| &health.findings);
+    if let Some(finding) = findings.find(|finding| finding.kind == "too_few_replicas") {
+        let commands = finding.todo.iter().filter_map(|it| it.command.as_ref());
+        let commands: String = commands.map(|it| format!(" Run `{it}`.")).collect();
+        output::note(format!("{} {}{commands}", finding.title, finding.why));
+    }
+}

@@ -1,0 +1,62 @@
+//! What a simulated node reports about itself. A real node's HTTP front-end draws the same numbers
+//! from the same sources.
+
+use mds_cluster::ClusterView;
+use mds_health::Report;
+use mds_node::api::MachineTime;
+use mds_node::core::Core;
+use mds_storage::store::{PartitionState, StoreReader};
+
+use super::Process;
+
+pub(super) fn report(
+    core: &Core,
+    view: &ClusterView,
+    reader: Option<&StoreReader>,
+    now: MachineTime,
+) -> Report {
+    let (condition, stats, sync) = (core.condition(now), core.stats(), core.sync_report());
+    let troubles = condition.troubles.iter();
+    let (usable, members) = (core.usable_peers(), view.members.keys().copied());
+    let ledger = reader.map(StoreReader::ledger);
+    let entries = ledger.iter().flat_map(|ledger| ledger.partitions());
+    let held = entries.filter(|(_, entry)| entry.state == PartitionState::Held);
+    let settled: Vec<u64> = held.map(|(_, entry)| entry.settled.0).collect();
+    let closed = ledger.as_ref().map_or(0, |ledger| ledger.closed.0);
+    let blocked_since_ms = sync.blocked.values().min();
+    let scrub = stats.scrub;
+    Report {
+        ready: condition.is_ready(),
+        reason: condition.to_string(),
+        troubles: troubles.map(|it| it.kind().to_owned()).collect(),
+        ring_version: view.topology.version.0,
+        leader: view.raft.leader,
+        unreachable: members
+            .filter(|node| *node != view.me && !usable.contains(node))
+            .collect(),
+        hints: core.hints_pending(),
+        partitions_held: settled.len() as u64,
+        partitions_to_copy: sync.copying.left,
+        lag_epochs: closed.saturating_sub(settled.iter().copied().min().unwrap_or(closed)),
+        lag_ms: blocked_since_ms.map_or(0, |since_ms| {
+            (now.wall_us / 1_000).saturating_sub(*since_ms)
+        }),
+        clock_ahead_ms: stats.clock_ahead_us / 1_000,
+        damaged_records: scrub.damaged + scrub.unfound + scrub.unmatched,
+        undecided_differences: scrub.undecided,
+        disk: None,
+    }
+}
+
+impl Process {
+    /// This node's own report.
+    pub(crate) fn report(&self, now_ns: u64) -> Report {
+        let reader = self.store.as_ref().map(|store| &store.reader);
+        report(&self.data.core, self.view(), reader, self.clock.at(now_ns))
+    }
+
+    /// What this node's wall clock shows, microseconds since 1970.
+    pub(crate) fn wall_us(&self, now_ns: u64) -> u64 {
+        self.clock.at(now_ns).wall_us
+    }
+}

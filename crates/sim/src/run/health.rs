@@ -1,0 +1,201 @@
+//! Checks the cluster's own assessment of its health against the simulator's ground truth.
+//!
+//! A few times a second one node, each in turn, asks all members for their reports over the
+//! simulated network and assesses them, as `GET /v1/health` does. An assessment takes time, so it
+//! is held only to defects that lasted throughout it ([`truth`]).
+
+mod truth;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use mds_cluster::{ClusterView, MemberStage};
+use mds_health::{Answer, Health, Layout, Level, RestartAnswer, assess};
+use mds_node::api::{Described, Op, Request, RequestOptions, Survey};
+use mds_types::{FeatureLevel, NodeId};
+
+use crate::event::{Asker, Event};
+use crate::faults::{MILLISECOND_NS, SECOND_NS};
+use crate::play;
+use crate::world::World;
+use truth::{Evident, Truth};
+
+const NEVER_FALSELY_WELL: &str = "a cluster is called well only if it is";
+const RESTARTS_ARE_SAFE: &str = "a node may be restarted only if the others keep all quorums";
+const WELL_WHEN_HEALED: &str = "a healed cluster is called well";
+
+/// Between two assessments, nanoseconds.
+const PAUSE_NS: u64 = 150 * MILLISECOND_NS;
+
+/// How long the members have to answer, milliseconds: as on a real node.
+const ANSWER_MS_MAX: u32 = 700;
+
+/// Each node of a healed cluster calls it well within this time, nanoseconds.
+const WELL_NS_MAX: u64 = 30 * SECOND_NS;
+
+/// Clocks that no fault has touched may drift apart by this much and be reported, microseconds.
+const DRIFT_REPORTED_US: u64 = 400_000;
+
+/// Lets the world run until this time, and checks assessments meanwhile.
+pub(super) fn check_until(world: &mut World, until_ns: u64) {
+    let truth = RefCell::new(Truth::default());
+    for machine in (0..world.machines.len()).cycle() {
+        if world.env.now_ns >= until_ns || !world.env.violations.is_empty() {
+            return;
+        }
+        checked(world, &truth, machine);
+    }
+}
+
+/// After the faults: every node says that all is well, unless something really is not.
+pub(super) fn check_healed(world: &mut World) {
+    let truth = RefCell::new(Truth::default());
+    for machine in 0..world.machines.len() {
+        let until_ns = world.env.now_ns + WELL_NS_MAX;
+        while world.env.violations.is_empty() && world.machines[machine].process.is_some() {
+            let Some((health, evident)) = checked(world, &truth, machine) else {
+                break;
+            };
+            let findings = health.findings.iter();
+            let mut wrong = findings.filter(|it| it.level < Level::Well);
+            let Some(wrong) = wrong.find(|it| !is_justified(world, &evident, &it.kind)) else {
+                if health.level == Level::Well {
+                    world.env.reached.count("health: well after the faults");
+                }
+                break;
+            };
+            if world.env.now_ns >= until_ns {
+                let detail = format!("node {} says: {} {}", machine + 1, wrong.title, wrong.why);
+                world.env.violated(WELL_WHEN_HEALED, detail);
+            }
+        }
+    }
+}
+
+/// Whether a finding of this kind may outlast the faults.
+fn is_justified(world: &World, evident: &Evident, kind: &str) -> bool {
+    let Some(view) = world.newest_view() else {
+        return false;
+    };
+    let runs = |id: &NodeId| world.processes().any(|process| process.node_id() == *id);
+    let mut members = view.members.iter();
+    let clocks = || world.processes().map(|it| it.wall_us(world.env.now_ns));
+    match kind {
+        "unknown" => view.level < FeatureLevel::SURVEYS,
+        "clock_offset" => clocks().max() > clocks().min().map(|it| it + DRIFT_REPORTED_US),
+        "member_down" => members.any(|(id, it)| it.stage != MemberStage::Left && !runs(id)),
+        // In some runs no administrator replaces a lost disk.
+        _ => evident.against_well(&view).is_some(),
+    }
+}
+
+/// Has the node on a machine assess the cluster, and compares that with the truth. None: it did not
+/// answer.
+fn checked(world: &mut World, truth: &RefCell<Truth>, machine: usize) -> Option<(Health, Evident)> {
+    let run = |world: &mut World, for_ns: u64, until_answered: bool| {
+        world.run(world.env.now_ns + for_ns, |world| {
+            truth.borrow_mut().observe(world);
+            until_answered && world.env.surveyed.is_some()
+        })
+    };
+    run(world, PAUSE_NS, false);
+    let (began_ns, before) = (world.env.now_ns, world.newest_view()?);
+    let asked = &world.machines[machine];
+    let (life, _) = (asked.life, asked.process.as_ref()?);
+    if asked.held_back.is_some() {
+        return None;
+    }
+    ask(world, machine);
+    run(world, SECOND_NS, true);
+    let (surveyor, described) = world.env.surveyed.take()?;
+    let process = world.machines[machine].process.as_ref()?;
+    if surveyor != (machine, life) {
+        return None;
+    }
+    let mut answers: BTreeMap<NodeId, Answer> = described.into_iter().map(answer).collect();
+    let own = Arc::new(process.report(world.env.now_ns));
+    answers.insert(process.node_id(), Answer::Report(own));
+    let view = process.view();
+    let health = assess(view, &Layout::new(&view.rings), &answers);
+    let evident = truth.borrow().evident_from(began_ns);
+    let after = world.newest_view()?;
+    judge(world, machine, &health, &evident, [&before, &after]);
+    Some((health, evident))
+}
+
+fn ask(world: &mut World, machine: usize) {
+    let request = Request {
+        op: Op::Survey(Survey::Members { known: Vec::new() }),
+        options: RequestOptions {
+            timeout_ms: Some(ANSWER_MS_MAX),
+            ..RequestOptions::default()
+        },
+    };
+    // The world drops replies to the clients of plays. The result comes by `Env::surveyed`.
+    let from = Asker {
+        client: play::CLIENTS,
+        attempt: 0,
+    };
+    let (node, request) = (machine, Box::new(request));
+    world.env.surveyed = None;
+    world.env.after(
+        0,
+        Event::Request {
+            node,
+            from,
+            request,
+        },
+    );
+}
+
+fn answer((node, described): (NodeId, Described)) -> (NodeId, Answer) {
+    let answer = match described {
+        Described::Anew { text, .. } => serde_json::from_slice(&text)
+            .map_or(Answer::Unknown, |report| Answer::Report(Arc::new(report))),
+        Described::Away(since_ms) => Answer::Down { since_ms },
+        Described::AsKnown | Described::Silent => Answer::Down { since_ms: None },
+        Described::Unasked => Answer::Unknown,
+    };
+    (node, answer)
+}
+
+/// `views` are the newest that any node had when the assessment began and ended. A claim is false
+/// if it is false by both.
+fn judge(
+    world: &mut World,
+    machine: usize,
+    health: &Health,
+    evident: &Evident,
+    [before, after]: [&ClusterView; 2],
+) {
+    let (env, by) = (&mut world.env, machine + 1);
+    env.line(|| format!("node {by} assesses: {}", health.summary));
+    let defect = evident
+        .against_well(before)
+        .and(evident.against_well(after));
+    env.reached.count(match (health.level, defect) {
+        (Level::Well, _) if after.rings.next.is_some() => "health: well during a ring change",
+        (Level::Well, _) => "health: well",
+        (_, Some(_)) => "health: a defect is reported",
+        (_, None) => "health: not well yet",
+    });
+    if let (Level::Well, Some(defect)) = (health.level, defect) {
+        let detail = format!("node {by} says that all is well in spite of {defect:?}");
+        env.violated(NEVER_FALSELY_WELL, detail);
+    }
+    for node in &health.nodes {
+        let Ok(id) = node.id.parse() else { continue };
+        let harm = evident.against_restart(before, id);
+        let harm = harm.and(evident.against_restart(after, id));
+        match (node.restart.answer, harm) {
+            (RestartAnswer::Yes, Some(harm)) => {
+                let detail = format!("node {by} allows to restart {id}, but {harm}: {evident:?}");
+                env.violated(RESTARTS_ARE_SAFE, detail);
+            }
+            (RestartAnswer::Yes, None) => env.reached.count("health: restart allowed"),
+            (_, Some(_)) => env.reached.count("health: harmful restart refused"),
+            (_, None) => {}
+        }
+    }
+}

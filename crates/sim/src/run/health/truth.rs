@@ -1,0 +1,174 @@
+//! What is really wrong with a simulated cluster, read from the machines, the network and the
+//! stores. Nothing here uses a node's report or code of `mds-health`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mds_cluster::{ClusterView, Standing};
+use mds_protocol::Placement;
+use mds_storage::store::PartitionState;
+use mds_types::{NodeId, PartitionId, RingUse};
+
+use crate::faults::{SECOND_NS, Traffic};
+use crate::node::Process;
+use crate::world::World;
+
+/// Clocks this far apart are wrong, microseconds.
+const CLOCKS_APART_US: u64 = 2_000_000;
+
+/// Something that is wrong.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Defect {
+    /// No process of this node runs and is admitted to the cluster.
+    Down(NodeId),
+    /// No data gets through between these nodes, in one direction at least.
+    Cut(NodeId, NodeId),
+    /// The node has no complete replica of the partition. That is right if it is no replica.
+    Lacks(NodeId, PartitionId),
+    /// The clock of the first node is far ahead of that of the second.
+    ClocksApart(NodeId, NodeId),
+}
+
+impl Defect {
+    /// How long nodes may take to notice it, nanoseconds. A node that is down cannot answer, and a
+    /// store knows what it holds; links and clocks are probed once a second.
+    fn notice_ns(self) -> u64 {
+        match self {
+            Defect::Down(_) | Defect::Lacks(..) => 0,
+            Defect::Cut(..) => 3 * SECOND_NS,
+            Defect::ClocksApart(..) => 5 * SECOND_NS,
+        }
+    }
+}
+
+/// The present defects, and since when each has lasted without interruption.
+#[derive(Default)]
+pub(super) struct Truth {
+    since_ns: BTreeMap<Defect, u64>,
+}
+
+impl Truth {
+    /// Looks at the world. To be called after each event.
+    pub(super) fn observe(&mut self, world: &World) {
+        let mut defects = defects(world);
+        defects.sort_unstable();
+        defects.dedup();
+        if !self.since_ns.keys().eq(&defects) {
+            let since_ns = |defect| *self.since_ns.get(&defect).unwrap_or(&world.env.now_ns);
+            self.since_ns = defects.iter().map(|it| (*it, since_ns(*it))).collect();
+        }
+    }
+
+    /// The defects that an assessment must reflect if it began at this time and ends now.
+    pub(super) fn evident_from(&self, began_ns: u64) -> Evident {
+        let defects = self.since_ns.iter();
+        let evident =
+            defects.filter(|(defect, since_ns)| *since_ns + defect.notice_ns() < began_ns);
+        Evident(evident.map(|(defect, _)| *defect).collect())
+    }
+}
+
+fn defects(world: &World) -> Vec<Defect> {
+    let is_admitted = |process: &&Process| {
+        matches!(
+            process.view().standing,
+            Standing::Active | Standing::Waiting
+        )
+    };
+    let machines = world.machines.iter();
+    let running: Vec<(usize, &Process)> = machines
+        .filter(|machine| machine.held_back.is_none())
+        .filter_map(|it| Some((it.node, it.process.as_ref().filter(is_admitted)?)))
+        .collect();
+    let ids = world.machines.iter().filter_map(|machine| machine.id);
+    let ids = ids.chain(world.env.lost.iter().copied());
+    let runs = |id: &NodeId| running.iter().any(|(_, it)| it.node_id() == *id);
+    let mut found: Vec<Defect> = ids.filter(|id| !runs(id)).map(Defect::Down).collect();
+    let is_cut = |pair| world.env.network.is_cut(Traffic::Data, pair);
+    let now_ns = world.env.now_ns;
+    for &(machine, process) in &running {
+        let id = process.node_id();
+        let ledger = process.ledger();
+        let entries = ledger.iter().flat_map(|ledger| ledger.partitions());
+        let lacking = entries.filter(|(_, entry)| entry.state != PartitionState::Held);
+        found.extend(lacking.map(|(partition, _)| Defect::Lacks(id, partition)));
+        for &(other, peer) in running.iter().filter(|(other, _)| *other != machine) {
+            if is_cut((machine, other)) || is_cut((other, machine)) {
+                found.push(Defect::Cut(id, peer.node_id()));
+            }
+            if process.wall_us(now_ns) > peer.wall_us(now_ns) + CLOCKS_APART_US {
+                found.push(Defect::ClocksApart(id, peer.node_id()));
+            }
+        }
+    }
+    found
+}
+
+/// Defects that lasted throughout an assessment.
+#[derive(Debug)]
+pub(super) struct Evident(BTreeSet<Defect>);
+
+/// The replica sets of the rings in use, each with the largest quorum that a request needs there.
+fn replica_sets(view: &ClusterView, rings: RingUse) -> Vec<(PartitionId, Vec<NodeId>, usize)> {
+    let mut sets = Vec::new();
+    for ring in view.rings.used(rings) {
+        let (config, placement) = (
+            &ring.config,
+            Placement::compute(&ring.topology, &ring.config),
+        );
+        let quorum = config.write_quorum.max(config.read_quorum);
+        let quorum = usize::from(quorum.max(config.replicas / 2 + 1));
+        let partitions = (0..config.partition_count).map(PartitionId);
+        sets.extend(partitions.map(|it| (it, placement.replicas(it).to_vec(), quorum)));
+    }
+    sets
+}
+
+impl Evident {
+    fn has(&self, defect: Defect) -> bool {
+        self.0.contains(&defect)
+    }
+
+    /// A reason why the cluster of this view is not well.
+    pub(super) fn against_well(&self, view: &ClusterView) -> Option<Defect> {
+        let holds = |node| view.rings.holds_data(node);
+        let read = replica_sets(view, view.rings.stage.reads());
+        // A node that gains partitions in a ring change has them before they are read.
+        let is_read_at = |node, partition| {
+            let mut sets = read.iter();
+            sets.any(|(of, replicas, _)| *of == partition && replicas.contains(&node))
+        };
+        self.0.iter().copied().find(|defect| match *defect {
+            Defect::Down(node) => holds(node),
+            Defect::Cut(one, other) | Defect::ClocksApart(one, other) => holds(one) && holds(other),
+            Defect::Lacks(node, partition) => is_read_at(node, partition),
+        })
+    }
+
+    /// A reason why this node must not be restarted.
+    pub(super) fn against_restart(&self, view: &ClusterView, node: NodeId) -> Option<String> {
+        let stays = |other: &NodeId| *other != node && !self.has(Defect::Down(*other));
+        let voters = &view.raft.voters;
+        if voters.contains(&node)
+            && voters.iter().filter(|it| stays(it)).count() * 2 <= voters.len()
+        {
+            return Some("Raft would have no majority".to_owned());
+        }
+        let sets = replica_sets(view, view.rings.stage.writes());
+        for (partition, replicas, quorum) in sets.iter().filter(|set| set.1.contains(&node)) {
+            let holders = view.members.keys().filter(|it| view.rings.holds_data(**it));
+            let mut coordinators = holders.filter(|it| stays(it));
+            let lacks_quorum = |coordinator: &&NodeId| {
+                let serving = replicas.iter().filter(|replica| {
+                    stays(replica)
+                        && !self.has(Defect::Lacks(**replica, *partition))
+                        && !self.has(Defect::Cut(**coordinator, **replica))
+                });
+                serving.count() < *quorum
+            };
+            if coordinators.clone().count() == 0 || coordinators.any(|it| lacks_quorum(&it)) {
+                return Some(format!("partition {partition} would have no quorum"));
+            }
+        }
+        None
+    }
+}
