@@ -145,6 +145,9 @@ async fn connection(
     };
     let stream = match tokio::time::timeout(limits::FIRST_WORD_TIMEOUT, accepted).await {
         Ok(Ok(stream)) => stream,
+        Ok(Err(error)) if error.kind() == std::io::ErrorKind::InvalidData => {
+            return tracing::info!(%peer, %error, "a TLS handshake for HTTP has failed");
+        }
         Ok(Err(error)) => return tracing::debug!(%peer, %error, "no HTTP connection"),
         Err(_) => return,
     };

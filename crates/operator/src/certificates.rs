@@ -41,12 +41,12 @@ pub(crate) fn authority(now: Duration) -> Result<Entries, String> {
     ))
 }
 
-/// A certificate for the nodes of a cluster, by the key of its authority.
+/// A certificate for the nodes of a cluster, by the certificate and key of its authority.
 ///
 /// # Errors
 /// If that is none.
 pub(crate) fn node(
-    authority_key: &str,
+    (authority, authority_key): (&str, &str),
     name: &str,
     namespace: &str,
     now: Duration,
@@ -66,7 +66,7 @@ pub(crate) fn node(
         from: now,
         holds: NODE_HOLDS,
     };
-    let signed = Authority::of_key(authority_key)
+    let signed = Authority::open(authority, authority_key)
         .and_then(|authority| authority.node(NODE_NAME, names, term))
         .map_err(|error| error.to_string())?;
     Ok(entries(["tls.crt", "tls.key"], signed, None))

@@ -26,6 +26,10 @@ use crate::users::User;
 /// When the nodes' certificate was made, in seconds since 1970: on Secrets that the operator made.
 const MADE: &str = "mydatastore.dev/made";
 
+/// On such Secrets whose certificate has an Authority Key Identifier. Others are renewed at once,
+/// since strict clients reject them.
+const KEY_IDENTIFIER: &str = "mydatastore.dev/authority-key-identifier";
+
 /// What the Secrets of one resource say.
 #[derive(Default)]
 pub struct Secrets {
@@ -99,7 +103,10 @@ impl Reader {
             .as_ref()
             .and_then(|found| found.annotations().get(MADE));
         let made = made.and_then(|made| Some(Duration::from_secs(made.parse().ok()?)));
-        let is_good = found.is_some() && made.is_none_or(|made| now < made + NODE_RENEWED);
+        let is_good = found.as_ref().is_some_and(|found| {
+            let is_strict = found.annotations().contains_key(KEY_IDENTIFIER);
+            made.is_none_or(|made| is_strict && now < made + NODE_RENEWED)
+        });
         if let Some(found) = found.as_ref().filter(|_| is_good || store.spec.paused) {
             return Ok(Ok(Read::new(&name, found.clone())));
         }
@@ -116,7 +123,10 @@ impl Reader {
             .map(|(key, value)| (key, BASE64_STANDARD.encode(value)));
         let mut body = json!({
             "apiVersion": "v1", "kind": "Secret", "data": data.collect::<BTreeMap<_, _>>(),
-            "metadata": {"name": name, "annotations": {MADE: now.as_secs().to_string()}},
+            "metadata": {
+                "name": name,
+                "annotations": {MADE: now.as_secs().to_string(), KEY_IDENTIFIER: "true"},
+            },
         });
         let written = match &found {
             // Whoever was quicker has made another: the version says so.
@@ -141,13 +151,14 @@ fn entries(before: Option<Read>, store: &MyDataStore, now: Duration) -> Result<E
         Some(_) => Entries::new(),
         None => certificates::authority(now)?,
     };
-    let key = match &before {
-        Some(before) => before.text("ca.key")?,
-        None => String::from_utf8_lossy(&entries["ca.key"]).into_owned(),
+    let text = |name: &str| match &before {
+        Some(before) => before.text(name),
+        None => Ok(String::from_utf8_lossy(&entries[name]).into_owned()),
     };
+    let (authority, key) = (text("ca.crt")?, text("ca.key")?);
     let namespace = store.namespace().unwrap_or_default();
     entries.extend(certificates::node(
-        &key,
+        (&authority, &key),
         &store.name_any(),
         &namespace,
         now,

@@ -3,19 +3,29 @@
 //!
 //! Time is an argument, as seconds since 1970, so that what holds when can be tested. Whoever has
 //! an authority's key can make nodes and clients; the cluster itself does not need it.
+//!
+//! **Invariants**
+//!
+//! 1. Certificates name the key that signed them (Authority Key Identifier), as RFC 5280 demands
+//!    and Python checks since 3.13.
+//! 2. Each new authority has a name of its own. OpenSSL looks for an issuer by name, and for a
+//!    certificate without that identifier it tries only the first one that it finds.
 
 use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,
+    Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _, date_time_ymd,
 };
+use ring::digest::{SHA256, digest};
 use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject as _;
+use webpki::EndEntityCert;
 
 use crate::keyring::NODE_NAME;
 use crate::subject;
 
-/// What our authorities are called: by that their certificates are known.
+/// What the names of our authorities begin with. For some it is the whole name.
 const NAME: &str = "MyDataStore authority";
 
 /// Clocks may be so far apart when a certificate is new.
@@ -23,8 +33,20 @@ const EARLIER: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Why there is no certificate.
 #[derive(Debug, thiserror::Error)]
-#[error("the certificate cannot be made: {0}")]
-pub struct SigningError(#[from] rcgen::Error);
+pub enum SigningError {
+    /// A key or a name cannot be used, or there is no randomness.
+    #[error("the certificate cannot be made: {0}")]
+    Making(#[from] rcgen::Error),
+    /// The authority's certificate is not one of ours.
+    #[error(
+        "this authority was made by another tool: sign with that, and make nodes' certificates \
+        out to {NODE_NAME} too"
+    )]
+    Foreign,
+    /// The authority's two files do not belong together.
+    #[error("ca.key is not the key of a certificate in ca.crt: use the two files of one authority")]
+    OtherKey,
+}
 
 /// When a certificate is made, since 1970, and how long it holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -57,28 +79,41 @@ impl Authority {
     /// If there is no randomness.
     pub fn new(term: Term) -> Result<(Authority, Signed), SigningError> {
         let key = KeyPair::generate()?;
+        let hash = digest(&SHA256, &key.subject_public_key_info());
+        let digits = hash.as_ref()[..8].iter().map(|byte| format!("{byte:02x}"));
+        let name = format!("{NAME} {}", digits.collect::<String>());
         let signed = Signed {
-            certificate: held(params(), term).self_signed(&key)?.pem(),
+            certificate: held(params(&name), term).self_signed(&key)?.pem(),
             key: key.serialize_pem(),
         };
-        let issuer = Issuer::new(params(), key);
+        let issuer = Issuer::new(params(&name), key);
         Ok((Authority { issuer }, signed))
     }
 
-    /// The one with this key, as PEM.
+    /// The one with this key, whose certificate is among these; both as PEM.
     ///
     /// # Errors
-    /// If it is none.
-    pub fn of_key(key: &str) -> Result<Authority, SigningError> {
+    /// If it was not made here, or the key is not its own.
+    pub fn open(certificates: &str, key: &str) -> Result<Authority, SigningError> {
+        let certificates = CertificateDer::pem_slice_iter(certificates.as_bytes()).flatten();
+        let ours = certificates.filter_map(|certificate| {
+            let name = subject::common_name(&certificate).filter(|name| name.starts_with(NAME))?;
+            let public = EndEntityCert::try_from(&certificate)
+                .ok()?
+                .subject_public_key_info();
+            Some((name, public))
+        });
+        let ours: Vec<_> = ours.collect();
+        if ours.is_empty() {
+            return Err(SigningError::Foreign);
+        }
         let key = KeyPair::from_pem(key)?;
+        let public = key.subject_public_key_info();
+        let own = ours.iter().find(|(_, its)| **its == *public);
+        let (name, _) = own.ok_or(SigningError::OtherKey)?;
         Ok(Authority {
-            issuer: Issuer::new(params(), key),
+            issuer: Issuer::new(params(name), key),
         })
-    }
-
-    /// Whether a certificate is that of an authority made here.
-    pub fn is_ours(certificate: &CertificateDer<'_>) -> bool {
-        subject::common_name(certificate).as_deref() == Some(NAME)
     }
 
     /// A certificate for a node, or for several that share it, with the names and addresses that
@@ -118,6 +153,9 @@ impl Authority {
         term: Term,
     ) -> Result<Signed, SigningError> {
         params.distinguished_name = named(holder);
+        params.use_authority_key_identifier_extension = true;
+        // This also gives it a Subject Key Identifier.
+        params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         let key = KeyPair::generate()?;
         let certificate = held(params, term).signed_by(&key, &self.issuer)?;
@@ -128,11 +166,11 @@ impl Authority {
     }
 }
 
-fn params() -> CertificateParams {
+fn params(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    params.distinguished_name = named(NAME);
+    params.distinguished_name = named(name);
     params
 }
 
@@ -147,4 +185,74 @@ fn held(mut params: CertificateParams, Term { from, holds }: Term) -> Certificat
     params.not_before = now - EARLIER;
     params.not_after = now + holds;
     params
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+    use std::time::SystemTime;
+
+    use super::*;
+
+    fn term() -> Term {
+        Term {
+            from: SystemTime::UNIX_EPOCH.elapsed().unwrap(),
+            holds: EARLIER,
+        }
+    }
+
+    /// An authority and a node's certificate as the first releases made them.
+    fn released() -> (Signed, String) {
+        let key = KeyPair::generate().unwrap();
+        let own = Signed {
+            certificate: params(NAME).self_signed(&key).unwrap().pem(),
+            key: key.serialize_pem(),
+        };
+        let node = CertificateParams::new([NODE_NAME.to_owned()]).unwrap();
+        let node = node.signed_by(
+            &KeyPair::generate().unwrap(),
+            &Issuer::new(params(NAME), key),
+        );
+        (own, node.unwrap().pem())
+    }
+
+    fn verify_by_openssl(authorities: &str, certificate: &str, options: &[&str]) {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("ca.crt"), authorities).unwrap();
+        std::fs::write(directory.path().join("own.crt"), certificate).unwrap();
+        let mut openssl = Command::new("openssl");
+        openssl.current_dir(&directory).arg("verify").args(options);
+        let verified = openssl.args(["-CAfile", "ca.crt", "own.crt"]).output();
+        let verified = verified.expect("this test needs the program openssl");
+        assert!(verified.status.success(), "{verified:?}");
+    }
+
+    #[test]
+    fn openssl_accepts_all_certificates_while_the_authority_is_rotated() {
+        let ((old, old_node), (_, new)) = (released(), Authority::new(term()).unwrap());
+        for [first, second] in [[&old, &new], [&new, &old]] {
+            let both = format!("{}{}", first.certificate, second.certificate);
+            verify_by_openssl(&both, &old_node, &[]);
+            for key in [&old.key, &new.key] {
+                let authority = Authority::open(&both, key).unwrap();
+                for (signed, purpose) in [
+                    (authority.node("a", Vec::new(), term()), "sslserver"),
+                    (authority.client("alice", term()), "sslclient"),
+                ] {
+                    // Python 3.13 checks so.
+                    let strict = ["-x509_strict", "-purpose", purpose];
+                    verify_by_openssl(&both, &signed.unwrap().certificate, &strict);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn only_the_key_of_one_of_our_authorities_signs() {
+        let ((old, node), (_, new)) = (released(), Authority::new(term()).unwrap());
+        let opened = Authority::open(&old.certificate, &new.key);
+        assert!(matches!(opened, Err(SigningError::OtherKey)));
+        let opened = Authority::open(&node, &new.key);
+        assert!(matches!(opened, Err(SigningError::Foreign)));
+    }
 }

@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
 
-use crate::keyring::{TlsError, certificates, private_key, provider, shown};
+use crate::keyring::{TlsError, provider};
+use crate::{advice, pem};
 
 /// Trusts servers of the authority in this file, and shows this certificate with its key, if any.
 ///
@@ -15,34 +16,19 @@ pub fn client_config(
     authority: &Path,
     own: Option<(&Path, &Path)>,
 ) -> Result<Arc<ClientConfig>, TlsError> {
-    let read = |path: &Path| {
-        std::fs::read(path).map_err(|error| TlsError::File {
-            path: shown(path),
-            error,
-        })
-    };
-    let wrong = |path: &Path, reason: String| TlsError::Content {
-        path: shown(path),
-        reason,
-    };
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(authority, &read(authority)?)? {
-        let added = roots.add(certificate);
-        added.map_err(|error| wrong(authority, error.to_string()))?;
-    }
+    let roots = pem::roots(authority, &pem::read(authority)?)?;
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
-        .map_err(|error| wrong(authority, error.to_string()))?
+        .map_err(|error| TlsError::content(authority, error.to_string()))?
         .with_root_certificates(roots);
     let Some((certificate, key)) = own else {
         return Ok(Arc::new(builder.with_no_client_auth()));
     };
-    let chain = certificates(certificate, &read(certificate)?)?;
-    let private = private_key(key, &read(key)?)?;
-    let config = builder.with_client_auth_cert(chain, private);
-    config.map(Arc::new).map_err(|error| TlsError::Pair {
-        certificate: shown(certificate),
-        key: shown(key),
-        error,
-    })
+    let (chain, key) = pem::identity(
+        (certificate, &pem::read(certificate)?),
+        (key, &pem::read(key)?),
+    )?;
+    let config = builder.with_client_auth_cert(chain, key);
+    let config = config.map_err(|error| TlsError::content(certificate, advice::of(&error)))?;
+    Ok(Arc::new(config))
 }

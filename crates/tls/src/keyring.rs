@@ -1,14 +1,20 @@
 //! A node's certificate with its key, and the authority that others' certificates have to be of.
+//!
+//! **Invariants**
+//!
+//! 1. A node that speaks TLS with other nodes uses only a certificate that passes the checks which
+//!    they apply to it, as a server and as a client, against its own CA file.
+//! 2. A certificate outside its validity period, or not meant for servers, replaces none that is
+//!    good. At the start it is used, with a warning: the clock may be what is wrong.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use encoding_rs::UTF_8;
-use rustls::client::danger::HandshakeSignatureValid;
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerifier as _};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
@@ -16,6 +22,8 @@ use rustls::{
     ServerConfig, SignatureScheme,
 };
 use webpki::{EndEntityCert, KeyUsage};
+
+use crate::{advice, pem};
 
 /// The name that a certificate has to bear for its holder to be a node.
 pub const NODE_NAME: &str = "node.mydatastore";
@@ -52,15 +60,24 @@ pub enum TlsError {
         reason: String,
     },
     /// They do not go together.
-    #[error("{certificate} and {key} cannot be used together: {error}")]
+    #[error("{certificate} and {key} cannot be used together: {reason}")]
     Pair {
         /// The certificate's file.
         certificate: String,
         /// The key's.
         key: String,
         /// Why.
-        error: rustls::Error,
+        reason: String,
     },
+}
+
+impl TlsError {
+    pub(crate) fn content(path: &Path, reason: impl Into<String>) -> TlsError {
+        TlsError::Content {
+            path: shown(path),
+            reason: reason.into(),
+        }
+    }
 }
 
 /// What the files came to.
@@ -68,7 +85,9 @@ pub enum TlsError {
 struct Loaded {
     /// The files' bytes, to see when they change.
     bytes: Vec<Vec<u8>>,
-    certificate: CertificateDer<'static>,
+    /// The certificate and its intermediates; never empty.
+    chain: Vec<CertificateDer<'static>>,
+    roots: Option<Arc<RootCertStore>>,
     for_clients: Arc<ServerConfig>,
     among_nodes: Option<AmongNodes>,
 }
@@ -84,25 +103,41 @@ struct AmongNodes {
 #[derive(Debug)]
 pub struct Keyring {
     files: Files,
+    /// Whether other nodes have to accept the certificate.
+    is_for_nodes: bool,
     loaded: RwLock<Arc<Loaded>>,
 }
 
 impl Keyring {
-    /// Reads the files.
+    /// Reads the files of a node that speaks TLS with clients only. Their CA need not be that of
+    /// its own certificate.
     ///
     /// # Errors
     /// Names the file, and what is wrong with it.
     pub fn open(files: Files) -> Result<Keyring, TlsError> {
-        let loaded = load(&files, read(&files)?)?;
+        Keyring::open_as(files, false)
+    }
+
+    /// Reads the files of a node that speaks TLS with other nodes.
+    ///
+    /// # Errors
+    /// Names the file, and what is wrong with it; also if other nodes would reject the certificate.
+    pub fn open_for_nodes(files: Files) -> Result<Keyring, TlsError> {
+        Keyring::open_as(files, true)
+    }
+
+    fn open_as(files: Files, is_for_nodes: bool) -> Result<Keyring, TlsError> {
+        let loaded = load(&files, read(&files)?, is_for_nodes)?;
         Ok(Keyring {
             files,
+            is_for_nodes,
             loaded: RwLock::new(Arc::new(loaded)),
         })
     }
 
     /// Why nobody will take the certificate in use after this time, if it is so.
     pub fn doubt(&self, after: Duration) -> Option<String> {
-        let reason = untimely(&self.loaded().certificate, after)?;
+        let reason = self.loaded().doubt(after)?;
         Some(format!("{}: {reason}", shown(&self.files.certificate)))
     }
 
@@ -116,12 +151,11 @@ impl Keyring {
         if bytes == self.loaded().bytes {
             return Ok(false);
         }
-        let loaded = Arc::new(load(&self.files, bytes)?);
-        if let Some(reason) = untimely(&loaded.certificate, Duration::ZERO)
+        let loaded = Arc::new(load(&self.files, bytes, self.is_for_nodes)?);
+        if let Some(reason) = loaded.doubt(Duration::ZERO)
             && self.doubt(Duration::ZERO).is_none()
         {
-            let path = shown(&self.files.certificate);
-            return Err(TlsError::Content { path, reason });
+            return Err(TlsError::content(&self.files.certificate, reason));
         }
         *self.loaded.write().unwrap_or_else(PoisonError::into_inner) = loaded;
         Ok(true)
@@ -148,44 +182,87 @@ impl Keyring {
     }
 }
 
-/// Why a certificate is worth nothing after this time, if it is so.
-fn untimely(certificate: &CertificateDer<'_>, after: Duration) -> Option<String> {
-    let now = Duration::from_secs(UnixTime::now().as_secs());
-    let at = UnixTime::since_unix_epoch(now + after);
-    let certificate = EndEntityCert::try_from(certificate).ok()?;
-    // Whose it is does not matter here: without any authority, its time is looked at all the same.
-    let usage = KeyUsage::server_auth();
-    let algorithms = webpki::ALL_VERIFICATION_ALGS;
-    let judged = certificate.verify_for_usage(algorithms, &[], &[], at, usage, None, None);
-    let days = |seconds: u64| match seconds / (24 * 60 * 60) {
-        1 => "1 day".to_owned(),
-        many => format!("{many} days"),
-    };
-    match judged.err()? {
-        webpki::Error::CertExpired { not_after, .. } => {
-            let (end, now) = (not_after.as_secs(), now.as_secs());
-            Some(match end.checked_sub(now) {
-                Some(left) => format!("it expires in {}", days(left)),
-                None => format!("it expired {} ago", days(now - end)),
-            })
-        }
-        webpki::Error::CertNotValidYet { .. } => {
-            Some("by this machine's clock it is not valid yet".to_owned())
-        }
-        _ => None,
+impl Loaded {
+    /// Why the certificate is worth nothing after this time, if it is so.
+    fn doubt(&self, after: Duration) -> Option<String> {
+        let now = Duration::from_secs(UnixTime::now().as_secs());
+        let at = UnixTime::since_unix_epoch(now + after);
+        let certificate = EndEntityCert::try_from(&self.chain[0]).ok()?;
+        let judge = |roots, intermediates| {
+            let (algorithms, usage) = (webpki::ALL_VERIFICATION_ALGS, KeyUsage::server_auth());
+            let path = certificate.verify_for_usage(
+                algorithms,
+                roots,
+                intermediates,
+                at,
+                usage,
+                None,
+                None,
+            );
+            path.err()
+        };
+        let days = |seconds: u64| match seconds / (24 * 60 * 60) {
+            1 => "1 day".to_owned(),
+            many => format!("{many} days"),
+        };
+        let describe = |subject: &str, error| match error {
+            webpki::Error::CertExpired { not_after, .. } => {
+                let (end, now) = (not_after.as_secs(), now.as_secs());
+                Some(match end.checked_sub(now) {
+                    Some(left) => format!("{subject} expires in {}: renew it", days(left)),
+                    None => format!("{subject} expired {} ago: renew it", days(now - end)),
+                })
+            }
+            webpki::Error::CertNotValidYet { .. } => Some(format!(
+                "{subject} is not valid yet: check this machine's clock"
+            )),
+            webpki::Error::RequiredEkuNotFoundContext(_) => Some(format!(
+                "{subject} is not for servers: reissue it with the extended key usage serverAuth"
+            )),
+            _ => None,
+        };
+        // Without any CA, its own period and usage are checked all the same.
+        let own = judge(&[], &[]).and_then(|error| describe("it", error));
+        own.or_else(|| {
+            let error = judge(&self.roots.as_ref()?.roots, &self.chain[1..])?;
+            describe("an intermediate certificate", error)
+        })
+    }
+}
+
+/// Checks a chain as other nodes do, except for its validity period.
+fn check_as_node(
+    chain: &[CertificateDer<'_>],
+    roots: &Arc<RootCertStore>,
+    accepting: &dyn ClientCertVerifier,
+) -> Result<(), rustls::Error> {
+    let general = |error: &dyn std::error::Error| rustls::Error::General(error.to_string());
+    let dialling = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider()).build();
+    let dialling = dialling.map_err(|error| general(&error))?;
+    let name = ServerName::try_from(NODE_NAME).map_err(|error| general(&error))?;
+    let (own, others) = (&chain[0], &chain[1..]);
+    let mut at = UnixTime::now();
+    // Each certificate may move the time into its own period, and one more try is left.
+    let mut moves = chain.len();
+    loop {
+        let as_client = accepting.verify_client_cert(own, others, at);
+        let checked =
+            as_client.and_then(|_| dialling.verify_server_cert(own, others, &name, &[], at));
+        at = match checked {
+            Err(rustls::Error::InvalidCertificate(
+                CertificateError::ExpiredContext { not_after: at, .. }
+                | CertificateError::NotValidYetContext { not_before: at, .. },
+            )) if moves > 0 => at,
+            checked => return checked.map(drop),
+        };
+        moves -= 1;
     }
 }
 
 fn read(files: &Files) -> Result<Vec<Vec<u8>>, TlsError> {
     let paths = [&files.certificate, &files.key].into_iter();
     let paths = paths.chain(&files.authority);
-    let read = paths.map(|path| {
-        std::fs::read(path).map_err(|error| TlsError::File {
-            path: shown(path),
-            error,
-        })
-    });
-    read.collect()
+    paths.map(|path| pem::read(path)).collect()
 }
 
 pub(crate) fn shown(path: &Path) -> String {
@@ -196,44 +273,23 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-pub(crate) fn certificates(
-    path: &Path,
-    pem: &[u8],
-) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let wrong = |reason: String| TlsError::Content {
-        path: shown(path),
-        reason,
-    };
-    // Some editors save text as UTF-16, with a mark that says so.
-    let pem = UTF_8.decode(pem).0;
-    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
-    match read {
-        Ok(found) if found.is_empty() => Err(wrong("no certificate in it, as PEM".to_owned())),
-        Ok(found) => Ok(found),
-        Err(error) => Err(wrong(error.to_string())),
-    }
-}
-
-pub(crate) fn private_key(path: &Path, pem: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let pem = UTF_8.decode(pem).0;
-    PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| TlsError::Content {
-        path: shown(path),
-        reason: "no private key in it, as PEM".to_owned(),
-    })
-}
-
-fn load(files: &Files, bytes: Vec<Vec<u8>>) -> Result<Loaded, TlsError> {
-    let chain = certificates(&files.certificate, &bytes[0])?;
-    let key = private_key(&files.key, &bytes[1])?;
+fn load(files: &Files, bytes: Vec<Vec<u8>>, is_for_nodes: bool) -> Result<Loaded, TlsError> {
+    let (chain, key) = pem::identity((&files.certificate, &bytes[0]), (&files.key, &bytes[1]))?;
     let pair = |error| TlsError::Pair {
         certificate: shown(&files.certificate),
         key: shown(&files.key),
-        error,
+        reason: advice::of(&error),
     };
     let verifiers = match (&files.authority, bytes.get(2)) {
         (Some(path), Some(pem)) => Some(verifiers(path, pem)?),
         _ => None,
     };
+    if let Some((roots, _, nodes)) = verifiers.as_ref().filter(|_| is_for_nodes) {
+        check_as_node(&chain, roots, &**nodes).map_err(|error| {
+            let reason = format!("other nodes would reject it: {}", advice::of(&error));
+            TlsError::content(&files.certificate, reason)
+        })?;
+    }
     let serving = |verifier: Option<Arc<dyn ClientCertVerifier>>| {
         let builder = ServerConfig::builder_with_provider(provider());
         let builder = builder
@@ -262,10 +318,10 @@ fn load(files: &Files, bytes: Vec<Vec<u8>>) -> Result<Loaded, TlsError> {
         None => None,
     };
     Ok(Loaded {
-        // There is one: it has been paired with the key.
-        certificate: chain[0].clone(),
+        roots: verifiers.as_ref().map(|(roots, ..)| roots.clone()),
         for_clients: serving(verifiers.map(|(_, clients, _)| clients))?,
         among_nodes,
+        chain,
         bytes,
     })
 }
@@ -278,16 +334,8 @@ type Verifiers = (
 
 /// The authority, who looks at clients' certificates, and who at nodes'.
 fn verifiers(path: &Path, pem: &[u8]) -> Result<Verifiers, TlsError> {
-    let wrong = |reason: String| TlsError::Content {
-        path: shown(path),
-        reason,
-    };
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(path, pem)? {
-        let added = roots.add(certificate);
-        added.map_err(|error| wrong(error.to_string()))?;
-    }
-    let roots = Arc::new(roots);
+    let wrong = |reason: String| TlsError::content(path, reason);
+    let roots = Arc::new(pem::roots(path, pem)?);
     let builder = || WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
     let clients = builder().allow_unauthenticated().build();
     let clients = clients.map_err(|error| wrong(error.to_string()))?;
@@ -459,13 +507,79 @@ pub(crate) mod tests {
         assert!(missing.starts_with("nowhere: No such file"), "{missing}");
         let swapped = with(|files| files.certificate = files.key.clone());
         assert!(
-            swapped.ends_with("one.key: no certificate in it, as PEM"),
+            swapped.contains("one.key: no certificate in it, as PEM"),
             "{swapped}"
         );
         let swapped = with(|files| files.key = files.certificate.clone());
         assert!(
-            swapped.ends_with("one.crt: no private key in it, as PEM"),
+            swapped.contains("one.crt: no private key in it, as PEM"),
             "{swapped}"
         );
+    }
+
+    /// Writes a certificate with these names and usages into `files`, signed by `issuer`.
+    fn reissue(
+        files: &Files,
+        issuer: &Issuer<'_, KeyPair>,
+        name: &str,
+        usages: &[ExtendedKeyUsagePurpose],
+    ) {
+        let mut params = CertificateParams::new([name.to_owned()]).unwrap();
+        params.distinguished_name.push(DnType::CommonName, "one");
+        params.extended_key_usages = usages.to_vec();
+        let key = KeyPair::generate().unwrap();
+        let certificate = params.signed_by(&key, issuer).unwrap();
+        std::fs::write(&files.certificate, certificate.pem()).unwrap();
+        std::fs::write(&files.key, key.serialize_pem()).unwrap();
+    }
+
+    #[test]
+    fn a_certificate_that_other_nodes_would_reject_is_never_used_among_nodes() {
+        use ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+        let (ours, foreign) = (Authority::new(), Authority::new());
+        let files = ours.sign("one", &[NODE_NAME]);
+        let keyring = Keyring::open_for_nodes(files.clone()).unwrap();
+        let first = keyring.for_clients();
+        for (authority, name, usages, advice) in [
+            (&ours, NODE_NAME, &[ServerAuth][..], "clientAuth"),
+            (&ours, NODE_NAME, &[ClientAuth], "serverAuth"),
+            (&ours, "localhost", &[], "with node.mydatastore among"),
+            (&foreign, NODE_NAME, &[], "add its CA to the CA file"),
+        ] {
+            reissue(&files, &authority.issuer, name, usages);
+            let at_reload = keyring.refresh().unwrap_err().to_string();
+            assert!(at_reload.contains("one.crt: other nodes would reject it"));
+            assert!(at_reload.contains(advice), "{at_reload}");
+            assert!(Arc::ptr_eq(&first, &keyring.for_clients()));
+            let at_start = Keyring::open_for_nodes(files.clone()).unwrap_err();
+            assert_eq!(at_start.to_string(), at_reload);
+            // For clients alone, any certificate of a server is good.
+            let doubt = Keyring::open(files.clone()).unwrap().doubt(Duration::ZERO);
+            assert_eq!(doubt.is_some(), usages == [ClientAuth], "{doubt:?}");
+        }
+        // An expired one is warned of at the start, unless it has another fault too.
+        let expired = |name| Keyring::open_for_nodes(ours.sign_for("old", &[name], (1975, 2000)));
+        assert!(expired(NODE_NAME).unwrap().doubt(Duration::ZERO).is_some());
+        assert!(expired("localhost").is_err());
+    }
+
+    #[test]
+    fn an_expired_intermediate_replaces_no_good_chain() {
+        let authority = Authority::new();
+        let files = authority.sign("one", &[NODE_NAME]);
+        let keyring = Keyring::open_for_nodes(files.clone()).unwrap();
+        for (year, is_good) in [(2000, false), (4000, true)] {
+            let mut params = CertificateParams::default();
+            params.distinguished_name.push(DnType::CommonName, "middle");
+            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+            params.not_after = rcgen::date_time_ymd(year, 1, 1);
+            let key = KeyPair::generate().unwrap();
+            let middle = params.signed_by(&key, &authority.issuer).unwrap().pem();
+            reissue(&files, &Issuer::new(params, key), NODE_NAME, &[]);
+            let own = std::fs::read_to_string(&files.certificate).unwrap();
+            std::fs::write(&files.certificate, own + &middle).unwrap();
+            let refreshed = keyring.refresh();
+            assert_eq!(refreshed.is_ok(), is_good, "{refreshed:?}");
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! TLS between clients and nodes and among nodes, and sealed datagrams.
 //!
 //! - [`keyring`]: a node's certificate, its key and the authority, read again when they change;
+//! - `pem`: their files; `advice`: what to do about a certificate that is rejected;
 //! - [`client`]: how programs speak TLS that are no node;
 //! - [`authority`]: signs certificates, for those who have no tool for it;
 //! - [`mode`]: how a node speaks, and what it understands;
@@ -18,15 +19,18 @@
 //! understand TLS as soon as they have a certificate, speak it when they are told to, and refuse
 //! the rest when all do: see [`Mode`].
 
+mod advice;
 pub mod authority;
 pub mod client;
 pub mod keyring;
 pub mod mode;
+mod pem;
 pub mod seal;
 pub mod session;
 pub mod stream;
 pub mod subject;
 
+pub use advice::explained;
 pub use client::client_config;
 pub use keyring::{Files, Keyring, NODE_NAME, TlsError};
 pub use mode::{Mode, Tls};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::{Buf, BytesMut};
 use rustls::{Connection, ServerConfig, ServerConnection};
 
-use crate::subject;
+use crate::{advice, subject};
 
 /// Bytes that wait to be encrypted or written, at most: what is beyond stays with its owner.
 const BUFFERED_BYTES_MAX: usize = 256 * 1024;
@@ -47,7 +47,8 @@ impl Session {
                 self.connection.read_tls(&mut encrypted)?;
             }
             let processed = self.connection.process_new_packets();
-            processed.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+            processed
+                .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, advice::of(&error)))?;
             self.take_plain(plain)?;
             if encrypted.is_empty() {
                 return Ok(());

@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use crate::keyring::NODE_NAME;
-use crate::{Session, is_hello, subject};
+use crate::{Session, explained, is_hello, subject};
 
 /// A connection.
 #[derive(Debug)]
@@ -41,7 +41,8 @@ pub async fn accept(
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     if is_hello(first[0]) {
-        let accepted = TlsAcceptor::from(config).accept(stream).await?;
+        let accepted = TlsAcceptor::from(config).accept(stream).await;
+        let accepted = accepted.map_err(explained)?;
         return Ok(Stream::Encrypted(Box::new(accepted.into())));
     }
     match may_be_plain {
@@ -56,7 +57,8 @@ pub async fn accept(
 /// If the other side is no node of the same authority, or goes away.
 pub async fn connect(stream: TcpStream, config: Arc<ClientConfig>) -> io::Result<Stream> {
     let name = ServerName::try_from(NODE_NAME).map_err(io::Error::other)?;
-    let connected = TlsConnector::from(config).connect(name, stream).await?;
+    let connected = TlsConnector::from(config).connect(name, stream).await;
+    let connected = connected.map_err(explained)?;
     Ok(Stream::Encrypted(Box::new(connected.into())))
 }
 

@@ -129,6 +129,15 @@ fn a_cluster_gets_certificates_of_its_own() {
         for key in ["ca.crt", "ca.key", "gossip.key"] {
             assert_eq!(renewed["data"][key], made["data"][key], "{key}");
         }
+
+        // So is a recent one that lacks the key identifier.
+        let mut lacking = renewed.clone();
+        let annotations = lacking["metadata"]["annotations"].as_object_mut().unwrap();
+        annotations.remove("mydatastore.dev/authority-key-identifier");
+        world.server.objects().put("secrets", "shop-tls", lacking);
+        said(&world).await;
+        assert_ne!(secret()["data"]["tls.crt"], renewed["data"]["tls.crt"]);
+        assert_eq!(secret()["data"]["ca.crt"], made["data"]["ca.crt"]);
     });
 }
 

@@ -12,9 +12,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use mds_node::shell::{self, random_bytes};
 use mds_tls::authority::{Authority, Signed, SigningError, Term};
-use mds_tls::{NODE_NAME, seal};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
+use mds_tls::seal;
 
 use crate::output::{self, Failure};
 
@@ -134,25 +132,17 @@ fn sign(
 
 /// The authority in a folder.
 fn authority_in(dir: &Path) -> Result<Authority, Failure> {
-    let path = dir.join(AUTHORITY_FILE);
-    let certificate = CertificateDer::from_pem_file(&path);
-    let certificate = certificate.map_err(|error| {
-        let path = path.display();
-        Failure::usage(format!(
-            "{path}: {error}. `mydatastore cert authority` makes one, once for a cluster"
-        ))
-    })?;
-    if !Authority::is_ours(&certificate) {
-        return Err(Failure::usage(format!(
-            "{}: this authority was made by another tool: sign with that, and make nodes' \
-             certificates out to {NODE_NAME} too",
-            path.display()
-        )));
-    }
-    let path = dir.join(AUTHORITY_KEY_FILE);
-    let key = std::fs::read_to_string(&path);
-    let key = key.map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
-    Ok(Authority::of_key(&key)?)
+    let read = |name: &str| {
+        let path = dir.join(name);
+        std::fs::read_to_string(&path).map_err(|error| {
+            Failure::usage(format!(
+                "{}: {error}. `mydatastore cert authority` makes an authority, once for a cluster",
+                path.display()
+            ))
+        })
+    };
+    let opened = Authority::open(&read(AUTHORITY_FILE)?, &read(AUTHORITY_KEY_FILE)?);
+    opened.map_err(|error| Failure::usage(format!("{}: {error}", dir.display())))
 }
 
 /// Writes files that only their owner may read, and replaces none.

@@ -220,6 +220,9 @@ impl LoginArgs {
         let roots = RootCerts::new_with_certs(&certificates(authority)?);
         let mut config = builder().root_certs(roots);
         if let (Some(cert), Some(key)) = (&self.cert, &self.cert_key) {
+            // It says what is wrong with the files, which the HTTP client does not.
+            mds_tls::client_config(authority, Some((cert, key)))
+                .map_err(|error| Failure::usage(error.to_string()))?;
             let wrong = |error| Failure::usage(format!("{}: {error}", key.display()));
             let key = PrivateKey::from_pem(read(key)?.as_bytes()).map_err(wrong)?;
             let chain = certificates(cert)?;

@@ -336,7 +336,10 @@ fn classify(addr: &str, error: ureq::Error) -> ClientError {
         true => ClientError::Unreachable(addr.to_owned()),
         false => ClientError::NoAnswer {
             addr: addr.to_owned(),
-            reason: error.to_string(),
+            reason: match error {
+                ureq::Error::Io(error) => mds_tls::explained(error).to_string(),
+                error => error.to_string(),
+            },
         },
     }
 }

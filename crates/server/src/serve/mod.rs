@@ -71,6 +71,9 @@ impl ServeError {
     }
 }
 
+/// Exit code of a node whose configuration is wrong: a service manager need not restart it.
+const EXIT_MISCONFIGURED: u8 = 2;
+
 /// Exit code of a node that could not start or go on.
 const EXIT_FAILED: u8 = 3;
 
@@ -80,11 +83,15 @@ const EXIT_FAILED: u8 = 3;
 /// [`ServeError`], when there is no log to say it in.
 pub fn main(effective: Effective) -> Result<ExitCode, ServeError> {
     log::open(&effective.config)?;
-    match live(effective) {
+    let (ended, code) = match secrecy::misconfiguration(&effective.config) {
+        Some(error) => (Err(error), EXIT_MISCONFIGURED),
+        None => (live(effective), EXIT_FAILED),
+    };
+    match ended {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(error) if tracing::enabled!(tracing::Level::ERROR) => {
             tracing::error!("{error}");
-            Ok(ExitCode::from(EXIT_FAILED))
+            Ok(ExitCode::from(code))
         }
         Err(error) => Err(error),
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mds_cluster::ClusterView;
 use mds_node::shell::{NodeHandle, Protection, random_bytes};
-use mds_tls::{Files, Keyring, Mode, Seal, Tls};
+use mds_tls::{Files, Keyring, Mode, Seal, Tls, TlsError};
 
 use super::ServeError;
 use crate::config::{NodeConfig, ProtectedMode, TlsMode};
@@ -18,20 +18,38 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// A certificate that expires sooner than this is warned of.
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 
-/// How the node speaks, as it is configured.
-pub(super) fn open(config: &NodeConfig) -> Result<Tls, ServeError> {
-    let path = |text: &str| (!text.is_empty()).then(|| PathBuf::from(text));
+fn path(text: &str) -> Option<PathBuf> {
+    (!text.is_empty()).then(|| PathBuf::from(text))
+}
+
+/// Why the certificate files cannot be used, if a restart would not change that. A file that cannot
+/// be read may still be on its way.
+pub(super) fn misconfiguration(config: &NodeConfig) -> Option<ServeError> {
+    let error = keyring(config).err();
+    let error = error.filter(|error| !matches!(error, TlsError::File { .. }))?;
+    Some(ServeError::new("cannot speak TLS", error))
+}
+
+fn keyring(config: &NodeConfig) -> Result<Option<Keyring>, TlsError> {
     let files = path(&config.tls_cert_file).zip(path(&config.tls_key_file));
     let keyring = files.map(|(certificate, key)| {
         let authority = path(&config.tls_ca_file);
-        Keyring::open(Files {
+        let files = Files {
             certificate,
             key,
             authority,
-        })
+        };
+        match config.tls_nodes {
+            TlsMode::Off => Keyring::open(files),
+            TlsMode::Optional | TlsMode::Required => Keyring::open_for_nodes(files),
+        }
     });
-    let keyring = keyring.transpose();
-    let keyring = keyring.map_err(|error| ServeError::new("cannot speak TLS", error))?;
+    keyring.transpose()
+}
+
+/// How the node speaks, as it is configured.
+pub(super) fn open(config: &NodeConfig) -> Result<Tls, ServeError> {
+    let keyring = keyring(config).map_err(|error| ServeError::new("cannot speak TLS", error))?;
     let seal = match path(&config.gossip_key_file) {
         Some(path) => {
             let salt = random_bytes()
