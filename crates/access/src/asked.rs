@@ -1,9 +1,11 @@
 //! What a command in its words is about to do.
 
 use bytes::Bytes;
-use mds_commands::Keys;
+use mds_commands::{Keys, sorts_by_pattern};
+use mds_protocol::strings::StringCommand;
 
 use crate::catalog::{CommandId, Need};
+use crate::internal::Naming;
 
 /// Longest name of a command.
 const NAME_BYTES_MAX: usize = 32;
@@ -15,6 +17,8 @@ pub struct Asked {
     pub command: CommandId,
     /// The keys that it names, in order, and what it does with each.
     pub keys: Vec<(Bytes, Need)>,
+    /// How these keys are named.
+    pub naming: Naming,
     /// The channels that it names.
     pub channels: Vec<Bytes>,
     /// Whether these are patterns of channels.
@@ -29,16 +33,18 @@ impl Asked {
         Asked {
             command,
             keys: Vec::new(),
+            naming: Naming::Either,
             channels: Vec::new(),
             are_patterns: false,
             finds_keys: false,
         }
     }
 
-    /// A command on one key.
+    /// A command on one key, which is named as the cluster stores it.
     pub fn on_key(command: CommandId, key: Bytes) -> Asked {
         Asked {
             keys: vec![(key, command.need(0))],
+            naming: Naming::Stored,
             ..Asked::bare(command)
         }
     }
@@ -53,13 +59,9 @@ impl Asked {
             _ => whole,
         };
         let places = places(&name, whole, words).into_iter().enumerate();
+        let by_options = need_by_options(&name, words);
         let keys = places.filter_map(|(at, place)| {
-            let mut options = words.iter().skip(3);
-            let is_read_too = name == "SET" && options.any(|word| is(word, "GET"));
-            let need = match is_read_too {
-                true => Need::BOTH,
-                false => command.need(at),
-            };
+            let need = by_options.unwrap_or_else(|| command.need(at));
             Some((words.get(place)?.clone(), need))
         });
         let channels = match name.as_str() {
@@ -70,15 +72,22 @@ impl Asked {
         Some(Asked {
             command,
             keys: keys.collect(),
+            naming: Naming::Either,
             channels: channels.unwrap_or_default().to_vec(),
             are_patterns: name == "PSUBSCRIBE",
-            finds_keys: name.starts_with("SORT") && finds_keys(words),
+            finds_keys: name.starts_with("SORT") && sorts_by_pattern(words),
         })
     }
 }
 
-fn is(word: &[u8], other: &str) -> bool {
-    word.eq_ignore_ascii_case(other.as_bytes())
+/// What a command does with its key, if its options make that differ from the catalog.
+fn need_by_options(name: &str, words: &[Bytes]) -> Option<Need> {
+    let parsed = || StringCommand::parse(words)?.ok();
+    match name {
+        "SET" if words.len() > 3 && parsed()?.is_comparing_set() => Some(Need::BOTH),
+        "BITFIELD" if parsed()?.is_read() => Some(Need::READ),
+        _ => None,
+    }
 }
 
 /// Which words of a command are keys.
@@ -96,22 +105,6 @@ fn places(name: &str, command: CommandId, words: &[Bytes]) -> Vec<usize> {
         },
     };
     keys.of(words)
-}
-
-/// Whether `SORT` goes by other keys than the one that it sorts, or returns what is there.
-fn finds_keys(words: &[Bytes]) -> bool {
-    let mut options = words.iter().skip(2);
-    while let Some(option) = options.next() {
-        let is_found = match option {
-            _ if is(option, "BY") => |pattern: &Bytes| pattern.contains(&b'*'),
-            _ if is(option, "GET") => |pattern: &Bytes| **pattern != *b"#",
-            _ => continue,
-        };
-        if options.next().is_some_and(is_found) {
-            return true;
-        }
-    }
-    false
 }
 
 #[cfg(test)]
@@ -142,6 +135,54 @@ mod tests {
         format!("{}{all}{found}", asked.command.entry().name)
     }
 
+    /// Runs commands whose operands are spelled like options.
+    #[test]
+    fn commands_touch_only_the_keys_that_are_checked() {
+        let sort = "STORE BY GET LIMIT ALPHA a 1 k*";
+        let geo = "STORE STOREDIST COUNT FROMMEMBER ASC a 1";
+        let streams = "STREAMS COUNT BLOCK GROUP NOACK a 0";
+        for (start, first, vocabulary) in [
+            ("SORT a", "RPUSH a 1", sort),
+            ("SORT_RO a", "RPUSH a 1", sort),
+            ("GEORADIUS a 0 0 9 km", "GEOADD a 0 0 STORE", geo),
+            ("GEORADIUSBYMEMBER a STORE 9 km", "GEOADD a 0 0 STORE", geo),
+            ("GEORADIUS_RO a 0 0 9 km", "GEOADD a 0 0 STORE", geo),
+            ("XREAD", "XADD a 1 f v", streams),
+            (
+                "XREADGROUP GROUP STREAMS COUNT",
+                "XGROUP CREATE a STREAMS 0 MKSTREAM",
+                streams,
+            ),
+            ("COPY a", "SET a 1", "DB REPLACE 1 b"),
+            ("ZUNIONSTORE b", "ZADD a 1 m", "WEIGHTS AGGREGATE MAX 1 2 a"),
+            ("LMPOP", "RPUSH a 1", "LEFT COUNT 1 2 a"),
+        ] {
+            let split = |line: &'static str| line.split(' ').map(Bytes::from).collect::<Vec<_>>();
+            let (vocabulary, mut succeeded) = (split(vocabulary), 0);
+            // All sequences of up to four words.
+            for mut number in 0..(0..=4).map(|length| vocabulary.len().pow(length)).sum() {
+                let mut words = split(start);
+                while number > 0 {
+                    words.push(vocabulary[(number - 1) % vocabulary.len()].clone());
+                    number = (number - 1) / vocabulary.len();
+                }
+                let mut scene = mds_commands::Scene::new(0, 1 << 20, 1);
+                scene.run(&split(first)).unwrap();
+                succeeded += usize::from(scene.run(&words).is_ok());
+                let asked = Asked::of(&words).unwrap();
+                for (key, stored) in scene.into_results().filter(|(key, _)| key != "a") {
+                    let mut needs = asked.keys.iter().filter(|(named, _)| *named == key);
+                    let is_checked = match stored {
+                        Some(_) => needs.any(|(_, need)| need.writes),
+                        None => needs.next().is_some() || asked.finds_keys,
+                    };
+                    assert!(is_checked, "{words:?} uses {key:?}");
+                }
+            }
+            assert!(succeeded > 0, "{start}");
+        }
+    }
+
     #[test]
     fn keys_and_channels_are_found_where_they_stand() {
         for (line, expected) in [
@@ -159,6 +200,15 @@ mod tests {
             ("xread streams a b 0 0", "XREAD r:a r:b"),
             ("sort a by w* store b", "SORT r:a w:b +"),
             ("sort a by nosort get #", "SORT r:a"),
+            ("sort a store by get s* store b", "SORT r:a w:b +"),
+            ("sort a store get by nosort", "SORT r:a w:get"),
+            ("sort_ro a limit 0 1 get s*", "SORT_RO r:a +"),
+            ("georadius a 0 0 1 m store store", "GEORADIUS r:a w:store"),
+            ("georadiusbymember a store 1 m", "GEORADIUSBYMEMBER r:a"),
+            ("xreadgroup group streams c streams a >", "XREADGROUP r:a"),
+            ("set a v ifeq old", "SET rw:a"),
+            ("bitfield a get u8 0", "BITFIELD r:a"),
+            ("bitfield a get u8 0 set u8 0 1", "BITFIELD rw:a"),
             ("subscribe a b", "SUBSCRIBE &a &b"),
             ("spublish a b", "SPUBLISH &a"),
             ("client id", "CLIENT|ID"),

@@ -67,6 +67,12 @@ pub struct Need {
 }
 
 impl Need {
+    /// Reading only.
+    pub const READ: Need = Need {
+        reads: true,
+        writes: false,
+    };
+
     /// Both.
     pub const BOTH: Need = Need {
         reads: true,

@@ -6,6 +6,7 @@
 //!
 //! - [`catalog`]: the commands, their categories, and what each does with its keys;
 //! - [`asked`]: what a command in its words is about to do;
+//! - `internal`: the rights that internal key names need;
 //! - [`user`]: what one user may do;
 //! - [`rules`]: the words in which that is said;
 //! - [`password`]: what is kept of a password, and how one is checked.
@@ -20,6 +21,7 @@
 
 pub mod asked;
 pub mod catalog;
+mod internal;
 pub mod password;
 pub mod rules;
 pub mod user;
@@ -27,6 +29,7 @@ mod users;
 
 pub use asked::Asked;
 pub use catalog::{CATEGORIES, Categories, CommandId, Need};
+pub use internal::Naming;
 pub use password::{Keeper, Secret};
 pub use rules::RuleError;
 pub use user::{Denied, User};

@@ -5,6 +5,7 @@ use mds_commands::glob;
 
 use crate::asked::Asked;
 use crate::catalog::{self, CommandId, Need};
+use crate::internal::{Naming, Object};
 use crate::password::Secret;
 
 /// What a user may not do. Of several things the later one in this order is told.
@@ -121,11 +122,24 @@ impl Permission {
         self.commands.allows_everything() && self.has_all_keys() && self.has_all_channels()
     }
 
-    fn allows_key(&self, key: &[u8], need: Need) -> bool {
-        self.keys.iter().any(|known| {
-            (known.may.reads || !need.reads)
-                && (known.may.writes || !need.writes)
-                && glob::matches(known.pattern.as_bytes(), key)
+    /// The patterns of the keys that may be used so.
+    fn patterns(&self, need: Need) -> impl Iterator<Item = &[u8]> {
+        let allowing = self.keys.iter().filter(move |known| {
+            (known.may.reads || !need.reads) && (known.may.writes || !need.writes)
+        });
+        allowing.map(|known| known.pattern.as_bytes())
+    }
+
+    fn allows_any_key(&self, need: Need) -> bool {
+        self.patterns(need).any(|pattern| pattern == b"*")
+    }
+
+    fn allows_key(&self, naming: Naming, key: &[u8], need: Need) -> bool {
+        naming.objects(key).all(|object| match object {
+            Object::Key(key) => self.patterns(need).any(|it| glob::matches(it, key)),
+            Object::Page => self.allows_any_key(need),
+            // No key pattern covers them: `User::may_use_name` decides.
+            Object::Libraries => true,
         })
     }
 
@@ -141,11 +155,11 @@ impl Permission {
             return Err(Denied::Command);
         }
         let mut keys = asked.keys.iter();
-        if let Some((key, _)) = keys.find(|(key, need)| !self.allows_key(key, *need)) {
+        let denied = keys.find(|(key, need)| !self.allows_key(asked.naming, key, *need));
+        if let Some((key, _)) = denied {
             return Err(Denied::Key(key.clone()));
         }
-        let reads_all = |key: &KeyPattern| key.pattern == "*" && key.may.reads;
-        if asked.finds_keys && !self.keys.iter().any(reads_all) {
+        if asked.finds_keys && !self.allows_any_key(Need::READ) {
             return Err(Denied::FoundKeys);
         }
         let mut channels = asked.channels.iter();
@@ -189,11 +203,25 @@ impl User {
         let mut closest = Denied::Command;
         for one in self.permissions() {
             match one.check(asked) {
-                Ok(()) => return Ok(()),
+                Ok(()) => return self.check_names(asked),
                 Err(why) => closest = closest.max(why),
             }
         }
         Err(closest)
+    }
+
+    /// Whether it has the commands that an internal key name needs: those that select the database
+    /// or manage the function libraries. True for all other names.
+    pub fn may_use_name(&self, naming: Naming, key: &[u8], need: Need) -> bool {
+        naming.commands(key, need).all(|it| self.may_give(it))
+    }
+
+    fn check_names(&self, asked: &Asked) -> Result<(), Denied> {
+        let mut keys = asked.keys.iter();
+        match keys.find(|(key, need)| !self.may_use_name(asked.naming, key, *need)) {
+            Some((key, _)) => Err(Denied::Key(key.clone())),
+            None => Ok(()),
+        }
     }
 
     /// Why this is denied, with the key or channel in question: not for whoever is refused.

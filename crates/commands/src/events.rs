@@ -11,7 +11,7 @@ use bytes::Bytes;
 use mds_protocol::strings::{Reply, integer};
 use mds_types::Body;
 
-use super::{Found, Published, Refusal, Scene, Stored, find};
+use super::{Found, Keys, Published, Refusal, Scene, Stored, find};
 
 /// What kind of change it is. The numbers are what nodes tell each other.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -325,9 +325,10 @@ fn places_of_keys(name: &str, words: &[Bytes]) -> Vec<usize> {
 
 /// The place of the stream that members of a group read, if it is only one.
 fn read_stream(words: &[Bytes]) -> Option<usize> {
-    let is_streams = |place: &usize| words[*place].eq_ignore_ascii_case(b"STREAMS");
-    let place = (4..words.len()).find(is_streams)? + 1;
-    (place + 2 == words.len()).then_some(place)
+    match Keys::Streams.of(words)[..] {
+        [place] => Some(place),
+        _ => None,
+    }
 }
 
 /// What has to be asked before and after a command to know what it has done.
@@ -433,14 +434,13 @@ fn deeds_of(name: &str, words: &[Bytes], reply: &Reply, more: i64) -> Vec<Deed> 
         "LMPOP" => of_reply(List, popped(is_behind_keys(1, "LEFT"))),
         "BLMPOP" => of_reply(List, popped(is_behind_keys(2, "LEFT"))),
         "SORT" | "GEORADIUS" | "GEORADIUSBYMEMBER" => {
-            let is_store = |place: &usize| is(*place, "STORE") || is(*place, "STOREDIST");
             let (change, event) = match name {
                 "SORT" => (List, "sortstore"),
                 _ => (SortedSet, "georadiusstore"),
             };
-            let store = (2..words.len()).find(is_store);
-            let store = store.map(|place| deed(place + 1, change, event));
-            store.into_iter().collect()
+            let keys = find(name.as_bytes()).map(|spec| spec.keys.of(words));
+            let target = keys.into_iter().flatten().skip(1);
+            target.map(|place| deed(place, change, event)).collect()
         }
         "SMOVE" => {
             let added = (more > 0).then(|| deed(2, Set, "sadd"));

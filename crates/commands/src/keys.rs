@@ -65,9 +65,10 @@ impl Wait {
 
     /// `XREAD` and `XREADGROUP` wait if they are told to.
     fn for_streams(words: &[Bytes], keys: &[usize]) -> Option<Wait> {
-        let options = words.get(..*keys.first()?)?;
-        let is_block = |word: &Bytes| word.eq_ignore_ascii_case(b"BLOCK");
-        let block = options.iter().skip(1).position(is_block)? + 2;
+        keys.first()?;
+        let block = super::options::XREAD
+            .operands_of(words, &["BLOCK"])
+            .last()?;
         let timeout_ms = u64::try_from(integer(words.get(block)?)?).ok()?;
         let key = |place: &usize| words[*place].clone();
         let ids = keys.iter().map(|place| (place + keys.len(), key(place)));

@@ -9,7 +9,7 @@
 //!
 //! - `scene.rs`: the keys and what is at them;
 //! - `table.rs`: the commands, and which of their words are keys;
-//! - `call.rs`: one command and its words;
+//! - `call.rs`: one command and its words; `options.rs`: which of these are options;
 //! - `keys.rs`: commands on keys of any type, and on several; `strings.rs`: those on strings;
 //! - `hash.rs`, `list.rs`, `set.rs`, `sorted_set.rs`, `stream.rs`: a type each, with its form in
 //!   records;
@@ -38,6 +38,7 @@ pub mod glob;
 mod hash;
 mod keys;
 mod list;
+mod options;
 mod pages;
 mod part;
 mod rebuild;
@@ -62,10 +63,11 @@ pub use events::{Change, Events};
 pub use eviction::Eviction;
 pub use expiry::Expiry;
 pub use keys::{Wait, type_name};
+pub use options::Syntax;
 pub use pages::{Litter, PageCache, Sizes, Sweep, TreeName, is_in_pages, is_page};
 pub use scene::{Found, Published, Scene, Stored};
 pub use show::{Elements, bytes_in_pages, elements};
-pub use sort::check_sorted_slots;
+pub use sort::{check_sorted_slots, sorts_by_pattern};
 pub use stream::entries_added;
 pub use table::{COMMANDS, Keys, Spec, find};
 

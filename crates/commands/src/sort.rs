@@ -7,6 +7,7 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
+use mds_protocol::database::{LIBRARIES, database_of};
 use mds_protocol::strings::{Reply, parse_double};
 use mds_types::Collection;
 use mds_types::limits::KEY_BYTES_MAX;
@@ -15,6 +16,7 @@ use mds_types::slot::slot_of;
 use super::call::{Call, Outcome, SYNTAX_ERROR, count_of};
 use super::hash::Hash;
 use super::list::List;
+use super::options::SORT;
 use super::set::Set;
 use super::sorted_set::SortedSet;
 use super::value::Data;
@@ -63,7 +65,9 @@ impl<'a> Pattern<'a> {
     fn value(self, scene: &mut Scene, element: &[u8]) -> Option<Bytes> {
         let key = Bytes::from([self.before, element, self.behind].concat());
         let can_be = (1..=KEY_BYTES_MAX).contains(&key.len());
-        if !can_be || scene.missing().len() >= ASKED_MAX {
+        // Access control does not see these keys, and internal names need rights of their own.
+        let is_internal = key == LIBRARIES || database_of(&key).is_some();
+        if !can_be || is_internal || scene.missing().len() >= ASKED_MAX {
             return None;
         }
         match self.field {
@@ -100,8 +104,8 @@ struct Options<'a> {
 
 impl<'a> Options<'a> {
     fn parse(call: &Call<'a>, may_store: bool) -> Result<Options<'a>, Refusal> {
-        let (mut options, mut at) = (Options::default(), 2);
-        while at < call.len() {
+        let mut options = Options::default();
+        for at in SORT.options(call.words) {
             let more = call.len() - 1 - at;
             if call.is(at, "ASC") || call.is(at, "DESC") {
                 options.is_descending = call.is(at, "DESC");
@@ -109,23 +113,18 @@ impl<'a> Options<'a> {
                 options.is_alphabetic = true;
             } else if call.is(at, "LIMIT") && more > 1 {
                 options.limit = Some((call.integer(at + 1)?, call.integer(at + 2)?));
-                at += 2;
             } else if call.is(at, "STORE") && more > 0 && may_store {
                 options.target = Some(call.word(at + 1));
-                at += 1;
             } else if call.is(at, "BY") && more > 0 {
                 options.by = Some(call.word(at + 1));
-                at += 1;
             } else if call.is(at, "GET") && more > 0 {
                 options.shown.push(match &call.word(at + 1)[..] {
                     b"#" => Shown::Element,
                     text => Pattern::parse(text).map_or(Shown::Nothing, Shown::Value),
                 });
-                at += 1;
             } else {
                 return Err(SYNTAX_ERROR.into());
             }
-            at += 1;
         }
         Ok(options)
     }
@@ -251,6 +250,13 @@ fn run(call: &mut Call<'_>, may_store: bool) -> Outcome {
     let elements = replies.into_iter().map(Option::unwrap_or_default);
     call.scene.rebuild(target, "RPUSH", elements.collect())?;
     count_of(count)
+}
+
+/// Whether the `BY` or `GET` options of a `SORT` may read keys that it does not name.
+pub fn sorts_by_pattern(words: &[Bytes]) -> bool {
+    let mut by = SORT.operands_of(words, &["BY"]);
+    let mut get = SORT.operands_of(words, &["GET"]);
+    by.any(|at| Pattern::parse(&words[at]).is_some()) || get.any(|at| words[at] != "#")
 }
 
 /// What a client of a Redis Cluster hears whose `SORT` may find keys of other slots.

@@ -8,6 +8,7 @@ use mds_protocol::strings::integer;
 use rustc_hash::FxHashMap;
 
 use super::call::{Call, Outcome};
+use super::options::{self, Syntax};
 use super::{dump, geo, hash, keys, list, set, sort, sorted_set, stream};
 
 /// A command.
@@ -37,9 +38,8 @@ pub enum Keys {
     Counted(usize, usize),
     /// The first half of what stands behind `STREAMS`.
     Streams,
-    /// The first one, and where the result goes: behind `STORE` or `STOREDIST`, which are options
-    /// from this place on.
-    Stored(usize),
+    /// The first one, and where the result goes: behind the last `STORE` or `STOREDIST` option.
+    Stored(&'static Syntax),
 }
 
 impl Keys {
@@ -60,33 +60,12 @@ impl Keys {
                     .collect()
             }
             Keys::Streams => {
-                let mut at = 1;
-                while at < words.len() && !words[at].eq_ignore_ascii_case(b"STREAMS") {
-                    at += match &words[at].to_ascii_uppercase()[..] {
-                        b"GROUP" => 3,
-                        b"COUNT" | b"BLOCK" => 2,
-                        _ => 1,
-                    };
-                }
-                let rest = words.len().saturating_sub(at + 1);
-                (at + 1..at + 1 + rest / 2).collect()
+                let first = options::XREAD.operands_of(words, &["STREAMS"]).next();
+                let first = first.unwrap_or(words.len());
+                (first..first + (words.len() - first) / 2).collect()
             }
-            Keys::Stored(options) => {
-                let mut places = vec![1];
-                let mut at = options;
-                while at + 1 < words.len() {
-                    at += match &words[at].to_ascii_uppercase()[..] {
-                        b"STORE" | b"STOREDIST" => {
-                            places.push(at + 1);
-                            2
-                        }
-                        b"BY" | b"GET" | b"COUNT" => 2,
-                        b"LIMIT" => 3,
-                        _ => 1,
-                    };
-                }
-                // The last one counts.
-                let target = places.pop().filter(|place| *place > 1);
+            Keys::Stored(syntax) => {
+                let target = syntax.operands_of(words, &["STORE", "STOREDIST"]).last();
                 std::iter::once(1).chain(target).collect()
             }
             Keys::Counted(fixed, at) => {
@@ -231,10 +210,10 @@ pub const COMMANDS: &[Spec] = commands! {
     "GEODIST" -4 READ_SLOW ONE, "geo", geo::geodist: "The distance between two members";
     "GEOHASH" -2 READ_SLOW ONE, "geo", geo::geohash: "The geohashes of members";
     "GEOPOS" -2 READ_SLOW ONE, "geo", geo::geopos: "The longitudes and latitudes of members";
-    "GEORADIUS" -6 WRITE_SLOW Keys::Stored(6), "geo", geo::georadius:
+    "GEORADIUS" -6 WRITE_SLOW Keys::Stored(&options::GEORADIUS), "geo", geo::georadius:
         "Members that are near a place";
-    "GEORADIUSBYMEMBER" -5 WRITE_SLOW Keys::Stored(5), "geo", geo::georadiusbymember:
-        "Members that are near another";
+    "GEORADIUSBYMEMBER" -5 WRITE_SLOW Keys::Stored(&options::GEORADIUSBYMEMBER), "geo",
+        geo::georadiusbymember: "Members that are near another";
     "GEORADIUSBYMEMBER_RO" -5 READ_SLOW ONE, "geo", geo::georadiusbymember_ro:
         "Members that are near another; never stores them";
     "GEORADIUS_RO" -6 READ_SLOW ONE, "geo", geo::georadius_ro:
@@ -304,7 +283,7 @@ pub const COMMANDS: &[Spec] = commands! {
     "SMEMBERS" 2 READ_SLOW ONE, "set", set::smembers: "All members";
     "SMISMEMBER" -3 READ ONE, "set", set::smismember: "Which of these are members";
     "SMOVE" 4 REMOVE TWO, "set", set::smove: "Moves a member from set to set";
-    "SORT" -2 WRITE_SLOW Keys::Stored(2), "generic", sort::sort:
+    "SORT" -2 WRITE_SLOW Keys::Stored(&options::SORT), "generic", sort::sort:
         "The elements of a list, set or sorted set in order, or what belongs to them";
     "SORT_RO" -2 READ_SLOW ONE, "generic", sort::sort_ro:
         "The elements of a list, set or sorted set in order; never stores them";

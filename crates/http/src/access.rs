@@ -13,6 +13,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use axum::body::{Body, HttpBody as _};
 use axum::extract::{Request, State};
 use axum::http::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
@@ -21,12 +22,16 @@ use axum::response::Response;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
 use mds_access::{Asked, CommandId, User};
 use mds_node::front::{Errand, ErrandDone, ErrandError};
 use mds_node::shell::PROTECTED;
+use tokio::sync::oneshot;
 
 use super::server::Peer;
 use super::{App, Shared, key, reply};
+
+const REVOKED: &str = "nothing was done: the permission was revoked while the body was sent";
 
 /// Whose request it is that was let in.
 #[derive(Clone, Debug)]
@@ -72,8 +77,9 @@ pub(super) async fn guard(State(app): Shared, mut request: Request, next: Next) 
                         "administration by HTTP");
                 }
                 let from = peer.map(|peer| peer.addr.ip());
-                request.extensions_mut().insert(Asker { user, from });
-                next.run(request).await
+                let asker = Asker { user, from };
+                request.extensions_mut().insert(asker.clone());
+                run_while_allowed(app, asker, asked, request, next).await
             }
             Err(denied) => {
                 let why = user.refusal(asked.command, &denied);
@@ -86,6 +92,40 @@ pub(super) async fn guard(State(app): Shared, mut request: Request, next: Next) 
             unauthorized("the Authorization header is neither `Basic` nor `Bearer NAME.PASSWORD`")
         }
         Err(Stranger::Refused(why)) => reply::error(StatusCode::SERVICE_UNAVAILABLE, why),
+    }
+}
+
+/// Runs a request that was allowed when its head arrived. The client decides how long the body
+/// takes, so the permission is checked again at its end.
+async fn run_while_allowed(
+    app: Arc<App>,
+    asker: Asker,
+    asked: Asked,
+    request: Request,
+    next: Next,
+) -> Response {
+    if request.body().is_end_stream() {
+        return next.run(request).await;
+    }
+    let (revoked, mut was_revoked) = oneshot::channel();
+    let at_end = stream::once(async move {
+        let is_allowed = asker
+            .now(&app)
+            .is_some_and(|user| user.check(&asked).is_ok());
+        (!is_allowed).then(|| {
+            // The receiver is gone only if the response has been sent.
+            let _ = revoked.send(());
+            Err(axum::Error::new(REVOKED))
+        })
+    });
+    let checked = |body: Body| {
+        let refusal = at_end.filter_map(std::future::ready);
+        Body::from_stream(body.into_data_stream().chain(refusal))
+    };
+    let response = next.run(request.map(checked)).await;
+    match was_revoked.try_recv() {
+        Ok(()) => reply::error(StatusCode::FORBIDDEN, REVOKED),
+        Err(_) => response,
     }
 }
 

@@ -5,33 +5,48 @@
 //! partitions, one after the other: its keys are in order within a partition only, and its pages
 //! may be empty without being the last. Neither is a snapshot: a record written meanwhile may be in
 //! it or not; one that is there all the time is in it exactly once.
+//!
+//! Both leave out the databases and function libraries that the user may not read.
 
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
+use mds_access::{Naming, Need, User};
 use mds_node::api::{Op, Outcome, RequestOptions};
+use mds_protocol::database::{database_of, prefix};
+use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::{PartitionId, Record};
 use tokio::time::Instant;
 
+use super::access::Asker;
 use super::bodies::{PageBody, RecordBody};
 use super::query::Query;
 use super::reply::{self, Refusal, bad_request};
 use super::{App, Shared, collections, key, kv, limits};
 
-pub(super) async fn scan(State(app): Shared, RawQuery(query): RawQuery) -> Response {
-    match scan_asked(&app, query.as_deref()).await {
+pub(super) async fn scan(
+    State(app): Shared,
+    Extension(asker): Extension<Asker>,
+    RawQuery(query): RawQuery,
+) -> Response {
+    match scan_asked(&app, asker.user, query.as_deref()).await {
         Ok(response) => response,
         Err(refusal) => *refusal,
     }
 }
 
-async fn scan_asked(app: &Arc<App>, query: Option<&str>) -> Result<Response, Refusal> {
+async fn scan_asked(
+    app: &Arc<App>,
+    user: Arc<User>,
+    query: Option<&str>,
+) -> Result<Response, Refusal> {
     let known = ["partition", "after", "limit", "values", "r", "timeout_ms"];
     let query = Query::strict(query, &known).map_err(bad_request)?;
-    let page = PageOptions::new(&query)?;
+    let page = PageOptions::new(&query, user)?;
     let partitions = partition_count(app)?;
     let partition = query
         .number("partition", 0, partitions - 1)
@@ -48,17 +63,25 @@ async fn scan_asked(app: &Arc<App>, query: Option<&str>) -> Result<Response, Ref
     Ok(reply::json(StatusCode::OK, &body))
 }
 
-pub(super) async fn list(State(app): Shared, RawQuery(query): RawQuery) -> Response {
-    match list_asked(&app, query.as_deref()).await {
+pub(super) async fn list(
+    State(app): Shared,
+    Extension(asker): Extension<Asker>,
+    RawQuery(query): RawQuery,
+) -> Response {
+    match list_asked(&app, asker.user, query.as_deref()).await {
         Ok(response) => response,
         Err(refusal) => *refusal,
     }
 }
 
-async fn list_asked(app: &Arc<App>, query: Option<&str>) -> Result<Response, Refusal> {
+async fn list_asked(
+    app: &Arc<App>,
+    user: Arc<User>,
+    query: Option<&str>,
+) -> Result<Response, Refusal> {
     let known = ["prefix", "cursor", "limit", "values", "r", "timeout_ms"];
     let query = Query::strict(query, &known).map_err(bad_request)?;
-    let page = PageOptions::new(&query)?;
+    let page = PageOptions::new(&query, user)?;
     let partitions = partition_count(app)?;
     let prefix = query.bytes("prefix").unwrap_or_default();
     let mut at = match query.bytes("cursor") {
@@ -103,10 +126,11 @@ struct PageOptions {
     limit: u32,
     values: bool,
     options: RequestOptions,
+    user: Arc<User>,
 }
 
 impl PageOptions {
-    fn new(query: &Query) -> Result<PageOptions, Refusal> {
+    fn new(query: &Query, user: Arc<User>) -> Result<PageOptions, Refusal> {
         let limit = query
             .number("limit", 1, limits::PAGE_RECORDS_MAX)
             .map_err(bad_request)?;
@@ -114,10 +138,37 @@ impl PageOptions {
             limit: limit.unwrap_or(limits::PAGE_RECORDS),
             values: query.flag("values").map_err(bad_request)?,
             options: kv::quorums(query)?,
+            user,
         })
     }
 
+    /// One page of the records that the user may read. Its cursor is a key too, so it never points
+    /// into a database that is left out.
     async fn ask(
+        &self,
+        app: &Arc<App>,
+        partition: PartitionId,
+        mut after: Option<Bytes>,
+        limit: u32,
+    ) -> Result<(Vec<Record>, Option<Bytes>), Refusal> {
+        let may_read = |key: &[u8]| self.user.may_use_name(Naming::Stored, key, Need::READ);
+        loop {
+            let (mut records, next) = self.ask_unfiltered(app, partition, after, limit).await?;
+            records.retain(|record| may_read(&record.key));
+            let hidden = next.as_deref().filter(|next| !may_read(next));
+            let Some(database) = hidden.and_then(database_of) else {
+                return Ok((records, next));
+            };
+            if let Some(last) = records.last().map(|record| record.key.clone()) {
+                return Ok((records, Some(last)));
+            }
+            let mut greatest_key = prefix(database).to_vec();
+            greatest_key.resize(KEY_BYTES_MAX, u8::MAX);
+            after = Some(greatest_key.into());
+        }
+    }
+
+    async fn ask_unfiltered(
         &self,
         app: &Arc<App>,
         partition: PartitionId,

@@ -5,9 +5,9 @@ use mds_protocol::strings::Reply;
 
 use super::grid::{Place, scores_around};
 use super::{distance_reply, place_at, place_reply, unit_at};
-use crate::Refusal;
 use crate::call::{Call, Outcome, SYNTAX_ERROR, count_of};
 use crate::sorted_set::SortedSet;
+use crate::{Refusal, options};
 
 /// Which words a command has.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -152,11 +152,11 @@ impl Search {
         is_read: bool,
     ) -> Result<Search, Refusal> {
         let mut search = Search::default();
-        let mut at = match kind {
+        let syntax = match kind {
             Kind::AroundPlace => {
                 search.center = Some(place_at(call, 2)?);
                 search.shape = Some(Shape::radius_at(call, 4)?);
-                6
+                options::GEORADIUS
             }
             Kind::AroundMember => {
                 search.center = place_of_member(call, key, call.word(2))?;
@@ -164,22 +164,22 @@ impl Search {
                 if search.center.is_some() {
                     search.shape = Some(Shape::radius_at(call, 3)?);
                 }
-                5
+                options::GEORADIUSBYMEMBER
             }
-            Kind::Search => 2,
+            Kind::Search => options::GEOSEARCH,
             Kind::SearchAndStore => {
                 search.target = Some(call.word(1).clone());
-                3
+                options::GEOSEARCHSTORE
             }
         };
-        while at < call.len() {
-            at = search.option(call, kind, key, is_read, at)?;
+        for at in syntax.options(call.words) {
+            search.option(call, kind, key, is_read, at)?;
         }
         search.check(call, kind)?;
         Ok(search)
     }
 
-    /// Reads an option; says where the next one begins.
+    /// Reads the option at this position.
     fn option(
         &mut self,
         call: &mut Call<'_>,
@@ -187,7 +187,7 @@ impl Search {
         key: &Bytes,
         is_read: bool,
         at: usize,
-    ) -> Result<usize, Refusal> {
+    ) -> Result<(), Refusal> {
         let more = call.len() - 1 - at;
         let is_other = |center| self.given_by.is_some_and(|given_by| given_by != center);
         let is_box = self
@@ -208,7 +208,6 @@ impl Search {
             let count = usize::try_from(call.integer(at + 1)?).ok();
             let count = count.filter(|count| *count > 0);
             self.count = Some(count.ok_or("ERR COUNT must be > 0")?);
-            return Ok(at + 2);
         } else if kind == Kind::SearchAndStore && call.is(at, "STOREDIST") {
             self.stores_distances = true;
         } else if !is_read
@@ -218,7 +217,6 @@ impl Search {
         {
             self.target = Some(call.word(at + 1).clone());
             self.stores_distances = call.is(at, "STOREDIST");
-            return Ok(at + 2);
         } else if kind.is_search()
             && more > 0
             && call.is(at, "FROMMEMBER")
@@ -226,7 +224,6 @@ impl Search {
         {
             self.center = place_of_member(call, key, call.word(at + 1))?;
             self.given_by = Some(Center::Member);
-            return Ok(at + 2);
         } else if kind.is_search()
             && more > 1
             && call.is(at, "FROMLONLAT")
@@ -234,17 +231,14 @@ impl Search {
         {
             self.center = Some(place_at(call, at + 1)?);
             self.given_by = Some(Center::Degrees);
-            return Ok(at + 3);
         } else if kind.is_search() && more > 1 && call.is(at, "BYRADIUS") && !is_box {
             self.shape = Some(Shape::radius_at(call, at + 1)?);
-            return Ok(at + 3);
         } else if kind.is_search() && more > 2 && call.is(at, "BYBOX") && !is_circle {
             self.shape = Some(Shape::box_at(call, at + 1)?);
-            return Ok(at + 4);
         } else {
             return Err(SYNTAX_ERROR.into());
         }
-        Ok(at + 1)
+        Ok(())
     }
 
     fn check(&self, call: &Call<'_>, kind: Kind) -> Result<(), Refusal> {

@@ -6,6 +6,7 @@ use mds_protocol::strings::{Reply, integer};
 use super::{Id, Stream, entry_reply};
 use crate::Refusal;
 use crate::call::{Call, NOT_AN_INTEGER, Outcome, SYNTAX_ERROR, count_of};
+use crate::options::XREAD;
 
 /// Entries that are removed together where the length need not be exact.
 const BLOCK: usize = 100;
@@ -355,8 +356,7 @@ pub(super) fn reading<'a>(call: &Call<'a>) -> Result<Reading<'a>, Refusal> {
         keys: &[],
         ids: &[],
     };
-    let mut at = 1;
-    while at < call.len() {
+    for at in XREAD.options(call.words) {
         let more = call.len() - 1 - at;
         if more > 0 && call.is(at, "BLOCK") {
             let timeout_ms = integer(call.word(at + 1));
@@ -364,12 +364,10 @@ pub(super) fn reading<'a>(call: &Call<'a>) -> Result<Reading<'a>, Refusal> {
             if timeout_ms < 0 {
                 return Err("ERR timeout is negative".into());
             }
-            at += 2;
         } else if more > 0 && call.is(at, "COUNT") {
             let count = integer(call.word(at + 1)).ok_or(NOT_AN_INTEGER)?;
             let count = usize::try_from(count).ok().filter(|count| *count > 0);
             reading.count = count.unwrap_or(usize::MAX);
-            at += 2;
         } else if more > 0 && call.is(at, "STREAMS") {
             let rest = call.rest(at + 1);
             if rest.len() % 2 == 1 {
@@ -385,7 +383,6 @@ pub(super) fn reading<'a>(call: &Call<'a>) -> Result<Reading<'a>, Refusal> {
                 .into());
             }
             (reading.keys, reading.ids) = rest.split_at(rest.len() / 2);
-            break;
         } else if more >= 2 && call.is(at, "GROUP") {
             if !of_group {
                 return Err(
@@ -395,7 +392,6 @@ pub(super) fn reading<'a>(call: &Call<'a>) -> Result<Reading<'a>, Refusal> {
                 );
             }
             reading.group = Some((call.word(at + 1), call.word(at + 2)));
-            at += 3;
         } else if call.is(at, "NOACK") {
             if !of_group {
                 return Err(
@@ -405,7 +401,6 @@ pub(super) fn reading<'a>(call: &Call<'a>) -> Result<Reading<'a>, Refusal> {
                 );
             }
             reading.needs_no_ack = true;
-            at += 1;
         } else {
             return Err(SYNTAX_ERROR.into());
         }

@@ -226,6 +226,11 @@ impl StringCommand {
         }
     }
 
+    /// Whether it is a `SET` that returns the previous value, or compares it with another.
+    pub fn is_comparing_set(&self) -> bool {
+        matches!(&self.action, Action::Set(set) if set.compares())
+    }
+
     /// What it makes of a value that is no string.
     pub fn of_other_type(&self) -> OfOtherType {
         match &self.action {
