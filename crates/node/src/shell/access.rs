@@ -6,6 +6,12 @@
 //!
 //! A change of a user is computed here from what is agreed on, and passed on to whoever leads. When
 //! somebody else was quicker, it is computed anew.
+//!
+//! **Invariants**
+//!
+//! 1. A change is acknowledged only after the leader has accepted it and this node's view has it.
+//!    That includes a change that seems to change nothing: this node's view may be behind.
+//! 2. A login is decided by the user as it is when the login is answered.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,6 +41,11 @@ const TRIES_MAX: usize = 16;
 
 /// Once the cluster has agreed, this node knows of it within a moment; nobody waits longer.
 const KNOWN_WITHIN: Duration = Duration::from_secs(5);
+
+const CHANGED_ALL_THE_TIME: &str = "others change this user all the time: try again";
+
+const NOT_APPLIED_HERE: &str = "the cluster has accepted the change, but this node lags behind and \
+    has not applied it yet: check it at another node";
 
 /// Logs people in, and changes users.
 #[derive(Clone)]
@@ -111,27 +122,35 @@ impl AccessDesk {
     }
 
     async fn log_in(&self, name: &[u8], password: Bytes) -> Result<Arc<User>, ErrandError> {
-        let user = self.view.borrow().users.find(name).cloned();
-        let known = user.as_ref();
-        let known = known.and_then(|user| self.keeper.knows(user, &password));
-        if let (Some(user), Some(true)) = (&user, known) {
-            return Ok(user.clone());
-        }
-        let Ok(_place) = self.waiting.try_acquire() else {
-            return Err(refused("too many logins at a time: try again in a moment"));
-        };
-        let (keeper, asked) = (self.keeper.clone(), user.clone());
-        let is_right = self
-            .slowly(move || keeper.check(asked.as_deref(), &password))
-            .await?;
-        match user.filter(|_| is_right) {
-            Some(user) => Ok(user),
-            None => {
-                self.failed.fetch_add(1, Ordering::Relaxed);
+        let current = || self.view.borrow().users.find(name).cloned();
+        let mut place = None;
+        for _ in 0..TRIES_MAX {
+            let user = current();
+            let known = user.as_ref();
+            let known = known.and_then(|user| self.keeper.knows(user, &password));
+            if let (Some(user), Some(true)) = (&user, known) {
+                return Ok(user.clone());
+            }
+            if place.is_none() {
+                let busy = |_| refused("too many logins at a time: try again in a moment");
+                place = Some(self.waiting.try_acquire().map_err(busy)?);
+            }
+            let (keeper, asked, given) = (self.keeper.clone(), user.clone(), password.clone());
+            let is_right = self
+                .slowly(move || keeper.check(asked.as_deref(), &given))
+                .await?;
+            if !is_right {
                 tokio::time::sleep(WRONG_PAUSE).await;
-                Err(ErrandError::WrongPassword)
+            }
+            // The password may have been revoked meanwhile, or a new one may have arrived here.
+            if current() == user {
+                if !is_right {
+                    self.failed.fetch_add(1, Ordering::Relaxed);
+                }
+                return user.filter(|_| is_right).ok_or(ErrandError::WrongPassword);
             }
         }
+        Err(refused(CHANGED_ALL_THE_TIME))
     }
 
     /// Does something slow, when its turn has come.
@@ -154,7 +173,7 @@ impl AccessDesk {
             let view = self.view.borrow().clone();
             let was = view.access.users.get(name).cloned();
             let becomes = match &words {
-                None if was.is_none() => return Ok(false),
+                None if view.level < FeatureLevel::USERS => return Ok(false),
                 None => None,
                 Some(words) => {
                     let known = view.users.find(name.as_bytes());
@@ -163,29 +182,30 @@ impl AccessDesk {
                     Some(self.changed(user, words.clone(), salt).await?)
                 }
             };
-            if was == becomes && was.is_some() {
-                return Ok(true);
-            }
             let ask = RingRequest::SetUser {
                 name: name.to_owned(),
-                was,
+                was: was.clone(),
                 becomes: becomes.clone(),
             };
+            let has_moved = |view: &ClusterView| view.access.users.get(name) != was.as_ref();
             match self.agree(ask).await {
                 Ok(()) => {
-                    self.comes_to(|view| view.access.users.get(name) == becomes.as_ref())
-                        .await;
-                    return Ok(true);
+                    let has_it =
+                        |view: &ClusterView| view.access.users.get(name) == becomes.as_ref();
+                    // A later change may have replaced it before this node saw it.
+                    return match self.comes_to(has_it).await || has_moved(&self.view.borrow()) {
+                        true => Ok(was.is_some() || becomes.is_some()),
+                        false => Err(refused(NOT_APPLIED_HERE)),
+                    };
                 }
                 Err(why) if why == USER_CHANGED => {
-                    // Whoever was quicker is known here in a moment.
-                    let mut view = self.view.clone();
-                    let _ = tokio::time::timeout(WRONG_PAUSE, view.changed()).await;
+                    // The other change reaches this node in a moment.
+                    let _ = tokio::time::timeout(WRONG_PAUSE, self.comes_to(has_moved)).await;
                 }
                 Err(why) => return Err(refused(&why)),
             }
         }
-        Err(refused("others change this user all the time: try again"))
+        Err(refused(CHANGED_ALL_THE_TIME))
     }
 
     async fn changed(
@@ -255,4 +275,65 @@ fn refused(why: &str) -> ErrandError {
 fn text(word: &[u8]) -> Result<&str, ErrandError> {
     let text = std::str::from_utf8(word).ok();
     text.ok_or_else(|| refused("names and rules of users are text in UTF-8"))
+}
+
+#[cfg(test)]
+mod tests {
+    use mds_access::Users;
+    use mds_access::password::sha256_hex;
+    use mds_cluster::AdminReply;
+    use mds_types::{MemberInfo, NodeId};
+
+    use super::*;
+
+    /// A view in which `app` is described by this line.
+    fn view(line: Option<&str>) -> Arc<ClusterView> {
+        let mut view = ClusterView::unborn(NodeId(1), MemberInfo::default(), 1);
+        view.level = FeatureLevel::KNOWN;
+        let users = &mut Arc::make_mut(&mut view.access).users;
+        users.extend(line.map(|line| ("app".to_owned(), line.to_owned())));
+        view.users = Arc::new(Users::new(&view.access.users));
+        Arc::new(view)
+    }
+
+    fn with_password(password: &str) -> Arc<ClusterView> {
+        let secret = Secret::quick(&sha256_hex(password.as_bytes()), [1; 16]);
+        view(Some(&format!("on #{secret}")))
+    }
+
+    #[tokio::test]
+    async fn a_login_goes_by_the_passwords_at_its_end() {
+        for (password, is_right) in [("old", false), ("new", true)] {
+            let (views, seen) = watch::channel(with_password("old"));
+            let desk = AccessDesk::new(seen, mpsc::channel(1).0).unwrap();
+            let other_login = desk.hashing.acquire().await;
+            let change = async {
+                views.send_replace(with_password("new"));
+                drop(other_login);
+            };
+            let (done, ()) = tokio::join!(biased; desk.log_in(b"app", password.into()), change);
+            assert_eq!(done.is_ok(), is_right, "{password}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_user_that_this_node_has_not_seen_yet_is_deleted() {
+        let (views, seen) = watch::channel(view(None));
+        let (admin, mut calls) = mpsc::channel::<AdminCall>(1);
+        let desk = AccessDesk::new(seen, admin).unwrap();
+        let leader = async {
+            let (_, caller) = calls.recv().await.unwrap();
+            let _ = caller.send(Err(AdminError::Refused(USER_CHANGED.to_owned())));
+            views.send_replace(view(Some("on")));
+            let (_, caller) = calls.recv().await.unwrap();
+            let _ = caller.send(Ok(AdminReply::Accepted(Default::default())));
+            views.send_replace(view(None));
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            deleted = desk.change("app", None) => assert!(deleted.unwrap()),
+            () = leader => {}
+        }
+        assert!(views.borrow().users.find(b"app").is_none());
+    }
 }

@@ -14,10 +14,12 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use mds_cluster::ClusterView;
+use mds_types::NodeId;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -28,6 +30,7 @@ use super::data_loop::DataLoop;
 use super::doors::Service;
 use super::outlet::Outlet;
 use super::protection::PROTECTED;
+use crate::api::Submit as _;
 use crate::front::{Errand, Frontend, KEEPALIVE};
 
 /// How often a client that has much to take is looked at.
@@ -58,6 +61,13 @@ pub(super) struct Client {
     pub(super) backlog: Backlog,
 }
 
+/// Each node takes the ids of its clients from a range of its own. So a node refuses
+/// `CLIENT TRACKING ... REDIRECT` to a connection that a load balancer sent to another node, and
+/// does not mistake one of its own for it. Ids stay below 2^53, where JavaScript is exact.
+fn first_client_id(node: NodeId) -> u64 {
+    (node.0 % (1 << 20)) << 32
+}
+
 impl DataLoop {
     pub(super) fn flush_clients(self: &Rc<Self>) {
         let mut front = self.front.borrow_mut();
@@ -72,6 +82,19 @@ impl DataLoop {
                 self.write_client(conn, client, &mut **front);
             }
         }
+    }
+
+    /// Puts the latest users into force. A change is acknowledged as soon as the control thread
+    /// has published it, which can be before this thread's task for views has run.
+    pub(super) fn apply_users(&self) {
+        let latest = self.view.borrow();
+        if Arc::ptr_eq(&latest.users, &self.core.borrow().view().users) {
+            return;
+        }
+        let view = latest.clone();
+        drop(latest);
+        self.front.borrow_mut().on_users(&view.users);
+        self.core.borrow_mut().on_view(view);
     }
 
     /// Lets those clients go that wait for nothing. The others follow with their last reply.
@@ -114,6 +137,7 @@ impl DataLoop {
     }
 
     fn take_commands(&self, conn: u64, input: &mut BytesMut) {
+        self.apply_users();
         let mut core = self.core.borrow_mut();
         self.front
             .borrow_mut()
@@ -128,7 +152,8 @@ impl DataLoop {
         stream: TcpStream,
         address: SocketAddr,
     ) -> (u64, Rc<Outlet>) {
-        let conn = self.number();
+        self.apply_users();
+        let conn = first_client_id(self.view.borrow().me) + self.number();
         let keepalive = TcpKeepalive::new()
             .with_time(KEEPALIVE)
             .with_interval(KEEPALIVE / 3)
@@ -240,6 +265,7 @@ async fn refuse(stream: TcpStream, why: &str) {
 /// Does what a front-end has no time for.
 async fn errand_task(shared: Rc<DataLoop>, number: u64, errand: Errand) {
     let done = shared.access.run(errand).await;
+    shared.apply_users();
     let mut core = shared.core.borrow_mut();
     let mut front = shared.front.borrow_mut();
     front.on_errand(core.now(clock::machine()), number, done, &mut *core);
@@ -252,6 +278,7 @@ async fn client_task(shared: Rc<DataLoop>, conn: u64, outlet: Rc<Outlet>) {
     let mut taking = Taking::new(&outlet);
     while outlet.read(&mut input).await {
         if let Some(name) = outlet.take_subject() {
+            shared.apply_users();
             shared.front.borrow_mut().on_certificate(conn, &name);
         }
         shared.take_commands(conn, &mut input);

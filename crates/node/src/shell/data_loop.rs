@@ -299,6 +299,7 @@ impl DataLoop {
 
     fn end_turn(self: &Rc<Self>) {
         self.is_flush_due.set(false);
+        self.apply_users();
         let mut core = self.core.borrow_mut();
         let now = clock::machine();
         clock::follow(core.now(now));

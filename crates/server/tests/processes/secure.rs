@@ -72,6 +72,37 @@ fn users_are_the_same_at_all_nodes_and_stay() {
 }
 
 #[test]
+fn a_change_of_a_user_is_in_force_when_it_is_acknowledged() {
+    let lab = Lab::start("in-force");
+    let mut admins = [1, 2, 3].map(|node| lab.connect(node));
+    for round in 0..60 {
+        let (node, key) = (round % 3, format!("k{round}"));
+        let (admin, pattern) = (&mut admins[node], format!("~{key}"));
+        if round % 2 == 0 {
+            let set = ["ACL", "SETUSER", "app", "reset", "+get", &pattern];
+            assert_eq!(admin.call(&set).unwrap(), "+OK");
+        } else {
+            let words = format!(r#"["reset", "+get", "{pattern}"]"#);
+            let set = lab.http(node + 1, "PUT", "/v1/users/app", words.as_bytes());
+            assert_eq!(set.0, 200);
+        }
+        let may = ["ACL", "DRYRUN", "app", "GET", &key];
+        assert_eq!(admin.call(&may).unwrap(), "+OK", "{round}");
+        // The next node may not have heard of the user yet.
+        let next = &mut admins[(node + 1) % 3];
+        assert_eq!(next.call(&["ACL", "DELUSER", "app"]).unwrap(), ":1");
+        assert_eq!(next.call(&may).unwrap(), "-ERR User 'app' not found");
+    }
+    // Invalidations cannot be redirected to a connection of another node.
+    for (listener, reader) in [(0, 1), (1, 2), (2, 0)] {
+        let id = admins[listener].call(&["CLIENT", "ID"]).unwrap();
+        let redirect = ["CLIENT", "TRACKING", "ON", "REDIRECT", &id[1..]];
+        let said = admins[reader].call(&redirect).unwrap();
+        assert!(said.ends_with("does not exist"), "{said}");
+    }
+}
+
+#[test]
 fn without_the_password_nothing_is_done() {
     let lab = Lab::start("password");
     assert_eq!(
@@ -128,6 +159,14 @@ fn nodes_speak_tls_with_nodes_and_with_clients_that_want_it() {
         ("MYDATASTORE_TLS_NODES", "required"),
         ("MYDATASTORE_TLS_CLIENTS", "optional"),
     ];
+    // A client's certificate is no node's: that is a wrong setting, and the node does not start.
+    let mut wrong = std::process::Command::new(env!("CARGO_BIN_EXE_mydatastore"));
+    wrong
+        .envs(settings)
+        .args(["serve", "--data-dir", &file("data")]);
+    wrong.args(["--tls-cert-file", &file("alice.crt")]);
+    wrong.args(["--tls-key-file", &file("alice.key")]);
+    assert_eq!(wrong.output().unwrap().status.code(), Some(2));
     let lab = Lab::start_set("tls", &[], &settings);
     assert_eq!(lab.connect(1).call(&["SET", "a", "v"]).unwrap(), "+OK");
     // The same port speaks TLS, and takes a certificate for a password.
