@@ -11,7 +11,7 @@ use mds_types::Version;
 
 use super::action::Action;
 use super::answer::Answer;
-use super::codec::Parser;
+use super::codec::{Command, Parser};
 use super::commands::{Queue, Watch};
 use super::epilogue::{Aside, Epilogue};
 use super::hazards::Hazards;
@@ -20,7 +20,7 @@ use super::routing::Routing;
 use super::space::Space;
 use super::subscriptions::Names;
 use super::tally::Begun;
-use super::tracking::{Tracking, invalidate, list};
+use super::tracking::{Kept, Tracking, invalidate, list};
 
 /// Commands of one connection whose replies are not all written: no further command is parsed, and
 /// the shell is asked to read no more, until some are.
@@ -69,7 +69,7 @@ struct Slot {
     /// Its client does not want the reply.
     is_silent: bool,
     /// Keys of which the client hears behind the reply that they are old.
-    kept: Vec<Bytes>,
+    kept: Kept,
     state: SlotState,
 }
 
@@ -118,11 +118,15 @@ pub(super) struct Conn {
     /// What it wants to hear of keys that it keeps.
     pub(super) tracking: Option<Box<Tracking>>,
     /// Keys that the command in hand reads, and that the client keeps.
-    pub(super) kept: Vec<Bytes>,
-    /// Such keys, of which another connection is to hear.
-    redirected: Vec<Bytes>,
+    pub(super) kept: Kept,
+    /// Such keys of replies that were just written.
+    pub(super) replied: Kept,
     /// A command that waits for others in flight. Nothing is parsed meanwhile.
     pub(super) stalled: Option<Action>,
+    /// Its words, for another permission check.
+    pub(super) stalled_command: Command,
+    /// The user may have changed since the command in hand was checked.
+    pub(super) is_user_changed: bool,
     pub(super) hazards: Hazards,
     /// Whether it goes by the map of slots.
     pub(super) routing: Routing,
@@ -180,9 +184,11 @@ impl Conn {
             queue: None,
             watches: Vec::new(),
             tracking: None,
-            kept: Vec::new(),
-            redirected: Vec::new(),
+            kept: Kept::default(),
+            replied: Kept::default(),
             stalled: None,
+            stalled_command: Command::default(),
+            is_user_changed: false,
             hazards: Hazards::default(),
             routing: Routing::default(),
             protocol: Protocol::default(),
@@ -226,6 +232,7 @@ impl Conn {
         self.may_do_everything = user.may_do_everything();
         self.parser.is_guarded = false;
         self.user = Some(user.clone());
+        self.is_user_changed = true;
     }
 
     /// It is whoever has not logged in.
@@ -281,6 +288,7 @@ impl Conn {
 
     /// The next command is in hand.
     pub(super) fn next_command(&mut self) {
+        self.is_user_changed = false;
         self.is_silent = self.replies != Replies::All;
         if self.replies == Replies::AllButNext {
             self.replies = Replies::All;
@@ -366,7 +374,7 @@ impl Conn {
         &mut self,
         answer: Answer,
         (protocol, mut is_silent): (Protocol, bool),
-        mut kept: Vec<Bytes>,
+        mut kept: Kept,
     ) {
         if self.space.database().is_some() && answer.is_of_unknown_outcome() {
             return self.break_off();
@@ -380,7 +388,7 @@ impl Conn {
             Answer::AckedReplicas => Reply::Integer(self.last_acked.saturating_sub(1).into()),
         };
         if let Some(mut epilogue) = self.epilogue.take() {
-            epilogue.kept.append(&mut kept);
+            epilogue.kept.extend(kept);
             self.is_fenced = true;
             match epilogue.take(reply, &mut self.space) {
                 Some(whole) => {
@@ -408,21 +416,14 @@ impl Conn {
     }
 
     /// Says that what the client has just read is old, so that it does not keep it.
-    fn forget(&mut self, keys: Vec<Bytes>, protocol: Protocol) {
-        match &self.tracking {
-            Some(tracking) if tracking.redirect.is_some() => self.redirected.extend(keys),
-            Some(_) if protocol == Protocol::Resp3 => {
-                invalidate(list(keys)).encode(protocol, &mut self.output);
-            }
-            _ => {}
+    fn forget(&mut self, kept: Kept, protocol: Protocol) {
+        let Some(tracking) = &self.tracking else {
+            return;
+        };
+        if tracking.redirect.is_none() && protocol == Protocol::Resp3 && !kept.keys.is_empty() {
+            invalidate(list(kept.keys.clone())).encode(protocol, &mut self.output);
         }
-    }
-
-    /// Keys of which another connection is to hear, and which.
-    pub(super) fn take_redirected(&mut self) -> Option<(u64, Vec<Bytes>)> {
-        let keys = std::mem::take(&mut self.redirected);
-        let other = self.tracking.as_ref()?.redirect?;
-        (!keys.is_empty()).then_some((other, keys))
+        self.replied.extend(kept);
     }
 
     /// Ends a connection whose client leaves more unread than it may. It is told so behind the

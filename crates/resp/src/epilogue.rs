@@ -10,11 +10,12 @@
 
 use std::collections::VecDeque;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 
 use super::codec::Command;
 use super::reply::{Protocol, Reply};
 use super::space::Space;
+use super::tracking::Kept;
 
 /// Bytes of their replies together, at most: all are kept until the last one is there.
 const REPLIES_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -45,7 +46,7 @@ pub(super) struct Epilogue {
     /// Whether its client does not want to hear the reply of `EXEC`.
     pub(super) is_silent: bool,
     /// What that client may keep of it.
-    pub(super) kept: Vec<Bytes>,
+    pub(super) kept: Kept,
 }
 
 impl Epilogue {
@@ -57,7 +58,7 @@ impl Epilogue {
             bytes: 0,
             space,
             is_silent,
-            kept: Vec::new(),
+            kept: Kept::default(),
         }
     }
 

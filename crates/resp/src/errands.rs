@@ -63,13 +63,19 @@ impl RespFront {
         };
         conn.is_waiting_for_errand = false;
         let mut protocol = conn.protocol;
+        // The user may have been changed or removed since its password was checked.
+        let done = done.and_then(|done| match done {
+            ErrandDone::LoggedIn(user) => {
+                let user = self.shared.users.find(user.name.as_bytes());
+                let user = user.filter(|user| user.is_on).cloned();
+                user.map(ErrandDone::LoggedIn)
+                    .ok_or(ErrandError::WrongPassword)
+            }
+            other => Ok(other),
+        });
         let said = match done {
             Ok(ErrandDone::LoggedIn(user)) => {
-                // It may have been changed since its password was looked at.
-                match self.shared.users.find(user.name.as_bytes()) {
-                    Some(user) => conn.log_in(user),
-                    None => conn.log_in(&user),
-                }
+                conn.log_in(&user);
                 match running.after {
                     AfterErrand::Ok => Reply::OK,
                     AfterErrand::Greet(wanted, name) => {
@@ -118,6 +124,8 @@ impl RespFront {
             };
             match user {
                 Some(user) if may_listen(conn, user) => conn.log_in(user),
+                // It may have made this change itself, and gets the reply first.
+                _ if conn.is_waiting_for_errand => conn.ending = true,
                 _ => {
                     conn.is_cut = true;
                     self.mark_dirty(key);

@@ -44,14 +44,13 @@ use super::epilogue::Aside;
 use super::errands::Running;
 use super::hazards::Access;
 use super::jobs::Job;
-use super::reply::{Protocol, Reply};
+use super::reply::Reply;
 use super::running::RunningJob;
 use super::series::{Joinable, Series};
 use super::settings::ClientSettings;
 use super::slab::{Key, Slab};
 use super::space::Space;
 use super::tally::{Begun, Slow, Tally};
-use super::tracking::{AGAIN_AFTER, invalidate, list};
 use super::usage::UsageGauge;
 
 /// Keys of a slow command that are remembered, at most.
@@ -81,8 +80,6 @@ pub struct RespFront {
     /// Clients that have not logged in, and until when they have to, monotonic nanoseconds.
     strangers: VecDeque<(u64, Key)>,
     dirty: Vec<u64>,
-    /// Clients that are to hear once more what is old, and when, monotonic nanoseconds.
-    again: VecDeque<(u64, Key)>,
     /// The command in hand; kept for its memory.
     command: Command,
     /// Requests that a job wants to submit; kept for its memory.
@@ -129,7 +126,6 @@ impl RespFront {
             wanted_errands: Vec::new(),
             strangers: VecDeque::new(),
             dirty: Vec::new(),
-            again: VecDeque::new(),
             command: Command::default(),
             wanted: Vec::new(),
             batch: Batch::default(),
@@ -170,6 +166,7 @@ impl RespFront {
 
     /// Runs a connection's commands until there are no more, or one has to wait.
     fn advance(&mut self, now: Now, key: Key, core: &mut dyn Submit) {
+        self.shared.latest_ns = now.mono_ns;
         while let Some(action) = self.next_action(now, key, core) {
             let Some(conn) = self.conns.get_mut(key) else {
                 return;
@@ -196,6 +193,12 @@ impl RespFront {
             }
         }
         self.submit_batch(now, core);
+        if let Some(conn) = self.conns.get_mut(key)
+            && conn.stalled.is_some()
+            && !self.command.is_empty()
+        {
+            std::mem::swap(&mut conn.stalled_command, &mut self.command);
+        }
         self.command.clear();
         self.mark_dirty(key);
     }
@@ -204,6 +207,7 @@ impl RespFront {
     pub(super) fn next_action(&mut self, now: Now, key: Key, core: &dyn Submit) -> Option<Action> {
         let conn = self.conns.get_mut(key)?;
         if conn.ending
+            || conn.is_cut
             || conn.is_waiting_for_errand
             || conn.is_full()
             || conn.is_output_high(self.shared.pause_bytes())
@@ -211,7 +215,21 @@ impl RespFront {
             return None;
         }
         if let Some(action) = conn.stalled.take() {
-            return Some(action);
+            if self.command.is_empty() {
+                std::mem::swap(&mut conn.stalled_command, &mut self.command);
+            }
+            if !conn.is_user_changed {
+                return Some(action);
+            }
+            let mut call = Call {
+                now,
+                command: &self.command,
+                conn,
+                shared: &mut self.shared,
+                view: core.view(),
+                core,
+            };
+            return Some(commands::replan(&mut call, action));
         }
         if conn.is_at_fence() {
             return None;
@@ -244,15 +262,7 @@ impl RespFront {
                     view: core.view(),
                     core,
                 };
-                let action = commands::plan(&mut call);
-                if let Some(tracking) = &mut conn.tracking
-                    && !conn.kept.is_empty()
-                    && tracking.note(&conn.kept)
-                {
-                    let at_ns = now.mono_ns + AGAIN_AFTER.as_nanos() as u64;
-                    self.again.push_back((at_ns, key));
-                }
-                Some(action)
+                Some(commands::plan(&mut call))
             }
             Ok(false) => None,
             Err(error) => {
@@ -298,7 +308,8 @@ impl RespFront {
                 let pending = self.pending.insert(pending);
                 self.batch.requests.push((pending, request));
             }
-            Action::Exec(queue, replicas) => {
+            Action::Exec(mut queue, replicas) => {
+                queue.recheck(now, conn, &mut self.shared.refusals);
                 let action = commands::execute(now, conn, *queue, replicas, core.view().level);
                 self.start(now, key, action, core);
             }
@@ -359,10 +370,7 @@ impl RespFront {
     }
 
     pub(super) fn mark_dirty(&mut self, key: Key) {
-        let redirected = self.conns.get_mut(key).and_then(Conn::take_redirected);
-        if let Some((other, keys)) = redirected {
-            self.tell_other(key, other, list(keys));
-        }
+        self.invalidate_replied(key);
         if let Some(conn) = self.conns.get_mut(key)
             && !conn.dirty
         {
@@ -631,26 +639,7 @@ impl Frontend for RespFront {
         for (rate, counted) in self.shared.rates.iter_mut().zip(counted) {
             rate.look(now, counted);
         }
-        while let Some(&(at_ns, key)) = self.again.front()
-            && at_ns <= now.mono_ns
-        {
-            self.again.pop_front();
-            let Some(conn) = self.conns.get_mut(key) else {
-                continue;
-            };
-            let Some(tracking) = &mut conn.tracking else {
-                continue;
-            };
-            let Some(keys) = tracking.take_again() else {
-                continue;
-            };
-            match tracking.redirect {
-                Some(other) => self.tell_other(key, other, keys),
-                None if conn.protocol == Protocol::Resp3 => conn.push(&invalidate(keys)),
-                None => {}
-            }
-            self.mark_dirty(key);
-        }
+        self.invalidate_due(now);
     }
 
     fn on_published(&mut self, message: &Publish) {
@@ -829,9 +818,10 @@ impl RespFront {
         let Some(conn) = self.conns.get_mut(key) else {
             return;
         };
+        self.shared.latest_ns = now.mono_ns;
         if conn.has_more() {
             self.advance(now, key, core);
-        } else if conn.has_output() || conn.ending || conn.is_fenced {
+        } else if conn.has_output() || !conn.replied.is_empty() || conn.ending || conn.is_fenced {
             self.mark_dirty(key);
         }
     }

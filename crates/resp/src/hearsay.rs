@@ -1,18 +1,11 @@
-//! What clients hear without having asked: messages, changes of keys, and which keys are old.
+//! What clients hear without having asked: messages, and changes of keys.
 
 use bytes::Bytes;
 use mds_node::api::{Change, Outcome, RequestError, Submit};
 use mds_node::wire::Publish;
 
 use super::front::RespFront;
-use super::reply::{Protocol, Reply};
-use super::slab::Key;
 use super::space::Space;
-use super::subscriptions::Way;
-use super::tracking::invalidate;
-
-/// Where clients that speak RESP 2 hear which keys are old.
-const INVALIDATE_CHANNEL: &[u8] = b"__redis__:invalidate";
 
 impl RespFront {
     /// Publishes a message, and says how many clients hear it: of all nodes, where these are a
@@ -56,33 +49,6 @@ impl RespFront {
                 is_sharded: said.is_sharded,
             };
             self.publish(space, message, core);
-        }
-    }
-
-    /// Tells the connection that a client has named which of its keys are old.
-    pub(super) fn tell_other(&mut self, key: Key, other: u64, keys: Reply) {
-        let other_key = self.by_id.get(&other).copied();
-        if let Some(other) = other_key.and_then(|key| self.conns.get_mut(key)) {
-            let channel = (Way::Channel, Bytes::from_static(INVALIDATE_CHANNEL));
-            if other.protocol == Protocol::Resp3 {
-                other.push(&invalidate(keys));
-            } else if other.listens_to.contains(&channel) {
-                let words = [Reply::text("message"), Reply::Bulk(channel.1), keys];
-                other.push(&Reply::Push(words.into()));
-            }
-        } else if let Some(conn) = self.conns.get_mut(key)
-            && let Some(tracking) = &mut conn.tracking
-            && !std::mem::replace(&mut tracking.is_broken, true)
-            && conn.protocol == Protocol::Resp3
-        {
-            let number = Reply::Integer(i64::try_from(other).unwrap_or(i64::MAX));
-            conn.push(&Reply::Push(vec![
-                Reply::text("tracking-redir-broken"),
-                number,
-            ]));
-        }
-        if let Some(key) = other_key {
-            self.mark_dirty(key);
         }
     }
 

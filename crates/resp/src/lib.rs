@@ -46,6 +46,7 @@ mod errands;
 pub mod front;
 mod hazards;
 mod hearsay;
+mod invalidations;
 mod jobs;
 mod known_scripts;
 mod news;

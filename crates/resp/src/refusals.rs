@@ -80,6 +80,14 @@ impl Refusal {
         Refusal::new(reason, object, conn, user)
     }
 
+    /// This refusal, for a command of a transaction that is being executed.
+    pub(super) fn in_transaction(self) -> Refusal {
+        Refusal {
+            context: Context::Transaction,
+            ..self
+        }
+    }
+
     /// That a script was denied something, if that is what its error says. The error names a
     /// command and no key: `given_by`, the command that gave the script, stands for that.
     pub(super) fn by_script(error: &str, given_by: &str, conn: &Conn) -> Option<Refusal> {

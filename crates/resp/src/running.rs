@@ -53,7 +53,17 @@ impl RespFront {
         core: &mut dyn Submit,
     ) {
         while let Some(running) = self.jobs.get_mut(key) {
-            let conn = self.conns.get(running.conn);
+            let conn = self.conns.get(running.conn).filter(|conn| !conn.is_cut);
+            // A blocked command needs its permissions for each attempt.
+            if let (Job::Blocked(blocked), Some(conn)) = (&mut running.job, conn)
+                && let Some(words) = blocked.attempt()
+                && !wanted.is_empty()
+                && let Some(why) =
+                    commands::refusal_of_words(now, conn, &mut self.shared.refusals, words)
+            {
+                blocked.refuse(why);
+                wanted.clear();
+            }
             match conn {
                 _ if conn.is_some() || matches!(running.job, Job::Census(_)) => {
                     running.in_flight += wanted.len();
@@ -123,7 +133,7 @@ impl RespFront {
             census.set_last(keyspace.clone());
         }
         let conn = self.conns.get_mut(running.conn);
-        let Some(conn) = conn.filter(|_| !running.is_answered) else {
+        let Some(conn) = conn.filter(|conn| !running.is_answered && !conn.is_cut) else {
             return;
         };
         let took_ns = now.mono_ns.saturating_sub(conn.begun(running.slot).at_ns);

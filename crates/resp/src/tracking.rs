@@ -1,12 +1,19 @@
-//! `CLIENT TRACKING`: clients that keep what they have read, and want to hear when it is old.
+//! `CLIENT TRACKING`: the state of a client that caches what it reads.
 //!
-//! Anybody may change a key through any node, and a message may be lost on the way, so no node can
-//! promise to tell. What it can do is to say at once, behind each reply, that the keys in it are
-//! old already: such clients work, save nothing, and never show what is gone. Some store what they
-//! have read a moment after they have heard that. So they hear it again a little later.
+//! Any key can change through any node, and no node sees all changes. So invalidations do not wait
+//! for a change. A client hears that its keys are stale right after it has read them, and a `BCAST`
+//! client, which may read through other connections, regularly hears that all keys are. Such caches
+//! save little, and depend on no message between nodes.
 //!
-//! Nothing is remembered of a key but for that moment.
+//! **Invariants**
+//!
+//! 1. Each key that a client caches is invalidated after the reply, and again no sooner than
+//!    [`REPEAT_AFTER`]: some clients store a value only after they have processed the first
+//!    message, and with `REDIRECT` it can overtake the reply.
+//! 2. Where the keys of a read are unknown, or too many, all keys are invalidated.
+//! 3. An invalidation that cannot be delivered stays due until it can.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,11 +23,11 @@ use super::reply::Reply;
 /// Prefixes that one client names, at most.
 pub const PREFIXES_MAX: usize = 1024;
 
-/// Keys that one client hears of again, at most. Of more it hears that all it has is old.
-const AGAIN_MAX: usize = 1024;
+/// Keys that wait for their second invalidation, at most. Beyond that all keys are invalidated.
+const REPEATS_MAX: usize = 1024;
 
-/// When it does, at the earliest.
-pub(super) const AGAIN_AFTER: Duration = Duration::from_millis(100);
+/// The least time between a reply and the second invalidation of its keys.
+const REPEAT_AFTER: Duration = Duration::from_millis(100);
 
 /// Which reads a client keeps.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -35,6 +42,25 @@ pub(super) enum Mode {
     Prefixes(Vec<Bytes>),
 }
 
+/// The keys that a client may cache from one or more replies.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct Kept {
+    pub(super) keys: Vec<Bytes>,
+    /// There may be others, which the command does not name.
+    pub(super) has_others: bool,
+}
+
+impl Kept {
+    pub(super) fn is_empty(&self) -> bool {
+        self.keys.is_empty() && !self.has_others
+    }
+
+    pub(super) fn extend(&mut self, other: Kept) {
+        self.keys.extend(other.keys);
+        self.has_others |= other.has_others;
+    }
+}
+
 /// What a client has asked for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Tracking {
@@ -46,8 +72,10 @@ pub(super) struct Tracking {
     pub(super) is_broken: bool,
     /// What `CLIENT CACHING` has said of the next command.
     pub(super) next: Option<bool>,
-    /// Keys to be told once more; none: all.
-    again: Option<Vec<Bytes>>,
+    /// Keys to be invalidated again, and when, in monotonic nanoseconds; the earliest first.
+    repeats: VecDeque<(u64, Bytes)>,
+    /// All keys are invalidated in each round, up to the first one at or after this time.
+    flush_until_ns: Option<u64>,
 }
 
 impl Tracking {
@@ -58,47 +86,56 @@ impl Tracking {
             redirect: None,
             is_broken: false,
             next: None,
-            again: Some(Vec::new()),
+            repeats: VecDeque::new(),
+            flush_until_ns: None,
         }
     }
 
-    /// Which of these keys the client keeps that it reads now.
-    pub(super) fn kept(&self, mut keys: Vec<Bytes>) -> Vec<Bytes> {
+    /// The part of the command in hand's keys that the client caches.
+    pub(super) fn kept(&self, mut read: Kept) -> Kept {
         let is_kept = match &self.mode {
             Mode::All => true,
             Mode::Chosen => self.next == Some(true),
             Mode::NotRefused => self.next != Some(false),
             Mode::Prefixes(prefixes) => {
                 let begins = |key: &Bytes| prefixes.iter().any(|prefix| key.starts_with(prefix));
-                keys.retain(|key| prefixes.is_empty() || begins(key));
+                read.keys.retain(|key| prefixes.is_empty() || begins(key));
                 true
             }
         };
         match is_kept {
-            true => keys,
-            false => Vec::new(),
+            true => read,
+            false => Kept::default(),
         }
     }
 
-    /// Notes what is to be told again. True: nothing was noted before.
-    pub(super) fn note(&mut self, keys: &[Bytes]) -> bool {
-        let Some(again) = &mut self.again else {
-            return false;
-        };
-        let is_first = again.is_empty();
-        again.extend_from_slice(keys);
-        if again.len() > AGAIN_MAX {
-            self.again = None;
+    /// Schedules the second invalidation for replies that were written at this time.
+    pub(super) fn repeat(&mut self, now_ns: u64, kept: &Kept) {
+        let due_ns = now_ns + REPEAT_AFTER.as_nanos() as u64;
+        if kept.has_others || self.repeats.len() + kept.keys.len() > REPEATS_MAX {
+            self.repeats.clear();
+            self.flush_until_ns = Some(due_ns);
+        } else {
+            let keys = kept.keys.iter();
+            self.repeats.extend(keys.map(|key| (due_ns, key.clone())));
         }
-        is_first
     }
 
-    /// What was noted, in the words that clients hear.
-    pub(super) fn take_again(&mut self) -> Option<Reply> {
-        match self.again.replace(Vec::new()) {
-            Some(keys) => (!keys.is_empty()).then(|| list(keys)),
-            None => Some(Reply::Null),
+    /// What to invalidate in a round at this time: some keys, or null for all.
+    pub(super) fn take_due(&mut self, now_ns: u64) -> Option<Reply> {
+        let count = self.repeats.partition_point(|(at_ns, _)| *at_ns <= now_ns);
+        let keys: Vec<Bytes> = self.repeats.drain(..count).map(|(_, key)| key).collect();
+        let is_all = self.flush_until_ns.is_some() || matches!(self.mode, Mode::Prefixes(_));
+        self.flush_until_ns.take_if(|until_ns| *until_ns <= now_ns);
+        match is_all {
+            true => Some(Reply::Null),
+            false => (!keys.is_empty()).then(|| list(keys)),
         }
+    }
+
+    /// An invalidation could not be delivered: the next round invalidates all keys.
+    pub(super) fn retry(&mut self) {
+        self.flush_until_ns.get_or_insert(0);
     }
 }
 

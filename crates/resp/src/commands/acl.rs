@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use mds_access::{Asked, CATEGORIES, Categories, DEFAULT, User, catalog};
+use mds_access::{Asked, CATEGORIES, Categories, DEFAULT, Naming, User, catalog};
+use mds_node::api::Now;
 use mds_node::front::Errand;
 
 use super::object::help;
@@ -11,7 +12,8 @@ use super::strings::words_of;
 use super::table::{self, Found, Spec};
 use super::{Action, Call, Planned, reply, shown};
 use crate::action::AfterErrand;
-use crate::refusals::{Reason, Refusal};
+use crate::conn::Conn;
+use crate::refusals::{Reason, Refusal, Refusals};
 use crate::reply::Reply;
 
 const NO_PASSWORDS: &str = "ERR AUTH <password> called without any password configured for the \
@@ -33,16 +35,53 @@ pub(super) fn refusal(call: &mut Call<'_>, spec: &Spec) -> Option<Cow<'static, s
     if call.conn.may_do_everything || FOR_ALL.contains(&spec.name) {
         return None;
     }
-    let Some(user) = call.conn.user.clone() else {
+    if call.conn.user.is_none() {
         return Some(NOT_LOGGED_IN.into());
-    };
-    // All commands of the table are in the catalog: a test says so.
-    let asked = Asked::of(&words_of(call))?;
-    let denied = user.check(&asked).err()?;
-    let why = user.refusal(asked.command, &denied);
-    let refusal = Refusal::of(&denied, &asked, call.conn, &user.name);
-    call.shared.refusals.note(call.now, refusal);
+    }
+    let words = words_of(call);
+    refusal_of_words(call.now, call.conn, &mut call.shared.refusals, &words)
+}
+
+/// Why a client may not run this command now. The refusal is noted for `ACL LOG`.
+pub(crate) fn refusal_of_words(
+    now: Now,
+    conn: &Conn,
+    refusals: &mut Refusals,
+    words: &[Bytes],
+) -> Option<Cow<'static, str>> {
+    let (why, refusal) = check(conn, words)?;
+    refusals.note(now, refusal);
     Some(format!("NOPERM {why}").into())
+}
+
+/// Why a client may not run a command that it has queued, now that it says `EXEC`.
+pub(super) fn refusal_at_exec(
+    now: Now,
+    conn: &Conn,
+    refusals: &mut Refusals,
+    words: &[Bytes],
+) -> Option<Cow<'static, str>> {
+    let (why, refusal) = check(conn, words)?;
+    refusals.note(now, refusal.in_transaction());
+    Some(format!("NOPERM the user's rules changed after the command was queued: {why}").into())
+}
+
+fn check(conn: &Conn, words: &[Bytes]) -> Option<(String, Refusal)> {
+    let user = conn.user.as_ref().filter(|_| !conn.may_do_everything)?;
+    // All commands of the table are in the catalog: a test says so.
+    let asked = asked_by(conn, words)?;
+    let denied = user.check(&asked).err()?;
+    let refusal = Refusal::of(&denied, &asked, conn, &user.name);
+    Some((user.refusal(asked.command, &denied), refusal))
+}
+
+/// What a command does when this connection gives it.
+fn asked_by(conn: &Conn, words: &[Bytes]) -> Option<Asked> {
+    let mut asked = Asked::of(words)?;
+    if conn.space.database().is_some() {
+        asked.naming = Naming::InDatabase;
+    }
+    Some(asked)
 }
 
 /// Says in the log who administers what.
@@ -247,7 +286,7 @@ fn dry_run(call: &Call<'_>) -> Planned {
         return Err(format!("ERR User '{}' not found", shown(call.arg(2))).into());
     };
     let words = &words_of(call)[3..];
-    let (spec, asked) = match (table::find(&words[0]), Asked::of(words)) {
+    let (spec, asked) = match (table::find(&words[0]), asked_by(call.conn, words)) {
         (Some(Found::Known(spec)), Some(asked)) => (spec, asked),
         _ => return Err(format!("ERR Command '{}' not found", shown(&words[0])).into()),
     };
@@ -276,7 +315,7 @@ fn log(call: &mut Call<'_>) -> Planned {
 }
 
 /// A login has failed.
-pub(crate) fn wrong_password(name: &[u8], conn: &crate::conn::Conn) -> Refusal {
+pub(crate) fn wrong_password(name: &[u8], conn: &Conn) -> Refusal {
     Refusal::new(Reason::Auth, "AUTH".to_owned(), conn, &shown(name))
 }
 

@@ -55,6 +55,7 @@ use super::codec::{Command, parse_i64};
 use super::conn::{Conn, OUTPUT_BYTES_PAUSE, OUTPUT_BYTES_PAUSE_CROWDED};
 use super::cursors::Cursors;
 use super::hazards::Access;
+use super::invalidations::Trackers;
 use super::jobs::{Gather, GatherKind, Job};
 use super::known_scripts::KnownScripts;
 use super::news::Audience;
@@ -67,7 +68,7 @@ use super::tally::{Begun, Rate, Tally};
 use super::usage::{Usage, UsageGauge};
 pub(super) use tuning::Tuning;
 
-pub(crate) use acl::wrong_password;
+pub(crate) use acl::{refusal_of_words, wrong_password};
 pub(crate) use channels::{Listening, forget_listener, listen};
 pub(super) use clients::{Which, client_line};
 pub(crate) use connection::greeting;
@@ -104,6 +105,7 @@ pub(super) struct Shared {
     pub(super) connections: u64,
     /// The connections that there are.
     pub(super) open_ids: BTreeSet<u64>,
+    pub(super) trackers: Trackers,
     pub(super) started: Option<Now>,
     pub(super) settings: ClientSettings,
     pub(super) tuning: Tuning,
@@ -165,6 +167,7 @@ impl Shared {
             commands: 0,
             connections: 0,
             open_ids: BTreeSet::new(),
+            trackers: Trackers::default(),
             started: None,
             settings,
             untaken_bytes: 0,
@@ -332,6 +335,28 @@ pub(super) fn plan(call: &mut Call<'_>) -> Action {
         tracking::note_read(call, &action);
     }
     action
+}
+
+/// Checks the command in hand again: it was planned as `action`, has had to wait, and its user has
+/// changed meanwhile. A script carries its user's rights, so it is planned again.
+pub(super) fn replan(call: &mut Call<'_>, action: Action) -> Action {
+    call.conn.is_user_changed = false;
+    let spec = match table::find(call.arg(0)) {
+        Some(table::Found::Known(spec)) if !matches!(action, Action::Answer(_)) => spec,
+        _ => return action,
+    };
+    let planned = match acl::refusal(call, spec) {
+        Some(why) => Err(why),
+        None if scripts::runs_one(spec.name) => (spec.run)(call),
+        None => return action,
+    };
+    planned.unwrap_or_else(|text| {
+        transactions::break_off(call.conn);
+        if let Action::Exec(..) = action {
+            call.conn.watches.clear();
+        }
+        Action::Answer(Answer::Reply(Reply::Error(text)))
+    })
 }
 
 /// Looks the command up and plans it.

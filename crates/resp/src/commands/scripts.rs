@@ -22,6 +22,11 @@ fn hash_of(word: &[u8]) -> String {
     String::from_utf8_lossy(word).to_ascii_lowercase()
 }
 
+/// Whether the command of this name runs a script or a function.
+pub(super) fn runs_one(name: &str) -> bool {
+    name.starts_with("EVAL") || name.starts_with("FCALL")
+}
+
 /// The script in hand: what `EVAL` and its kin give.
 pub(super) fn script_of(call: &mut Call<'_>) -> Result<Script, std::borrow::Cow<'static, str>> {
     let is_by_name = call.is(0, "EVALSHA") || call.is(0, "EVALSHA_RO");

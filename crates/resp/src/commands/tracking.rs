@@ -7,9 +7,9 @@ use mds_access::Asked;
 
 use super::strings::words_of;
 use super::table::{self, Found};
-use super::{Action, Call, Planned, SYNTAX_ERROR, ok, reply, shown};
+use super::{Action, Call, Planned, SYNTAX_ERROR, ok, reply, scripts, shown};
 use crate::reply::Reply;
-use crate::tracking::{Mode, PREFIXES_MAX, Tracking};
+use crate::tracking::{Kept, Mode, PREFIXES_MAX, Tracking};
 
 const BOTH_MODES: &str = "ERR You can't specify both OPTIN mode and OPTOUT mode";
 const NOT_WITH_PREFIXES: &str = "ERR OPTIN and OPTOUT are not compatible with BCAST";
@@ -77,9 +77,12 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Planned {
         (None, Mode::Prefixes(_)) => joined(&[], prefixes)?,
         (_, mode) => mode,
     };
-    let mut tracking = Tracking::new(mode);
+    // Invalidations that are due stay so.
+    let new = || Box::new(Tracking::new(mode.clone()));
+    let tracking = call.conn.tracking.get_or_insert_with(new);
+    (tracking.mode, tracking.next, tracking.is_broken) = (mode, None, false);
     (tracking.is_noloop, tracking.redirect) = (is_noloop, redirect);
-    call.conn.tracking = Some(Box::new(tracking));
+    call.shared.trackers.ids.insert(call.conn.id);
     ok()
 }
 
@@ -114,26 +117,45 @@ fn joined(known: &[Bytes], named: Vec<Bytes>) -> Result<Mode, Cow<'static, str>>
 /// Notes which keys the command in hand reads, if its client keeps them. What `CLIENT CACHING` has
 /// said holds for the next command, or for all of a transaction.
 pub(super) fn note_read(call: &mut Call<'_>, action: &Action) {
-    let is_queued = call.conn.queue.is_some();
-    let spec = match table::find(call.arg(0)) {
-        Some(Found::Known(spec)) if !is_queued => spec,
-        _ => return,
+    if call.conn.queue.is_some() {
+        return;
+    }
+    let read = read_by(call, action);
+    let is_client = call.is(0, "CLIENT");
+    let Some(tracking) = &mut call.conn.tracking else {
+        return;
     };
-    let reads = spec.flags.contains(&"readonly") || spec.name.starts_with("EVAL");
-    let keys = match action {
-        Action::Exec(queue, _) => queue.keys().cloned().collect(),
-        _ if reads => {
-            let asked = Asked::of(&words_of(call));
-            let keys = asked.into_iter().flat_map(|asked| asked.keys);
-            keys.map(|(key, _)| key).collect()
-        }
-        _ => Vec::new(),
-    };
-    if let Some(tracking) = &mut call.conn.tracking
-        && spec.name != "CLIENT"
-    {
-        call.conn.kept = tracking.kept(keys);
+    if call.conn.epilogue.is_some() {
+        // Such a command runs after the reads of its transaction, for which it may have turned
+        // tracking or caching on; or it reads a key itself.
+        call.conn.kept.has_others = is_client || !read.is_empty();
+    } else {
+        call.conn.kept = tracking.kept(read);
+    }
+    if !is_client {
         tracking.next = None;
+    }
+}
+
+/// The keys that the command in hand reads.
+fn read_by(call: &Call<'_>, action: &Action) -> Kept {
+    if let Action::Exec(queue, _) = action {
+        return Kept {
+            keys: queue.keys().cloned().collect(),
+            has_others: queue.has_scripts(),
+        };
+    }
+    let Some(Found::Known(spec)) = table::find(call.arg(0)) else {
+        return Kept::default();
+    };
+    let is_script = scripts::runs_one(spec.name);
+    let reads = is_script || spec.flags.contains(&"readonly");
+    let Some(asked) = reads.then(|| Asked::of(&words_of(call))).flatten() else {
+        return Kept::default();
+    };
+    Kept {
+        keys: asked.keys.into_iter().map(|(key, _)| key).collect(),
+        has_others: is_script || asked.finds_keys,
     }
 }
 

@@ -3,14 +3,19 @@
 //! The commands of a transaction are kept here and put to one vote on all of their keys. Those
 //! that no vote can run make its [epilogue](crate::epilogue).
 
+mod recheck;
+
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use mds_access::User;
 use mds_node::api::{Now, Outcome, RequestError};
 use mds_script::{COMMANDS_MAX, Command, Script, Transaction, Watched};
 use mds_types::{FeatureLevel, Hlc, Version};
 
+use self::recheck::QueuedScript;
 use super::table::Spec;
 use super::{Action, Call, Planned, Then, connection, functions, keyed, ok, reply, scripts};
 use crate::answer::Answer;
@@ -40,6 +45,10 @@ const LOOKING: [&str; 6] = ["DBSIZE", "KEYS", "MEMORY", "OBJECT", "RANDOMKEY", "
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Queue {
     commands: Vec<Vec<Bytes>>,
+    /// The scripts among these, by their indexes.
+    scripts: BTreeMap<usize, QueuedScript>,
+    /// The user as it was at `MULTI`.
+    user: Option<Arc<User>>,
     keys: BTreeSet<Bytes>,
     /// Whose keys these are.
     space: Option<Space>,
@@ -65,6 +74,11 @@ impl Queue {
     /// The keys that its commands name.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         self.keys.iter()
+    }
+
+    /// Whether scripts are among them: these may use other keys too.
+    pub(crate) fn has_scripts(&self) -> bool {
+        !self.scripts.is_empty()
     }
 
     /// Counts another command of so many bytes.
@@ -120,14 +134,18 @@ impl Queue {
     fn put_script(
         &mut self,
         space: Space,
+        given_by: &'static str,
         script: Result<Script, Cow<'static, str>>,
     ) -> Result<(), Cow<'static, str>> {
         match script {
-            Ok(script) => self.put(
-                space,
-                script.words().to_vec(),
-                (script.keys().to_vec(), !script.is_read()),
-            ),
+            Ok(script) => {
+                let index = self.commands.len();
+                let keys = (script.keys().to_vec(), !script.is_read());
+                self.put(space, script.words().to_vec(), keys)?;
+                self.scripts
+                    .insert(index, QueuedScript { given_by, script });
+                Ok(())
+            }
             Err(why) if why == keyed::CROSS_SLOT => Err(why),
             Err(why) => self.put_aside(Aside::Failed(Reply::Error(why))),
         }
@@ -146,7 +164,10 @@ pub(super) fn multi(call: &mut Call<'_>) -> Planned {
     if call.conn.queue.is_some() {
         return Err("ERR MULTI calls can not be nested".into());
     }
-    call.conn.queue = Some(Box::default());
+    call.conn.queue = Some(Box::new(Queue {
+        user: call.conn.user.clone(),
+        ..Queue::default()
+    }));
     ok()
 }
 
@@ -221,7 +242,7 @@ fn put_into(
     }
     match name {
         "EVAL" | "EVALSHA" | "EVAL_RO" | "EVALSHA_RO" => {
-            return queue.put_script(space, scripts::script_of(call));
+            return queue.put_script(space, name, scripts::script_of(call));
         }
         "SELECT" => queue.selected = connection::selected(call).ok().or(queue.selected),
         "CLIENT" if call.is(1, "REPLY") => return refusal("CLIENT REPLY"),
@@ -255,7 +276,7 @@ pub(crate) fn enqueue_function(
     };
     let put = found.and_then(|script| {
         queue
-            .put_script(conn.space, script.map_err(Cow::from))
+            .put_script(conn.space, conn.last_command, script.map_err(Cow::from))
             .map_err(Reply::Error)
     });
     put.inspect_err(|_| break_off(conn)).err().unwrap_or(QUEUED)
@@ -266,6 +287,7 @@ pub(super) fn break_off(conn: &mut Conn) {
     if let Some(queue) = &mut conn.queue {
         queue.is_broken = true;
         queue.commands.clear();
+        queue.scripts.clear();
     }
 }
 

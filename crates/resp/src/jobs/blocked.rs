@@ -4,6 +4,7 @@
 //! waits until the keys' replicas say that something may have come, and the command is tried again.
 //! A client that goes away while it waits has taken nothing.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -167,6 +168,16 @@ impl Blocked {
                 self.answer = Some(Answer::Reply(failed(&error)));
             }
         }
+    }
+
+    /// Its words, if its latest request is an attempt to run it.
+    pub(crate) fn attempt(&self) -> Option<&[Bytes]> {
+        (self.step == Step::Try).then_some(&self.words)
+    }
+
+    /// Ends it with this error in place of that attempt.
+    pub(crate) fn refuse(&mut self, why: Cow<'static, str>) {
+        self.answer = Some(Answer::Reply(Reply::Error(why)));
     }
 
     pub(super) fn finish(self) -> Answer {

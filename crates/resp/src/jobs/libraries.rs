@@ -144,7 +144,11 @@ impl OnLibraries {
             (Step::Read, Ok(Outcome::Read { version, value, .. })) => {
                 let was = version.filter(|_| value.is_some());
                 let was = was.map_or(Watched::Absent, Watched::Version);
-                let libraries = Libraries::read(value.as_ref());
+                let libraries = match self.task {
+                    // These replace whatever is stored, so they work even if that is damaged.
+                    Task::Flush | Task::Restore(_, Policy::Flush) => Ok(Arc::default()),
+                    _ => Libraries::read(value.as_ref()).map_err(|why| damaged(&why)),
+                };
                 let said = libraries.and_then(|libraries| self.go_on(&libraries, was, wanted));
                 said.unwrap_or_else(|why| Some(Answer::Reply(Reply::Error(why.into()))))
             }
@@ -218,7 +222,8 @@ impl OnLibraries {
                 Reply::OK
             }
         };
-        if changed == *libraries {
+        let is_empty_already = was == Watched::Absent;
+        if changed == *libraries && (is_empty_already || !changed.is_empty()) {
             return Ok(Some(Answer::Reply(reply)));
         }
         let key = Bytes::from_static(LIBRARIES);
@@ -293,6 +298,14 @@ impl OnLibraries {
             (None, _) => Answer::Reply(Reply::Null),
         }
     }
+}
+
+fn damaged(why: &str) -> String {
+    let why = why.strip_prefix("ERR ").unwrap_or(why);
+    format!(
+        "ERR the stored function libraries cannot be read ({why}). Run FUNCTION FLUSH and load \
+        them again"
+    )
 }
 
 fn is_error(said: &Said) -> bool {

@@ -6,6 +6,7 @@ mod fake;
 mod pipelines;
 #[cfg(feature = "mutations")]
 mod planted;
+mod rights;
 mod scans;
 mod scripts;
 mod series;

@@ -1,0 +1,74 @@
+//! Transactions whose user has changed between `MULTI` and `EXEC`.
+//!
+//! As in Redis, a command that the user may not run any more gets `NOPERM` in the reply of `EXEC`,
+//! and the others run. Scripts run with the rights that the user has at `EXEC`.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mds_node::api::Now;
+use mds_script::Script;
+
+use super::Queue;
+use crate::commands::acl;
+use crate::conn::Conn;
+use crate::epilogue::Aside;
+use crate::refusals::Refusals;
+use crate::reply::Reply;
+
+/// A script or function in a transaction.
+#[derive(Clone, Debug)]
+pub(super) struct QueuedScript {
+    /// The command that gave it.
+    pub(super) given_by: &'static str,
+    pub(super) script: Script,
+}
+
+impl QueuedScript {
+    /// The words of that command, as far as access control reads them.
+    fn call(&self) -> Vec<Bytes> {
+        let keys = self.script.keys();
+        let head = [
+            self.given_by.into(),
+            Bytes::new(),
+            keys.len().to_string().into(),
+        ];
+        [&head, keys].concat()
+    }
+}
+
+impl Queue {
+    /// Applies the rights that the connection's user has now.
+    pub(crate) fn recheck(&mut self, now: Now, conn: &Conn, refusals: &mut Refusals) {
+        let Some(user) = &conn.user else {
+            return;
+        };
+        if self.is_broken || self.user.as_ref().is_some_and(|it| Arc::ptr_eq(it, user)) {
+            return;
+        }
+        let mut refusal = |words: &[Bytes]| acl::refusal_at_exec(now, conn, refusals, words);
+        // Without its `SELECT` the other commands would work on another database.
+        if self.selected.is_some() && refusal(&["SELECT".into()]).is_some() {
+            self.is_broken = true;
+            return;
+        }
+        // Commands outside the vote are checked when they run.
+        let others: Vec<usize> = self.asides.iter().map(|(place, _)| *place).collect();
+        let places = (0..).filter(|place| others.binary_search(place).is_err());
+        let commands = std::mem::take(&mut self.commands).into_iter().enumerate();
+        for ((index, words), place) in commands.zip(places) {
+            let (refused, words) = match self.scripts.remove(&index) {
+                Some(queued) => (
+                    refusal(&queued.call()),
+                    queued.script.given_by(user).words().to_vec(),
+                ),
+                None => (refusal(&words), words),
+            };
+            match refused {
+                Some(why) => self.asides.push((place, Aside::Failed(Reply::Error(why)))),
+                None => self.commands.push(words),
+            }
+        }
+        self.asides.sort_by_key(|(place, _)| *place);
+    }
+}
