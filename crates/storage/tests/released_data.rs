@@ -5,7 +5,16 @@
 //!
 //! ```text
 //! MDS_FORMAT=2 MDS_PROGRAM=target/release/mydatastore \
-//!     cargo test -p mds-storage --test released_data -- --ignored
+//!     cargo test -p mds-storage --test released_data -- --ignored make_the_files
+//! ```
+//!
+//! The folder `cbd6f49` has all types, functions, users and Paxos promises. The server's test
+//! `released` also starts it and reads it as clients do. To make it again, build that commit,
+//! install `faketime`, and run:
+//!
+//! ```text
+//! MDS_PROGRAM=PATH/OF/mydatastore \
+//!     cargo test -p mds-storage --test released_data -- --ignored make_the_cluster_of_all_types
 //! ```
 
 #![allow(clippy::unwrap_used)]
@@ -87,10 +96,22 @@ fn what_a_later_version_has_written_is_left_to_it() {
     try_open(&data).unwrap();
 }
 
+fn variable(name: &str) -> String {
+    std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set"))
+}
+
+fn program() -> std::path::PathBuf {
+    fs::canonicalize(released::workspace().join(variable("MDS_PROGRAM"))).unwrap()
+}
+
+#[test]
+#[ignore = "makes the files that other tests read"]
+fn make_the_cluster_of_all_types() {
+    released::make_types::make(program());
+}
+
 #[test]
 #[ignore = "makes the files that the other test reads"]
 fn make_the_files() {
-    let variable = |name: &str| std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set"));
-    let program = fs::canonicalize(released::workspace().join(variable("MDS_PROGRAM"))).unwrap();
-    released::make::make(&variable("MDS_FORMAT"), program);
+    released::make::make(&variable("MDS_FORMAT"), program());
 }

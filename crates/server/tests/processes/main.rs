@@ -19,6 +19,7 @@ mod lab;
 mod real_disks;
 mod real_processes;
 mod reform;
+mod released;
 mod ring_changes;
 mod scripts;
 mod scrub;

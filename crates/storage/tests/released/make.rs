@@ -18,29 +18,40 @@ const PATIENCE: Duration = Duration::from_secs(300);
 /// Added to the lab's usual ports.
 const OFFSET: u16 = 13_900;
 
+/// Raft takes a snapshot after 512 entries, and an epoch is one.
+pub(super) const SHORT_EPOCH_MS: u32 = 100;
+
 /// Far enough for this file to be out of date first: the year 2100, seconds since 1970.
 const FAR: &str = "4102444800";
 
 /// A lab of some program. Dropping it kills what is left.
-struct Lab {
-    program: PathBuf,
-    dir: PathBuf,
+pub(super) struct Lab {
+    pub(super) program: PathBuf,
+    pub(super) dir: PathBuf,
+    offset: u16,
     supervisor: Child,
 }
 
 impl Lab {
-    fn start(program: PathBuf, dir: PathBuf) -> Lab {
-        // Raft takes a snapshot after 512 entries, and an epoch is one.
+    pub(super) fn start(
+        program: PathBuf,
+        dir: PathBuf,
+        offset: u16,
+        epoch_interval_ms: u32,
+        environment: &[(String, String)],
+    ) -> Lab {
         let supervisor = Command::new(&program)
-            .args(["lab", "--epoch-interval-ms", "100", "--port-offset"])
-            .args([&OFFSET.to_string(), "--dir"])
+            .args(["lab", "--epoch-interval-ms", &epoch_interval_ms.to_string()])
+            .args(["--port-offset", &offset.to_string(), "--dir"])
             .arg(&dir)
+            .envs(environment.iter().cloned())
             .stdout(Stdio::null())
             .spawn()
             .unwrap();
         let lab = Lab {
             program,
             dir,
+            offset,
             supervisor,
         };
         wait_until("all nodes are ready", || {
@@ -49,20 +60,24 @@ impl Lab {
         lab
     }
 
-    fn kill(&self, node: usize) {
+    pub(super) fn kill(&self, node: usize) {
+        self.act("kill-node", node);
+    }
+
+    pub(super) fn act(&self, what: &str, node: usize) {
         let mut command = Command::new(&self.program);
-        command.args(["lab", "kill-node", &node.to_string(), "--dir"]);
+        command.args(["lab", what, &node.to_string(), "--dir"]);
         assert!(command.arg(&self.dir).status().unwrap().success());
     }
 
-    fn client(&self, node: usize) -> Client {
-        Client::connect(7_100 + OFFSET + node as u16).unwrap()
+    pub(super) fn client(&self, node: usize) -> Client {
+        Client::connect(7_100 + self.offset + node as u16).unwrap()
     }
 
     /// What a node answers, or nothing.
-    fn get(&self, node: usize, path: &str) -> String {
+    pub(super) fn get(&self, node: usize, path: &str) -> String {
         let ask = || {
-            let mut stream = TcpStream::connect(("127.0.0.1", 8_100 + OFFSET + node as u16))?;
+            let mut stream = TcpStream::connect(("127.0.0.1", 8_100 + self.offset + node as u16))?;
             stream.set_read_timeout(Some(Duration::from_secs(5)))?;
             let head = format!("GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n");
             stream.write_all(head.as_bytes())?;
@@ -74,7 +89,7 @@ impl Lab {
     }
 
     /// The sum of a metric over its labels.
-    fn metric(&self, node: usize, name: &str) -> f64 {
+    pub(super) fn metric(&self, node: usize, name: &str) -> f64 {
         let text = self.get(node, "/metrics");
         let of_it = text.lines().filter(|line| {
             let rest = line.strip_prefix("mydatastore_");
@@ -100,7 +115,7 @@ impl Lab {
         }
     }
 
-    fn set(&self, sorts: &[&str]) {
+    pub(super) fn set(&self, sorts: &[&str]) {
         self.send(sorts, |key, value| owned(&["SET", key, value]));
     }
 
@@ -111,7 +126,7 @@ impl Lab {
     }
 
     /// Deletes keys, and waits until that is collected everywhere, and flushed.
-    fn delete_for_good(&self, sort: &str) {
+    pub(super) fn delete_for_good(&self, sort: &str) {
         let numbers = |node| {
             let collected = self.metric(node, "store_collected_total");
             (collected, self.metric(node, "store_flushes_total"))
@@ -128,6 +143,24 @@ impl Lab {
 
     fn delete(&self, sorts: &[&str]) {
         self.send(sorts, |key, _| owned(&["DEL", key]));
+    }
+
+    /// Packs what the dead nodes have left into a folder, and tells it in words.
+    pub(super) fn keep(&self, folder: &Path) {
+        let mut all = vec![PathBuf::from("lab.json")];
+        for node in 1..=NODES {
+            names(&self.dir, &data(Path::new(""), node), &mut all);
+        }
+        all.sort();
+        let packed = pack(&self.dir, &all);
+        fs::create_dir_all(folder).unwrap();
+        fs::write(folder.join(PACK), &packed).unwrap();
+        // From a copy: to open a directory changes it.
+        let copy = tempfile::tempdir().unwrap();
+        unpack(&packed, copy.path());
+        for node in 1..=NODES {
+            fs::write(told(folder, node), tell(&data(copy.path(), node))).unwrap();
+        }
     }
 
     fn check(&self, node: usize) {
@@ -156,7 +189,7 @@ fn owned(words: &[&str]) -> Vec<String> {
     words.iter().map(|word| (*word).to_owned()).collect()
 }
 
-fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub(super) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     let began = Instant::now();
     while !is_so() {
         assert!(began.elapsed() < PATIENCE, "not so: {what}");
@@ -182,7 +215,13 @@ fn names(lab: &Path, below: &Path, all: &mut Vec<PathBuf>) {
 /// Makes the folder of a format with the program that begins it.
 pub(crate) fn make(format: &str, program: PathBuf) {
     let root = tempfile::tempdir().unwrap();
-    let lab = Lab::start(program, root.path().join("lab"));
+    let lab = Lab::start(
+        program,
+        root.path().join("lab"),
+        OFFSET,
+        SHORT_EPOCH_MS,
+        &[],
+    );
 
     // Twice something is collected, so that the engine gets a run, and a removal above it.
     lab.set(&["collected", "revived", "buried", "large"]);
@@ -214,20 +253,5 @@ pub(crate) fn make(format: &str, program: PathBuf) {
     lab.check(2);
     lab.kill(1);
     lab.kill(2);
-
-    let mut all = vec![PathBuf::from("lab.json")];
-    for node in 1..=NODES {
-        names(&lab.dir, &data(Path::new(""), node), &mut all);
-    }
-    all.sort();
-    let packed = pack(&lab.dir, &all);
-    let folder = folder().join(format!("format-{format}"));
-    fs::create_dir_all(&folder).unwrap();
-    fs::write(folder.join(PACK), &packed).unwrap();
-    // From a copy: to open a directory changes it.
-    let copy = tempfile::tempdir().unwrap();
-    unpack(&packed, copy.path());
-    for node in 1..=NODES {
-        fs::write(told(&folder, node), tell(&data(copy.path(), node))).unwrap();
-    }
+    lab.keep(&folder().join(format!("format-{format}")));
 }

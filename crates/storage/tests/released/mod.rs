@@ -3,6 +3,8 @@
 //! A folder `format-N` beside this file is of the first version that wrote format N. It holds a lab
 //! of three nodes as one file, and for each of them a text that says all that its directory holds.
 //! Whatever comes later has to read the same there. [`make`] made it, from a build of that version.
+//! The folder `cbd6f49` is of the same form, with all types, functions, users and Paxos promises:
+//! [`make_types`] made it.
 
 // Each test that shares it uses a part, and helpers may fail like the test itself.
 #![allow(dead_code, clippy::unwrap_used)]
@@ -11,10 +13,12 @@
 mod client;
 pub(crate) mod content;
 pub(crate) mod make;
+pub(crate) mod make_types;
+mod pack;
+mod types;
 
 use std::fmt::Write as _;
-use std::fs::{self, File};
-use std::io::Write as _;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -24,14 +28,10 @@ use mds_storage::store::PartitionState;
 use mds_storage::{Disk, RealDisk, RowRange, Store, StoreOptions, engine};
 use mds_types::{Epoch, IncarnationId, Kind, PartitionId, Record};
 
-/// The packed lab, in its folder.
-pub(crate) const PACK: &str = "lab.pack";
+pub(crate) use pack::{PACK, pack, unpack};
 
 /// How many nodes it has.
 pub(crate) const NODES: usize = 3;
-
-/// Deflate, as small as it gets.
-const COMPRESSION: u8 = 10;
 
 /// Hints that one call returns are of so many bytes at most.
 const HINTS_BYTES: usize = 1024 * 1024;
@@ -68,64 +68,6 @@ pub(crate) fn data(lab: &Path, node: usize) -> PathBuf {
 /// The text about a node, in its folder.
 pub(crate) fn told(folder: &Path, node: usize) -> PathBuf {
     folder.join(format!("node-{node}.txt"))
-}
-
-/// Packs these files and empty directories below `root`. Zeroes at a file's end take no room.
-///
-/// ```text
-/// deflate of ( name length 2 | name | length 8 | content length 8 | content )*
-/// where the length of a directory is all ones
-/// ```
-pub(crate) fn pack(root: &Path, names: &[PathBuf]) -> Vec<u8> {
-    let mut plain = Vec::new();
-    for name in names {
-        let text = name.to_str().unwrap();
-        plain.extend((text.len() as u16).to_le_bytes());
-        plain.extend(text.as_bytes());
-        let path = root.join(name);
-        if path.is_dir() {
-            plain.extend([0xff; 8]);
-            plain.extend([0; 8]);
-            continue;
-        }
-        let bytes = fs::read(path).unwrap();
-        let used = bytes.iter().rposition(|&byte| byte != 0);
-        let used = used.map_or(0, |last| last + 1);
-        plain.extend((bytes.len() as u64).to_le_bytes());
-        plain.extend((used as u64).to_le_bytes());
-        plain.extend(&bytes[..used]);
-    }
-    miniz_oxide::deflate::compress_to_vec(&plain, COMPRESSION)
-}
-
-/// Unpacks into `root`.
-pub(crate) fn unpack(packed: &[u8], root: &Path) {
-    let plain = miniz_oxide::inflate::decompress_to_vec(packed).unwrap();
-    let mut rest = &plain[..];
-    let mut take = |count: usize| {
-        let (taken, left) = rest.split_at(count);
-        rest = left;
-        (taken, left.is_empty())
-    };
-    loop {
-        let length = u16::from_le_bytes(take(2).0.try_into().unwrap());
-        let name = str::from_utf8(take(length.into()).0).unwrap();
-        let length = u64::from_le_bytes(take(8).0.try_into().unwrap());
-        let used = u64::from_le_bytes(take(8).0.try_into().unwrap());
-        let (content, is_last) = take(used as usize);
-        let path = root.join(name);
-        if length == u64::MAX {
-            fs::create_dir_all(path).unwrap();
-        } else {
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            let mut file = File::create(path).unwrap();
-            file.write_all(content).unwrap();
-            file.set_len(length).unwrap();
-        }
-        if is_last {
-            return;
-        }
-    }
 }
 
 /// Opens a data directory as a node does, and tells all that it holds.
@@ -177,6 +119,7 @@ pub(crate) fn tell(data: &Path) -> String {
             }
         }
     }
+    tell_promises(&store, &mut text);
     tell_hints(disk, &mut text);
     drop((store, reader));
     engine.close().unwrap();
@@ -218,6 +161,18 @@ fn tell_records(
         }
     }
     newest
+}
+
+/// What is in force of the Paxos rounds that were cut short.
+fn tell_promises(store: &Store, text: &mut String) {
+    for key in (0..types::ROUNDS).flat_map(types::cut_short) {
+        if let Some(ballot) = store.promised(key.as_bytes()) {
+            writeln!(text, "promise {key} {ballot}").unwrap();
+        }
+        if let Some(ballot) = store.reader().tied_by(key.as_bytes()) {
+            writeln!(text, "tie {key} {ballot}").unwrap();
+        }
+    }
 }
 
 fn tell_hints(disk: Arc<dyn Disk>, text: &mut String) {

@@ -143,8 +143,13 @@ impl Lab {
 
     /// Starts the lab in a directory that a lab has left.
     pub(crate) fn resume(left: Left) -> Lab {
-        let dir = left.temp.path().join("lab");
-        Lab::run(program(), dir, Some(left.temp), left.offset, &[])
+        Lab::resume_at(left.temp, left.offset, &[])
+    }
+
+    /// Starts the lab that lies in `lab` within a directory, on ports of the caller's choice.
+    pub(crate) fn resume_at(temp: tempfile::TempDir, offset: u16, arguments: &[&str]) -> Lab {
+        let dir = temp.path().join("lab");
+        Lab::run(program(), dir, Some(temp), offset, arguments)
     }
 
     fn run(

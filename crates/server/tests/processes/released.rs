@@ -1,0 +1,127 @@
+//! A cluster that the released version cbd6f49 has left, killed in the middle of Paxos rounds, is
+//! started by this version. `crates/storage/tests/released_data.rs` says how it is made.
+
+#[path = "../../../storage/tests/released/pack.rs"]
+#[allow(dead_code, reason = "only the maker packs")]
+mod pack;
+#[path = "../../../storage/tests/released/types.rs"]
+mod types;
+
+use std::collections::BTreeSet;
+
+use mds_types::FeatureLevel;
+use serde_json::{Value, json};
+
+use crate::cluster::client::Client;
+use crate::cluster::lab::Lab;
+use types::{BOUND, LIBRARY, LONG, ROUNDS, USERS, element};
+
+fn connect(lab: &Lab, node: usize, database: Option<u8>) -> Client {
+    let mut client = lab.connect(node);
+    if let Some(database) = database {
+        client = Client::connect(lab.resp_port(node) - 1_000).unwrap();
+        assert_eq!(call(&mut client, &format!("SELECT {database}")), "+OK");
+    }
+    client
+}
+
+fn call(client: &mut Client, command: &str) -> String {
+    client
+        .call(&command.split(' ').collect::<Vec<_>>())
+        .unwrap()
+}
+
+fn check_keys(lab: &Lab, node: usize) {
+    let keys = types::keys();
+    for database in (0..16).map(Some).chain([None]) {
+        let mut client = connect(lab, node, database);
+        let mut expected = BTreeSet::new();
+        for key in keys.iter().filter(|key| key.database == database) {
+            key.check(|words| client.call(words).unwrap());
+            expected.extend(key.exists().then_some(key.name.as_str()));
+        }
+        let listed = call(&mut client, "KEYS *");
+        let listed: BTreeSet<&str> = listed.split_whitespace().collect();
+        assert_eq!(listed, expected, "{database:?}");
+    }
+}
+
+fn check_functions_users_and_bounds(lab: &Lab, node: usize) {
+    let mut client = connect(lab, node, Some(0));
+    assert!(call(&mut client, "FUNCTION LIST WITHCODE").ends_with(LIBRARY));
+    assert_eq!(call(&mut client, "FCALL twice 1 counter"), ":42");
+
+    let mut users: Vec<&str> = USERS
+        .iter()
+        .filter_map(|user| user.split(' ').next())
+        .collect();
+    users.push("default");
+    users.sort_unstable();
+    assert_eq!(call(&mut client, "ACL USERS"), users.join(" "));
+    assert!(call(&mut client, "ACL GETUSER shop").contains("&news"));
+    for (command, reply) in [
+        ("AUTH retired first", "-WRONGPASS"),
+        ("AUTH shop third", "-WRONGPASS"),
+        ("AUTH shop first", "+OK"),
+        ("AUTH shop second", "+OK"),
+        ("GET counter", "21"),
+        ("GET text", "-NOPERM"),
+        ("INCR counter", "-NOPERM"),
+    ] {
+        let said = call(&mut client, command);
+        assert!(said.starts_with(reply), "{command}: {said}");
+    }
+
+    let all: Value = serde_json::from_str(&lab.http(node, "GET", "/v1/databases", b"").1).unwrap();
+    let all = all["databases"].as_array().unwrap().iter();
+    let bounded = all.filter(|one| !one["bytes_max"].is_null());
+    let bounded: Vec<Value> = bounded
+        .map(|one| json!([one["database"], one["bytes_max"]]))
+        .collect();
+    assert_eq!(bounded, [json!(BOUND)]);
+}
+
+/// Neither old pages nor old promises are in the way of new writes.
+fn write_on(lab: &Lab) {
+    let mut client = connect(lab, 2, None);
+    for name in (0..ROUNDS).flat_map(types::cut_short) {
+        assert_eq!(call(&mut client, &format!("INCR {name}")), ":6", "{name}");
+    }
+    let mut client = connect(lab, 3, Some(0));
+    let (middle, last) = (element(LONG / 2), element(LONG));
+    for (command, reply) in [
+        (format!("LREM long-list 1 {middle}"), ":1".to_owned()),
+        (format!("SREM long-set {middle}"), ":1".to_owned()),
+        (format!("ZREM long-zset {middle}"), ":1".to_owned()),
+        (format!("HDEL long-hash f{}", LONG / 2), ":1".to_owned()),
+        (
+            format!("XACK long-stream workers {}-0", LONG / 2),
+            ":1".to_owned(),
+        ),
+        (
+            "XREADGROUP GROUP workers bob STREAMS long-stream >".to_owned(),
+            format!("long-stream {}-0 f {last}", LONG + 1),
+        ),
+    ] {
+        assert_eq!(call(&mut client, &command), reply, "{command}");
+    }
+}
+
+#[test]
+fn all_that_cbd6f49_has_stored_is_served_and_can_be_changed() {
+    let kept = concat!(env!("CARGO_MANIFEST_DIR"), "/../storage/tests/released");
+    let packed = std::fs::read(format!("{kept}/{}/{}", types::FOLDER, pack::PACK)).unwrap();
+    let temp = tempfile::tempdir().unwrap();
+    pack::unpack(&packed, &temp.path().join("lab"));
+    let lab = Lab::resume_at(temp, types::OFFSET, &["--epoch-interval-ms", "1000"]);
+    for node in 1..=3 {
+        check_keys(&lab, node);
+        check_functions_users_and_bounds(&lab, node);
+    }
+    lab.wait_until("the features of this version are in force", || {
+        lab.metric(1, "feature_level") == f64::from(FeatureLevel::KNOWN.0)
+    });
+    write_on(&lab);
+    lab.wait_equal();
+    lab.stop();
+}

@@ -1,0 +1,249 @@
+//! What was put into the cluster kept of cbd6f49, and what it has to read as: every type, short and
+//! long, on both ports. The expected replies are written down here, not recorded from a server.
+
+/// The folder of this cluster.
+pub(crate) const FOLDER: &str = "cbd6f49";
+
+/// Added to the lab's usual ports. A node that was killed starts again only at the same addresses.
+pub(crate) const OFFSET: u16 = 12_900;
+
+/// Elements of a long collection: more bytes than one record holds, so it has pages.
+pub(crate) const LONG: usize = 800;
+
+/// Keys `promised-N`, and pairs `{N}tied-a` and `{N}tied-b`, on which a Paxos round was cut short.
+/// They are so many that each node leads the round of some.
+pub(crate) const ROUNDS: usize = 12;
+
+/// The year 2100, seconds since 1970.
+const FAR: &str = "4102444800";
+
+/// A library of functions.
+pub(crate) const LIBRARY: &str = "#!lua name=kept\n\
+    redis.register_function('twice', function(keys) return 2 * redis.call('GET', keys[1]) end)";
+
+/// The database that has a bound, and the bound in bytes.
+pub(crate) const BOUND: (u8, u64) = (3, 50_000_000);
+
+/// Users, as `ACL SETUSER` takes them.
+pub(crate) const USERS: [&str; 2] = [
+    "shop on >first >second ~counter* &news +get +select",
+    "retired off >first ~* +@all",
+];
+
+/// One key. In its commands, words are separated by blanks and `KEY` stands for its name.
+pub(crate) struct Key {
+    /// Its database; none: it is on the Cluster port.
+    pub(crate) database: Option<u8>,
+    pub(crate) name: String,
+    /// Commands whose records have reached the engine.
+    pub(crate) early: Vec<String>,
+    /// Commands whose records are only in the log.
+    pub(crate) late: Vec<String>,
+    /// Commands with their replies, in which `?` stands for any word. The first is `TYPE`.
+    pub(crate) reads: Vec<(String, String)>,
+}
+
+impl Key {
+    fn new(database: Option<u8>, name: &str, kind: &str) -> Key {
+        Key {
+            database,
+            name: name.to_owned(),
+            early: Vec::new(),
+            late: Vec::new(),
+            reads: vec![("TYPE KEY".to_owned(), format!("+{kind}"))],
+        }
+    }
+
+    fn early(mut self, command: impl Into<String>) -> Key {
+        self.early.push(command.into());
+        self
+    }
+
+    fn late(mut self, command: impl Into<String>) -> Key {
+        self.late.push(command.into());
+        self
+    }
+
+    fn reads(mut self, command: impl Into<String>, reply: impl Into<String>) -> Key {
+        self.reads.push((command.into(), reply.into()));
+        self
+    }
+
+    fn expiring(self) -> Key {
+        self.early(format!("EXPIREAT KEY {FAR}"))
+            .reads("EXPIRETIME KEY", format!(":{FAR}"))
+    }
+
+    /// Whether a listing of its database shows it.
+    pub(crate) fn exists(&self) -> bool {
+        self.reads[0].1 != "+none"
+    }
+
+    /// The words of one of its commands.
+    pub(crate) fn words<'a>(&'a self, command: &'a str) -> Vec<&'a str> {
+        let named = |word: &'a str| {
+            if word == "KEY" {
+                self.name.as_str()
+            } else {
+                word
+            }
+        };
+        command.split(' ').map(named).collect()
+    }
+
+    /// Checks all that it has to read as, through `call`.
+    pub(crate) fn check(&self, mut call: impl FnMut(&[&str]) -> String) {
+        for (command, expected) in &self.reads {
+            let found = call(&self.words(command));
+            let (mut found, what) = (found.split(' '), (self.database, &self.name, command));
+            for word in expected.split(' ') {
+                let next = found.next();
+                let is_same = next.is_some_and(|next| word == "?" || word == next);
+                assert!(is_same, "{what:?}: {next:?} instead of {word:?}");
+            }
+            assert_eq!(found.next(), None, "{what:?}");
+        }
+    }
+}
+
+/// An element of 40 bytes. They sort by their numbers.
+pub(crate) fn element(number: usize) -> String {
+    format!("element-{number:04}-{}", "x".repeat(27))
+}
+
+fn each(numbers: std::ops::Range<usize>, words: impl Fn(usize) -> String) -> String {
+    numbers.map(words).collect::<Vec<_>>().join(" ")
+}
+
+/// A collection of each type. It is made of the elements `0..count`; later the first is removed and
+/// one more is added, which in a long one waits beside the links to its pages.
+fn collections(database: Option<u8>, size: &str, count: usize) -> Vec<Key> {
+    let key = |kind: &str| Key::new(database, &format!("{size}-{kind}"), kind);
+    let (first, last, kept) = (element(0), element(count), 1..count + 1);
+    let (made, left) = (each(0..count, element), each(kept.clone(), element));
+    let field = |number| format!("f{number}");
+    let pair = |number| format!("f{number} {}", element(number));
+    let scored = |number| format!("{number}.5 {}", element(number));
+    let with_score = |number| format!("{} {number}.5", element(number));
+    vec![
+        key("list")
+            .early(format!("RPUSH KEY {made}"))
+            .late("LPOP KEY")
+            .late(format!("RPUSH KEY {last}"))
+            .reads("LRANGE KEY 0 -1", &left)
+            .reads("TTL KEY", ":-1"),
+        key("set")
+            .early(format!("SADD KEY {made}"))
+            .late(format!("SREM KEY {first}"))
+            .late(format!("SADD KEY {last}"))
+            .reads("SORT KEY ALPHA", &left),
+        key("hash")
+            .early(format!("HSET KEY {}", each(0..count, pair)))
+            .late("HDEL KEY f0")
+            .late(format!("HSET KEY {}", pair(count)))
+            .reads(format!("HMGET KEY {}", each(kept.clone(), field)), &left)
+            .reads("HLEN KEY", format!(":{count}"))
+            .expiring(),
+        key("zset")
+            .early(format!("ZADD KEY {}", each(0..count, scored)))
+            .late(format!("ZREM KEY {first}"))
+            .late(format!("ZADD KEY {}", scored(count)))
+            .reads("ZRANGE KEY 0 -1 WITHSCORES", each(kept, with_score))
+            .reads(format!("ZSCORE KEY {}", element(2)), "2.5"),
+        stream(key("stream"), count),
+    ]
+}
+
+/// The group `workers` has delivered all entries but the last to `ann`, who has acknowledged the
+/// first; `bob` has claimed the second. The group `idle` has read nothing.
+fn stream(mut key: Key, count: usize) -> Key {
+    let add = |number: usize| format!("XADD KEY {}-0 f {}", number + 1, element(number));
+    key.early.extend((0..count).map(add));
+    let entry = |number: usize| format!("{}-0 f {}", number + 1, element(number));
+    let of_ann = each(3..count + 1, |id| format!("{id}-0 ann ? :1"));
+    let groups = format!(
+        "name idle consumers :0 pending :0 last-delivered-id 0-0 entries-read ? lag ? \
+         name workers consumers :2 pending :{} last-delivered-id {count}-0 entries-read :{count} \
+         lag :1",
+        count - 1
+    );
+    key.early("XGROUP CREATE KEY workers 0")
+        .early("XGROUP CREATE KEY idle 0")
+        .early("XREADGROUP GROUP workers ann STREAMS KEY >")
+        .late("XACK KEY workers 1-0")
+        .late("XCLAIM KEY workers bob 0 2-0")
+        .late(add(count))
+        .reads("XRANGE KEY - +", each(0..count + 1, entry))
+        .reads(
+            "XPENDING KEY workers - + 10000",
+            format!("2-0 bob ? :2 {of_ann}"),
+        )
+        .reads("XINFO GROUPS KEY", groups)
+}
+
+/// Strings, what is stored as one, places, and keys that are gone.
+fn others(database: Option<u8>) -> Vec<Key> {
+    let string = |name: &str| Key::new(database, name, "string");
+    let gone = |name: &str| Key::new(database, name, "none");
+    let (own, large) = (format!("of-{database:?}"), "large-".repeat(5_000));
+    vec![
+        string("text")
+            .early(format!("SET KEY {own}"))
+            .reads("GET KEY", own)
+            .expiring(),
+        string("large")
+            .early(format!("SET KEY {large}"))
+            .reads("GET KEY", large),
+        string("counter")
+            .early("INCRBY KEY 20")
+            .late("INCR KEY")
+            .reads("GET KEY", "21"),
+        string("bits")
+            .late("SETBIT KEY 1000 1")
+            .reads("BITPOS KEY 1", ":1000")
+            .reads("BITCOUNT KEY", ":1"),
+        string("sketch")
+            .early("PFADD KEY a b c")
+            .reads("PFCOUNT KEY", ":3"),
+        Key::new(database, "places", "zset")
+            .early("GEOADD KEY 0 0 origin 1 0 east")
+            .reads(
+                "GEOSEARCH KEY FROMMEMBER origin BYRADIUS 112 km ASC",
+                "origin east",
+            )
+            .reads("GEOSEARCH KEY FROMMEMBER origin BYRADIUS 110 km", "origin"),
+        gone("deleted").early("SET KEY v").late("DEL KEY"),
+        gone("expired").early("SADD KEY a").late("PEXPIRE KEY 1"),
+    ]
+}
+
+/// All keys.
+pub(crate) fn keys() -> Vec<Key> {
+    let mut keys = Vec::new();
+    for database in [None, Some(0), Some(BOUND.0), Some(15)] {
+        keys.extend(collections(database, "short", 5));
+        keys.extend(others(database));
+    }
+    keys.extend(collections(Some(0), "long", LONG));
+    keys.extend(collections(None, "long", LONG).into_iter().take(1));
+    // Its pages wait for garbage collection.
+    let dropped = Key::new(Some(0), "dropped", "none");
+    let made = format!("RPUSH KEY {}", each(0..LONG, element));
+    keys.push(dropped.early(made).late("DEL KEY"));
+    for round in 0..ROUNDS {
+        for name in cut_short(round) {
+            let key = Key::new(None, &name, "string");
+            keys.push(key.early("SET KEY 5").reads("GET KEY", "5"));
+        }
+    }
+    keys
+}
+
+/// The key of an `INCR`, and the two of an `MSET` in a transaction, that never reached a majority.
+pub(crate) fn cut_short(round: usize) -> [String; 3] {
+    [
+        format!("promised-{round}"),
+        format!("{{{round}}}tied-a"),
+        format!("{{{round}}}tied-b"),
+    ]
+}
