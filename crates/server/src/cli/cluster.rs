@@ -87,14 +87,12 @@ pub(super) fn init(args: &InitArgs) -> Result<ExitCode, Failure> {
         match tried {
             Tried::Born(status) => break *status,
             Tried::ThereIsOne(_) if args.if_unborn && (is_late || is_born(&client)) => {
-                output::line("there is a cluster already: nothing to do")?;
-                return Ok(ExitCode::SUCCESS);
+                return nothing_to_do(&client, args.node.json);
             }
             Tried::ThereIsOne(failure) if !args.if_unborn => return Err(failure),
             Tried::Not(failure) => {
                 if args.if_unborn && is_born(&client) {
-                    output::line("there is a cluster already: nothing to do")?;
-                    return Ok(ExitCode::SUCCESS);
+                    return nothing_to_do(&client, args.node.json);
                 }
                 if failure.code() != Failure::unavailable("").code() || is_late {
                     return Err(failure);
@@ -112,6 +110,15 @@ pub(super) fn init(args: &InitArgs) -> Result<ExitCode, Failure> {
             status.cluster,
             agreed(&status)
         ))?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The result of `init --if-unborn` where there is a cluster.
+fn nothing_to_do(client: &Client, json: bool) -> Result<ExitCode, Failure> {
+    match json {
+        true => output::json(&client.get::<StatusBody>("/v1/status")?)?,
+        false => output::line("there is a cluster already: nothing to do")?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -205,9 +212,11 @@ fn name_of(ring: &RingBody, index: usize) -> &str {
 struct Comparison {
     /// Partitions whose replicas all hold the same bytes.
     equal: usize,
-    /// Records in equal partitions, tombstones included, counted once.
+    /// Partitions in which no difference was found, but of which a replica could not be asked.
+    uncompared: usize,
+    /// Records in the partitions that do not differ, tombstones included, counted once.
     records: u64,
-    /// Tombstones in equal partitions.
+    /// Tombstones in the partitions that do not differ.
     tombstones: u64,
     /// Partitions whose replicas differ.
     different: Vec<Difference>,
@@ -226,6 +235,10 @@ struct Difference {
 impl Comparison {
     /// What still differs: a partition that has just begun to was equal a moment ago.
     fn since(mut self, before: &Comparison) -> Comparison {
+        // That is only known if all replicas were asked then.
+        if !before.silent.is_empty() {
+            return self;
+        }
         let found = self.different.len();
         self.different.retain(|now| {
             before
@@ -303,6 +316,7 @@ fn compare(
 ) -> Comparison {
     let mut comparison = Comparison {
         equal: 0,
+        uncompared: 0,
         records: 0,
         tombstones: 0,
         different: Vec::new(),
@@ -324,9 +338,13 @@ fn compare(
         let mut contents: Vec<_> = asked
             .map(|(_, digest)| digest.filter(|one| one.records > 0))
             .collect();
+        let are_all_asked = contents.len() == replicas.len();
         contents.dedup();
         if contents.len() <= 1 {
-            comparison.equal += 1;
+            match are_all_asked {
+                true => comparison.equal += 1,
+                false => comparison.uncompared += 1,
+            }
             let content = contents.first().copied().flatten();
             comparison.records += content.map_or(0, |one| one.records);
             comparison.tombstones += content.map_or(0, |one| one.tombstones);
@@ -347,7 +365,10 @@ fn print_comparison(comparison: &Comparison) -> Result<(), Failure> {
     if !comparison.different.is_empty() {
         let mut table = output::table(&["partition", "replica", "records", "tombstones", "digest"]);
         for difference in &comparison.different {
-            for (name, digest) in &difference.replicas {
+            let replicas = difference.replicas.iter();
+            for (name, digest) in
+                replicas.filter(|(name, _)| !comparison.silent.contains_key(*name))
+            {
                 let (records, tombstones, hash) = match digest {
                     Some(one) => (one.records, one.tombstones, one.digest.as_str()),
                     None => (0, 0, "nothing"),
@@ -369,21 +390,29 @@ fn print_comparison(comparison: &Comparison) -> Result<(), Failure> {
             good_or_bad(false, name)
         ))?;
     }
+    output::line(summary(comparison))
+}
+
+/// The last line of `digest`.
+fn summary(comparison: &Comparison) -> String {
     let is_equal = comparison.different.is_empty();
     let verdict = match (is_equal, comparison.silent.is_empty()) {
         (false, _) => "different",
         (true, true) => "equal",
         (true, false) => "not certain",
     };
-    output::line(format!(
-        "{}: {} partitions equal on all replicas asked ({} records, {} of them tombstones), {} \
-        different",
+    let extent = match comparison.uncompared {
+        0 => " on all replicas asked".to_owned(),
+        count => format!(", {count} not compared because a replica could not be asked"),
+    };
+    format!(
+        "{}: {} partitions equal{extent} ({} records, {} of them tombstones), {} different",
         good_or_bad(verdict == "equal", verdict),
         comparison.equal,
         comparison.records,
         comparison.tombstones,
         comparison.different.len()
-    ))
+    )
 }
 
 #[cfg(test)]
@@ -445,6 +474,16 @@ mod tests {
         assert_eq!((still.equal, still.different.len()), (1, 1));
 
         digests.remove("id-c");
-        assert_eq!(compare(&ring(), &digests, BTreeMap::new()).equal, 2);
+        let silent = BTreeMap::from([("c".to_owned(), "it is down".to_owned())]);
+        let partial = compare(&ring(), &digests, silent.clone());
+        assert_eq!((partial.equal, partial.uncompared), (1, 1));
+        assert_eq!(other.since(&partial).different.len(), 1, "never seen equal");
+
+        let nobody = compare(&ring(), &BTreeMap::new(), silent);
+        assert_eq!(
+            summary(&nobody),
+            "not certain: 0 partitions equal, 2 not compared because a replica could not be asked \
+            (0 records, 0 of them tombstones), 0 different"
+        );
     }
 }

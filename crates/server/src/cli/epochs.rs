@@ -89,13 +89,34 @@ pub(super) fn epochs(args: &EpochsArgs) -> Result<ExitCode, Failure> {
         }
     }
     nodes.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
-    nodes.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
     let whole = added_up(nodes, silent);
     match args.node.json {
         true => output::json(&whole)?,
         false => show(&whole)?,
     }
+    let waiting = members.members.iter().filter(|one| one.stage == "waiting");
+    let without_data: Vec<&str> = waiting.map(|one| one.id.as_str()).collect();
+    check_complete(&whole, &without_data)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Fails unless every member that holds data has answered. `without_data` are ids.
+fn check_complete(whole: &ClusterEpochs, without_data: &[&str]) -> Result<(), Failure> {
+    if whole.nodes.is_empty() && whole.silent.is_empty() {
+        return Err(Failure::unavailable(
+            "this node is not part of a cluster yet: run `mydatastore init`",
+        ));
+    }
+    let holds_data = |silent: &&Silent| !without_data.contains(&silent.id.as_str());
+    let missing = whole.silent.iter().filter(holds_data);
+    let missing: Vec<&str> = missing.map(|silent| silent.name.as_str()).collect();
+    match missing.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::unavailable(format!(
+            "the result is incomplete: {} could not be asked",
+            missing.join(", ")
+        ))),
+    }
 }
 
 fn added_up(nodes: Vec<EpochsBody>, silent: Vec<Silent>) -> ClusterEpochs {
@@ -145,6 +166,17 @@ fn of_all(nodes: &[EpochsBody], epoch: u64, present: u64) -> ClusterEpoch {
 
 fn show(whole: &ClusterEpochs) -> Result<(), Failure> {
     output::line(in_words(whole))?;
+    if !whole.nodes.is_empty() {
+        show_tables(whole)?;
+    }
+    for silent in &whole.silent {
+        let name = good_or_bad(false, &silent.name);
+        output::line(format!("{name}: not asked: {}", silent.reason))?;
+    }
+    Ok(())
+}
+
+fn show_tables(whole: &ClusterEpochs) -> Result<(), Failure> {
     let heads = [
         "epoch",
         "state",
@@ -195,12 +227,7 @@ fn show(whole: &ClusterEpochs) -> Result<(), Failure> {
             waits_for.join(", "),
         ]);
     }
-    output::line(table)?;
-    for silent in &whole.silent {
-        let name = good_or_bad(false, &silent.name);
-        output::line(format!("{name}: not asked: {}", silent.reason))?;
-    }
-    Ok(())
+    output::line(table)
 }
 
 /// The sentence above the tables.
@@ -211,6 +238,7 @@ fn in_words(whole: &ClusterEpochs) -> String {
         silent => format!("the nodes that answer ({silent} did not)"),
     };
     match (whole.verified, whole.lag_epochs) {
+        _ if whole.nodes.is_empty() => "nothing is known: no member could be asked".to_owned(),
         (None, _) => format!("epoch {epoch}; no node that answers holds a partition"),
         (Some(verified), 0) => {
             format!(
@@ -341,9 +369,27 @@ mod tests {
         let nobody = added_up(Vec::new(), Vec::new());
         assert_eq!(
             in_words(&nobody),
-            "epoch 0; no node that answers holds a partition"
+            "nothing is known: no member could be asked"
         );
         assert!(nobody.epochs.is_empty());
+    }
+
+    #[test]
+    fn the_result_is_complete_only_with_all_members_that_hold_data() {
+        let without_data = ["id-c"];
+        let code = |answered: &[&str], silent: &[&str]| {
+            let nodes = answered.iter().map(|name| node(name, 3, 1, &[]));
+            let silent = silent.iter().map(|name| Silent {
+                id: format!("id-{name}"),
+                ..Silent::default()
+            });
+            let whole = added_up(nodes.collect(), silent.collect());
+            check_complete(&whole, &without_data).map_err(|failure| failure.code())
+        };
+        assert_eq!(code(&["a", "b"], &["c"]), Ok(()));
+        assert_eq!(code(&["a", "c"], &["b"]), Err(3));
+        assert_eq!(code(&[], &["a", "b", "c"]), Err(3));
+        assert_eq!(code(&[], &[]), Err(3));
     }
 
     #[test]

@@ -29,7 +29,22 @@ pub(super) fn replicas(args: &ReplicasArgs) -> Result<ExitCode, Failure> {
         true => output::json(&found)?,
         false => show(&found)?,
     }
-    Ok(ExitCode::from(u8::from(differ(&found))))
+    verdict(&found)
+}
+
+/// Success only if all replicas were asked and are equal.
+fn verdict(found: &ReplicasBody) -> Result<ExitCode, Failure> {
+    if differ(found) {
+        return Ok(ExitCode::from(1));
+    }
+    let all = found.replicas.len();
+    let asked = found.replicas.iter().filter(|one| one.state != "away");
+    match asked.count() {
+        asked if asked > 0 && asked == all => Ok(ExitCode::SUCCESS),
+        asked => Err(Failure::unavailable(format!(
+            "the result is incomplete: only {asked} of {all} replicas could be asked"
+        ))),
+    }
 }
 
 /// Whether two replicas that could be asked have something else.
@@ -129,6 +144,22 @@ mod tests {
         assert!(of(&[new.clone(), absent.clone()]));
         assert!(!of(&[new.clone(), away.clone(), new]));
         assert!(!of(&[absent.clone(), absent, away]));
+    }
+
+    #[test]
+    fn replicas_are_equal_only_if_all_were_asked() {
+        let of = |states: &[&str]| {
+            let replicas = states.iter().map(|state| replica(state, None, None));
+            let found = ReplicasBody {
+                replicas: replicas.collect(),
+                ..ReplicasBody::default()
+            };
+            verdict(&found).map_err(|failure| failure.code())
+        };
+        assert_eq!(of(&["absent", "absent"]), Ok(ExitCode::SUCCESS));
+        for states in [&["absent", "away"][..], &["away", "away"], &[]] {
+            assert_eq!(of(states), Err(3), "{states:?}");
+        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 
 use super::NodeArgs;
-use crate::client::{Waiting, ask_blockers, change_ring, fate_in, missing};
+use crate::client::{Client, Waiting, acknowledged, ask_blockers, change_ring, fate_in, missing};
 use crate::http::bodies::{RingChangeBody, TransitionBody};
 use crate::output::{self, Failure, good_or_bad};
 
@@ -202,10 +202,11 @@ pub(super) fn transition(args: &TransitionArgs) -> Result<ExitCode, Failure> {
     };
     let client = args.node.client()?;
     let mut now: TransitionBody = client.get("/v1/transition")?;
-    if args.wait
-        && let Some(request) = now.request.clone()
-    {
-        now = Waiting::new(&client, &request, !args.node.json).until_ended(None)?;
+    if args.wait {
+        if let Some(request) = now.request.clone() {
+            now = Waiting::new(&client, &request, !args.node.json).until_ended(None)?;
+        }
+        return done(&client, now, args.node.json);
     }
     ask_blockers(&client, &mut now);
     show(&now, args.node.json)?;
@@ -223,19 +224,49 @@ fn asking(action: &str) -> RingChangeBody {
 fn run(mut body: RingChangeBody, args: &AskArgs) -> Result<ExitCode, Failure> {
     let client = args.node.client()?;
     body.request.clone_from(&args.request);
+    let is_abort = body.action == "abort";
     let (request, mut now) = change_ring(&client, body)?;
     let request = request.or_else(|| now.request.clone());
-    if args.wait
-        && let Some(request) = &request
-        && fate_in(&now, request) == Some("running")
-    {
-        now = Waiting::new(&client, request, !args.node.json).until_ended(None)?;
+    if args.wait {
+        // An abort has taken effect when it is answered.
+        if let Some(request) = request.filter(|_| !is_abort)
+            && matches!(fate_in(&now, &request), Some("running" | "aborted"))
+        {
+            now = Waiting::new(&client, &request, !args.node.json).until_ended(None)?;
+        }
+        return done(&client, now, args.node.json);
     }
     show(&now, args.node.json)?;
     if !args.node.json && now.stage != "stable" {
         output::line("it goes on by itself: `mydatastore transition --wait` follows it")?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The end of `--wait`: the change is over, and the last line says so.
+fn done(client: &Client, ended: TransitionBody, json: bool) -> Result<ExitCode, Failure> {
+    let now = acknowledged(client, ended);
+    match json {
+        true => output::json(&now)?,
+        false => output::line(last_words(&now))?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn last_words(now: &TransitionBody) -> String {
+    let version = now.version;
+    if now.stage != "stable" {
+        return format!("done: ring version {version}; another change has begun since");
+    }
+    let done = format!("done: ring version {version}, stable");
+    let late: Vec<&str> = now.blocked_by.iter().map(|one| one.name.as_str()).collect();
+    match late.is_empty() {
+        true => done,
+        false => format!(
+            "the next change of the ring will wait for {} to acknowledge this one\n{done}",
+            late.join(", ")
+        ),
+    }
 }
 
 fn show(now: &TransitionBody, json: bool) -> Result<(), Failure> {
@@ -279,6 +310,27 @@ fn show(now: &TransitionBody, json: bool) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_last_line_of_a_wait_says_done() {
+        let mut now = TransitionBody {
+            version: 8,
+            stage: "stable".to_owned(),
+            ..TransitionBody::default()
+        };
+        assert_eq!(last_words(&now), "done: ring version 8, stable");
+        now.blocked_by.push(crate::http::bodies::BlockerBody {
+            name: "node-3".to_owned(),
+            ..Default::default()
+        });
+        assert_eq!(
+            last_words(&now),
+            "the next change of the ring will wait for node-3 to acknowledge this one\n\
+            done: ring version 8, stable"
+        );
+        now.stage = "prepare".to_owned();
+        assert!(last_words(&now).starts_with("done: "));
+    }
 
     #[test]
     fn weights_are_read() {

@@ -19,7 +19,7 @@ use crate::output::Failure;
 
 pub(crate) use init::{Tried, init_cluster, try_init};
 pub(crate) use login::{Login, LoginArgs, PASSWORD_VARIABLE, ask, first_line};
-pub(crate) use progress::{Waiting, ask_blockers, missing};
+pub(crate) use progress::{Waiting, acknowledged, ask_blockers, missing};
 pub(crate) use ring::{change_ring, fate_in};
 
 /// How long to wait for a connection to be made.

@@ -3,7 +3,7 @@
 //!
 //! The asked node knows the stage and who is waited for; how far a copying node is, only that node
 //! knows, so it is asked too. On a terminal there is one line that lives; else a line is printed
-//! when the stage or those that are waited for change, and now and then when only figures do.
+//! at first, and then every few seconds if something has changed.
 //!
 //! The time left is the partitions left by the rate that was watched here: keys are spread by hash,
 //! so partitions are about alike. It is not said before enough was watched, and not of
@@ -33,8 +33,11 @@ const FIGURES_PAUSE: Duration = Duration::from_secs(1);
 /// How long it may take to say so: a look must not hang on one node.
 const FIGURES_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Without a terminal, figures alone are worth a new line this often.
-const FIGURES_LINE_PAUSE: Duration = Duration::from_secs(5);
+/// Without a terminal, a new line is printed at most this often.
+const LINE_PAUSE: Duration = Duration::from_secs(5);
+
+/// How long members that are up may take to acknowledge the ring that a change has led to.
+const ACKNOWLEDGE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// How long copying is watched, at least, before the time left is told.
 const WATCHED_MIN: Duration = Duration::from_secs(2);
@@ -67,6 +70,24 @@ fn copying_of(client: &Client, addr: &str) -> Option<CopyingBody> {
     let reply = client.call_at(addr, &call).ok()?;
     let body: TransitionBody = reply.json().ok()?;
     body.copying
+}
+
+/// The ring after a change that has `ended`, once all members that are up have acknowledged it.
+/// They do within moments; one that does not is still among those that block.
+pub(crate) fn acknowledged(client: &Client, ended: TransitionBody) -> TransitionBody {
+    let (began, mut now) = (Instant::now(), ended);
+    while now.stage == "stable"
+        && now.blocked_by.iter().any(|blocker| blocker.alive)
+        && began.elapsed() < ACKNOWLEDGE_PATIENCE
+    {
+        std::thread::sleep(LOOK_PAUSE);
+        // With several addresses, the node that answers may lag.
+        match client.get::<TransitionBody>("/v1/transition") {
+            Ok(later) if later.version >= now.version => now = later,
+            _ => {}
+        }
+    }
+    now
 }
 
 /// Waits for the end of a change.
@@ -115,7 +136,6 @@ impl<'a> Waiting<'a> {
             match self.client.get::<TransitionBody>("/v1/transition") {
                 Ok(mut now) => {
                     seen = Instant::now();
-                    self.tell(&mut now)?;
                     match fate_in(&now, self.request) {
                         Some("finished") => return Ok(now),
                         Some("aborted") => {
@@ -123,7 +143,7 @@ impl<'a> Waiting<'a> {
                                 "the change was called off: the ring is as it was before it",
                             ));
                         }
-                        _ => {}
+                        _ => self.tell(&mut now)?,
                     }
                 }
                 Err(failure) if seen.elapsed() > SILENCE_MAX => return Err(failure),
@@ -134,7 +154,7 @@ impl<'a> Waiting<'a> {
                     "not ended after {} s; it goes on by itself: `mydatastore transition` shows \
                     it. Last seen: {}",
                     self.began.elapsed().as_secs(),
-                    self.teller.told.1
+                    self.teller.told
                 )));
             }
             std::thread::sleep(LOOK_PAUSE);
@@ -148,8 +168,7 @@ impl<'a> Waiting<'a> {
             let left = blocker.copying?.left;
             watched.pace?.left_s(watched.at, left)
         };
-        let (plain, words) = (progress(now, None), progress(now, Some(&left_s)));
-        self.teller.tell(plain, words)
+        self.teller.tell(progress(now, &left_s))
     }
 
     /// Asks those that copy how far they are, not too often.
@@ -212,32 +231,25 @@ impl Pace {
     }
 }
 
-/// How the seconds that a blocker still copies are found.
-type LeftOf<'a> = &'a dyn Fn(&BlockerBody) -> Option<u64>;
-
-/// One line about a change; with figures, if it is said how the time left is found.
-fn progress(now: &TransitionBody, left_s: Option<LeftOf<'_>>) -> String {
+/// One line about a change. `left_s` gives the seconds that a blocker still copies.
+fn progress(now: &TransitionBody, left_s: &dyn Fn(&BlockerBody) -> Option<u64>) -> String {
     let in_words = |blocker: &BlockerBody| {
         let name = match blocker.name.is_empty() {
             true => &blocker.id,
             false => &blocker.name,
         };
-        let dead = if blocker.alive { "" } else { ", which is dead" };
-        let missing = match left_s {
-            Some(left_s) => missing(blocker, left_s(blocker)),
-            None => because(blocker).to_owned(),
-        };
-        format!("{name}{dead} ({missing})")
+        match (blocker.alive, blocker.waits_for.as_str()) {
+            (true, "ack") => name.clone(),
+            (true, _) => format!("{name} ({})", missing(blocker, left_s(blocker))),
+            (false, _) => format!("{name}, which is dead ({})", because(blocker)),
+        }
     };
+    let stage = format!("ring version {}: {}", now.version, now.stage);
     let blockers: Vec<String> = now.blocked_by.iter().map(in_words).collect();
-    match blockers.is_empty() {
-        true => format!("ring version {}: {}", now.version, now.stage),
-        false => format!(
-            "ring version {}: {}, blocked by {}",
-            now.version,
-            now.stage,
-            blockers.join("; ")
-        ),
+    match now.blocked_by.iter().all(|blocker| blocker.alive) {
+        true if blockers.is_empty() => stage,
+        true => format!("{stage}, waiting for {}", blockers.join(", ")),
+        false => format!("{stage}, blocked by {}", blockers.join("; ")),
     }
 }
 
@@ -290,8 +302,8 @@ enum Manner {
 /// Tells what has changed, and not what has not.
 struct Teller {
     manner: Manner,
-    /// What was told last: without figures and with them.
-    told: (String, String),
+    /// What was told last.
+    told: String,
     at: Option<Instant>,
     /// A line waits to be written over.
     is_open: bool,
@@ -301,42 +313,35 @@ impl Teller {
     fn new(manner: Manner) -> Teller {
         Teller {
             manner,
-            told: Default::default(),
+            told: String::new(),
             at: None,
             is_open: false,
         }
     }
 
-    fn tell(&mut self, plain: String, words: String) -> Result<(), Failure> {
+    fn tell(&mut self, words: String) -> Result<(), Failure> {
         let since = self.at.map_or(Duration::MAX, |at| at.elapsed());
-        if let Some(text) = self.text(&plain, &words, since) {
+        if let Some(text) = self.text(&words, since) {
             output::print(text.as_bytes())?;
             self.at = Some(Instant::now());
             self.is_open = self.manner == Manner::Live;
-            self.told = (plain, words);
+            self.told = words;
         } else if self.manner == Manner::Silent {
-            self.told = (plain, words);
+            self.told = words;
         }
         Ok(())
     }
 
     /// What is to be written now, `since` after something was written last.
-    fn text(&self, plain: &str, words: &str, since: Duration) -> Option<String> {
-        let is_news = self.told.0 != plain;
-        let has_changed = self.told.1 != words;
+    fn text(&self, words: &str, since: Duration) -> Option<String> {
         match self.manner {
-            Manner::Lines if is_news || (has_changed && since >= FIGURES_LINE_PAUSE) => {
-                Some(format!("{words}\n"))
-            }
-            // What was waited for stays to be read.
-            Manner::Live if is_news || has_changed => {
-                let end = if is_news && self.is_open { "\n" } else { "" };
-                Some(format!(
-                    "{end}\r\x1b[2K{}",
-                    clipped(words, output::columns().unwrap_or(COLUMNS))
-                ))
-            }
-            Manner::Silent | Manner::Live | Manner::Lines => None,
+            _ if self.told == words => None,
+            Manner::Lines if since >= LINE_PAUSE => Some(format!("{words}\n")),
+            Manner::Live => Some(format!(
+                "\r\x1b[2K{}",
+                clipped(words, output::columns().unwrap_or(COLUMNS))
+            )),
+            Manner::Silent | Manner::Lines => None,
         }
     }
 }
@@ -389,24 +394,20 @@ mod tests {
     fn progress_names_whom_it_waits_for_and_what_is_left() {
         let now = copying(120);
         assert_eq!(
-            progress(&now, None),
-            "ring version 7: stream, blocked by node-4 (copies and verifies)"
-        );
-        assert_eq!(
-            progress(&now, Some(&|_| Some(130))),
-            "ring version 7: stream, blocked by node-4 (copies: 120 of 192 partitions left, 3.0 \
+            progress(&now, &|_| Some(130)),
+            "ring version 7: stream, waiting for node-4 (copies: 120 of 192 partitions left, 3.0 \
             MiB done, about 2 min to go)"
         );
         assert_eq!(
-            progress(&copying(0), Some(&|_| None)),
-            "ring version 7: stream, blocked by node-4 (verifies: 12 partitions left, 3.0 MiB \
+            progress(&copying(0), &|_| None),
+            "ring version 7: stream, waiting for node-4 (verifies: 12 partitions left, 3.0 MiB \
             copied)"
         );
         let mut dead = copying(1);
         dead.blocked_by[0].alive = false;
         dead.blocked_by[0].waits_for = "ack".to_owned();
         assert_eq!(
-            progress(&dead, Some(&|_| None)),
+            progress(&dead, &|_| None),
             "ring version 7: stream, blocked by node-4, which is dead (has not acknowledged)"
         );
     }
@@ -426,27 +427,20 @@ mod tests {
 
     #[test]
     fn lines_stay_and_a_live_line_is_written_over() {
-        let (plain, first, second) = ("a".to_owned(), "a 1".to_owned(), "a 2".to_owned());
-        let told = |manner| Teller {
-            told: (plain.clone(), first.clone()),
-            is_open: false,
-            ..Teller::new(manner)
+        let told = |manner| {
+            let mut teller = Teller::new(manner);
+            teller.told = "a 1".to_owned();
+            teller
         };
         let soon = Duration::from_secs(1);
         let lines = told(Manner::Lines);
-        assert_eq!(lines.text(&plain, &second, soon), None);
-        let late = lines.text(&plain, &second, FIGURES_LINE_PAUSE);
-        assert_eq!(late.as_deref(), Some("a 2\n"));
-        assert_eq!(lines.text("b", "b 1", soon).as_deref(), Some("b 1\n"));
-        let mut live = told(Manner::Live);
-        live.is_open = true;
-        assert_eq!(live.text(&plain, &first, soon), None);
-        let over = live.text(&plain, &second, soon);
-        assert_eq!(over.as_deref(), Some("\r\x1b[2Ka 2"));
-        let news = live.text("b", "b 1", soon);
-        assert_eq!(news.as_deref(), Some("\n\r\x1b[2Kb 1"));
-        live.is_open = false;
-        assert_eq!(told(Manner::Silent).text("b", "b 1", soon), None);
+        assert_eq!(lines.text("b 1", soon), None);
+        assert_eq!(lines.text("a 1", LINE_PAUSE), None);
+        assert_eq!(lines.text("a 2", LINE_PAUSE).as_deref(), Some("a 2\n"));
+        let live = told(Manner::Live);
+        assert_eq!(live.text("a 1", soon), None);
+        assert_eq!(live.text("b 1", soon).as_deref(), Some("\r\x1b[2Kb 1"));
+        assert_eq!(told(Manner::Silent).text("b 1", LINE_PAUSE), None);
         assert_eq!(clipped(&"ä".repeat(200), 80).chars().count(), 79);
         assert_eq!(clipped("short", 80), "short");
     }

@@ -140,9 +140,8 @@ fn change(client: &Client, action: &str, node: u32) -> Result<(), Failure> {
     let Some(request) = taken_up.request else {
         return Ok(());
     };
-    Waiting::new(client, &request, true)
-        .until_ended(Some(CHANGE_PATIENCE))
-        .map(|_| ())
+    let ended = Waiting::new(client, &request, true).until_ended(Some(CHANGE_PATIENCE))?;
+    output::line(format!("ring version {}: {}", ended.version, ended.stage))
 }
 
 /// Waits until the cluster has taken a node up.

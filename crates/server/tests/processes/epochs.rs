@@ -16,8 +16,10 @@ fn json(output: &Output) -> Value {
 /// All epochs that are told of, as the command sees them through a node.
 fn epochs(lab: &Lab, node: usize) -> Value {
     let output = lab.client(&[node], &["epochs", "--limit", "1000", "--json"]);
-    assert!(output.status.success(), "{output:?}");
-    json(&output)
+    let whole = json(&output);
+    let code = if whole["silent"][0].is_null() { 0 } else { 3 };
+    assert_eq!(output.status.code(), Some(code), "{output:?}");
+    whole
 }
 
 /// What is told of one epoch.

@@ -239,6 +239,7 @@ fn a_change_that_cannot_be_is_refused_with_its_reason_and_repeats_are_the_same_r
     ];
     let (code, said) = mydatastore(&reweigh);
     assert_eq!(code, 0, "{said}");
+    assert!(said.lines().last().unwrap().starts_with("done: "), "{said}");
     let (code, said) = mydatastore(&[&reweigh[..], &["--json"]].concat());
     assert_eq!(code, 0, "{said}");
     let now: serde_json::Value = serde_json::from_str(&said).unwrap();

@@ -56,9 +56,10 @@ fn who_watches_through_one_node_sees_all_and_what_becomes_of_them() {
     });
 
     let shown = lab.client(&[2], &["replicas", "greeting", "--json"]);
-    assert!(
-        shown.status.success(),
-        "those that answer are equal: {shown:?}"
+    assert_eq!(
+        shown.status.code(),
+        Some(3),
+        "those that answer are equal, and one does not: {shown:?}"
     );
     let shown: Value = serde_json::from_slice(&shown.stdout).unwrap();
     let replicas = shown["replicas"].as_array().unwrap().iter();

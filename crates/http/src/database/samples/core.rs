@@ -40,7 +40,9 @@ pub(super) fn core_samples(core: &CoreStats) -> Vec<Sample> {
         counter "hints_delivered" = core.hints_delivered, "Hints acknowledged by their replica.";
         gauge "hints_pending" = core.hints_pending, "Hints waiting on disk now.";
         counter "scrub_passes" = core.scrub.passes,
-            "Times that all data here was read and compared with the other replicas.";
+            "Times that all data here was read, to compare it with the other replicas.";
+        counter "scrub_incomplete_passes" = core.scrub.incomplete_passes,
+            "Passes in which some data could not be compared with all other replicas.";
         counter "scrub_rows" = core.scrub.looked_at, "Records and index rows read for that.";
         counter "scrub_bytes" = core.scrub.bytes, "Bytes sent and received for it.";
         counter "scrub_restored" = core.scrub.restored + core.scrub.rebuilt,

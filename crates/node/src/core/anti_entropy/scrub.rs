@@ -76,6 +76,8 @@ const LEFT_OUT_MS: u64 = 60 * 60 * 1_000;
 pub struct ScrubStats {
     /// Passes over everything that ended.
     pub passes: u64,
+    /// Passes among them in which some settled records were not compared with all other replicas.
+    pub incomplete_passes: u64,
     /// Records and index rows looked at.
     pub looked_at: u64,
     /// Pages of settled records that were compared with other replicas.
@@ -122,6 +124,8 @@ struct Pass {
     tries: u32,
     /// The rest of the partition is not compared: the others have another past.
     is_apart: bool,
+    /// Some settled records were not compared with all other replicas.
+    is_incomplete: bool,
     before: ScrubStats,
 }
 
@@ -210,6 +214,7 @@ impl AntiEntropy {
                 step: None,
                 tries: 0,
                 is_apart: false,
+                is_incomplete: false,
                 before: self.scrub.stats,
             });
         }
@@ -298,6 +303,13 @@ impl AntiEntropy {
             }
             (_, None) => {
                 scrub.stats.passes += 1;
+                if pass.is_incomplete {
+                    scrub.stats.incomplete_passes += 1;
+                    tracing::warn!(
+                        "this scrub is incomplete: some records were not compared with all other \
+                         replicas, because a replica could not be asked or the ring was changing"
+                    );
+                }
                 let (before, after) = (pass.before, scrub.stats);
                 tracing::info!(
                     looked_at = after.looked_at - before.looked_at,
@@ -328,6 +340,7 @@ impl AntiEntropy {
         if pass.tries >= TRIES_MAX {
             scrub.stats.skipped += 1;
             pass.is_apart = true;
+            pass.is_incomplete = true;
             tracing::info!(
                 partition = %op.partition,
                 "the settled records of a partition were not compared: others have another past, \
@@ -405,6 +418,13 @@ impl AntiEntropy {
         let lost = self.take_findings(desk, partition, step.findings);
         let is_apart = self.scrub.pass.as_ref().is_none_or(|pass| pass.is_apart);
         let is_stable = desk.rings.stage() == RingStage::Stable;
+        let replicas = self.progress.get(&partition).into_iter();
+        let can_ask_all = replicas
+            .flat_map(Progress::members)
+            .all(|node| desk.is_usable(node));
+        if let Some(pass) = &mut self.scrub.pass {
+            pass.is_incomplete |= step.range.is_some() && !(is_stable && can_ask_all);
+        }
         let Some(op) = self.scrub_op(id) else { return };
         op.next = Some((next, step.is_done));
         op.range = step.range.filter(|_| is_stable && !is_apart);

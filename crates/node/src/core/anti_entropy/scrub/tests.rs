@@ -201,6 +201,22 @@ fn an_old_version_in_the_place_of_a_newer_one_is_replaced() {
 }
 
 #[test]
+fn a_pass_that_could_not_ask_all_replicas_counts_as_incomplete() {
+    let mut trio = filled(50);
+    trio.enter(3);
+    trio.pass_ms(1_000);
+    trio.scrub_every_ms(1_000);
+    trio.pass_ms(1_900);
+    let whole = trio.scrubbed(1);
+    assert_eq!((whole.passes, whole.incomplete_passes), (1, 0));
+    trio.kill(2);
+    trio.pass_ms(2_000);
+    let later = trio.scrubbed(1);
+    assert!(later.passes > 1, "{later:?}");
+    assert_eq!(later.incomplete_passes, later.passes - 1);
+}
+
+#[test]
 fn without_a_majority_nothing_is_decided() {
     let mut trio = filled(20);
     trio.enter(3);
