@@ -66,6 +66,7 @@ const SETTINGS: &[(&str, Kind)] = &[
     ("leave_timeout_ms", Number(1_000..=DAY_MS)),
     ("on_removed", Ruled(&["stop"])),
     ("max_clock_skew_ms", Number(100..=CLOCK_SKEW_US_MAX / 1_000)),
+    ("feature_level_max", Number(0..=u32::MAX as u64)),
     ("votes", Truth),
     ("profiling", Truth),
     ("simulator", Truth),
@@ -257,6 +258,7 @@ mod tests {
         for (name, value) in [
             ("request_timeout_ms", "1000"),
             ("votes", "false"),
+            ("feature_level_max", "6"),
             ("log_level", "warn,mds_cluster=debug"),
             ("notify_keyspace_events", "Ex"),
             ("notify_keyspace_events", ""),
@@ -289,6 +291,7 @@ mod tests {
                 "a whole number from 1 to 600000",
             ),
             ("cache_bytes_max", "-1", "it has to be a whole number"),
+            ("feature_level_max", "hold", "a whole number"),
             ("votes", "no", "true or false"),
             ("log_level", "a=b", "or a filter"),
             ("notify_keyspace_events", "Q", "letters out of"),

@@ -10,6 +10,8 @@
 //!    that is agreed on: the next start may be of an older version.
 //! 2. A member that has said nothing knows no more than what is in force. Only those that were
 //!    given up are not asked.
+//! 3. A member that holds the level offers less than it knows, and that is all: it takes part at
+//!    any level that it knows, and the level never falls.
 
 use std::collections::BTreeMap;
 
@@ -27,6 +29,8 @@ const TELL_EVERY_NS: u64 = 5_000_000_000;
 pub(super) struct Knowledge {
     /// What this version knows.
     own: FeatureLevel,
+    /// What this node lets the level rise to: at most `own`.
+    offered: FeatureLevel,
     /// What others have said, with the number drawn at the start that said it. Bounded by the
     /// member list.
     heard: BTreeMap<NodeId, (u64, FeatureLevel)>,
@@ -38,10 +42,16 @@ impl Knowledge {
     pub(super) fn new(own: FeatureLevel) -> Knowledge {
         Knowledge {
             own,
+            offered: own,
             heard: BTreeMap::new(),
             told: None,
             next_ns: 0,
         }
+    }
+
+    /// Offers no level above `max`.
+    pub(super) fn hold(&mut self, max: FeatureLevel) {
+        self.offered = self.own.min(max);
     }
 
     /// A member's present start says what it knows.
@@ -51,20 +61,20 @@ impl Knowledge {
 
     /// The features that all members know.
     pub(super) fn of_all(&self, me: NodeId, state: &ClusterState) -> FeatureLevel {
-        if self.own == state.level {
-            return self.own;
+        if self.offered <= state.level {
+            return state.level;
         }
         let members = state.members.iter();
         let asked = members.filter(|(node, _)| !state.past.lost.contains(node));
         let known = asked.map(|(node, member)| match self.heard.get(node) {
-            _ if *node == me => self.own,
+            _ if *node == me => self.offered,
             Some((nonce, level)) if *nonce == member.boot_nonce => *level,
             _ => state.level,
         });
         known.min().unwrap_or(state.level)
     }
 
-    /// Tells the leader what this node knows, unless it is in force; stops if that is too little.
+    /// Tells the leader what this node offers, unless it is in force; stops if it knows too little.
     pub(super) fn tell(&mut self, local: &mut LocalNode) {
         let Some(agreed) = local.consensus.state(|state| state.level) else {
             return;
@@ -73,7 +83,7 @@ impl Knowledge {
             return local.refuse(too_old(agreed, self.own));
         }
         let is_member = matches!(local.standing(), Standing::Active | Standing::Waiting);
-        if agreed == self.own || !is_member {
+        if agreed >= self.offered || !is_member {
             return;
         }
         let leader = local.consensus.leader();
@@ -82,7 +92,7 @@ impl Knowledge {
         }
         (self.told, self.next_ns) = (leader, local.now_ns + TELL_EVERY_NS);
         if let Some(leader) = leader.filter(|leader| *leader != local.me) {
-            let level = self.own;
+            let level = self.offered;
             local.outbox.send(leader, Body::Knows { level });
         }
     }

@@ -166,6 +166,12 @@ impl Control {
         self.knowledge = features::Knowledge::new(level);
     }
 
+    /// Keeps the cluster's feature level from rising above `max`. A higher level that is in force
+    /// already is used all the same. To be called before the first turn, and after [`Self::know`].
+    pub fn hold_level(&mut self, max: FeatureLevel) {
+        self.knowledge.hold(max);
+    }
+
     /// Takes a gossip datagram.
     pub fn on_datagram(&mut self, mono_ns: u64, bytes: &[u8]) {
         if self.local.is_running() {

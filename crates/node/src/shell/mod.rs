@@ -90,8 +90,8 @@ pub struct NodeConfig {
     pub core: CoreConfig,
     /// Gossip and Raft.
     pub control: ControlConfig,
-    /// The features that this node knows, and may use when all members do.
-    pub knows: FeatureLevel,
+    /// The highest feature level that this node lets the cluster rise to.
+    pub level_max: FeatureLevel,
     /// `host:port` to listen on for Redis clients.
     pub resp_listen: String,
     /// `host:port` to serve a single Redis at; or empty.
@@ -177,7 +177,7 @@ impl Node {
             clock::now().mono_ns,
         )
         .map_err(|error| NodeError::new("cannot open the control state", error))?;
-        control.know(config.knows);
+        control.hold_level(config.level_max);
         let hello = HelloMaker {
             incarnation,
             boot_nonce: control.boot_nonce(),

@@ -483,6 +483,31 @@ fn what_is_wrong_is_told_and_does_no_harm() {
     });
 }
 
+/// A pod of the new image without the limit could let the feature level rise.
+#[test]
+fn every_pod_of_a_held_upgrade_has_the_limit_also_after_the_rollback() {
+    run(async {
+        let world = World::new(spec());
+        settle(&world, "creation").await;
+        let old =
+            world.server.objects().of("pods").next().unwrap().1["spec"]["containers"][0]["image"]
+                .clone();
+        let limit = json!({"name": "MYDATASTORE_FEATURE_LEVEL_MAX", "value": "6"});
+        for image in [json!("mds:2"), old] {
+            world.edit(|store| {
+                store["spec"]["config"] = json!({"feature_level_max": "6"});
+                store["spec"]["image"] = image.clone();
+            });
+            settle(&world, "a new image").await;
+            for (name, pod) in world.server.objects().of("pods") {
+                let node = &pod["spec"]["containers"][0];
+                assert_eq!(node["image"], image, "{name}");
+                assert!(node["env"].as_array().unwrap().contains(&limit), "{name}");
+            }
+        }
+    });
+}
+
 /// Whatever Kubernetes tells a pod. What was once meant holds for those that come later.
 #[test]
 fn nodes_know_their_failure_domains() {

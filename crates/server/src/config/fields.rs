@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use mds_node::api::Events;
-use mds_types::MemberInfo;
 use mds_types::limits::{CLOCK_SKEW_US_MAX, VALUE_BYTES_MAX};
+use mds_types::{FeatureLevel, MemberInfo};
 
 use super::value::{
     ConfigValue, EngineKind, FsyncPolicy, LogFormat, OnRemoved, OnStop, ProtectedMode,
@@ -327,12 +327,16 @@ config_fields! {
         "How far a node's clock may be from the other members'. Beyond that it takes no writes, \
         and stamps from further ahead are refused. At most 5000.",
         "Below the real skew of the nodes' clocks, good writes are refused: run NTP.";
+    feature_level_max: Option<u32> = None, "level",
+        "The cluster's feature level does not rise above this while this node is a member. Set it \
+        to the level in force (the metric `mydatastore_feature_level`) during an upgrade, so that \
+        a rollback stays possible. It never lowers the level. Empty: no limit.",
+        "Left in place: features of later levels stay off. Below 2 in a new cluster: no users, and \
+        protected_mode `auto` stays off; at 0, no `INCR`, collections or transactions either.";
     votes: bool = true, "true|false",
-        "Whether this node takes part in votes on keys, which make commands atomic that read \
-        before they write (`INCR`, `SET NX`, ...) and let no clock decide which write is the \
-        newest. They begin when all members do.",
-        "Once they have begun there is no way back: a node without it, or of an older version, \
-        takes part in the cluster no more. `false` on one node keeps the way back open.";
+        "`false` is the same as feature_level_max = 0. Paxos on keys, which `INCR`, `SET NX`, \
+        collections and transactions need, comes with level 1; once in force it stays on.",
+        "`false` in a new cluster: these commands are refused, and there are no users.";
     profiling: bool = false, "true|false",
         "Whether a profile of processor time may be asked for (`mydatastore profile`).",
         "`true`: whoever reaches the HTTP address can slow this node down a little.";
@@ -356,6 +360,16 @@ impl NodeConfig {
             return self.name.clone();
         }
         host_name().unwrap_or_else(|| "node".to_owned())
+    }
+
+    /// The highest feature level that this node lets the cluster rise to.
+    pub fn level_max(&self) -> FeatureLevel {
+        match self.votes {
+            true => self
+                .feature_level_max
+                .map_or(FeatureLevel::KNOWN, FeatureLevel),
+            false => FeatureLevel::FIRST,
+        }
     }
 
     /// What this node says of itself to others.

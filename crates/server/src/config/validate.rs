@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use mds_types::limits::MEMBER_TEXT_BYTES_MAX;
 
 use super::fields::{FIELDS, NodeConfig};
-use super::value::{EngineKind, RingModeKind, TlsMode};
+use super::value::{EngineKind, OnStop, RingModeKind, TlsMode};
 
 /// The shortest time after which a dead member may be removed by itself, milliseconds.
 const REMOVE_AFTER_MS_MIN: u64 = 10_000;
@@ -54,6 +54,27 @@ impl NodeConfig {
                  0.0.0.0:{port}, and peer_advertise to this host's name with that port"
             )
         })
+    }
+
+    /// Fields that are set but not used, each with what it would need.
+    pub fn without_effect(&self) -> Vec<(&'static str, &'static str)> {
+        let usual = NodeConfig::default();
+        let fields = [
+            (
+                self.leave_timeout_ms != usual.leave_timeout_ms && self.on_stop != OnStop::Leave,
+                ("leave_timeout_ms", "on_stop = leave"),
+            ),
+            (
+                !self.tls_ca_file.is_empty() && self.tls_cert_file.is_empty(),
+                ("tls_ca_file", "tls_cert_file and tls_key_file"),
+            ),
+            (
+                self.scrub_rows_per_s != usual.scrub_rows_per_s && self.scrub_interval_ms == 0,
+                ("scrub_rows_per_s", "a scrub_interval_ms above 0"),
+            ),
+        ];
+        let unused = fields.into_iter().filter(|(is_unused, _)| *is_unused);
+        unused.map(|(_, field)| field).collect()
     }
 
     fn check_secrecy(&self, problems: &mut Vec<String>) {
@@ -178,6 +199,13 @@ impl NodeConfig {
                     .to_owned(),
             );
         }
+        if !self.votes && self.feature_level_max.is_some_and(|max| max > 0) {
+            problems.push(
+                "feature_level_max is above 0, but votes = false means feature_level_max = 0: \
+                 leave votes out"
+                    .to_owned(),
+            );
+        }
         if u64::from(self.raft_heartbeat_ms) * 3 > self.raft_election_timeout_ms.into() {
             problems.push(format!(
                 "raft_election_timeout_ms is {}: it has to be at least three times \
@@ -272,6 +300,8 @@ mod tests {
             config.remove_after_ms = 1;
         });
         assert!(hasty.contains("at least 10000"), "{hasty}");
+        let both = problems(|config| (config.votes, config.feature_level_max) = (false, Some(6)));
+        assert!(both.contains("leave votes out"), "{both}");
         assert!(problems(|config| config.name = "x".repeat(129)).contains("at most 128"));
     }
 

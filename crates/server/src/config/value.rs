@@ -95,17 +95,21 @@ impl ConfigValue for SocketAddr {
     }
 }
 
-/// An address that need not be there.
-impl ConfigValue for Option<SocketAddr> {
+/// A value that need not be there: the empty text is none.
+impl<T: ConfigValue> ConfigValue for Option<T> {
     fn parse(text: &str) -> Result<Self, String> {
         match text {
             "" => Ok(None),
-            text => SocketAddr::parse(text).map(Some),
+            text => T::parse(text).map(Some),
         }
     }
 
     fn text(&self) -> String {
-        self.map(|addr| addr.to_string()).unwrap_or_default()
+        self.as_ref().map(T::text).unwrap_or_default()
+    }
+
+    fn toml(&self) -> toml::Value {
+        self.as_ref().map_or_else(|| "".into(), T::toml)
     }
 }
 

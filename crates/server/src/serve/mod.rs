@@ -10,6 +10,7 @@
 //! The main thread runs HTTP and waits for signals; the node's own threads do the rest.
 
 mod leave;
+mod level;
 mod life;
 mod log;
 mod rejoin;
@@ -164,12 +165,14 @@ fn run(effective: Effective, roams: bool) -> Result<Ended, ServeError> {
     let begins_anew = config.on_removed == OnRemoved::Rejoin;
     let database = Arc::new(RunningNode::new(handle.clone()));
     let openness = secrecy::warn_of_openness(config.clone(), handle.clone());
+    let level = level::tell(config.clone(), handle.clone());
     let router = http::router(App::new(database, effective));
     let ended = runtime.block_on(async {
         let listener = tokio::net::TcpListener::from_std(listener)
             .map_err(|error| ServeError::new("cannot serve HTTP", error))?;
         let life = tokio::spawn(life::tell(handle.clone()));
         let openness = tokio::spawn(openness);
+        let level = tokio::spawn(level);
         let secrets = tokio::spawn(secrecy::follow(tls.clone()));
         let (close, closing) = tokio::sync::oneshot::channel::<()>();
         let until = async { drop(closing.await) };
@@ -195,6 +198,7 @@ fn run(effective: Effective, roams: bool) -> Result<Ended, ServeError> {
         }
         life.abort();
         openness.abort();
+        level.abort();
         secrets.abort();
         Ok((end, stopping))
     })?;

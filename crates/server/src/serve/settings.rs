@@ -9,7 +9,6 @@ use mds_node::shell;
 use mds_storage::hints::HintLimits;
 use mds_storage::store::{FsyncPolicy as StoreFsync, StoreOptions};
 use mds_tls::Tls;
-use mds_types::FeatureLevel;
 
 use crate::config::{ConfigValue, FsyncPolicy, NodeConfig, RingModeKind};
 use crate::resp::ClientSettings;
@@ -73,10 +72,7 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> shell::NodeConfig {
             auto_add_members: true,
             ring_mode: ring_mode(config),
         },
-        knows: match config.votes {
-            true => FeatureLevel::KNOWN,
-            false => FeatureLevel::FIRST,
-        },
+        level_max: config.level_max(),
         resp_listen: config.resp_listen.to_string(),
         single_listen: config.single_listen.text(),
         peer_listen: config.peer_listen.to_string(),

@@ -74,3 +74,39 @@ fn who_is_away_is_waited_for_because_an_older_version_may_come_back() {
     upgrade(&mut world, 2, 1);
     world.run_until(15 * SECOND, |world| all_have(world, 1) && world.agree());
 }
+
+/// Each node is the one that holds in turn, so the leader is and is not.
+#[test]
+fn one_member_holds_the_level_so_that_all_can_go_back_until_it_lets_go() {
+    for holder in 0..3 {
+        let mut world = born(720, 3);
+        world.run_until(15 * SECOND, |world| all_have(world, 0));
+        world.nodes[holder].level_max = Some(later(0));
+        for knows in [2, 0, 2] {
+            for node in 0..3 {
+                upgrade(&mut world, node, knows);
+                world.run_for(15 * SECOND);
+            }
+            assert!(all_have(&world, 0), "holder {holder}");
+            assert!(world.standing_is(&Standing::Active, &[0, 1, 2]));
+        }
+        for (max, level) in [(Some(later(1)), 1), (Some(later(9)), 2)] {
+            world.nodes[holder].level_max = max;
+            world.restart(holder);
+            world.run_for(30 * SECOND);
+            assert!(all_have(&world, level), "holder {holder}");
+        }
+    }
+}
+
+#[test]
+fn a_limit_below_the_level_in_force_holds_it_there_and_the_node_takes_part() {
+    let mut world = born(730, 3);
+    world.run_until(15 * SECOND, |world| all_have(world, 0));
+    for node in 0..3 {
+        world.nodes[node].level_max = Some(FeatureLevel::FIRST);
+        upgrade(&mut world, node, 1);
+        world.run_for(15 * SECOND);
+    }
+    assert!(all_have(&world, 0) && world.standing_is(&Standing::Active, &[0, 1, 2]));
+}

@@ -78,6 +78,8 @@ pub(super) struct Node {
     pub(super) clock_ahead_us: u64,
     /// The features that the version which runs there knows.
     pub(super) knows: FeatureLevel,
+    /// The level that its configuration holds the cluster at.
+    pub(super) level_max: Option<FeatureLevel>,
     pub(super) admin: Vec<Result<AdminReply, AdminError>>,
     /// The messages that it gets, if they are kept.
     pub(super) heard: Option<Vec<Bytes>>,
@@ -160,6 +162,7 @@ impl World {
             drained: TopologyVersion(0),
             clock_ahead_us: 0,
             knows: FeatureLevel::KNOWN,
+            level_max: None,
             admin: Vec::new(),
         });
         node
@@ -184,6 +187,9 @@ impl World {
         let mut control = Control::open(disk, home, boot, config, self.now)
             .map_err(|error: ControlError| error.to_string())?;
         control.know(self.nodes[node].knows);
+        if let Some(max) = self.nodes[node].level_max {
+            control.hold_level(max);
+        }
         Ok(control)
     }
 
