@@ -174,6 +174,17 @@ impl Plan {
                 self.targets.len()
             ));
         }
+        let mix = &self.mix;
+        if mix.read + mix.read_modify_write <= 0.0 && (self.r.is_some() || self.verify.is_some()) {
+            return Err(
+                "this workload has no reads: leave out --read-quorum and --verify".to_owned(),
+            );
+        }
+        if mix.read >= 1.0 && !self.loads && self.w.is_some() {
+            return Err(
+                "this workload has no writes: leave out --write-quorum, or add --load".to_owned(),
+            );
+        }
         if self.verify.is_none() {
             return Ok(());
         }

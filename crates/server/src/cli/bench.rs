@@ -67,6 +67,13 @@ const RATE_MAX: f64 = 1e7;
 /// Bytes of a key at most.
 const KEY_BYTES_MAX: u64 = 32_768;
 
+/// Options that have no effect when keys are only loaded.
+#[rustfmt::skip]
+const OF_THE_MEASUREMENT: [&str; 14] = [
+    "load", "workload", "read_share", "distribution", "read_quorum", "rate", "arrivals", "warmup",
+    "seconds", "requests", "verify", "pid", "servers", "svg",
+];
+
 /// Arguments of `bench`.
 #[derive(Args, Debug)]
 pub(super) struct BenchArgs {
@@ -122,7 +129,7 @@ pub(super) struct BenchArgs {
     #[arg(long)]
     load: bool,
     /// Write all keys, and nothing else
-    #[arg(long, conflicts_with_all = ["load", "rate", "seconds", "requests", "verify", "svg"])]
+    #[arg(long, conflicts_with_all = OF_THE_MEASUREMENT)]
     only_load: bool,
     /// Open loop: so many requests a second over all connections
     #[arg(long, value_name = "REQUESTS")]
@@ -190,6 +197,8 @@ pub(super) struct BenchArgs {
     /// Print JSON, for programs
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    login: client::LoginArgs,
 }
 
 /// `100` or `100-2000`.
@@ -259,6 +268,7 @@ fn exit_code(report: &Report) -> Result<ExitCode, Failure> {
 impl BenchArgs {
     fn plan(&self) -> Result<Plan, Failure> {
         self.check_ranges().map_err(Failure::usage)?;
+        self.login.choose(&client::environment)?;
         let login = client::Login::chosen();
         let (protocol, targets) = targets(&self.target, &login).map_err(Failure::usage)?;
         let (name, workload) = match self.read_share {

@@ -47,6 +47,14 @@ pub(super) struct PutArgs {
     /// Time to live, such as 500ms, 30s, 15m, 2h or 7d
     #[arg(long, value_name = "TIME")]
     ttl: Option<String>,
+    /// With --retry-token: when the value expires, as the first attempt printed
+    #[arg(
+        long,
+        value_name = "MS",
+        requires = "retry_token",
+        conflicts_with = "ttl"
+    )]
+    expires_at_ms: Option<u64>,
     /// Only if the key does not exist; exit code 1 if it does
     #[arg(long, conflicts_with_all = ["if_version", "w", "retry_token"])]
     if_absent: bool,
@@ -87,9 +95,6 @@ struct WriteArgs {
     /// Send a write of unknown outcome again as the very same write: the token it printed
     #[arg(long, value_name = "TOKEN")]
     retry_token: Option<String>,
-    /// With --retry-token: when the value expires, as the first attempt printed
-    #[arg(long, value_name = "MS", requires = "retry_token")]
-    expires_at_ms: Option<u64>,
 }
 
 /// Arguments of `scan`.
@@ -190,18 +195,13 @@ pub(super) fn put(args: &PutArgs) -> Result<ExitCode, Failure> {
             value => value,
         },
     };
-    if args.ttl.is_some() && args.write.expires_at_ms.is_some() {
-        return Err(Failure::usage(
-            "give either --ttl or --expires-at-ms, not both",
-        ));
-    }
     // The node counts the time to live: this machine's clock may be wrong.
     let ttl_ms = args.ttl.as_deref().map(ttl_ms).transpose()?;
     let parameters = [
         ("w", text(args.write.w)),
         ("timeout_ms", text(args.write.timeout_ms)),
         ("ttl_ms", text(ttl_ms)),
-        ("expires_at_ms", text(args.write.expires_at_ms)),
+        ("expires_at_ms", text(args.expires_at_ms)),
     ];
     let call = Call::new(Method::PUT, key_path(&args.key, &parameters)).body(&value);
     let call = match args.if_absent {
@@ -212,9 +212,6 @@ pub(super) fn put(args: &PutArgs) -> Result<ExitCode, Failure> {
 }
 
 pub(super) fn del(args: &DelArgs) -> Result<ExitCode, Failure> {
-    if args.write.expires_at_ms.is_some() {
-        return Err(Failure::usage("--expires-at-ms is for put"));
-    }
     let parameters = [
         ("w", text(args.write.w)),
         ("timeout_ms", text(args.write.timeout_ms)),

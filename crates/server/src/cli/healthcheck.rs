@@ -1,6 +1,7 @@
 //! `healthcheck`: is the node of this machine well? For containers without a shell.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use clap::Args;
 use ureq::http::Method;
 
 use super::settings;
-use crate::client::{Call, Client, Login};
+use crate::client::{Call, Client, Login, LoginArgs};
 use crate::config::{ConfigFlags, TlsMode};
 use crate::output::{self, Failure};
 
@@ -21,6 +22,9 @@ pub(super) struct HealthcheckArgs {
     /// Only whether the process answers, not whether the node serves
     #[arg(long)]
     live: bool,
+    /// Use TLS, and check the node's certificate against this authority
+    #[arg(long, value_name = "FILE")]
+    ca: Option<PathBuf>,
     #[command(flatten)]
     flags: ConfigFlags,
 }
@@ -28,10 +32,12 @@ pub(super) struct HealthcheckArgs {
 pub(super) fn healthcheck(args: &HealthcheckArgs) -> Result<ExitCode, Failure> {
     let config = settings::load(&args.flags)?.config;
     let addr = reachable(config.http_listen).to_string();
+    // These routes need no login, and variables that are set for clients must not fail the check.
+    LoginArgs::anonymous(args.ca.clone()).choose(&|_| None)?;
     // Whoever listens at this address of this machine is the node.
     let client = match config.tls_clients {
-        TlsMode::Required => Client::logged_in(&addr, Login::trusting()),
-        TlsMode::Off | TlsMode::Optional => Client::new(&addr),
+        TlsMode::Required if args.ca.is_none() => Client::logged_in(&addr, Login::trusting()),
+        _ => Client::new(&addr),
     };
     let client = client.map_err(Failure::usage)?;
     let path = if args.live { "/health" } else { "/ready" };

@@ -16,6 +16,7 @@ mod healthcheck;
 mod incr;
 mod manual;
 mod members;
+mod options;
 mod profile;
 mod reform;
 mod replicas;
@@ -29,9 +30,9 @@ mod verify;
 
 use std::process::ExitCode;
 
-use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
 
-use crate::client::{LoginArgs, PASSWORD_VARIABLE};
+use crate::client::{LoginArgs, PASSWORD_VARIABLE, environment};
 use crate::config::ConfigFlags;
 use crate::lab::LabArgs;
 
@@ -64,11 +65,10 @@ a write unknown.";
     about = "A leaderless replicated key-value database",
     long_about = LONG_ABOUT,
     after_help = EXAMPLES,
-    max_term_width = 100
+    max_term_width = 100,
+    args = LoginArgs::declared()
 )]
 pub struct Cli {
-    #[command(flatten)]
-    login: LoginArgs,
     #[command(subcommand)]
     command: Command,
 }
@@ -237,7 +237,9 @@ How far the nodes have verified that all replicas have what was written.
 Time is cut into epochs. Once an epoch is closed, the replicas of each partition compare what was \
 written in it; when all are equal it is verified (settled) there, its tombstones are collected and \
 its index is dropped. Every node says this of the partitions it holds; this command asks all of \
-them and adds up.",
+them and adds up.
+
+Exit code 3 if a node that holds data could not be asked: the result then covers only the others.",
         after_help = "\
 Examples:
   mydatastore epochs                                 the latest ten epochs, and each node
@@ -267,8 +269,8 @@ Examples:
     Verify(verify::VerifyArgs),
     /// What each replica has of a key, and who keeps writes for those that missed some
     #[command(after_help = "\
-Each replica is asked by itself, and nothing is repaired: looking changes nothing. Exit code 1 if \
-they differ.
+Each replica is asked by itself, and nothing is repaired: looking changes nothing. Exit code: 0 \
+equal, 1 different, 3 a replica could not be asked.
 
 Example:
   mydatastore replicas greeting")]
@@ -278,7 +280,8 @@ Example:
 Compare the contents of all replicas, partition by partition.
 
 Each replica hashes all its records, tombstones included, in key order: equal digests are equal \
-bytes. While writes go on, replicas differ for moments. Exit code 1 if any differ.")]
+bytes. While writes go on, replicas differ for moments. Exit code 1 if any differ, or if a \
+replica could not be asked.")]
     Digest(NodeArgs),
     /// Where a node's processor time goes: a flame graph
     #[command(after_help = "\
@@ -363,18 +366,21 @@ struct NodeArgs {
     /// Print JSON, for programs
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    login: LoginArgs,
 }
 
 impl NodeArgs {
     fn client(&self) -> Result<Client, Failure> {
+        self.login.choose(&environment)?;
         Client::new(&self.node).map_err(Failure::usage)
     }
 }
 
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
-    let matches = match Cli::command().try_get_matches() {
-        Ok(matches) => matches,
+    let cli = match options::parse(std::env::args_os().collect()) {
+        Ok(cli) => cli,
         Err(error) => {
             // Help and version also come this way, with exit code 0. Nothing can be done when even
             // this cannot be printed.
@@ -382,14 +388,7 @@ pub fn main() -> ExitCode {
             return ExitCode::from(error.exit_code() as u8);
         }
     };
-    let result = match Cli::from_arg_matches(&matches) {
-        Ok(cli) => {
-            let variable = std::env::var(PASSWORD_VARIABLE).ok();
-            cli.login.choose(variable).and_then(|()| run(cli.command))
-        }
-        Err(error) => Err(Failure::usage(error.to_string())),
-    };
-    match result {
+    match run(cli.command) {
         Ok(code) => code,
         Err(failure) => failure.report(),
     }
@@ -399,6 +398,12 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
     match command {
         Command::Serve(flags) => {
             let effective = settings::load(&flags)?;
+            if environment(PASSWORD_VARIABLE).is_some() {
+                crate::output::note(format!(
+                    "{PASSWORD_VARIABLE} is for clients and sets no password on this node: \
+                     `mydatastore user set --new-password default` does"
+                ));
+            }
             crate::serve::main(effective).map_err(|error| Failure::unavailable(error.to_string()))
         }
         Command::Init(args) => cluster::init(&args),
@@ -439,6 +444,8 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory;
+
     use super::*;
 
     #[test]
@@ -493,7 +500,8 @@ mod tests {
             "bench --load --workload f --verify --target a:1,b:2 --seed 7 --json",
             "bench --read-share 0.9 --distribution hot:0.5 --verify=content -c 10 -P 16 -n 1000",
             "bench --rate 5000 --arrivals poisson --seconds 2.5 --warmup 0 --svg x.svg",
-            "bench --only-load --keys 10 --value-bytes 10-2000 --pid 1,2 --servers redis-server",
+            "bench --only-load --keys 10 --value-bytes 10-2000",
+            "bench --pid 1,2 --servers redis-server",
             "epochs --limit 3 --json",
             "verify 17 42 --node a:1",
             "verify key:greeting 42 --json",
@@ -524,7 +532,7 @@ mod tests {
             "man pages",
         ] {
             let words = std::iter::once("mydatastore").chain(line.split(' '));
-            if let Err(error) = Cli::try_parse_from(words) {
+            if let Err(error) = options::parse(words.map(Into::into).collect()) {
                 panic!("{line}: {error}");
             }
         }

@@ -8,7 +8,7 @@ use clap::Args;
 use mds_http::profile::SECONDS_MAX;
 use ureq::http::Method;
 
-use crate::client::{Call, Client};
+use crate::client::{Call, Client, LoginArgs, environment};
 use crate::output::{self, Failure};
 
 /// The node looks names up after the last sample: so much longer than the profile it may take.
@@ -38,6 +38,8 @@ pub(super) struct ProfileArgs {
         value_name = "HOST:PORT"
     )]
     node: String,
+    #[command(flatten)]
+    login: LoginArgs,
 }
 
 pub(super) fn profile(args: &ProfileArgs) -> Result<ExitCode, Failure> {
@@ -47,6 +49,7 @@ pub(super) fn profile(args: &ProfileArgs) -> Result<ExitCode, Failure> {
         args.seconds
     );
     let patience = Duration::from_secs(args.seconds.into()) + GRACE;
+    args.login.choose(&environment)?;
     let client = Client::new(&args.node).map_err(Failure::usage)?;
     let reply = client.call(&Call::new(Method::GET, &path).timeout(patience))?;
     if !reply.status.is_success() {

@@ -4,12 +4,16 @@ use std::process::ExitCode;
 
 use clap::Args;
 
+use crate::client::{AUTHORITY_VARIABLE, PASSWORD_VARIABLE, USER_VARIABLE};
 use crate::config::{self, ConfigFlags, Effective, Origin};
 use crate::http::admin::config_fields;
 use crate::output::{self, Failure};
 
 /// Terminals as wide as this have room for all columns beside each other.
 const WIDE_COLUMNS: u16 = 140;
+
+/// Variables that a node's environment may have for the commands that are run beside it.
+const CLIENT_VARIABLES: [&str; 3] = [AUTHORITY_VARIABLE, PASSWORD_VARIABLE, USER_VARIABLE];
 
 /// Arguments of `config`.
 #[derive(Args, Debug)]
@@ -27,11 +31,24 @@ pub(super) struct ConfigArgs {
 /// The configuration of a node started here and now with these flags.
 pub(super) fn load(flags: &ConfigFlags) -> Result<Effective, Failure> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    let names = names.filter(|name| !CLIENT_VARIABLES.contains(&name.as_str()));
     for doubt in names.filter_map(|name| config::mistyped(&name)) {
         output::note(doubt);
     }
     let env = |name: &str| std::env::var(name).ok();
-    Effective::load(flags, &env).map_err(|error| Failure::usage(error.to_string()))
+    let effective =
+        Effective::load(flags, &env).map_err(|error| Failure::usage(error.to_string()))?;
+    for (name, needed) in effective.config.without_effect() {
+        // Files and variables are often shared among nodes; a flag is meant for this one.
+        if flags.values.contains_key(name) {
+            let flag = name.replace('_', "-");
+            return Err(Failure::usage(format!(
+                "--{flag} has no effect without {needed}: set that too, or leave out the flag"
+            )));
+        }
+        output::note(format!("{name} has no effect without {needed}"));
+    }
+    Ok(effective)
 }
 
 pub(super) fn config(args: &ConfigArgs) -> Result<ExitCode, Failure> {

@@ -59,6 +59,7 @@ pub(super) fn user(args: &UserArgs) -> Result<ExitCode, Failure> {
             let call = Call::new(Method::DELETE, path(name));
             let reply = node.client()?.call(&call)?;
             match reply.status.is_success() {
+                true if node.json => output::json(&serde_json::json!({ "deleted": name }))?,
                 true => output::line(format!("{name} is gone"))?,
                 false => return Err(reply.failure()),
             }
@@ -114,15 +115,34 @@ fn change(args: &SetArgs) -> Result<ExitCode, Failure> {
              --new-password or --new-password-file"
         )));
     }
-    let client = args.node.client()?;
+    if let Some(option) = rules.iter().find(|rule| rule.starts_with("--")) {
+        return Err(Failure::usage(format!(
+            "{option} is not a rule: write options in front of the user's name"
+        )));
+    }
     let asks = args.new_password || options.iter().any(|option| option == "--new-password");
+    if asks && args.new_password_file.is_some() {
+        return Err(Failure::usage(
+            "give only one of --new-password and --new-password-file",
+        ));
+    }
+    let has_password = asks || args.new_password_file.is_some();
+    if has_password && rules.iter().any(|rule| rule.eq_ignore_ascii_case("nopass")) {
+        return Err(Failure::usage(
+            "the rule `nopass` would remove the new password: leave out one of the two",
+        ));
+    }
+    let client = args.node.client()?;
     let password = match &args.new_password_file {
         Some(file) => Some(first_line(file)?),
         None if asks => Some(ask_twice(&args.name)?),
         None => None,
     };
     if let Some(password) = password {
-        rules.splice(0..0, ["resetpass".to_owned(), format!(">{password}")]);
+        // Behind the rules that would remove it again.
+        let resets = |rule: &String| matches!(&*rule.to_lowercase(), "reset" | "resetpass");
+        let at = rules.iter().rposition(resets).map_or(0, |last| last + 1);
+        rules.splice(at..at, ["resetpass".to_owned(), format!(">{password}")]);
     }
     let is_new = is_new(&client, &args.name)?;
     if is_new && !rules.iter().any(|rule| rule.eq_ignore_ascii_case("off")) {

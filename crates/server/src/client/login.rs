@@ -18,63 +18,51 @@ use crate::output::{self, Failure};
 /// The variable that a password may stand in.
 pub(crate) const PASSWORD_VARIABLE: &str = "MYDATASTORE_PASSWORD";
 
+/// The variable that stands for `--user`.
+pub(crate) const USER_VARIABLE: &str = "MYDATASTORE_USER";
+
+/// The variable that stands for `--ca`.
+pub(crate) const AUTHORITY_VARIABLE: &str = "MYDATASTORE_CA";
+
+/// The user that a password without a name belongs to, as in Redis.
+const DEFAULT_USER: &str = "default";
+
 static LOGIN: OnceLock<Login> = OnceLock::new();
 
-/// Options of every command that talks to a node. Their names in the program begin alike: an option
-/// of a command that was called as one of these would be taken for it.
+/// Options of every command that logs in to a node.
+// The ids have a prefix, so that no argument of a command collides with one of them.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct LoginArgs {
     /// Log in as this user; its password is read from --password-file, MYDATASTORE_PASSWORD or the
-    /// terminal
-    #[arg(
-        id = "login_user",
-        long = "user",
-        global = true,
-        env = "MYDATASTORE_USER",
-        value_name = "NAME",
-        help_heading = HEADING
-    )]
+    /// terminal [env: MYDATASTORE_USER]
+    #[arg(id = "login_user", long = "user", value_name = "NAME", help_heading = HEADING)]
     user: Option<String>,
-    /// A file whose first line is the password
+    /// A file whose first line is the password to log in with; without --user, that of `default`
     #[arg(
         id = "login_password_file",
         long = "password-file",
-        global = true,
         value_name = "FILE",
         help_heading = HEADING
     )]
     password_file: Option<PathBuf>,
-    /// Speak TLS, with nodes whose certificate is of this authority
-    #[arg(
-        id = "login_ca",
-        long = "ca",
-        global = true,
-        env = "MYDATASTORE_CA",
-        value_name = "FILE",
-        help_heading = HEADING
-    )]
+    /// Speak TLS, with nodes whose certificate is of this authority [env: MYDATASTORE_CA]
+    #[arg(id = "login_ca", long = "ca", value_name = "FILE", help_heading = HEADING)]
     ca: Option<PathBuf>,
     /// Show this certificate, made out to a user
-    #[arg(
-        id = "login_cert",
-        long = "cert",
-        global = true,
-        value_name = "FILE",
-        help_heading = HEADING
-    )]
+    #[arg(id = "login_cert", long = "cert", value_name = "FILE", help_heading = HEADING)]
     cert: Option<PathBuf>,
     /// The certificate's private key
-    #[arg(
-        id = "login_cert_key",
-        long = "cert-key",
-        global = true,
-        value_name = "FILE",
-        help_heading = HEADING
-    )]
+    #[arg(id = "login_cert_key", long = "cert-key", value_name = "FILE", help_heading = HEADING)]
     cert_key: Option<PathBuf>,
 }
 
-const HEADING: &str = "Login and TLS";
+const HEADING: &str = "Login and TLS, for commands that connect to a node";
+
+/// A variable of this process; an empty one counts as not set, unless it is the password.
+pub(crate) fn environment(name: &str) -> Option<String> {
+    let value = std::env::var(name).ok();
+    value.filter(|value| !value.is_empty() || name == PASSWORD_VARIABLE)
+}
 
 /// Who asks, and how.
 #[derive(Clone, Default)]
@@ -173,47 +161,79 @@ fn builder() -> TlsConfigBuilder {
 }
 
 impl LoginArgs {
-    /// Reads what is named, and has all clients of this process go by it. Asks for the password if
-    /// nothing names one.
-    pub(crate) fn choose(&self, variable: Option<String>) -> Result<(), Failure> {
-        if self.cert.is_some() != self.cert_key.is_some()
-            || self.cert.is_some() && self.ca.is_none()
-        {
+    /// The options, for the command line's root to list: they may stand before a command's name.
+    pub(crate) fn declared() -> Vec<clap::Arg> {
+        let command = LoginArgs::augment_args(clap::Command::new("login"));
+        command.get_arguments().cloned().collect()
+    }
+
+    /// Only TLS, for requests that need no login.
+    pub(crate) fn anonymous(ca: Option<PathBuf>) -> LoginArgs {
+        LoginArgs {
+            ca,
+            ..LoginArgs::default()
+        }
+    }
+
+    /// Whether an option names a user, by name, password or certificate.
+    pub(crate) fn names_a_user(&self) -> bool {
+        self.user.is_some() || self.password_file.is_some() || self.cert.is_some()
+    }
+
+    /// Reads what the options and the variables of `env` name, and has all clients of this process
+    /// go by it. Only the first call counts.
+    pub(crate) fn choose(&self, env: &dyn Fn(&str) -> Option<String>) -> Result<(), Failure> {
+        if LOGIN.get().is_none() {
+            let _ = LOGIN.set(self.login(env)?);
+        }
+        Ok(())
+    }
+
+    /// Asks for the password if there is a user and nothing names one.
+    fn login(&self, env: &dyn Fn(&str) -> Option<String>) -> Result<Login, Failure> {
+        let ca = self.ca.clone();
+        let ca = ca.or_else(|| env(AUTHORITY_VARIABLE).map(PathBuf::from));
+        if self.cert.is_some() != self.cert_key.is_some() || self.cert.is_some() && ca.is_none() {
             return Err(Failure::usage(
                 "--cert, --cert-key and --ca belong together",
             ));
         }
-        let name_and_password = match &self.user {
-            Some(user) => {
-                let password = match (&self.password_file, variable) {
-                    (Some(file), _) => first_line(file)?,
-                    (None, Some(password)) => password,
-                    (None, None) => ask(&format!("Password of {user}: "))?,
-                };
-                Some((user.clone(), password))
+        let user = self.user.clone().or_else(|| env(USER_VARIABLE));
+        let password = match &self.password_file {
+            Some(file) => Some(first_line(file)?),
+            // The certificate says who this is, whatever password is left in the environment.
+            None if user.is_none() && self.cert.is_some() => None,
+            None => env(PASSWORD_VARIABLE),
+        };
+        let name_and_password = match (user, password) {
+            (Some(user), Some(password)) => Some((user, password)),
+            (None, Some(password)) if !password.is_empty() => {
+                Some((DEFAULT_USER.to_owned(), password))
             }
-            None => None,
+            (Some(user), None) => {
+                let password = ask(&format!("Password of {user}: "))?;
+                Some((user, password))
+            }
+            (None, _) => None,
         };
         let authorization = name_and_password.as_ref().map(|(name, password)| {
             let both = BASE64_STANDARD.encode(format!("{name}:{password}"));
             format!("Basic {both}")
         });
-        let files = self.ca.clone().map(|authority| Files {
+        let files = ca.clone().map(|authority| Files {
             authority,
             own: self.cert.clone().zip(self.cert_key.clone()),
         });
-        let tls = match &self.ca {
+        let tls = match &ca {
             Some(authority) => Some(self.tls(authority)?),
             None => None,
         };
-        // Only the first call counts, and there is one.
-        let _ = LOGIN.set(Login {
+        Ok(Login {
             authorization,
             tls,
             name_and_password,
             files,
-        });
-        Ok(())
+        })
     }
 
     fn tls(&self, authority: &PathBuf) -> Result<TlsConfig, Failure> {
@@ -278,4 +298,32 @@ pub(crate) fn ask(question: &str) -> Result<String, Failure> {
              {PASSWORD_VARIABLE}"
         ))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_is_sent_with_or_without_a_name() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("password");
+        std::fs::write(&file, "filed\n").unwrap();
+        let sent = |user: Option<&str>, has_file: bool, env: &[(&str, &str)]| {
+            let args = LoginArgs {
+                user: user.map(str::to_owned),
+                password_file: has_file.then(|| file.clone()),
+                ..LoginArgs::default()
+            };
+            let env = |name: &str| Some(env.iter().find(|one| one.0 == name)?.1.to_owned());
+            let both = args.login(&env).unwrap().name_and_password;
+            both.map(|(name, password)| format!("{name}:{password}"))
+        };
+        let env = [(PASSWORD_VARIABLE, "set"), (USER_VARIABLE, "bob")];
+        assert_eq!(sent(None, false, &[]), None);
+        assert_eq!(sent(None, true, &[]).unwrap(), "default:filed");
+        assert_eq!(sent(None, false, &env[..1]).unwrap(), "default:set");
+        assert_eq!(sent(None, false, &env).unwrap(), "bob:set");
+        assert_eq!(sent(Some("ann"), true, &env).unwrap(), "ann:filed");
+    }
 }

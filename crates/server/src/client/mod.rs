@@ -18,7 +18,10 @@ use crate::http::bodies::ErrorBody;
 use crate::output::Failure;
 
 pub(crate) use init::{Tried, init_cluster, try_init};
-pub(crate) use login::{Login, LoginArgs, PASSWORD_VARIABLE, ask, first_line};
+pub(crate) use login::{
+    AUTHORITY_VARIABLE, Login, LoginArgs, PASSWORD_VARIABLE, USER_VARIABLE, ask, environment,
+    first_line,
+};
 pub(crate) use progress::{Waiting, acknowledged, ask_blockers, missing};
 pub(crate) use ring::{change_ring, fate_in};
 

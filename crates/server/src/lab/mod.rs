@@ -21,12 +21,13 @@ mod run;
 mod start;
 mod state;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
-use crate::config::ConfigValue;
+use crate::client::{AUTHORITY_VARIABLE, LoginArgs, environment};
+use crate::config::{ConfigValue, TlsMode};
 use crate::output::Failure;
 
 const EXAMPLES: &str = "\
@@ -64,6 +65,8 @@ pub struct LabArgs {
     dir: PathBuf,
     #[command(flatten)]
     settings: SettingArgs,
+    #[command(flatten)]
+    login: LoginArgs,
     #[command(subcommand)]
     action: Option<Action>,
 }
@@ -109,7 +112,7 @@ pub(crate) struct SettingArgs {
 }
 
 /// What to do to a running lab.
-#[derive(Subcommand, Clone, Copy, Debug)]
+#[derive(Subcommand, Debug)]
 enum Action {
     /// Stop a node in order (SIGTERM)
     StopNode(NodeNumber),
@@ -120,15 +123,26 @@ enum Action {
     /// Let a frozen node go on (SIGCONT)
     ResumeNode(NodeNumber),
     /// Start a node that is not running
-    StartNode(NodeNumber),
+    StartNode {
+        #[command(flatten)]
+        node: NodeNumber,
+        /// Use TLS to see that it has started, with this authority [env: MYDATASTORE_CA]
+        #[arg(long, value_name = "FILE")]
+        ca: Option<PathBuf>,
+    },
     /// Kill a node and delete its data: a lost disk
     WipeNode(NodeNumber),
     /// Start a further node and let it join the ring
-    AddNode,
+    AddNode(LoginArgs),
     /// Let a node hand over what it holds, leave the ring, and stop
-    RemoveNode(NodeNumber),
+    RemoveNode {
+        #[command(flatten)]
+        node: NodeNumber,
+        #[command(flatten)]
+        login: LoginArgs,
+    },
     /// Which nodes run
-    Status,
+    Status(LoginArgs),
 }
 
 /// Which node.
@@ -151,17 +165,56 @@ fn number_of(text: &str) -> Result<u32, String> {
 /// A [`Failure`] that says what to do.
 pub fn main(args: &LabArgs) -> Result<ExitCode, Failure> {
     let dir = &args.dir;
-    match args.action {
-        None => return run::run(dir, &args.settings),
+    match &args.action {
+        None => {
+            log_in(dir, &args.login)?;
+            return run::run(dir, &args.settings);
+        }
         Some(Action::StopNode(node)) => act::stop(dir, node.number)?,
         Some(Action::KillNode(node)) => act::kill(dir, node.number)?,
         Some(Action::PauseNode(node)) => act::pause(dir, node.number)?,
         Some(Action::ResumeNode(node)) => act::resume(dir, node.number)?,
-        Some(Action::StartNode(node)) => act::start(dir, node.number)?,
+        Some(Action::StartNode { node, ca }) => {
+            LoginArgs::anonymous(ca.clone()).choose(&|name| variable(name, false))?;
+            act::start(dir, node.number)?;
+        }
         Some(Action::WipeNode(node)) => act::wipe(dir, node.number)?,
-        Some(Action::AddNode) => ring::add(dir)?,
-        Some(Action::RemoveNode(node)) => ring::remove(dir, node.number)?,
-        Some(Action::Status) => act::status(dir)?,
+        Some(Action::AddNode(login)) => {
+            login.choose(&environment)?;
+            ring::add(dir)?;
+        }
+        Some(Action::RemoveNode { node, login }) => {
+            login.choose(&environment)?;
+            ring::remove(dir, node.number)?;
+        }
+        Some(Action::Status(login)) => {
+            login.choose(&environment)?;
+            act::status(dir)?;
+        }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Chooses the login with which the supervisor checks its nodes. A new lab has no users.
+fn log_in(dir: &Path, login: &LoginArgs) -> Result<(), Failure> {
+    let is_resumed = layout::LabDir::open(dir).is_ok_and(|dir| dir.state_file().exists());
+    if !is_resumed && login.names_a_user() {
+        return Err(Failure::usage(
+            "--user, --password-file and --cert log in to a lab that is resumed; a new lab has no \
+             users. To require a password, start it without them and run `mydatastore user set \
+             --new-password default`",
+        ));
+    }
+    login.choose(&|name| variable(name, is_resumed))
+}
+
+/// A client's variable, if it can apply to the nodes that this process starts. One that is set for
+/// another cluster must not keep them from starting.
+fn variable(name: &str, logs_in: bool) -> Option<String> {
+    let applies = match name {
+        AUTHORITY_VARIABLE => environment("MYDATASTORE_TLS_CLIENTS")
+            .is_some_and(|mode| TlsMode::parse(&mode) != Ok(TlsMode::Off)),
+        _ => logs_in,
+    };
+    environment(name).filter(|_| applies)
 }

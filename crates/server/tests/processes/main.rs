@@ -16,6 +16,7 @@ mod conditional;
 mod deletes;
 mod epochs;
 mod lab;
+mod options;
 mod real_disks;
 mod real_processes;
 mod reform;

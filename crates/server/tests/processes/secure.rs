@@ -121,6 +121,7 @@ fn without_the_password_nothing_is_done() {
     let file = file.path().to_str().unwrap();
     lab.wait_until("HTTP needs it too", || status(&[]) == 2);
     assert_eq!(status(&["--user", "default", "--password-file", file]), 0);
+    assert_eq!(status(&["--password-file", file]), 0);
     assert!(
         lab.connect(2)
             .call(&["GET", "a"])

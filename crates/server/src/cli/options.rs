@@ -1,0 +1,117 @@
+//! Which options a command accepts, and where they may stand.
+//!
+//! **Invariants**
+//!
+//! 1. A command declares the options that it uses, and accepts no others. Its help, its manual page
+//!    and shell completion come from the same declaration.
+//! 2. An option in front of a command's name is moved behind it before parsing, so it is used or
+//!    refused exactly as if it had been written there.
+
+use std::ffi::OsString;
+
+use clap::error::{ContextKind, ErrorKind};
+use clap::{Command, CommandFactory, Parser};
+
+use super::Cli;
+
+/// Options by which users try to give a node a password.
+const PASSWORD_OPTIONS: [&str; 4] = ["user", "password-file", "password", "requirepass"];
+
+/// Options by which users try to give a node a certificate.
+const TLS_OPTIONS: [&str; 3] = ["ca", "cert", "cert-key"];
+
+/// Parses a command line, which begins with the program's name.
+///
+/// # Errors
+/// What is wrong with it; also help and version, as clap has them.
+pub(super) fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
+    let root = Cli::command();
+    let (path, words) = behind_the_name(&root, words);
+    Cli::try_parse_from(words).map_err(|error| {
+        let message = refused_option(&error).and_then(|option| advice(&path, &option));
+        message.map_or(error, |message| {
+            clap::Error::raw(ErrorKind::UnknownArgument, format!("{message}\n"))
+        })
+    })
+}
+
+/// The commands that a line names, from the root down, and the line with all options behind the
+/// last of these names.
+fn behind_the_name(root: &Command, words: Vec<OsString>) -> (Vec<&Command>, Vec<OsString>) {
+    let (mut path, mut command) = (vec![root], root);
+    let mut words = words.into_iter().peekable();
+    let mut line: Vec<OsString> = words.next().into_iter().collect();
+    let mut options = Vec::new();
+    while command.has_subcommands()
+        && let Some(word) = words.peek().and_then(|word| word.to_str())
+    {
+        if let Some(named) = command.find_subcommand(word) {
+            command = named;
+            path.push(named);
+            line.extend(words.next());
+            continue;
+        }
+        let Some(option) = word.strip_prefix("--") else {
+            break;
+        };
+        let (name, value) = option.split_once('=').unzip();
+        let mut declared = path.iter().flat_map(|command| command.get_arguments());
+        let Some(found) = declared.find(|one| one.get_long() == name.or(Some(option))) else {
+            break;
+        };
+        let has_further_word = value.is_none() && found.get_action().takes_values();
+        options.extend(words.by_ref().take(1 + usize::from(has_further_word)));
+    }
+    // Without a subcommand nothing runs, and that is what the user has to be told.
+    if !command.is_subcommand_required_set() {
+        line.extend(options);
+    }
+    line.extend(words);
+    (path, line)
+}
+
+/// The name of the long option that an error is about, if it is refused as unknown.
+fn refused_option(error: &clap::Error) -> Option<String> {
+    let word = error.get(ContextKind::InvalidArg)?.to_string();
+    let name = word.strip_prefix("--")?.split('=').next()?;
+    (error.kind() == ErrorKind::UnknownArgument).then(|| name.to_owned())
+}
+
+/// What to do instead, where the option shows what the user wants.
+fn advice(path: &[&Command], option: &str) -> Option<String> {
+    let name = |path: &[&Command]| {
+        let names: Vec<&str> = path.iter().map(|command| command.get_name()).collect();
+        names.join(" ")
+    };
+    let declares = |command: &&Command| {
+        let mut arguments = command.get_arguments();
+        arguments.any(|one| one.get_long() == Some(option))
+    };
+    let command = name(path);
+    let sets_up_nodes = matches!(
+        command.as_str(),
+        "mydatastore serve" | "mydatastore config" | "mydatastore lab"
+    );
+    let instead = match path.iter().position(declares) {
+        _ if sets_up_nodes && PASSWORD_OPTIONS.contains(&option) => {
+            "Passwords are stored in the cluster, not in a node's configuration. To require one, \
+             start the cluster and run `mydatastore user set --new-password default`"
+                .to_owned()
+        }
+        _ if sets_up_nodes && TLS_OPTIONS.contains(&option) => {
+            "It is an option of clients. For TLS on a node, use --tls-cert-file, --tls-key-file, \
+             --tls-ca-file and --tls-clients"
+                .to_owned()
+        }
+        Some(0) => "It is for commands that log in to a node. Leave it out".to_owned(),
+        Some(owner) => format!(
+            "It is an option of `{}` without a subcommand. Leave it out",
+            name(&path[..=owner])
+        ),
+        None => return None,
+    };
+    Some(format!("`{command}` does not use --{option}. {instead}."))
+}
+
+#[cfg(test)]
+mod tests;
