@@ -5,6 +5,8 @@
 //! holds at most [`ROWS_MAX`] rows and [`BYTES_MAX`] bytes of records or keys besides one of them;
 //! the last page of a partition has both, with less room for the rows.
 
+mod versions;
+
 use bytes::Bytes;
 use mds_protocol::merkle::Tree;
 use mds_protocol::verification;
@@ -16,6 +18,8 @@ use mds_storage::store::{
 use mds_storage::{IndexRow, RowRange};
 use mds_types::limits::FRAME_BYTES_MAX;
 use mds_types::{Epoch, Hlc, PartitionId, Record, Version, planted};
+
+pub use self::versions::{KeyVersion, VersionsPage, VersionsQuery};
 
 /// Rows of one answer, at most.
 pub const ROWS_MAX: usize = 4_096;
@@ -124,6 +128,10 @@ pub enum SyncQuery {
     Scrub(Box<Scrub>),
     /// What is here of a range of settled records?
     Range(Box<RangeQuery>),
+    /// The versions of the current records in a range, for a full repair.
+    Versions(Box<VersionsQuery>),
+    /// Which of these versions are newer than what is here?
+    Missing(Vec<IndexRow>),
 }
 
 /// A question about a range of settled records.
@@ -190,6 +198,10 @@ pub enum SyncAnswer {
     Scrub(Box<(Scrub, ScrubStep)>),
     /// To `Range`.
     Range(RangeAnswer),
+    /// To `Versions`. None if the partition is not held here.
+    Versions(Option<VersionsPage>),
+    /// To `Missing`.
+    Missing(Vec<IndexRow>),
 }
 
 impl SyncAnswer {
@@ -319,6 +331,8 @@ pub fn answer(
             SyncAnswer::Scrub(Box::new((scrub, step)))
         }
         SyncQuery::Range(query) => SyncAnswer::Range(range(reader, query)?),
+        SyncQuery::Versions(query) => SyncAnswer::Versions(versions::page(reader, query)?),
+        SyncQuery::Missing(rows) => SyncAnswer::Missing(versions::missing(reader, rows)?),
     })
 }
 
@@ -370,6 +384,10 @@ fn compare(reader: &StoreReader, theirs: &RootOf) -> Result<Compared, StoreError
     }
     if theirs.epoch <= mine.settled {
         return Ok(Compared::Ahead(mine.settled, mine.chain));
+    }
+    // Nobody may settle further before the full repair ends: its target would keep moving.
+    if ledger.lacks_rows(theirs.partition) {
+        return Ok(Compared::NotHere);
     }
     if theirs.epoch > ledger.closed {
         return Ok(Compared::NotClosed(ledger.closed));

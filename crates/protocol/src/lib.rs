@@ -11,10 +11,12 @@
 //! - [`database`]: the databases of a single Redis, as keys of the cluster;
 //! - [`merkle`]: two trees in, the leaves that differ out;
 //! - [`verification`]: who was seen to hold the same in, what is proven out;
+//! - [`full_repair`]: the same where the epoch index is lost;
 //! - [`strings`]: a command and the value at its key in, the next value and the answer out.
 
 pub mod clocks;
 pub mod database;
+pub mod full_repair;
 #[cfg(test)]
 mod golden;
 pub mod merkle;

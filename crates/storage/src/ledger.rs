@@ -9,14 +9,16 @@
 //!   replicas with equal watermarks know that their sets were equal all the way; **collected**, the
 //!   watermark of collection, never above `settled`; and whether the partition is here at all
 //!   ([`PartitionState`]).
-//! - **unverifiable**: rows of epochs up to this one were dropped for want of room, the oldest
-//!   first. A partition that had not settled them cannot settle past them without a comparison of
-//!   records.
+//! - **unverifiable**: rows of epochs up to this one were dropped while they were still needed,
+//!   because the index was too large or a run file was damaged. A partition that had not settled
+//!   them needs a full repair, and their tombstones are found by a scan of the records.
+//! - for each partition, the **repair target**: the epochs up to it are verified by a full repair.
+//!   Their rows are neither written nor used.
 //!
 //! **Invariants**
 //!
-//! 1. `collected <= settled <= closed`, and none of them ever falls, except that a partition that
-//!    is wiped begins at zero again.
+//! 1. `collected <= settled <= closed` and `repair target <= closed`, and none of them ever falls,
+//!    except that a partition that is wiped begins at zero again.
 //! 2. What is in memory is on disk: a change is written, synced, and only then seen by anybody. A
 //!    failed write leaves the old ledger in force, or stops the store if nobody knows which one is
 //!    on disk.
@@ -31,7 +33,11 @@
 //! change      format 1 | closed 8 | acked 8 | unverifiable 8 | count 2 | (number 2 | partition)*
 //! partition   settled 8 | chain 16 | collected 8 | wiped at segment 8 | state 1
 //!     (Streaming) source settled 8 | source chain 16 | after length 2 | after
+//!     (format 2)  repair target 8
 //! ```
+//!
+//! Format 2 is written only while some partition has a repair target, so a ledger stays readable
+//! for versions without full repair until the cluster has used it.
 
 mod file;
 
@@ -47,9 +53,10 @@ const AFTER_BYTES_MAX: usize = 256;
 
 /// Bound on the ledger, bytes: all partitions streaming.
 const LEDGER_BYTES_MAX: usize =
-    SLOT_COUNT as usize * (PARTITION_BYTES + STREAM_BYTES + AFTER_BYTES_MAX) + 64;
+    SLOT_COUNT as usize * (PARTITION_BYTES + STREAM_BYTES + AFTER_BYTES_MAX + 8) + 64;
 
 const FORMAT_1: u8 = 1;
+const FORMAT_2: u8 = 2;
 const PARTITION_BYTES: usize = 8 + 16 + 8 + 8 + 1;
 const STREAM_BYTES: usize = 8 + 16 + 2;
 
@@ -86,7 +93,7 @@ pub(crate) enum NeededRows {
     All,
     /// It is settled: collection finds the dead by their rows.
     Tombstones,
-    /// Nothing dead is left of it.
+    /// Nothing dead is left of it, or it is verified and collected without rows.
     None,
 }
 
@@ -111,6 +118,8 @@ pub struct PartitionLedger {
     pub chain: u128,
     /// Dead records that these epochs left have been removed.
     pub collected: Epoch,
+    /// Epochs up to and including this one are verified by a full repair, not by their rows.
+    pub repair_target: Epoch,
     /// Rows of log segments up to and including this one are void.
     pub wiped_at_segment: u64,
     /// Whether and how the partition is here.
@@ -123,6 +132,7 @@ impl PartitionLedger {
             settled: Epoch(0),
             chain: 0,
             collected: Epoch(0),
+            repair_target: Epoch(0),
             wiped_at_segment: 0,
             state: PartitionState::Held,
         }
@@ -138,7 +148,9 @@ impl PartitionLedger {
 
     /// Whose rows of an epoch anybody needs still.
     pub(crate) fn needed_rows(&self, epoch: Epoch) -> NeededRows {
-        if !has_passed(self.no_new_rows(), epoch) {
+        if has_passed(self.repair_target, epoch) {
+            NeededRows::None
+        } else if !has_passed(self.no_new_rows(), epoch) {
             NeededRows::All
         } else if !has_passed(self.collected, epoch) {
             NeededRows::Tombstones
@@ -164,7 +176,7 @@ pub struct Ledger {
     /// The topology version that this node has acknowledged.
     pub acked: TopologyVersion,
     /// Rows of epochs up to and including this one may be missing from the index, in all partitions
-    /// that have not settled it.
+    /// that have not collected it.
     pub unverifiable: Epoch,
     partitions: Vec<PartitionLedger>,
     /// Derived: from this epoch on nothing is subject to a rule, in any partition that is neither
@@ -193,6 +205,7 @@ impl Ledger {
             settled: Epoch(0),
             chain: 0,
             collected: Epoch(0),
+            repair_target: Epoch(0),
             wiped_at_segment: 0,
             state: PartitionState::Absent,
         };
@@ -232,10 +245,16 @@ impl Ledger {
         indexed.map(|entry| entry.settled).min()
     }
 
-    /// Whether rows are missing that a partition would need to settle anything more: only a
-    /// comparison of records helps it on.
+    /// A partition's rows of the epochs up to and including this one may be missing.
+    pub fn rows_lost(&self, partition: PartitionId) -> Epoch {
+        let target = self.partition(partition).repair_target;
+        self.unverifiable.max(target)
+    }
+
+    /// Whether rows are missing that a partition would need to settle anything more: it needs a
+    /// full repair.
     pub fn lacks_rows(&self, partition: PartitionId) -> bool {
-        self.partition(partition).no_new_rows() < self.unverifiable
+        self.partition(partition).no_new_rows() < self.rows_lost(partition)
     }
 
     /// Brings what is derived up to date.
@@ -251,9 +270,10 @@ impl Ledger {
 
     /// The whole ledger, as a `whole` frame holds it.
     fn encode(&self) -> Vec<u8> {
-        let mut out = self.encode_head(self.partitions.len());
+        let format = self.format();
+        let mut out = self.encode_head(format, self.partitions.len());
         for entry in &self.partitions {
-            put_partition(entry, &mut out);
+            put_partition(format, entry, &mut out);
         }
         out
     }
@@ -266,17 +286,27 @@ impl Ledger {
                 (entry != old).then_some((partition, entry))
             })
         };
-        let mut out = self.encode_head(changed().count());
+        let format = self.format();
+        let mut out = self.encode_head(format, changed().count());
         for (partition, entry) in changed() {
             out.put_u16_le(partition.0);
-            put_partition(entry, &mut out);
+            put_partition(format, entry, &mut out);
         }
         out
     }
 
-    fn encode_head(&self, partitions: usize) -> Vec<u8> {
+    /// The oldest format that can hold this ledger.
+    fn format(&self) -> u8 {
+        let mut entries = self.partitions.iter();
+        match entries.any(|entry| entry.repair_target > Epoch(0)) {
+            true => FORMAT_2,
+            false => FORMAT_1,
+        }
+    }
+
+    fn encode_head(&self, format: u8, partitions: usize) -> Vec<u8> {
         let mut out = Vec::with_capacity(64 + partitions * (2 + PARTITION_BYTES));
-        out.put_u8(FORMAT_1);
+        out.put_u8(format);
         out.put_u64_le(self.closed.0);
         out.put_u64_le(self.acked.0);
         out.put_u64_le(self.unverifiable.0);
@@ -286,8 +316,9 @@ impl Ledger {
 
     fn decode(mut bytes: Bytes) -> Option<Ledger> {
         let mut ledger = Ledger::new(0);
-        for _ in 0..ledger.take_head(&mut bytes)? {
-            ledger.partitions.push(take_partition(&mut bytes)?);
+        let (format, count) = ledger.take_head(&mut bytes)?;
+        for _ in 0..count {
+            ledger.partitions.push(take_partition(format, &mut bytes)?);
         }
         ledger.derive();
         bytes.is_empty().then_some(ledger)
@@ -295,27 +326,29 @@ impl Ledger {
 
     /// Applies what [`Ledger::encode_change`] gave. `None`: it makes no sense.
     fn apply(&mut self, mut bytes: Bytes) -> Option<()> {
-        for _ in 0..self.take_head(&mut bytes)? {
+        let (format, count) = self.take_head(&mut bytes)?;
+        for _ in 0..count {
             let partition = PartitionId(bytes.try_get_u16_le().ok()?);
-            *self.partition_mut(partition)? = take_partition(&mut bytes)?;
+            *self.partition_mut(partition)? = take_partition(format, &mut bytes)?;
         }
         self.derive();
         bytes.is_empty().then_some(())
     }
 
-    /// Takes over what is not about partitions; how many of those follow.
-    fn take_head(&mut self, bytes: &mut Bytes) -> Option<u16> {
-        if bytes.try_get_u8().ok()? != FORMAT_1 {
+    /// Takes over what is not about partitions; the format, and how many of those follow.
+    fn take_head(&mut self, bytes: &mut Bytes) -> Option<(u8, u16)> {
+        let format = bytes.try_get_u8().ok()?;
+        if !matches!(format, FORMAT_1 | FORMAT_2) {
             return None;
         }
         self.closed = Epoch(bytes.try_get_u64_le().ok()?);
         self.acked = TopologyVersion(bytes.try_get_u64_le().ok()?);
         self.unverifiable = Epoch(bytes.try_get_u64_le().ok()?);
-        bytes.try_get_u16_le().ok()
+        Some((format, bytes.try_get_u16_le().ok()?))
     }
 }
 
-fn put_partition(entry: &PartitionLedger, out: &mut Vec<u8>) {
+fn put_partition(format: u8, entry: &PartitionLedger, out: &mut Vec<u8>) {
     out.put_u64_le(entry.settled.0);
     out.put_u128_le(entry.chain);
     out.put_u64_le(entry.collected.0);
@@ -336,9 +369,12 @@ fn put_partition(entry: &PartitionLedger, out: &mut Vec<u8>) {
             out.put_slice(after);
         }
     }
+    if format == FORMAT_2 {
+        out.put_u64_le(entry.repair_target.0);
+    }
 }
 
-fn take_partition(bytes: &mut Bytes) -> Option<PartitionLedger> {
+fn take_partition(format: u8, bytes: &mut Bytes) -> Option<PartitionLedger> {
     let settled = Epoch(bytes.try_get_u64_le().ok()?);
     let chain = bytes.try_get_u128_le().ok()?;
     let collected = Epoch(bytes.try_get_u64_le().ok()?);
@@ -362,10 +398,15 @@ fn take_partition(bytes: &mut Bytes) -> Option<PartitionLedger> {
         }
         _ => return None,
     };
+    let repair_target = match format {
+        FORMAT_2 => Epoch(bytes.try_get_u64_le().ok()?),
+        _ => Epoch(0),
+    };
     Some(PartitionLedger {
         settled,
         chain,
         collected,
+        repair_target,
         wiped_at_segment,
         state,
     })

@@ -10,6 +10,9 @@
 //! The last run file of a segment is marked as its **commit point**: once it is durable, everything
 //! of the segment is in the engine and in run files, and the segment may go.
 //!
+//! A run file holds no data, so a damaged or missing one does not stop the store. The read fails,
+//! the file is marked, and the flusher drops its epoch's index as it does beyond the limits.
+//!
 //! # Format
 //!
 //! Framed (see [`crate::frame`]): a META frame, ROWS frames of about 64 KiB, a FOOTER frame that
@@ -25,7 +28,8 @@
 
 mod format;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::sync::Arc;
 
 use mds_types::{Epoch, Kind};
@@ -61,7 +65,7 @@ pub struct RunInfo {
 }
 
 /// Bounds on run files, beyond which the oldest closed epochs lose their index: partitions that
-/// have not settled them then have to compare records instead of rows.
+/// have not settled them then need a full repair.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RunLimits {
     pub(crate) bytes_max: u64,
@@ -75,6 +79,8 @@ pub(crate) struct Runs {
     partition_count: u16,
     bucket_count: u16,
     list: Mutex<BTreeMap<(Epoch, u64), RunInfo>>,
+    /// Those in the list that were found damaged or missing.
+    damaged: Mutex<BTreeSet<(Epoch, u64)>>,
 }
 
 fn run_path(epoch: Epoch, segment: u64) -> String {
@@ -103,18 +109,25 @@ impl Runs {
             partition_count,
             bucket_count,
             list: Mutex::default(),
+            damaged: Mutex::default(),
         };
         for name in names {
             let Some((epoch, segment)) = parse_name(&name) else {
                 tracing::warn!(name, "unknown file among the run files is left alone");
                 continue;
             };
-            let reader = runs.reader(epoch, segment)?;
+            let reader = match runs.open_file(epoch, segment) {
+                Ok(reader) => Some(runs.check_identity(reader, epoch, segment)?),
+                Err(error) if runs.note_if_damaged(epoch, segment, &error) => None,
+                Err(error) => return Err(error),
+            };
             let info = RunInfo {
                 epoch,
                 segment,
-                bytes: reader.len(),
-                commits: reader.meta().commits,
+                bytes: reader.as_ref().map_or(0, RunReader::len),
+                // If a damaged file was the commit point of a segment that still exists, the
+                // segment is flushed again.
+                commits: reader.is_some_and(|reader| reader.meta().commits),
                 may_have_tombstones: true,
             };
             runs.list.lock().insert((epoch, segment), info);
@@ -122,19 +135,50 @@ impl Runs {
         Ok(runs)
     }
 
-    fn reader(&self, epoch: Epoch, segment: u64) -> Result<RunReader, StoreError> {
+    fn open_file(&self, epoch: Epoch, segment: u64) -> Result<RunReader, StoreError> {
         let path = run_path(epoch, segment);
         let file = self
             .disk
             .open(&path)
             .map_err(|error| StoreError::io(format!("open {path}"), error))?;
-        let reader = RunReader::open(path.clone(), file, segment)?;
+        RunReader::open(path, file)
+    }
+
+    /// Refuses an intact file that belongs elsewhere.
+    fn check_identity(
+        &self,
+        reader: RunReader,
+        epoch: Epoch,
+        segment: u64,
+    ) -> Result<RunReader, StoreError> {
+        let path = run_path(epoch, segment);
+        if reader.segment() != segment {
+            let what = format!("the file says that it is of segment {}", reader.segment());
+            return Err(StoreError::corrupt(path, 8, what));
+        }
         let expected = self.meta(epoch, reader.meta().commits);
         if *reader.meta() != expected {
             let what = format!("it is {:?}, not {expected:?}", reader.meta());
             return Err(StoreError::corrupt(path, 0, what));
         }
         Ok(reader)
+    }
+
+    /// Marks a file if this error says that it is damaged or missing; whether it does.
+    fn note_if_damaged(&self, epoch: Epoch, segment: u64, error: &StoreError) -> bool {
+        let is_damaged = match error {
+            StoreError::Io { source, .. } => source.kind() == ErrorKind::NotFound,
+            error => matches!(error, StoreError::Corrupt { .. }),
+        };
+        if is_damaged && self.damaged.lock().insert((epoch, segment)) {
+            tracing::error!(%error, "a file of the epoch index is damaged or missing");
+        }
+        is_damaged
+    }
+
+    /// The oldest epoch with a file that is damaged or missing.
+    pub(crate) fn damaged_epoch(&self) -> Option<Epoch> {
+        self.damaged.lock().first().map(|(epoch, _)| *epoch)
     }
 
     fn meta(&self, epoch: Epoch, commits: bool) -> Meta {
@@ -248,11 +292,16 @@ impl Runs {
             }
             let valid = |row: &IndexRow| !ledger.is_void(row.partition, segment);
             let read = self
-                .reader(epoch, segment)
+                .open_file(epoch, segment)
+                .and_then(|reader| self.check_identity(reader, epoch, segment))
                 .and_then(|reader| reader.read(range, valid, &mut rows));
             // Dropped meanwhile: then it is not part of the index any more.
-            if self.list.lock().contains_key(&(epoch, segment)) {
-                read?;
+            let list = self.list.lock();
+            if let Err(error) = read
+                && list.contains_key(&(epoch, segment))
+            {
+                self.note_if_damaged(epoch, segment, &error);
+                return Err(error);
             }
         }
         sort_rows(&mut rows);
@@ -278,9 +327,12 @@ impl Runs {
             let path = run_path(info.epoch, info.segment);
             // Forgotten first: whatever happens, nobody is sent to a file that is gone.
             self.list.lock().remove(&(info.epoch, info.segment));
-            self.disk
-                .remove(&path)
-                .map_err(|error| StoreError::io(format!("remove {path}"), error))?;
+            self.damaged.lock().remove(&(info.epoch, info.segment));
+            if let Err(error) = self.disk.remove(&path)
+                && error.kind() != ErrorKind::NotFound
+            {
+                return Err(StoreError::io(format!("remove {path}"), error));
+            }
         }
         if !picked.is_empty() {
             self.sync_dir()?;

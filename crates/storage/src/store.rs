@@ -35,6 +35,7 @@
 mod chores;
 mod collect;
 mod flush;
+mod index_loss;
 mod judge;
 mod options;
 mod past;
@@ -632,7 +633,9 @@ impl Store {
 
     /// Whether there is work for the flusher: a table waits, or one of its chores.
     pub fn wants_flush(&self) -> bool {
-        self.shared.wants_flush() || self.shared.chores.lock().is_any_due()
+        self.shared.wants_flush()
+            || self.shared.chores.lock().is_any_due()
+            || self.shared.runs.damaged_epoch().is_some()
     }
 
     /// Ends the store: syncs the log and flushes everything, so that the next start has nothing to

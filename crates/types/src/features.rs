@@ -60,6 +60,9 @@ impl FeatureLevel {
     /// Expired keys of different slots of a partition may be deleted in one vote.
     pub const EXPIRY_ACROSS_SLOTS: FeatureLevel = FeatureLevel(7);
 
+    /// Replicas compare their records where the epoch index is lost, and the ledger records it.
+    pub const FULL_REPAIR: FeatureLevel = FeatureLevel(7);
+
     /// What this version knows.
     pub const KNOWN: FeatureLevel = FeatureLevel(7);
 }

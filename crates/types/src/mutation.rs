@@ -116,6 +116,10 @@ pub enum Mutation {
     CacheKeepsOld,
     /// Collection passes over the tombstones that a copied partition brought.
     CopiedTombstoneStays,
+    /// A full repair raises the watermark before the other replicas have all records.
+    FullRepairUnconfirmed,
+    /// A full repair keeps records that the other replicas have deleted and collected.
+    FullRepairKeepsDeleted,
 
     // Votes.
     /// What is older than a vote was promised comes in all the same.
@@ -214,7 +218,7 @@ pub enum Mutation {
 
 impl Mutation {
     /// All planted bugs.
-    pub const ALL: [Mutation; 90] = [
+    pub const ALL: [Mutation; 92] = [
         Mutation::StampInSeconds,
         Mutation::ClockMarkForgotten,
         Mutation::MergeByArrival,
@@ -265,6 +269,8 @@ impl Mutation {
         Mutation::ScrubComparesNothing,
         Mutation::CacheKeepsOld,
         Mutation::CopiedTombstoneStays,
+        Mutation::FullRepairUnconfirmed,
+        Mutation::FullRepairKeepsDeleted,
         Mutation::PromisePassed,
         Mutation::PromiseForgotten,
         Mutation::NothingReserved,
@@ -346,6 +352,9 @@ impl Mutation {
                 | Mutation::TrialBelieved
                 | Mutation::LivingTreeSwept
                 | Mutation::PublishedBeforeStored
+                // `crates/node/src/core/anti_entropy/full_repair/tests.rs` has this one. It needs
+                // a replica that was excluded from a ring change and has also lost its index.
+                | Mutation::FullRepairKeepsDeleted
                 // `crates/resp/src/tests/planted.rs` has these.
                 | Mutation::LooksOnce
                 | Mutation::WatchSeesNoVersion

@@ -9,7 +9,7 @@
 //! 1. What a member has said counts for the very start that said it, as long as that is the one
 //!    that is agreed on: the next start may be of an older version.
 //! 2. A member that has said nothing knows no more than what is in force. Only those that were
-//!    given up are not asked.
+//!    given up, or are being removed as dead, are not asked: their removal may need a new feature.
 //! 3. A member that holds the level offers less than it knows, and that is all: it takes part at
 //!    any level that it knows, and the level never falls.
 
@@ -65,7 +65,14 @@ impl Knowledge {
             return state.level;
         }
         let members = state.members.iter();
-        let asked = members.filter(|(node, _)| !state.past.lost.contains(node));
+        let is_removed_as_dead = |node: &NodeId| {
+            let open = state.transition.as_ref();
+            open.is_some_and(|open| {
+                open.excluded.contains(node) && open.topology.member(*node).is_none()
+            })
+        };
+        let asked = members
+            .filter(|(node, _)| !state.past.lost.contains(node) && !is_removed_as_dead(node));
         let known = asked.map(|(node, member)| match self.heard.get(node) {
             _ if *node == me => self.offered,
             Some((nonce, level)) if *nonce == member.boot_nonce => *level,

@@ -20,7 +20,7 @@ pub struct EpochsBody {
     pub settled_most: Option<u64>,
     /// The lowest watermark of collection: dead records that epochs up to it left are gone.
     pub collected: Option<u64>,
-    /// Rows of epochs up to this one were dropped for want of room, where they were not settled.
+    /// Rows of epochs up to this one were dropped while they were still needed.
     pub unverifiable: u64,
     /// Epochs that are closed and not verified in all partitions held here.
     pub lag_epochs: u64,

@@ -30,7 +30,7 @@ pub struct EpochsReport {
     pub settled_most: Option<Epoch>,
     /// The lowest watermark of collection.
     pub collected: Option<Epoch>,
-    /// Rows of epochs up to this one were dropped for want of room, where they were not settled.
+    /// Rows of epochs up to this one were dropped while they were still needed.
     pub unverifiable: Epoch,
     /// How long the oldest epoch that is closed and not settled everywhere here has been closed,
     /// milliseconds: at least, if that was before this start of the node. Zero: there is none.
@@ -235,6 +235,7 @@ mod tests {
             settled: Epoch(settled),
             chain: 0,
             collected: Epoch(collected),
+            repair_target: Epoch(0),
             wiped_at_segment: 0,
             state,
         }

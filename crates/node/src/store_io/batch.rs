@@ -233,6 +233,8 @@ pub struct StoreDone {
     pub settled: Option<Vec<(PartitionId, Epoch)>>,
     /// Pairs that were settled.
     pub settled_count: u64,
+    /// Partitions whose watermark a full repair has raised.
+    pub fully_repaired: u64,
     /// Dead records that were removed because all replicas were proved to have them.
     pub collected: u64,
     /// Records below the watermark that were lost here and are there again.

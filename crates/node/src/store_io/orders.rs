@@ -28,6 +28,12 @@ pub enum LedgerOrder {
     /// Another replica has settled these, up to this epoch with this chain: follow, if this
     /// replica's own chain is the same; else the partition is wrong here.
     Follow(Vec<Settlement>),
+    /// These partitions are verified by a full repair up to these epochs.
+    BeginFullRepairs(Vec<(PartitionId, Epoch)>),
+    /// Raise watermarks: a full repair has verified these.
+    FinishFullRepairs(Vec<Settlement>),
+    /// These streams end with these lower watermarks and chains.
+    LowerStreams(Vec<Settlement>),
     /// Keep rows of versions that something newer has superseded here, in these epochs.
     Rows(Vec<(Epoch, IndexRow)>),
     /// Remove all that is here of these partitions.
@@ -89,6 +95,12 @@ impl StoreIo {
                 self.settle(&settlements, done)
             }
             LedgerOrder::Follow(others) => self.follow(&others, done),
+            LedgerOrder::BeginFullRepairs(targets) => self.store.begin_full_repairs(&targets),
+            LedgerOrder::FinishFullRepairs(settlements) => {
+                done.fully_repaired += raised(&self.store.finish_full_repairs(&settlements)?);
+                Ok(())
+            }
+            LedgerOrder::LowerStreams(streams) => self.store.lower_streams(&streams),
             LedgerOrder::Rows(rows) => self.store.merge_rows(&rows).map(drop),
             LedgerOrder::Wipe(partitions) => {
                 self.wants_wiping = true;
@@ -164,9 +176,7 @@ impl StoreIo {
         settlements: &[Settlement],
         done: &mut StoreDone,
     ) -> Result<(), StoreError> {
-        let outcomes = self.store.settle(settlements)?;
-        let raised = |outcome: &&SettleOutcome| **outcome == SettleOutcome::Raised;
-        done.settled_count += outcomes.iter().filter(raised).count() as u64;
+        done.settled_count += raised(&self.store.settle(settlements)?);
         Ok(())
     }
 
@@ -195,4 +205,10 @@ impl StoreIo {
         }
         self.settle(&equal, done)
     }
+}
+
+/// How many watermarks were raised.
+fn raised(outcomes: &[SettleOutcome]) -> u64 {
+    let is_raised = |outcome: &&SettleOutcome| **outcome == SettleOutcome::Raised;
+    outcomes.iter().filter(is_raised).count() as u64
 }

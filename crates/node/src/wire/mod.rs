@@ -22,6 +22,7 @@
 //! and never allocates more than [`FRAME_BYTES_MAX`] for one frame.
 
 mod data;
+mod full_repair;
 mod sync;
 mod trace;
 mod vote;
@@ -38,6 +39,7 @@ pub use data::{
     Describe, Description, Get, GetReply, Listeners, News, Ping, Pong, Publish, Purpose, Put,
     PutReply, Scan, ScanReply, Status, Telling,
 };
+pub use full_repair::{RepairReport, RepairReports, Versions, VersionsReply};
 pub use sync::{
     EpochRow, Fetch, FetchReply, Hashes, HashesReply, Range, RangeReply, RootItem, RootReply,
     Roots, RootsReply, Row, Rows, RowsReply, Stream, StreamReply, Undecided, Verdict,
@@ -148,6 +150,9 @@ messages! {
     33 => Yours,
     34 => News,
     35 => DraftKept,
+    40 => RepairReports,
+    41 => Versions,
+    42 => VersionsReply,
 }
 
 /// Bytes of a message's frame.

@@ -471,6 +471,36 @@ fn one_of_each() -> Vec<Message> {
             got: 5,
             of: 6,
         }),
+        Message::RepairReports(RepairReports {
+            topology: 1,
+            reports: vec![RepairReport {
+                partition: 2,
+                is_held: true,
+                settled: 3,
+                chain: bytes("c"),
+                rows_lost: 4,
+                target: 5,
+                is_complete: true,
+            }],
+        }),
+        Message::Versions(Versions {
+            id: 1,
+            partition: 2,
+            after: Some(bytes("a")),
+            up_to: Some(bytes("u")),
+            root: bytes("r"),
+        }),
+        Message::VersionsReply(VersionsReply {
+            id: 1,
+            status: Status::Ok as i32,
+            is_equal: true,
+            rows: vec![EpochRow {
+                epoch: 2,
+                row: None,
+            }],
+            more: true,
+            settled: 3,
+        }),
     ]
 }
 
@@ -521,7 +551,7 @@ fn every_message_keeps_its_bytes() {
 }
 
 /// Kind and body of each message in [`one_of_each`].
-const PAYLOADS: [&str; 35] = [
+const PAYLOADS: [&str; 38] = [
     "0108011002180320022a0172",
     "02080110011802",
     "0308011002180322016b",
@@ -561,4 +591,7 @@ const PAYLOADS: [&str; 35] = [
      4a2e09050000000000000010061a04080710082009280832170901000000000000001102000000000000001803\
      220176",
     "19080110051a017220022803300438054006",
+    "280801120f080210011803220163280430053801",
+    "29080110021a01612201752a0172",
+    "2a080118012202080228013003",
 ];

@@ -32,6 +32,8 @@ fn change(ledger: &mut Ledger, number: u64) {
         settled: Epoch(number + 2),
         chain: u128::from(number) << 100,
         collected: Epoch(number + 1),
+        // Both formats, in turns.
+        repair_target: Epoch(number % 2),
         wiped_at_segment: number,
         state: PartitionState::Held,
     };

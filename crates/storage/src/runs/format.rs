@@ -168,16 +168,13 @@ pub(super) struct RunReader {
     file: Box<dyn DiskFile>,
     len: u64,
     salt: u64,
+    segment: u64,
     meta: Meta,
 }
 
 impl RunReader {
     /// Opens a run file and reads how it introduces itself.
-    pub(super) fn open(
-        path: String,
-        file: Box<dyn DiskFile>,
-        segment: u64,
-    ) -> Result<RunReader, StoreError> {
+    pub(super) fn open(path: String, file: Box<dyn DiskFile>) -> Result<RunReader, StoreError> {
         let len = file
             .len()
             .map_err(|error| StoreError::io(format!("read {path}"), error))?;
@@ -186,22 +183,23 @@ impl RunReader {
             .map_err(|error| StoreError::header(&path, error))?;
         let meta = frame_at(&head, FILE_HEADER_BYTES, header.salt).and_then(decode_meta);
         match meta {
-            Some(meta) if header.id == segment => Ok(RunReader {
+            Some(meta) => Ok(RunReader {
                 path,
                 file,
                 len,
                 salt: header.salt,
+                segment: header.id,
                 meta,
             }),
-            Some(_) => {
-                let what = format!("the file says that it is of segment {}", header.id);
-                Err(StoreError::corrupt(path, 8, what))
-            }
             None => {
                 let what = "its first frame is damaged";
                 Err(StoreError::corrupt(path, FILE_HEADER_BYTES, what))
             }
         }
+    }
+
+    pub(super) fn segment(&self) -> u64 {
+        self.segment
     }
 
     pub(super) fn meta(&self) -> &Meta {

@@ -28,7 +28,9 @@
 //! thousands of reads for a handful of rows. `collected` rises, durably and after the removals,
 //! over epochs of which nothing dead is left. A tombstone above the floor holds it back: the epoch
 //! is walked again when the watermark, and with it the floor, has risen. A crash begins the epoch
-//! anew.
+//! anew. Where the rows are lost, the records are scanned instead ([`unindexed`]).
+
+mod unindexed;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -69,6 +71,8 @@ pub(super) struct Search {
     /// Partitions in which a tombstone was too young to go: how often they had been wiped, and the
     /// floor that it was held against.
     held_back: BTreeMap<PartitionId, (u64, Hlc)>,
+    /// Of partitions whose records are being scanned.
+    scans: BTreeMap<PartitionId, unindexed::Scan>,
 }
 
 /// What a step of the search has found.
@@ -319,7 +323,10 @@ impl SearchStep<'_> {
             return Ok(true);
         }
         let mut up_to = entry.collected;
-        let walked = self.walk_epochs(search, partition, floor, &mut up_to);
+        let walked = match entry.collected < self.ledger.rows_lost(partition) {
+            true => self.scan_records(search, partition, floor, &mut up_to),
+            false => self.walk_epochs(search, partition, floor, &mut up_to),
+        };
         if up_to > entry.collected {
             self.found.reached.push(Reached {
                 partition,

@@ -34,7 +34,7 @@ use crate::ledger::has_passed;
 use crate::log::LOG_DIR;
 use crate::pace::{Pace, Unpaced};
 use crate::row::sort_rows;
-use crate::runs::{IndexRow, RunLimits};
+use crate::runs::IndexRow;
 use crate::shortage::Shortage;
 use crate::table::Table;
 
@@ -100,6 +100,9 @@ impl Flusher {
     /// A [shortage](StoreError::shortage): try again in a while; nothing is lost, and the attempt
     /// looks for room by itself. Else the store is poisoned.
     pub fn work(&self) -> Result<bool, StoreError> {
+        if self.drop_damaged_index()? {
+            return Ok(true);
+        }
         let wants_engine =
             self.shared.wants_flush() || !self.shared.chores.lock().to_empty().is_empty();
         if wants_engine && self.shared.engine.is_behind() {
@@ -277,45 +280,5 @@ impl Flusher {
             }
         }
         hashes
-    }
-
-    fn enforce_run_limits(&self) -> Result<(), StoreError> {
-        let limits = RunLimits {
-            bytes_max: self.shared.options.run_bytes_max,
-            files_max: self.shared.options.run_files_max,
-        };
-        let closed = self.shared.ledger.get().closed;
-        while let Some(epoch) = self.shared.runs.excess(limits, closed) {
-            match self.drop_unverified(epoch) {
-                Ok(()) => {}
-                // The flush itself is done. What is too much goes when there is room to say so.
-                Err(error) if error.shortage().is_some() => return Ok(()),
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    }
-
-    /// Gives up an epoch's index. Partitions that have not settled it are told so first, durably.
-    fn drop_unverified(&self, epoch: Epoch) -> Result<(), StoreError> {
-        let shared = &*self.shared;
-        let settled = shared.ledger.get().settled_everywhere();
-        let is_needed = settled.is_some_and(|settled| settled < epoch);
-        if is_needed {
-            shared.change_ledger(|ledger| {
-                ledger.unverifiable = ledger.unverifiable.max(epoch);
-            })?;
-            shared.add(Counter::EpochsDropped, 1);
-            tracing::warn!(
-                epoch = epoch.0,
-                "there is too much epoch index, and the oldest epoch loses its rows unverified: \
-                 partitions that have not settled it cannot be verified past it. Find out what \
-                 blocks their verification"
-            );
-        }
-        shared.tables.write().index.forget(epoch);
-        let removed = shared.runs.remove(|info| info.epoch == epoch);
-        removed.map_err(|error| shared.poison(error.to_string()))?;
-        Ok(())
     }
 }

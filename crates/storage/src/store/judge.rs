@@ -43,7 +43,7 @@ use super::{Merged, PartitionState, Promises, Purpose, RowMerged, StoreError, Ta
 use crate::cache::Ticket;
 use crate::epoch_index::IndexChange;
 use crate::keys::bucket_of;
-use crate::ledger::{Ledger, has_passed};
+use crate::ledger::{Ledger, NeededRows, has_passed};
 use crate::row::{Rank, row_hash};
 use crate::table::{Entry, KeyHashing};
 
@@ -524,8 +524,8 @@ impl<'a> Arriving<'a, '_> {
     /// Whether rows of the record's epoch are still taken.
     fn leaves_rows(&self) -> bool {
         let epoch = self.record.epoch;
-        let no_new_rows = || self.ledger.partition(self.partition).no_new_rows();
-        epoch >= self.ledger.free_from || !has_passed(no_new_rows(), epoch)
+        let needed = || self.ledger.partition(self.partition).needed_rows(epoch);
+        epoch >= self.ledger.free_from || needed() == NeededRows::All
     }
 
     /// What its row does to the hashes in memory, beyond being in the active table now.

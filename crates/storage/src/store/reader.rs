@@ -234,7 +234,7 @@ impl StoreReader {
     /// The leaves of a partition's Merkle tree for an epoch, exact: from memory, or rebuilt from
     /// the rows, which reads run files. `None` if there is no set to compare: the partition is not
     /// here, its watermark (or the one of the replica that it is streamed from) has passed the
-    /// epoch, or rows were dropped for want of room ([`Ledger::lacks_rows`]).
+    /// epoch, or its rows may be missing ([`Ledger::rows_lost`]).
     ///
     /// # Errors
     /// As [`StoreReader::index_rows`].
@@ -248,7 +248,7 @@ impl StoreReader {
         let summed = self.shared.tables.read().index.sum(epoch, partition);
         let ledger = self.shared.ledger.get();
         let entry = ledger.partition(partition);
-        let is_lost = ledger.lacks_rows(partition) && epoch <= ledger.unverifiable;
+        let is_lost = has_passed(ledger.rows_lost(partition), epoch);
         if !entry.is_indexed() || has_passed(entry.no_new_rows(), epoch) || is_lost {
             return Ok(None);
         }

@@ -378,16 +378,19 @@ impl Scrub {
 /// Of the epochs behind this one, and behind the watermark, the next that has rows.
 fn rows_behind(reader: &StoreReader, partition: PartitionId, epoch: Epoch) -> Stage {
     let ledger = reader.ledger();
-    let behind = ledger.partition(partition).settled.max(epoch);
+    let settled = ledger.partition(partition).settled;
+    let behind = settled.max(ledger.rows_lost(partition)).max(epoch);
     let next = reader.shared.tables.read().index.next_behind(behind);
     next.map_or(Stage::Done, |epoch| Stage::Rows { epoch, next: None })
 }
 
-/// Whether an epoch has been settled meanwhile: then its rows, and its dead records, may be gone.
+/// Whether an epoch has been settled or has lost its index meanwhile: then its rows, and its dead
+/// records, may be gone.
 fn is_settled(reader: &StoreReader, partition: PartitionId, epoch: Epoch) -> bool {
     let ledger = reader.ledger();
     let entry = ledger.partition(partition);
-    entry.state != PartitionState::Held || has_passed(entry.settled, epoch)
+    let without_rows = entry.settled.max(ledger.rows_lost(partition));
+    entry.state != PartitionState::Held || has_passed(without_rows, epoch)
 }
 
 impl RangeOf {

@@ -109,7 +109,7 @@ pub struct StoreStats {
     pub syncs: u64,
     /// Segments flushed to the engine.
     pub flushes: u64,
-    /// Closed epochs whose index was dropped unverified, because there was too much of it.
+    /// Epochs whose index was dropped unverified, because it was too large or damaged.
     pub epochs_dropped: u64,
     /// Keys in the active and the frozen tables.
     pub table_records: u64,

@@ -10,6 +10,7 @@ use mds_types::{Body, Collection, Hlc, NodeId, PartitionId, Version};
 mod epochs;
 mod faults;
 mod hashes;
+mod index_loss;
 mod model;
 mod order;
 mod replaced;

@@ -33,8 +33,8 @@ pub enum SettleOutcome {
     Already,
     /// Refused: the epoch is not closed here.
     NotClosed,
-    /// Refused: rows on the way were dropped for want of room, so that nothing tells whether the
-    /// replicas are equal.
+    /// Refused: rows on the way are missing, so only a full repair up to this epoch tells whether
+    /// the replicas are equal.
     LacksRows,
     /// Refused: the partition is not held here; a stream ends by [`Store::finish_streams`].
     NotHeld,
@@ -70,6 +70,53 @@ impl Store {
     /// # Errors
     /// As [`Store::close_epochs`].
     pub fn settle(&mut self, settlements: &[Settlement]) -> Result<Vec<SettleOutcome>, StoreError> {
+        self.raise_watermarks(settlements, |ledger, settlement| {
+            !ledger.lacks_rows(settlement.partition)
+        })
+    }
+
+    /// Sets the repair targets of partitions, durably: from then on only
+    /// [`Store::finish_full_repairs`] raises their watermarks up to there. An epoch that is not
+    /// closed, or is settled already, changes nothing.
+    ///
+    /// # Errors
+    /// As [`Store::close_epochs`].
+    pub fn begin_full_repairs(
+        &mut self,
+        targets: &[(PartitionId, Epoch)],
+    ) -> Result<(), StoreError> {
+        self.change_ledger(|ledger| {
+            let closed = ledger.closed;
+            for &(partition, target) in targets {
+                if let Some(entry) = ledger.partition_mut(partition)
+                    && entry.is_indexed()
+                    && entry.no_new_rows() < target
+                    && target <= closed
+                {
+                    entry.repair_target = entry.repair_target.max(target);
+                }
+            }
+        })
+    }
+
+    /// [`Store::settle`] for epochs that a full repair has verified: at most the repair targets.
+    ///
+    /// # Errors
+    /// As [`Store::close_epochs`].
+    pub fn finish_full_repairs(
+        &mut self,
+        settlements: &[Settlement],
+    ) -> Result<Vec<SettleOutcome>, StoreError> {
+        self.raise_watermarks(settlements, |ledger, settlement| {
+            settlement.epoch <= ledger.partition(settlement.partition).repair_target
+        })
+    }
+
+    fn raise_watermarks(
+        &mut self,
+        settlements: &[Settlement],
+        is_verifiable: impl Fn(&Ledger, &Settlement) -> bool,
+    ) -> Result<Vec<SettleOutcome>, StoreError> {
         let mut outcomes = Vec::with_capacity(settlements.len());
         self.change_ledger(|ledger| {
             for settlement in settlements {
@@ -83,7 +130,7 @@ impl Store {
                     SettleOutcome::Already
                 } else if !has_passed(ledger.closed, epoch) {
                     SettleOutcome::NotClosed
-                } else if ledger.lacks_rows(partition) {
+                } else if !is_verifiable(ledger, settlement) {
                     SettleOutcome::LacksRows
                 } else {
                     SettleOutcome::Raised
@@ -136,6 +183,25 @@ impl Store {
                         settled: stream.epoch,
                         chain: stream.chain,
                     };
+                }
+            }
+        })
+    }
+
+    /// These streams will end with a lower watermark than they began with, durably: no replica is
+    /// left that can confirm the higher one. Only where a full repair covers the epochs between.
+    ///
+    /// # Errors
+    /// As [`Store::close_epochs`].
+    pub fn lower_streams(&mut self, streams: &[Settlement]) -> Result<(), StoreError> {
+        self.change_ledger(|ledger| {
+            for stream in streams {
+                if let Some(entry) = ledger.partition_mut(stream.partition)
+                    && let PartitionState::Streaming { settled, chain, .. } = &mut entry.state
+                    && stream.epoch < *settled
+                    && *settled <= entry.repair_target
+                {
+                    (*settled, *chain) = (stream.epoch, stream.chain);
                 }
             }
         })

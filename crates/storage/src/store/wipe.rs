@@ -99,6 +99,7 @@ impl Store {
                         settled: Epoch(0),
                         chain: 0,
                         collected: Epoch(0),
+                        repair_target: Epoch(0),
                         wiped_at_segment,
                         state: PartitionState::Absent,
                     };

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mds_raft::state::{Quorums, RequestFate, WaitsFor};
-use mds_types::{Epoch, Hlc, NodeId, RingStage, TopologyVersion};
+use mds_types::{Epoch, FeatureLevel, Hlc, NodeId, RingStage, TopologyVersion};
 
 use super::sim::{MS, SECOND, World, born, gather};
 use crate::control::{AdminError, AdminReply, RingMode, RingRequest};
@@ -166,6 +166,33 @@ fn one_leaves_and_is_forgotten_when_it_is_gone() {
         )
     });
     assert!(world.standing_is(&Standing::Active, &rest));
+}
+
+/// The replacement may need a full repair, which the dead node's version does not know.
+#[test]
+fn a_node_that_is_being_replaced_does_not_hold_the_feature_level_back() {
+    let mut world = grown(521, 3, 1);
+    let later = FeatureLevel(FeatureLevel::KNOWN.0 + 1);
+    for node in [0, 1, 3] {
+        world.nodes[node].knows = later;
+        world.restart(node);
+        world.run_for(10 * SECOND);
+    }
+    let (dead, with) = (world.id(2), world.id(3));
+    world.crash(2, true);
+    world.run_for(15 * SECOND);
+    assert_eq!(world.view(0).level, FeatureLevel::KNOWN);
+    world.stuck.insert(3);
+    world.nodes[0].admin.clear();
+    let replace = RingRequest::Replace {
+        dead,
+        with,
+        forced: false,
+    };
+    world.ask(0, 3, replace);
+    accepted(&mut world, 0);
+    world.run_until(15 * SECOND, |world| world.view(0).level == later);
+    assert!(ring(&world, 0).contains(&dead), "the change is still open");
 }
 
 #[test]

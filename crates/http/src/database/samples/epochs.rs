@@ -64,6 +64,8 @@ pub(super) fn sync_samples(report: &SyncReport) -> Vec<Sample> {
             "Epochs of partitions that this replica has settled.";
         counter "sync_partitions_rebuilt" = stats.rebuilt,
             "Partitions found to be wrong here, and wiped to be copied anew.";
+        counter "sync_full_repairs" = stats.full_repairs,
+            "Partitions verified by a full repair, because a replica had lost its epoch index.";
         counter "copied_partitions" = stats.partitions_streamed,
             "Partitions copied here to the end.";
         counter "copied_bytes" = stats.streamed_bytes,

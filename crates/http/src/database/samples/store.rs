@@ -37,7 +37,7 @@ pub(super) fn store_samples(store: &StoreStats) -> Vec<Sample> {
         counter "store_log_syncs" = store.syncs, "Syncs of the log.";
         counter "store_flushes" = store.flushes, "Segments flushed to the engine.";
         counter "store_epochs_dropped" = store.epochs_dropped,
-            "Epochs whose index was dropped unverified, as there was too much of it.";
+            "Epochs whose index was dropped unverified, because it was too large or damaged.";
         gauge "store_table_records" = store.table_records, "Records not yet in the engine.";
         gauge "store_table_bytes" = store.table_bytes, "Bytes of records not yet in the engine.";
         gauge "store_frozen_tables" = store.frozen_tables, "Tables waiting to be flushed.";

@@ -193,7 +193,7 @@ impl AntiEntropy {
 
     /// Whether this node holds, whole and verified, all that changes hands and is its own in the
     /// next ring.
-    fn is_ready(&self, rings: &RingMap, me: NodeId) -> bool {
+    pub(super) fn is_ready(&self, rings: &RingMap, me: NodeId) -> bool {
         let (Some(ledger), Some(first)) = (&self.ledger, rings.rings().first_epoch) else {
             return false;
         };
@@ -219,5 +219,6 @@ impl AntiEntropy {
         };
         let settled = settled_of(ledger, partition);
         progress.verified_up_to(settled, ledger.closed) >= needed
+            || self.full.verified(partition) >= Some(needed)
     }
 }

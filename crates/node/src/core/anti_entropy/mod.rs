@@ -8,6 +8,8 @@
 //! and their proof are in `mds_protocol::verification`; what is equal is the store's to say, and it
 //! says so once more, on its own thread, before it raises a watermark.
 //!
+//! Where a replica has lost its rows, the records are compared instead ([`full_repair`]).
+//!
 //! **Everybody pulls** what he lacks and nobody pushes, so two replicas never repair one another in
 //! circles.
 //!
@@ -22,6 +24,7 @@
 
 mod desk;
 mod duty;
+mod full_repair;
 mod pacing;
 mod repair;
 mod report;
@@ -44,6 +47,7 @@ use bytes::Bytes;
 pub(super) use desk::Desk;
 use duty::RingDuty;
 pub use duty::RingReport;
+use full_repair::{FullRepairs, PageOp};
 use pacing::Pacing;
 use repair::RepairOp;
 pub use report::{Copying, SyncReport};
@@ -98,6 +102,8 @@ pub struct SyncStats {
     pub settled: u64,
     /// Partitions that were found to be wrong here, and were wiped to be copied anew.
     pub rebuilt: u64,
+    /// Partitions whose watermark a full repair has raised.
+    pub full_repairs: u64,
 }
 
 /// What this node knows of the verification of the partitions that it holds.
@@ -129,6 +135,7 @@ pub(super) struct AntiEntropy {
     pacing: Pacing,
     streams: stream::Streams,
     scrub: scrub::Scrubbing,
+    full: FullRepairs,
     duty: RingDuty,
     /// Since when something keeps the oldest open epoch from being settled, and who.
     blocked: BTreeMap<NodeId, u64>,
@@ -152,6 +159,7 @@ enum SyncOp {
     Repair(Box<RepairOp>),
     Stream(StreamOp),
     Scrub(Box<ScrubOp>),
+    Page(Box<PageOp>),
 }
 
 impl SyncOp {
@@ -162,6 +170,7 @@ impl SyncOp {
             SyncOp::Repair(op) => op.waits_for(node),
             SyncOp::Stream(op) => op.waits_for(node),
             SyncOp::Scrub(op) => op.waits_for(node),
+            SyncOp::Page(op) => op.waits_for(node),
         }
     }
 }
@@ -225,6 +234,7 @@ impl AntiEntropy {
         for node in members {
             self.members.entry(node).or_default();
         }
+        self.regroup_full_repairs(&ledger, version);
     }
 
     /// The store has carried out orders.
@@ -234,6 +244,7 @@ impl AntiEntropy {
             self.on_settle_refused(&refused);
         }
         self.stats.settled += done.settled_count;
+        self.stats.full_repairs += done.fully_repaired;
         if let Some(ledger) = done.ledger.take() {
             self.on_ledger(ledger, desk.rings, desk.view.me);
             self.on_duty_done();
@@ -276,6 +287,7 @@ impl AntiEntropy {
                 Some(SyncOp::Repair(_)) => self.on_repair_merged(desk, id, status),
                 Some(SyncOp::Stream(_)) => self.on_stream_merged(desk, id, status),
                 Some(SyncOp::Scrub(_)) => self.on_scrub_merged(desk, id, status),
+                Some(SyncOp::Page(_)) => self.on_page_record(desk, id, status),
                 Some(SyncOp::Compare(_)) | None => {}
             }
         }
@@ -305,6 +317,7 @@ impl AntiEntropy {
             (Some(SyncOp::Compare(_)), _) => self.on_compare_failed(desk, id),
             (Some(SyncOp::Repair(_)), answer) => self.on_repair_own(desk, id, answer),
             (Some(SyncOp::Scrub(_)), answer) => self.on_scrub_own(desk, id, answer),
+            (Some(SyncOp::Page(_)), answer) => self.on_page_own(desk, id, answer),
             (Some(SyncOp::Stream(_)) | None, _) => {}
         }
     }
@@ -318,6 +331,7 @@ impl AntiEntropy {
                 Some(SyncOp::Repair(_)) => self.on_repair_failed(desk, id),
                 Some(SyncOp::Stream(_)) => self.on_stream_failed(desk, id),
                 Some(SyncOp::Scrub(_)) => self.on_scrub_failed(desk, id),
+                Some(SyncOp::Page(_)) => self.on_page_failed(desk, id),
                 None => {}
             }
         }
@@ -339,6 +353,7 @@ impl AntiEntropy {
                 Some(SyncOp::Repair(_)) => self.on_repair_deadline(desk, id),
                 Some(SyncOp::Stream(_)) => self.on_stream_failed(desk, id),
                 Some(SyncOp::Scrub(_)) => self.on_scrub_deadline(desk, id),
+                Some(SyncOp::Page(_)) => self.on_page_deadline(desk, id),
                 None => {}
             }
         }
@@ -360,6 +375,7 @@ impl AntiEntropy {
         if desk.is_replica {
             self.tick_scrub(desk);
             self.begin_round(desk);
+            self.tick_full_repairs(desk);
         }
     }
 
@@ -389,6 +405,7 @@ impl AntiEntropy {
             && self.differing.is_empty()
             && self.resting.is_empty()
             && self.streams.is_at_rest()
+            && self.full.is_at_rest()
             && self.figures.is_all_here()
             && !self.owes_word(rings, epoch)
             && self.is_scrub_resting(now_ns)
@@ -403,6 +420,7 @@ impl AntiEntropy {
         if desk.is_replica {
             self.begin_repairs(desk);
             self.tick_streams(desk);
+            self.begin_pages(desk);
             return;
         }
         // It may be about to hold something: it makes place for that before writes come.

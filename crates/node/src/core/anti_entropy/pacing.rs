@@ -43,6 +43,11 @@ impl Pacing {
         may_go_on
     }
 
+    /// When the present rest ends, if there is one.
+    pub(super) fn rests_until_ns(&self, now: Now) -> Option<u64> {
+        (now.mono_ns < self.until_ns).then_some(self.until_ns)
+    }
+
     /// So many bytes have come.
     pub(super) fn note_bytes(&mut self, now: Now, bytes: usize) {
         self.rest(now, bytes as u64 * 1_000_000_000 / BYTES_PER_S);

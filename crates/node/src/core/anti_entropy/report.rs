@@ -69,6 +69,7 @@ impl SyncStats {
         self.bytes += crate::wire::encoded_len(message) as u64;
         match message {
             Message::RowsReply(reply) => self.rows_sent += reply.rows.len() as u64,
+            Message::VersionsReply(reply) => self.rows_sent += reply.rows.len() as u64,
             Message::FetchReply(reply) => self.records_sent += reply.records.len() as u64,
             Message::StreamReply(reply) => self.streamed_sent += reply.records.len() as u64,
             _ => {}

@@ -84,8 +84,8 @@ impl AntiEntropy {
         for (&partition, progress) in &self.progress {
             let entry = ledger.partition(partition);
             // What is being copied is compared when it is whole: the copy brings most of what it
-            // lacks.
-            if entry.state != PartitionState::Held {
+            // lacks. A partition without rows has no roots.
+            if entry.state != PartitionState::Held || ledger.lacks_rows(partition) {
                 continue;
             }
             let pending = progress.pending(entry.settled, ledger.closed);

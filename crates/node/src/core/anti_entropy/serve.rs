@@ -12,10 +12,14 @@ use super::{AntiEntropy, Desk};
 use crate::core::LinkId;
 use crate::core::exchange::encode;
 use crate::store_io::ReplyTo;
-use crate::sync_io::{Compared, RangeAnswer, RangeAsk, RangeQuery, RootOf, SyncAnswer, SyncQuery};
+use crate::sync_io::{
+    Compared, RangeAnswer, RangeAsk, RangeQuery, RootOf, SyncAnswer, SyncQuery, VersionsPage,
+    VersionsQuery,
+};
 use crate::wire::{
     EpochRow, FetchReply, HashesReply, Message, Range, RangeReply, RootReply, Roots, RootsReply,
-    Row, RowsReply, Status, StreamReply, Undecided, Verdict, hash_bytes, hash_of,
+    Row, RowsReply, Status, StreamReply, Undecided, Verdict, Versions, VersionsReply, hash_bytes,
+    hash_of,
 };
 
 impl AntiEntropy {
@@ -69,6 +73,16 @@ impl AntiEntropy {
                 return true;
             }
             Message::Range(range) => (range.id, range_query(range)),
+            Message::RepairReports(theirs) => {
+                self.stats.note_received(message);
+                let from = desk.peer(link).filter(|_| desk.is_replica);
+                if let Some(own) = from.and_then(|from| self.on_repair_reports(desk, from, theirs))
+                {
+                    self.reply(desk, link, &Message::RepairReports(own));
+                }
+                return true;
+            }
+            Message::Versions(versions) => (versions.id, versions_query(versions)),
             Message::Stream(stream) => {
                 let query = SyncQuery::Stream {
                     partition: partition(stream.partition),
@@ -146,7 +160,10 @@ impl AntiEntropy {
             Message::FetchReply(reply) => {
                 self.on_fetch_reply(desk, reply.id, reply);
                 self.on_scrub_fetched(desk, reply.id, reply);
+                self.on_page_fetched(desk, reply);
             }
+            Message::RepairReports(theirs) => drop(self.on_repair_reports(desk, from, theirs)),
+            Message::VersionsReply(reply) => self.on_versions_reply(desk, reply),
             Message::RangeReply(reply) => self.on_range_reply(desk, reply.id, from, reply),
             Message::StreamReply(reply) => self.on_stream_reply(desk, reply.id, from, reply),
             _ => return false,
@@ -205,6 +222,15 @@ fn range_query(range: &Range) -> Option<SyncQuery> {
     })))
 }
 
+fn versions_query(versions: &Versions) -> Option<SyncQuery> {
+    Some(SyncQuery::Versions(Box::new(VersionsQuery {
+        partition: partition(versions.partition),
+        after: versions.after.clone(),
+        up_to: versions.up_to.clone(),
+        root: Some(hash_of(&versions.root)?),
+    })))
+}
+
 fn other_topology(roots: &Roots) -> Message {
     let answer = RootReply {
         verdict: Verdict::OtherTopology as i32,
@@ -227,6 +253,7 @@ fn refusal_of(question: &Message) -> SyncAnswer {
             more: false,
         },
         Message::Stream(_) => SyncAnswer::Stream(None),
+        Message::Versions(_) => SyncAnswer::Versions(None),
         Message::Range(_) => SyncAnswer::Range(RangeAnswer::OtherPast),
         _ => SyncAnswer::Records {
             records: Vec::new(),
@@ -256,6 +283,8 @@ pub(super) fn failed_answer(query: &SyncQuery) -> SyncAnswer {
             SyncAnswer::Scrub(Box::new(((**scrub).clone(), ScrubStep::default())))
         }
         SyncQuery::Range(_) => SyncAnswer::Range(RangeAnswer::OtherPast),
+        SyncQuery::Versions(_) => SyncAnswer::Versions(None),
+        SyncQuery::Missing(rows) => SyncAnswer::Missing(rows.clone()),
     }
 }
 
@@ -317,7 +346,11 @@ fn to_wire(id: u64, status: Status, answer: SyncAnswer) -> Option<Message> {
             })
         }
         SyncAnswer::Range(answer) => Message::RangeReply(range_reply(id, status, answer)),
-        SyncAnswer::Roots(_) | SyncAnswer::Tree(_) | SyncAnswer::Scrub(_) => return None,
+        SyncAnswer::Versions(page) => Message::VersionsReply(versions_reply(id, status, page)),
+        SyncAnswer::Roots(_)
+        | SyncAnswer::Tree(_)
+        | SyncAnswer::Scrub(_)
+        | SyncAnswer::Missing(_) => return None,
     })
 }
 
@@ -336,6 +369,23 @@ fn row_to_wire(row: IndexRow) -> Row {
         kind: row.kind as u32,
         bucket: u32::from(row.bucket),
         key: row.key,
+    }
+}
+
+fn versions_reply(id: u64, status: Status, page: Option<VersionsPage>) -> VersionsReply {
+    let status = match page {
+        None if status == Status::Ok => Status::NotReplica,
+        _ => status,
+    };
+    let page = page.unwrap_or_default();
+    let versions = page.versions.into_iter();
+    VersionsReply {
+        id,
+        status: status as i32,
+        is_equal: page.is_equal,
+        rows: versions.map(|it| epoch_row((it.epoch, it.row))).collect(),
+        more: page.more,
+        settled: page.settled.0,
     }
 }
 

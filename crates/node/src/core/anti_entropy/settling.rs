@@ -106,7 +106,9 @@ impl AntiEntropy {
         let mut blockers = BTreeSet::new();
         for (&partition, progress) in &self.progress {
             let settled = settled_of(ledger, partition);
-            if settled < ledger.closed {
+            if let Some(members) = self.full.blocked_by(desk, partition) {
+                blockers.extend(members);
+            } else if settled < ledger.closed {
                 blockers.extend(progress.blocked_by(settled));
             }
         }
@@ -118,7 +120,7 @@ impl AntiEntropy {
 }
 
 /// Whether a partition's watermark may move: it is held, and does not change hands.
-fn may_settle(rings: &RingMap, ledger: &Ledger, partition: PartitionId) -> bool {
+pub(super) fn may_settle(rings: &RingMap, ledger: &Ledger, partition: PartitionId) -> bool {
     ledger.partition(partition).state == PartitionState::Held
         && (rings.stage() == RingStage::Stable || !is_moving(rings, partition))
 }

@@ -38,7 +38,7 @@ impl Trio {
     }
 
     /// A node is told that all others had the same of epoch 1 as it has.
-    fn believe_equal(&mut self, number: u64) {
+    pub(super) fn believe_equal(&mut self, number: u64) {
         let reader = self.node(number).io.store().reader();
         let asked = (0..8).map(|p| (PartitionId(p), Epoch(1))).collect();
         let query = SyncQuery::Roots(asked);
@@ -51,12 +51,12 @@ impl Trio {
     }
 
     /// A node's store carries this out, to the end.
-    fn order(&mut self, number: u64, order: LedgerOrder) {
+    pub(super) fn order(&mut self, number: u64, order: LedgerOrder) {
         self.node(number).core.store.batch.orders.push(order);
         self.pass_ms(100);
     }
 
-    fn sync_stats(&mut self, number: u64) -> SyncStats {
+    pub(super) fn sync_stats(&mut self, number: u64) -> SyncStats {
         self.node(number).core.sync.stats
     }
 }
