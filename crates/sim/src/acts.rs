@@ -31,6 +31,19 @@ impl World {
                 self.env
                     .line(|| "the next leader that sends what it has not synced dies".to_owned());
             }
+            Action::LeaderRestart {
+                after_ns,
+                down_ns,
+                frozen_ns,
+            } => {
+                if let Some((node, follower)) = self.leader_and_follower() {
+                    let name = "leader restarted while a follower is frozen";
+                    self.env.counts.count(name);
+                    self.pause(follower, frozen_ns);
+                    let kill = Action::Kill { node, down_ns };
+                    self.env.after(after_ns, Event::Act(kill));
+                }
+            }
             Action::PowerLossInDisk {
                 node,
                 operations,
@@ -185,6 +198,19 @@ impl World {
             }
             _ => {}
         }
+    }
+
+    /// The machines of the newest Raft leader and of another voter that runs.
+    fn leader_and_follower(&self) -> Option<(usize, usize)> {
+        let running = || {
+            let machines = self.machines.iter().filter(|it| it.held_back.is_none());
+            machines.filter_map(|it| Some((it.node, it.process.as_ref()?.view())))
+        };
+        let leaders = running().filter(|(_, view)| view.raft.leader == Some(view.me));
+        let (leader, led) = leaders.max_by_key(|(_, view)| view.raft.term)?;
+        let (follower, _) =
+            running().find(|(_, view)| view.me != led.me && led.raft.voters.contains(&view.me))?;
+        Some((leader, follower))
     }
 
     /// Whether every other node runs and knows of the node's present start.

@@ -142,6 +142,19 @@ const RESP_STATES: [&str; 12] = [
     "hint delivered",
 ];
 
+/// Faults that every such batch has in which a [`LongFault`](crate::faults::LongFault) is drawn.
+const LONG_FAULTS: [&str; 2] = [
+    "link stays down",
+    "leader restarted while a follower is frozen",
+];
+
+/// States that such faults lead to.
+const LONG_STATES: [&str; 3] = [
+    "all nodes served while a link was down",
+    "index dropped unverified",
+    "partition verified by a full repair",
+];
+
 /// Batches of fewer seeds are not asked for all of it.
 pub const SEEDS_MIN: u64 = 200;
 
@@ -176,13 +189,16 @@ impl Coverage {
             Some(is_auto) => (is_auto, !is_auto),
         };
         let is_long = !settings.is_resp;
-        let wanted: [(&[&'static str], &Counts, bool); 6] = [
+        let draws_long_faults = settings.draws_long_fault();
+        let wanted: [(&[&'static str], &Counts, bool); 8] = [
             (&FAULTS, &self.faults, is_long),
             (&STATES, &self.reached, is_long),
             (&RESP_STATES, &self.reached, settings.is_resp),
             (&RING_STATES, &self.reached, is_long && !is_steady),
             (&AUTO_STATES, &self.reached, is_long && may_be_auto),
             (&OPERATOR_STATES, &self.reached, is_long && may_be_operator),
+            (&LONG_FAULTS, &self.faults, draws_long_faults),
+            (&LONG_STATES, &self.reached, draws_long_faults),
         ];
         let wanted = wanted
             .into_iter()

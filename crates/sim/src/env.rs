@@ -78,6 +78,10 @@ pub(crate) struct Env {
     pub(crate) compared: BTreeMap<(ConnId, u64), (NodeId, TopologyVersion, Vec<RootOf>)>,
     /// Nodes scrub what they hold. In runs without that, nothing else can rely on it.
     pub(crate) scrubs: bool,
+    /// Run files that a node keeps, if that is few. It then has little room for hints too.
+    pub(crate) run_files_max: Option<usize>,
+    /// When each machine last acknowledged a client's write, nanoseconds.
+    pub(crate) acknowledged_at_ns: BTreeMap<usize, u64>,
     /// Nodes know votes, and clients count.
     pub(crate) votes: bool,
     /// All nodes had heard of votes when the clients began.
@@ -153,6 +157,8 @@ impl Env {
             settled: Vec::new(),
             compared: BTreeMap::new(),
             scrubs: true,
+            run_files_max: None,
+            acknowledged_at_ns: BTreeMap::new(),
             votes: false,
             votes_from_start: false,
             replicas_max: 0,

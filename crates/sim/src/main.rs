@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use clap::{Args as ClapArgs, Parser, Subcommand};
 use mds_sim::batch::{Stopwatch, cores as machine_cores, for_each_seed};
 use mds_sim::coverage::SEEDS_MIN;
-use mds_sim::faults::{Counts, SECOND_NS};
+use mds_sim::faults::{Counts, LongFault, SECOND_NS};
 use mds_sim::rings::RingConfig;
 use mds_sim::{Coverage, Detail, Report, Settings, cores, run, shrink};
 use tracing_subscriber::EnvFilter;
@@ -147,6 +147,10 @@ struct ClusterArgs {
     /// Nodes assess the health of the cluster, and that is checked against the truth.
     #[arg(long, conflicts_with_all = ["no_votes", "resp"])]
     health: bool,
+    /// A node is always away until the epoch index overflows; implies --votes. Default: in a share
+    /// of the seeds.
+    #[arg(long, conflicts_with_all = ["no_votes", "resp"])]
+    absence: bool,
 }
 
 fn main() -> ExitCode {
@@ -247,7 +251,8 @@ fn settings(cluster: &ClusterArgs) -> Settings {
         nodes: cluster.nodes.map(|nodes| nodes as usize),
         rings: cluster.steady.then(RingConfig::none),
         is_auto,
-        votes: votes.or(usual.votes),
+        votes: votes.or(cluster.absence.then_some(true)).or(usual.votes),
+        long_fault: cluster.absence.then_some(LongFault::ABSENCE),
         ..usual
     }
 }
@@ -339,6 +344,7 @@ fn run_speed(seeds: u64) -> ExitCode {
         let settings = Settings {
             nodes: Some(5),
             faults_ns: 60 * SECOND_NS,
+            long_fault: Some(LongFault::None),
             rings: Some(RingConfig::none()),
             ..drawn
         };

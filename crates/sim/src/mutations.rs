@@ -4,7 +4,7 @@
 
 use mds_types::mutation::{Mutation, switch};
 
-use crate::faults::{Action, SECOND_NS, Schedule, Traffic};
+use crate::faults::{Action, LongFault, SECOND_NS, Schedule, Traffic};
 use crate::run::{Settings, run};
 
 /// What became of one planted bug.
@@ -61,6 +61,11 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         | Mutation::PipelinedReadsRace
         | Mutation::FrontOnMachineClock => Settings::resp(),
         Mutation::SilentNodeIsWell => Settings::checking_health(),
+        Mutation::FullRepairUnconfirmed => Settings {
+            votes: Some(true),
+            long_fault: Some(LongFault::ABSENCE),
+            ..Settings::default()
+        },
         // Where last write wins, a single node with a wrong clock does harm.
         Mutation::WrongClockBelieved => Settings {
             votes: Some(false),

@@ -6,6 +6,7 @@
 //! 3. **Healing**: all faults end. Within bounds of simulated time clients must get on, hints must
 //!    drain, and the replicas must become equal. Then the oracle looks at everything.
 
+mod availability;
 mod healing;
 mod health;
 
@@ -20,7 +21,7 @@ use mds_types::{FeatureLevel, NodeId};
 use crate::client::Workload;
 use crate::event::Event;
 use crate::faults::{
-    Action, Counts, FaultConfig, MILLISECOND_NS, SECOND_NS, Schedule, draw_schedule,
+    Action, Counts, FaultConfig, LongFault, MILLISECOND_NS, SECOND_NS, Schedule, draw_schedule,
 };
 use crate::node::Process;
 use crate::oracle::Violation;
@@ -63,6 +64,9 @@ pub struct Settings {
     /// Large faults, written by hand, counted from the moment when the clients begin. None: drawn
     /// from the seed.
     pub schedule: Option<Schedule>,
+    /// A fault that shapes the whole run. None: drawn from the seed, unless there is a schedule,
+    /// the clients speak RESP, or health is checked.
+    pub long_fault: Option<LongFault>,
     /// Rates of small faults. None: drawn from the seed.
     pub faults: Option<FaultConfig>,
     /// How the ring changes. None: drawn from the seed.
@@ -86,6 +90,11 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// Whether the seed chooses the long fault.
+    pub(crate) fn draws_long_fault(&self) -> bool {
+        self.long_fault.is_none() && self.schedule.is_none() && !self.is_resp && !self.checks_health
+    }
+
     /// Redis clients work, on three to five nodes. Such a run is shorter, with denser races.
     pub fn resp() -> Settings {
         Settings {
@@ -128,6 +137,7 @@ impl Default for Settings {
             workload: None,
             faults_ns: 12 * SECOND_NS,
             schedule: None,
+            long_fault: None,
             faults: None,
             rings: None,
             is_auto: None,
@@ -224,7 +234,6 @@ fn live(seed: u64, settings: &Settings) -> Report {
     let faults = settings.faults.clone().unwrap_or(drawn_faults);
     let drawn_rings = RingConfig::draw(&mut random.part("rings", 0));
     let drawn_rings = drawn_rings.in_drawn_mode(&mut random.part("ring mode", 0), settings.is_auto);
-    let rings = settings.rings.clone().unwrap_or(drawn_rings);
     // Five: more than replicas, so that no node holds everything.
     let drawn = match random.part("nodes", 0).below(4) {
         _ if settings.is_resp => redis::draw_nodes(&random),
@@ -235,9 +244,16 @@ fn live(seed: u64, settings: &Settings) -> Report {
         0 => Workload::OneWriterPerKey,
         _ => Workload::Anybody,
     };
+    let is_old = random.part("votes", 0).below(FIRST_LEVEL_ONE_IN) == 0;
+    let (nodes, votes) = (
+        settings.nodes.unwrap_or(drawn),
+        settings.votes.unwrap_or(!is_old),
+    );
+    let settings = &with_long_fault(settings, &random, nodes, votes);
+    let rings = settings.rings.clone().unwrap_or(drawn_rings);
     let mut world = World::new(
         &random,
-        settings.nodes.unwrap_or(drawn),
+        nodes,
         &rings,
         settings.clients,
         settings.workload.unwrap_or(workload),
@@ -249,8 +265,8 @@ fn live(seed: u64, settings: &Settings) -> Report {
         world.env.tape = Some(Box::new(tape));
     }
     world.env.scrubs = random.part("scrubs", 0).below(UNSCRUBBED_ONE_IN) != 0;
-    let is_old = random.part("votes", 0).below(FIRST_LEVEL_ONE_IN) == 0;
-    if settings.votes.unwrap_or(!is_old) {
+    prepare_for_long_fault(&mut world, settings.long_fault);
+    if votes {
         world.env.votes = true;
         world.env.watch.expect_votes();
     }
@@ -276,6 +292,33 @@ fn live(seed: u64, settings: &Settings) -> Report {
         health::check_healed(&mut world);
     }
     report(seed, world)
+}
+
+/// The settings with their long fault drawn, and with what that needs.
+fn with_long_fault(settings: &Settings, random: &Random, nodes: usize, votes: bool) -> Settings {
+    let mut settings = settings.clone();
+    if settings.draws_long_fault() {
+        let random = &mut random.part("long fault", 0);
+        settings.long_fault = Some(LongFault::draw(random, nodes, settings.faults_ns, votes));
+    }
+    if let Some(LongFault::LinkDown { .. }) = settings.long_fault {
+        settings.schedule.get_or_insert_default();
+        settings.rings.get_or_insert_with(RingConfig::none);
+        // With one writer per key, keys are written less and less.
+        settings.workload.get_or_insert(Workload::Anybody);
+    }
+    settings
+}
+
+fn prepare_for_long_fault(world: &mut World, fault: Option<LongFault>) {
+    if let Some(interval_ms) = fault.and_then(LongFault::epoch_interval_ms) {
+        for node in 0..world.machines.len() {
+            world.machines[node].raise_epoch_every(interval_ms);
+        }
+    }
+    if let Some(LongFault::Absence { run_files_max, .. }) = fault {
+        world.env.run_files_max = Some(run_files_max);
+    }
 }
 
 /// Starts the nodes and forms the cluster.
@@ -382,7 +425,13 @@ pub(crate) fn plan_faults(world: &mut World, drawn: Schedule, settings: &Setting
     world
         .env
         .line(|| "the clients begin, and so do the faults".to_owned());
-    let schedule = settings.schedule.clone().unwrap_or(drawn);
+    let mut schedule = settings.schedule.clone().unwrap_or(drawn);
+    schedule.extend(
+        settings
+            .long_fault
+            .into_iter()
+            .flat_map(LongFault::schedule),
+    );
     world.scheduled = schedule.len();
     for (number, (after_ns, action)) in schedule.into_iter().enumerate() {
         let is_kept = settings.keep.as_ref();
@@ -415,6 +464,8 @@ fn suffer(world: &mut World, random: &Random, settings: &Settings, rings: &RingC
     let until_ns = world.env.now_ns + settings.faults_ns;
     if settings.checks_health {
         health::check_until(world, until_ns);
+    } else if let Some(LongFault::LinkDown { .. }) = settings.long_fault {
+        availability::run_and_check(world, settings.faults_ns);
     } else {
         world.run(until_ns, |_| false);
     }

@@ -442,6 +442,9 @@ impl Clients {
             let (number, node) = (attempt.operation, attempt.node + 1);
             format!("client {index} <- node {node}: #{number} {what} {key}: {how}")
         });
+        if matches!(ending, Ending::Written { .. }) {
+            env.acknowledged_at_ns.insert(attempt.node, env.now_ns);
+        }
         if ending == Ending::Unknown {
             env.reached.count("write ended unknown");
             self.retire(attempt.operation, env);

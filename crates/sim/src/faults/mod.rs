@@ -8,6 +8,7 @@
 mod clocks;
 mod combined;
 mod draw;
+mod long;
 
 use std::collections::BTreeMap;
 
@@ -15,6 +16,7 @@ use crate::random::Random;
 use crate::rings::RingAct;
 
 pub use draw::draw_schedule;
+pub use long::LongFault;
 
 /// A second of simulated time, nanoseconds.
 pub const SECOND_NS: u64 = 1_000_000_000;
@@ -139,6 +141,16 @@ pub enum Action {
     LeaderLoss {
         /// It is started again after this long, nanoseconds.
         down_ns: u64,
+    },
+    /// A voter stands still, and meanwhile the Raft leader is killed and started again: the voter
+    /// then answers what the leader's earlier start has asked.
+    LeaderRestart {
+        /// The leader is killed after this long, nanoseconds.
+        after_ns: u64,
+        /// It is started again after this long, nanoseconds.
+        down_ns: u64,
+        /// The voter stands still for so long, nanoseconds.
+        frozen_ns: u64,
     },
     /// Power is lost in the middle of a coming operation of the disk, in whatever wants it.
     PowerLossInDisk {

@@ -18,7 +18,7 @@ use mds_node::sync_io::RootOf;
 use mds_storage::engine::MemoryEngine;
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::store::{
-    Flusher, FsyncPolicy, Ledger, PartitionState, Store, StoreOptions, StoreReader,
+    Flusher, FsyncPolicy, Ledger, PartitionState, RUN_FILES_MAX, Store, StoreOptions, StoreReader,
 };
 use mds_storage::{Disk, FaultyDisk};
 use mds_types::slot::partition_of;
@@ -49,6 +49,10 @@ const SEARCH_ROWS_MAX: usize = 4;
 /// A few records only: most lookups find out what happens where the cache ends, and where it goes
 /// on.
 const CACHE_BYTES_MAX: usize = 2_048;
+
+/// Room for the hints for one node in runs with a small epoch index: most of what it misses has to
+/// come by repair.
+const FEW_HINTS_BYTES_MAX: u64 = 2_048;
 
 /// Records read at a time when all are looked at.
 const CHUNK_RECORDS: usize = 1_024;
@@ -100,14 +104,19 @@ impl StoreLane {
             wipe_keys_max: WIPE_KEYS_MAX,
             search_rows_max: SEARCH_ROWS_MAX,
             cache_bytes_max: CACHE_BYTES_MAX,
+            run_files_max: env.run_files_max.unwrap_or(RUN_FILES_MAX),
             secret: (incarnation.0 >> 64) as u64,
             row_seed: row_seed(cluster),
             ..StoreOptions::default()
         };
         let engine = Arc::new(EngineOnDisk::new(engine.clone(), machine_disk.clone()));
         let store = Store::open(disk.clone(), engine, options).map_err(|e| e.to_string())?;
-        let hints = HintStore::open(disk.clone(), HintLimits::default())
-            .map_err(|error| error.to_string())?;
+        let mut hint_limits = HintLimits::default();
+        if env.run_files_max.is_some() {
+            hint_limits.bytes_per_target_max = FEW_HINTS_BYTES_MAX;
+        }
+        let hints =
+            HintStore::open(disk.clone(), hint_limits).map_err(|error| error.to_string())?;
         let mut io = StoreIo::new(disk, store, hints);
         let (reader, flusher) = (io.store().reader(), io.store().flusher());
         // Merges that find the flusher behind let it go first.
@@ -373,6 +382,12 @@ impl Process {
         }
         env.reached
             .add("partition found wrong", done.wrong.len() as u64);
+        if done.fully_repaired > 0 {
+            env.reached
+                .add("partition verified by a full repair", done.fully_repaired);
+            let (node, count) = (self.node + 1, done.fully_repaired);
+            env.line(|| format!("node {node} ends the full repair of {count} partitions"));
+        }
         for partition in &done.wrong {
             let (node, entry) = (self.node + 1, lane.seen.partition(*partition).clone());
             env.line(|| format!("node {node} finds its partition {partition} wrong: {entry:?}"));
@@ -386,6 +401,10 @@ impl Process {
             && let Some(broken) = env.watch.promised(node, id, ledger)
         {
             env.violated(broken.0, broken.1);
+        }
+        let is_lacking = |(partition, _)| ledger.lacks_rows(partition);
+        if ledger.unverifiable > before.unverifiable && ledger.partitions().any(is_lacking) {
+            env.reached.count("index dropped unverified");
         }
         if ledger.closed > before.closed {
             env.reached.count("epoch closed");

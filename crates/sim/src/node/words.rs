@@ -81,6 +81,9 @@ fn sync_words(message: &Message) -> String {
             reply.records.len(),
             reply.settled
         ),
+        Message::RepairReports(said) => format!("full repair of {} partitions", said.reports.len()),
+        Message::Versions(asked) => format!("versions of partition {}", asked.partition),
+        Message::VersionsReply(reply) => format!("{} versions", reply.rows.len()),
         _ => "something".to_owned(),
     }
 }

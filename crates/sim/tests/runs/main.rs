@@ -6,6 +6,7 @@
 mod determinism;
 mod experiments;
 mod health;
+mod long_faults;
 mod plays;
 mod redis;
 mod regressions;

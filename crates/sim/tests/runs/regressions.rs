@@ -1,8 +1,18 @@
 //! Seeds that once found a bug. A seed means another run once the code around it changes, so each
 //! bug also has a test of its own beside the code; here the way is kept on which it was found.
 
+use mds_sim::faults::LongFault;
 use mds_sim::rings::RingConfig;
-use mds_sim::{Settings, run};
+use mds_sim::{Report, Settings};
+
+/// A seed's run without a drawn long fault, which would replace or disturb its schedule.
+fn run(seed: u64, settings: &Settings) -> Report {
+    let settings = Settings {
+        long_fault: settings.long_fault.or(Some(LongFault::None)),
+        ..settings.clone()
+    };
+    mds_sim::run(seed, &settings)
+}
 
 /// As all runs were before the leader looked after the ring in some of them.
 fn by_operator() -> Settings {
