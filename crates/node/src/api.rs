@@ -17,8 +17,8 @@ use mds_types::{Census, Collection, DecodeError, Epoch, NodeId, PartitionId, Rec
 
 use crate::wire::{Publish, TracedRequest};
 
-/// What the machine's clocks show. The wall clock may be wrong by any amount, so only the core takes
-/// this type. It compares the clock with those of the other members, and gives all else a [`Now`].
+/// What the machine's clocks show. The wall clock may be wrong by any amount, so only the core
+/// takes this type. It compares the clock with the other members', and gives all else a [`Now`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct MachineTime {
     /// Monotonic nanoseconds since some start.

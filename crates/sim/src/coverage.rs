@@ -127,7 +127,7 @@ const OPERATOR_STATES: [&str; 1] = ["node replaced"];
 
 /// What every such batch with Redis clients reaches. Its runs are short, so it is not asked for
 /// the lists above.
-const RESP_STATES: [&str; 12] = [
+const RESP_STATES: [&str; 15] = [
     "Cluster port serializable",
     "single port serializable",
     "transaction committed",
@@ -136,6 +136,9 @@ const RESP_STATES: [&str; 12] = [
     "script run",
     "blocking pop served",
     "stream entry delivered",
+    "expired key collected",
+    "orphaned page collected",
+    "all pages collected",
     "request refused",
     "request without a result",
     "more nodes than replicas",

@@ -284,7 +284,7 @@ fn live(seed: u64, settings: &Settings) -> Report {
     }
     if world.env.violations.is_empty() {
         match settings.is_resp {
-            true => redis::heal(&mut world),
+            true => redis::heal(&mut world, &random),
             false => heal(&mut world),
         }
     }

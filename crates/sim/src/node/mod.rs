@@ -492,6 +492,8 @@ impl Process {
             ("request refused by a replica", core.replica_refusals),
             ("record superseded", store.superseded),
             ("segment flushed", store.flushes),
+            ("expired key collected", core.gc_expired_keys),
+            ("orphaned page collected", core.gc_pages),
             ("scrub ended", core.scrub.passes),
             ("settled page compared", core.scrub.pages),
             ("scrub left to the next", core.scrub.skipped),

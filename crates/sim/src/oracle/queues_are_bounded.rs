@@ -7,7 +7,8 @@
 
 use mds_commands::Sizes;
 use mds_node::core::{
-    CoreConfig, CoreStats, HINT_BACKLOG_BYTES_MAX, LINK_BACKLOG_BYTES_MAX, STORE_BACKLOG_MAX,
+    CoreConfig, CoreStats, GcConfig, HINT_BACKLOG_BYTES_MAX, LINK_BACKLOG_BYTES_MAX,
+    STORE_BACKLOG_MAX,
 };
 use mds_types::limits::KEY_BYTES_MAX;
 
@@ -42,6 +43,19 @@ pub(crate) fn limits(scrubs: bool, me: mds_types::NodeId) -> CoreConfig {
         pending_bytes_max: PENDING_BYTES_MAX,
         scrub_interval_ms: if scrubs { SCRUB_INTERVAL_MS } else { 0 },
         collections: SIZES,
+        // Garbage collection races with clients. On some nodes its index overflows.
+        gc: GcConfig {
+            delay_ms: 50,
+            retry_ms: 500,
+            scan_interval_ms: 10_000,
+            votes_max: 4,
+            index_bytes_max: if me.0.is_multiple_of(2) {
+                1_000
+            } else {
+                1 << 20
+            },
+            ..GcConfig::default()
+        },
         // Simulated keys are in no database. Votes are to hold commands of both kinds.
         confirms_all_drafts: !me.0.is_multiple_of(3),
         ..CoreConfig::default()

@@ -2,7 +2,7 @@
 //!
 //! All clients work on the newest group until it has enough requests, and pause before the next
 //! one. So requests race although a run has few of them. A client sends one pipeline at a time,
-//! to any node, and never repeats a request.
+//! to any node, and repeats none of the workload's requests.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::history::{Ending, Group, Operation, Port, Request};
 use super::reply::Reply;
 use super::search::OPERATIONS_MAX;
-use super::workload::{Duel, PIPELINE_MAX, Workload, draw_group, read_all};
+use super::workload::{Duel, PIPELINE_MAX, Workload, draw_group};
 use crate::env::Env;
 use crate::event::Event;
 use crate::faults::{MILLISECOND_NS, SECOND_NS};
@@ -22,7 +22,7 @@ const CLIENTS: usize = 6;
 /// A group gets no further pipeline once it has this many requests.
 const GROUP_OPERATIONS: usize = 50;
 
-// The last pipeline and the final read are added to these.
+// The last pipeline and the final read that is answered are added to these.
 const _: () = assert!(GROUP_OPERATIONS + PIPELINE_MAX < OPERATIONS_MAX);
 
 /// The pause between two groups, at most.
@@ -107,8 +107,11 @@ pub(crate) struct RedisClients {
     begins_ns: u64,
     connections: u64,
     values: u64,
-    /// None while the clients work. Afterwards: the groups that still need their final read.
-    unread: Option<Vec<usize>>,
+    /// The requests in flight are final ones.
+    repeats: bool,
+    /// None while the clients work. Afterwards: final requests that are still to be sent, each with
+    /// its group.
+    finals: Option<Vec<(usize, Request)>>,
 }
 
 impl RedisClients {
@@ -122,7 +125,8 @@ impl RedisClients {
             begins_ns: 0,
             connections: 0,
             values: 0,
-            unread: None,
+            repeats: false,
+            finals: None,
         }
     }
 
@@ -137,12 +141,13 @@ impl RedisClients {
 
     /// The clients send no further pipeline.
     pub(super) fn stop(&mut self) {
-        self.unread = Some(Vec::new());
+        self.finals = Some(Vec::new());
     }
 
-    /// The clients read all keys of all groups, each until it gets a reply.
-    pub(super) fn read_all(&mut self, env: &mut Env) {
-        self.unread = Some((0..self.groups.len()).collect());
+    /// The clients send one request on each group, and repeat it until it gets a reply.
+    pub(super) fn finish(&mut self, request: fn(&Group) -> Request, env: &mut Env) {
+        self.finals = Some(self.groups.iter().map(request).enumerate().collect());
+        self.repeats = true;
         self.start(env);
     }
 
@@ -176,9 +181,9 @@ impl RedisClients {
     }
 
     fn wake(&mut self, client: usize, env: &mut Env) {
-        if let Some(unread) = &mut self.unread {
-            match unread.pop() {
-                Some(group) => self.send(client, group, vec![read_all(&self.groups[group])], env),
+        if let Some(finals) = &mut self.finals {
+            match finals.pop() {
+                Some((group, request)) => self.send(client, group, vec![request], env),
                 None => self.clients[client].is_busy = false,
             }
             return;
@@ -209,7 +214,7 @@ impl RedisClients {
     fn connect(&mut self, index: usize, group: usize, env: &mut Env) -> Connection {
         let client = &mut self.clients[index];
         if let Some(open) = client.connection {
-            if client.group == group && self.unread.is_none() {
+            if client.group == group && !self.repeats {
                 return open;
             }
             open.send(0, ServerInput::Close, env);
@@ -219,7 +224,7 @@ impl RedisClients {
             id: self.connections,
             client: index,
             node: match self.duel {
-                Some(duel) if self.unread.is_none() => duel.nodes[index % 2],
+                Some(duel) if !self.repeats => duel.nodes[index % 2],
                 _ => self.random.index(self.nodes),
             },
             port: self.groups[group].port,
@@ -298,13 +303,11 @@ impl RedisClients {
         let has_failed = !matches!(ending, Ending::Replied(..));
         group.operations[place].ending = ending;
         env.line(|| group.operations[place].to_string());
-        if let Some(unread) = &mut self.unread
+        if let Some(finals) = &mut self.finals
             && has_failed
-            && place + 1 == group.operations.len()
-            && group.operations[place].request == read_all(group)
+            && self.repeats
         {
-            group.operations.pop();
-            unread.push(client.group);
+            finals.push((client.group, group.operations[place].request.clone()));
         }
         if client.awaited.is_empty() {
             self.pause(index, if has_failed { RETRY_NS } else { 0 }, env);

@@ -12,6 +12,7 @@
 //! 2. In that order, the requests of one connection on one key are in the order they were sent.
 //! 3. A request that was refused has no effect. One without a reply has effect at most once.
 //! 4. After the faults, every key can be read.
+//! 5. Once all keys are deleted, garbage collection deletes all pages.
 //!
 //! [`workload`] draws the requests, [`clients`] sends them and records the [`history`], [`reply`]
 //! parses the replies, [`search`] looks for the order, and [`run`] holds the phases of a run.

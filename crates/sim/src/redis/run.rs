@@ -1,15 +1,17 @@
 //! The phases of a run with Redis clients, after the cluster is formed.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use mds_protocol::database::key_in;
-use mds_types::FeatureLevel;
 use mds_types::limits::CLOCK_SKEW_US_MAX;
+use mds_types::{Collection, FeatureLevel};
 
 use super::history::{Ending, Group, Operation, Port, Request};
 use super::model::Rules;
 use super::reply::Reply;
 use super::search::{Verdict, check};
-use super::workload::{DUEL_TAG, Duel, draw_port};
+use super::workload::{DUEL_TAG, Duel, delete_all, draw_port, read_all};
 use crate::clock::wall_error_us_max;
 use crate::env::Env;
 use crate::faults::{Action, SECOND_NS, Schedule, Traffic};
@@ -33,6 +35,15 @@ const DUEL_ONE_IN: u64 = 3;
 
 /// One clock is wrong by an hour throughout one run in this many.
 const WRONG_CLOCK_ONE_IN: u64 = 6;
+
+/// One run in this many ends by deleting all keys.
+const EMPTIED_ONE_IN: u64 = 8;
+
+/// After the faults, paused nodes have resumed and delayed requests have arrived within this time.
+const IN_FLIGHT_NS_MAX: u64 = 6 * SECOND_NS;
+
+/// Orphaned pages are deleted within this time. A ring change may have to end first.
+const COLLECTED_NS_MAX: u64 = 120 * SECOND_NS;
 
 const HOUR_US: i64 = 3_600_000_000;
 
@@ -103,17 +114,58 @@ pub(crate) fn suffer(world: &mut World, random: &Random, settings: &Settings, ri
 }
 
 /// The faults end, all keys are read, and the histories are checked.
-pub(crate) fn heal(world: &mut World) {
+pub(crate) fn heal(world: &mut World, random: &Random) {
     let are_idle = |world: &World| world.redis.are_idle();
     world.heal();
     world.redis.stop();
     bounded(world, READ_NS_MAX, "every request ends", are_idle);
-    world.redis.read_all(&mut world.env);
+    world.redis.finish(read_all, &mut world.env);
     bounded(world, READ_NS_MAX, "a healthy cluster answers", are_idle);
     if world.env.violations.is_empty() {
         let groups = world.redis.groups.iter();
         groups.for_each(|group| judge(group, &mut world.env));
     }
+    if random.part("page collection", 0).below(EMPTIED_ONE_IN) == 0 {
+        delete_and_collect(world);
+    }
+}
+
+/// Deletes all keys, and waits until garbage collection has deleted their pages.
+fn delete_and_collect(world: &mut World) {
+    // A request that is still on its way would create a collection after its deletion.
+    world.run(world.env.now_ns + IN_FLIGHT_NS_MAX, |_| false);
+    world.redis.finish(delete_all, &mut world.env);
+    bounded(world, READ_NS_MAX, "a healthy cluster answers", |world| {
+        world.redis.are_idle()
+    });
+    let until_ns = world.env.now_ns + COLLECTED_NS_MAX;
+    while world.env.violations.is_empty() {
+        match live_page(world) {
+            None => return world.env.reached.count("all pages collected"),
+            Some(key) if world.env.now_ns >= until_ns => {
+                let invariant = "the pages of deleted collections are collected";
+                world.env.violated(invariant, format!("{key:?} is left"));
+            }
+            Some(_) => drop(world.run(world.env.now_ns + SECOND_NS, |_| false)),
+        }
+    }
+}
+
+/// A page that a majority of its replicas hold.
+fn live_page(world: &World) -> Option<Bytes> {
+    let mut copies: BTreeMap<Bytes, usize> = BTreeMap::new();
+    for process in world.processes() {
+        let records = process.all_records().unwrap_or_default().into_iter();
+        for page in records.filter(|record| record.collection() == Some(Collection::Page)) {
+            let replicas = process.holders(&page.key);
+            let count = copies.entry(page.key.clone()).or_default();
+            *count += usize::from(replicas.contains(&process.node_id()));
+            if *count > replicas.len() / 2 {
+                return Some(page.key);
+            }
+        }
+    }
+    None
 }
 
 /// How far apart the clocks can be that two nodes go by.

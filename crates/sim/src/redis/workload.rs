@@ -57,6 +57,12 @@ pub(super) fn read_all(group: &Group) -> Request {
     Request::Transaction(group.keys.iter().flat_map(reads).collect(), None)
 }
 
+/// A transaction that deletes all keys of a group.
+pub(super) fn delete_all(group: &Group) -> Request {
+    let delete = |key: &String| Command(format!("DEL {key}"));
+    Request::Transaction(group.keys.iter().map(delete).collect(), None)
+}
+
 fn read_whole(key: &str) -> String {
     match key.chars().last() {
         Some('l' | 'm') => format!("LRANGE {key} 0 -1"),

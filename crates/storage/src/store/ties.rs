@@ -14,8 +14,8 @@
 //!    is over may come back after a crash: the next vote ends it.
 //! 3. What was stored with it is in the same append, behind it, and its frame says how many records
 //!    these are: a torn end of the log takes all of them.
-//! 4. A replaced tie is in force again when its replacement ends, unless that vote has stored all of
-//!    its keys. The proposer may have reached its majority without this replica, and then knows
+//! 4. A replaced tie is in force again when its replacement ends, unless that vote has stored all
+//!    of its keys. The proposer may have reached its majority without this replica, and then knows
 //!    nothing of the replaced vote, which can still be chosen.
 //! 5. A tie that may have replaced forgotten ones ends only by a vote that stores all of its keys.
 
