@@ -1,5 +1,6 @@
 //! The binary `mds-operator`.
 
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -30,16 +31,15 @@ enum Command {
 fn main() -> ExitCode {
     let done = match Arguments::parse().command {
         Command::Run(args) => run::main(&args),
-        Command::Crd => {
-            print!("{}", manifests::crd());
-            Ok(())
-        }
+        Command::Crd => std::io::stdout()
+            .write_all(manifests::crd().as_bytes())
+            .map_err(Into::into),
         Command::Manifests { directory } => manifests::write(&directory),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {error}");
+            mds_log::STDERR.write_line(format!("error: {error}\n").as_bytes());
             ExitCode::FAILURE
         }
     }

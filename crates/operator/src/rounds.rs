@@ -54,6 +54,7 @@ pub struct Counts {
 impl Counts {
     /// As Prometheus reads them.
     pub fn text(&self) -> String {
+        let dropped = AtomicU64::new(mds_log::dropped_lines());
         let rows = [
             ("leader", "gauge", "1 if this process acts.", &self.leads),
             (
@@ -85,6 +86,12 @@ impl Counts {
                 "counter",
                 "Rounds that failed.",
                 &self.errors,
+            ),
+            (
+                "log_lines_dropped_total",
+                "counter",
+                "Log lines that could not be written.",
+                &dropped,
             ),
         ];
         let rows = rows.map(|(name, kind, help, value)| {

@@ -96,6 +96,12 @@ pub(crate) fn line(text: impl fmt::Display) -> Result<(), Failure> {
     print(shown(&text, std::io::stdout().is_terminal()).as_bytes())
 }
 
+/// Prints a line about work that goes on whether or not the line can be written.
+pub(crate) fn progress(text: impl fmt::Display) {
+    let text = format!("{text}\n");
+    mds_log::STDOUT.write_line(shown(&text, std::io::stdout().is_terminal()).as_bytes());
+}
+
 /// Prints a JSON document.
 pub(crate) fn json(document: &impl Serialize) -> Result<(), Failure> {
     let text = serde_json::to_string_pretty(document)

@@ -57,11 +57,11 @@ pub(super) fn add(dir: &Path) -> Result<(), Failure> {
         return Err(failure);
     }
     start::wait_healthy(&dir, &settings, node, &Cancel::new(false))?;
-    output::line(format!("node {node} started"))?;
+    output::progress(format!("node {node} started"));
     wait_member(&settings, node)?;
-    output::line(format!(
+    output::progress(format!(
         "node {node} is a member that waits; it joins the ring"
-    ))?;
+    ));
     match settings.ring_mode()? {
         RingModeKind::Auto => wait_active(&settings, node)?,
         RingModeKind::Operator => change(&others(&dir, node)?, "join", node)?,

@@ -41,6 +41,7 @@ pub(super) fn run(dir: &Path, asked: &SettingArgs) -> Result<ExitCode, Failure> 
     state.settings = settings.clone();
     state.supervisor = Some(process::own_pid());
 
+    mds_log::survive_file_size_limit();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -49,7 +50,7 @@ pub(super) fn run(dir: &Path, asked: &SettingArgs) -> Result<ExitCode, Failure> 
         let mut signals = Signals::new()?;
         state.begin(&dir)?;
         let verb = if resumed { "resuming" } else { "starting" };
-        output::line(format!(
+        output::progress(format!(
             "{verb} {} nodes in {} ({}, N={} R={} W={}, fsync {})",
             state.present().len(),
             dir.path().display(),
@@ -58,7 +59,7 @@ pub(super) fn run(dir: &Path, asked: &SettingArgs) -> Result<ExitCode, Failure> 
             settings.r,
             settings.w,
             settings.fsync
-        ))?;
+        ));
         let ended = supervise(&dir, &settings, &mut signals).await;
         let stopped = stop(&dir);
         ended.and(stopped)
@@ -126,8 +127,8 @@ async fn supervise(
         return Err(start::cancelled());
     }
     let present = State::read(dir)?.map_or(0, |state| state.present().len());
-    output::line(format!("ready: {present} of {present} nodes"))?;
-    output::line(how_to_talk(dir, settings))?;
+    output::progress(format!("ready: {present} of {present} nodes"));
+    output::progress(how_to_talk(dir, settings));
 
     let mut watched = Watched::default();
     watched.look(dir)?;
@@ -136,7 +137,7 @@ async fn supervise(
             () = signals.stop.any() => return Ok(()),
             _ = signals.changed.recv() => {
                 for (node, pid) in watched.look(dir)? {
-                    output::line(format!("node {node} was started, process {pid}"))?;
+                    output::progress(format!("node {node} was started, process {pid}"));
                 }
             }
             (node, pid) = watched.next_end() => report_end(dir, node, pid)?,
@@ -166,10 +167,10 @@ fn start_all(dir: &LabDir, settings: &Settings, cancel: &Cancel) -> Result<(), F
                         entry.asked = Asked::Run;
                     }
                 })?;
-                output::line(format!(
+                output::progress(format!(
                     "node {node} runs already, process {}",
                     process.pid()
-                ))?;
+                ));
             }
             None => start::spawn(dir, settings, node)?,
         }
@@ -269,7 +270,7 @@ fn report_end(dir: &LabDir, node: u32, pid: i32) -> Result<(), Failure> {
     let how = process::in_words(Process::collect(pid));
     let asked =
         State::read(dir)?.and_then(|mut state| state.node_mut(node).map(|entry| entry.asked));
-    output::line(match asked {
+    output::progress(match asked {
         Some(Asked::Stop) => format!("node {node} was stopped, and ended {how}"),
         Some(Asked::Kill) => format!("node {node} was killed, as asked"),
         Some(Asked::Leave) => format!("node {node} has left the ring and was stopped, as asked"),
@@ -279,7 +280,8 @@ fn report_end(dir: &LabDir, node: u32, pid: i32) -> Result<(), Failure> {
              `mydatastore lab start-node {node}` starts it again",
             dir.log(node).display()
         ),
-    })
+    });
+    Ok(())
 }
 
 /// Stops all nodes, whoever started them.
@@ -311,10 +313,10 @@ fn stop(dir: &LabDir) -> Result<(), Failure> {
         },
     };
     if !running.is_empty() {
-        output::line(format!(
+        output::progress(format!(
             "stopping {} nodes; their data is kept",
             running.len()
-        ))?;
+        ));
     }
     let pids: Vec<i32> = running.iter().map(|(_, process)| process.pid()).collect();
     let killed = start::stop_all(running, STOP_PATIENCE);
@@ -326,7 +328,10 @@ fn stop(dir: &LabDir) -> Result<(), Failure> {
         state.nodes.iter_mut().for_each(|entry| entry.pid = None);
     })?;
     match killed.is_empty() {
-        true => output::line("no node runs any more; `mydatastore lab` resumes them"),
+        true => {
+            output::progress("no node runs any more; `mydatastore lab` resumes them");
+            Ok(())
+        }
         false => Err(Failure::unavailable(format!(
             "these nodes did not stop within {} s and were killed: {killed:?}",
             STOP_PATIENCE.as_secs()

@@ -1,12 +1,27 @@
-//! The log: one line an event, on standard error.
+//! The log: one line an event, on standard error. A line that cannot be written is dropped.
 
 use std::io::IsTerminal;
 
+use mds_log::RateLimit;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
 
 use super::ServeError;
 use crate::config::{LogFormat, NodeConfig};
+
+/// The parts that meet a full or damaged disk again with every request. `log` is the target of the
+/// storage engine's libraries.
+const LIMITED: &[&str] = &[
+    "mds_storage",
+    "mds_node::store_io",
+    "mds_node::sync_io",
+    "mds_node::shell::patient_disk",
+    "mds_node::shell::read_thread",
+    "mds_node::shell::store_thread",
+    "log",
+];
 
 /// Opens the log of this process: text for people, coloured on a terminal only, or a JSON object a
 /// line.
@@ -19,13 +34,21 @@ pub(super) fn open(config: &NodeConfig) -> Result<(), ServeError> {
     })?;
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr);
+        .with_writer(|| &mds_log::STDERR);
+    let limit = RateLimit::of(LIMITED);
+    mds_log::survive_file_size_limit();
     let opened = match config.log_format {
         LogFormat::Text => {
             let ansi = std::io::stderr().is_terminal();
-            lines.with_ansi(ansi).with_target(false).try_init()
+            let lines = lines.with_ansi(ansi).with_target(false);
+            lines.finish().with(limit).try_init()
         }
-        LogFormat::Json => lines.json().flatten_event(true).try_init(),
+        LogFormat::Json => lines
+            .json()
+            .flatten_event(true)
+            .finish()
+            .with(limit)
+            .try_init(),
     };
     opened.map_err(|error| ServeError(format!("the log cannot be opened: {error}")))
 }

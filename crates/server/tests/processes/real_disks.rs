@@ -115,6 +115,21 @@ fn a_full_disk_harms_nobody_else_and_when_there_is_room_the_node_goes_on_by_itse
     lab.stop();
 }
 
+#[test]
+fn a_node_whose_log_cannot_be_written_serves_and_counts_the_lines() {
+    let lab = Lab::start("no-log");
+    lab.act("kill-node", VICTIM);
+    let log = lab.dir().join(format!("node-{VICTIM}/node.log"));
+    std::fs::remove_file(&log).unwrap();
+    std::os::unix::fs::symlink("/dev/full", &log).unwrap();
+    lab.act("start-node", VICTIM);
+    // Reading that device has no end, and the lab reads logs when it reports.
+    std::fs::remove_file(&log).unwrap();
+    lab.wait_writable(VICTIM);
+    assert!(lab.metric(VICTIM, "log_lines_dropped_total") > 0.0);
+    lab.stop();
+}
+
 /// Merges that wait for a replica's disk, at most: beyond it they are refused.
 const STORE_BACKLOG_MAX: f64 = 65_536.0;
 

@@ -37,6 +37,10 @@ pub(super) fn node_samples(
     samples.extend(samples! {
         counter "logins_failed" = stats.logins_failed,
             "Logins with a wrong password, or by names that nobody has.";
+        counter "log_lines_dropped" = mds_log::dropped_lines(),
+            "Log lines that could not be written.";
+        counter "log_lines_suppressed" = mds_log::suppressed_lines(),
+            "Log lines left out because the same message repeats.";
     });
     if let Some(store) = &stats.store {
         samples.extend(store_samples(store));
