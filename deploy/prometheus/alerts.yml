@@ -57,6 +57,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} dropped an epoch's index unverified"
+      - alert: DiskLow
+        expr: mydatastore_disk_low == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is below its reserve"
       - alert: StorePoisoned
         expr: mydatastore_store_poisoned == 1
         labels: {severity: critical}

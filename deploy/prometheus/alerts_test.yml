@@ -19,6 +19,7 @@ tests:
       - {series: 'mydatastore_verified_lag_seconds{job="mydatastore",instance="a"}', values: '0x500'}
       - {series: 'mydatastore_hints_dropped_total{job="mydatastore",instance="a"}', values: '0x500'}
       - {series: 'mydatastore_store_epochs_dropped_total{job="mydatastore",instance="a"}', values: '0x500'}
+      - {series: 'mydatastore_disk_low{job="mydatastore",instance="a"}', values: '0x500'}
       - {series: 'mydatastore_store_poisoned{job="mydatastore",instance="a"}', values: '0x500'}
       - {series: 'mydatastore_scrub_unresolved_total{job="mydatastore",instance="a"}', values: '0x500'}
       - {series: 'mydatastore_clock_skew_refusals_total{job="mydatastore",instance="a"}', values: '0x500'}
@@ -51,6 +52,7 @@ tests:
       - {series: 'mydatastore_hints_dropped_total{job="mydatastore",instance="b"}', values: '0+1x500'}
       - {series: 'mydatastore_verified_lag_seconds{job="mydatastore",instance="b"}', values: '7200x500'}
       - {series: 'mydatastore_store_epochs_dropped_total{job="mydatastore",instance="b"}', values: '0+1x500'}
+      - {series: 'mydatastore_disk_low{job="mydatastore",instance="b"}', values: '1x500'}
       - {series: 'mydatastore_store_poisoned{job="mydatastore",instance="b"}', values: '1x500'}
       - {series: 'mydatastore_scrub_unresolved_total{job="mydatastore",instance="b"}', values: '0+1x500'}
       - {series: 'mydatastore_clock_skew_refusals_total{job="mydatastore",instance="b"}', values: '0+1x500'}
@@ -69,6 +71,7 @@ tests:
           - {labels: '{alertname="HintsDropped"}', value: 1}
           - {labels: '{alertname="VerificationLags"}', value: 1}
           - {labels: '{alertname="IndexDropped"}', value: 1}
+          - {labels: '{alertname="DiskLow"}', value: 1}
           - {labels: '{alertname="StorePoisoned"}', value: 1}
           - {labels: '{alertname="ScrubUnresolved"}', value: 1}
           - {labels: '{alertname="ClockSkew"}', value: 1}

@@ -47,6 +47,7 @@ mod set;
 mod show;
 mod sort;
 mod sorted_set;
+mod space;
 mod stream;
 mod strings;
 mod subcommands;
@@ -68,6 +69,7 @@ pub use pages::{Litter, PageCache, Sizes, Sweep, TreeName, is_in_pages, is_page}
 pub use scene::{Found, Published, Scene, Stored};
 pub use show::{Elements, bytes_in_pages, elements};
 pub use sort::{check_sorted_slots, sorts_by_pattern};
+pub use space::{Growth, OUT_OF_SPACE, adds_data};
 pub use stream::entries_added;
 pub use table::{COMMANDS, Keys, Spec, find};
 

@@ -22,6 +22,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::call::Call;
 use super::events::Teller;
 use super::pages::{Desk, Opened, PageCache, PageName, Shelf, Sizes, is_page, paged_record};
+use super::space::{Growth, OUT_OF_SPACE};
 use super::value::{Data, Form, Value};
 use super::{Refusal, WRONG_TYPE, strings, table};
 
@@ -116,6 +117,7 @@ pub struct Scene {
     /// See [`Scene::over_limit`].
     exceeded_limit: RefCell<Option<Refusal>>,
     is_read_only: bool,
+    growth: Growth,
     random: SplitMix64,
     shelf: Shelf,
     sizes: Sizes,
@@ -148,6 +150,7 @@ impl Scene {
             bytes_max,
             exceeded_limit: RefCell::new(None),
             is_read_only: false,
+            growth: Growth::Allowed,
             random: SplitMix64::new(seed),
             shelf: Shelf::default(),
             sizes: Sizes::default(),
@@ -316,6 +319,16 @@ impl Scene {
         self.is_read_only = is_read_only;
     }
 
+    /// Whether commands may add data.
+    pub fn growth(&self) -> Growth {
+        self.growth
+    }
+
+    /// Sets whether commands may add data from now on.
+    pub fn set_growth(&mut self, growth: Growth) {
+        self.growth = growth;
+    }
+
     /// The version of what is at a key, if something is, and no command has changed it.
     pub fn version(&self, key: &[u8]) -> Option<Version> {
         let cell = self.cells.get(key)?;
@@ -449,7 +462,7 @@ impl Scene {
         };
         spec.check(words)?;
         if spec.writes() {
-            self.check_write()?;
+            self.begin_write(|| spec.adds_data(words))?;
         }
         if spec.grows() {
             self.check_length(words.iter().map(|word| word.len() + 10).sum())?;
@@ -509,6 +522,18 @@ impl Scene {
 
     pub(crate) fn bytes_max(&self) -> usize {
         self.bytes_max
+    }
+
+    /// Lets a command that writes begin, or refuses it.
+    pub(crate) fn begin_write(&mut self, adds_data: impl FnOnce() -> bool) -> Result<(), Refusal> {
+        self.check_write()?;
+        if self.growth != Growth::Allowed && adds_data() {
+            return Err(OUT_OF_SPACE.into());
+        }
+        if self.growth == Growth::RefusedUntilWrite {
+            self.growth = Growth::Allowed;
+        }
+        Ok(())
     }
 
     pub(crate) fn check_write(&self) -> Result<(), Refusal> {

@@ -52,7 +52,7 @@ impl Scene {
     pub fn run_on_string(&mut self, command: &StringCommand) -> Result<Reply, Refusal> {
         let key = command.key();
         if !command.is_read() {
-            self.check_write()?;
+            self.begin_write(|| command.adds_data())?;
         }
         let version = self.version(key);
         let value = self.value(key);
@@ -99,7 +99,7 @@ fn put(scene: &mut Scene, key: &Bytes, text: Text) {
 
 fn run_on_several(scene: &mut Scene, command: &MultiKeyCommand) -> Result<Reply, Refusal> {
     if command.target().is_some() {
-        scene.check_write()?;
+        scene.begin_write(|| true)?;
     }
     let texts = command
         .sources()

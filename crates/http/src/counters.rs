@@ -7,6 +7,7 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
+use mds_commands::OUT_OF_SPACE;
 use mds_node::api::{Op, Outcome};
 use mds_protocol::database::client_key;
 use mds_protocol::strings::{Reply, StringCommand};
@@ -55,6 +56,7 @@ async fn add_asked(app: &App, request: Request) -> Result<Response, Refusal> {
         Ok(Outcome::Updated { reply, .. }) => match reply {
             Reply::Integer(number) => reply::json_number("value", &number.to_string()),
             Reply::Bulk(number) => reply::json_number("value", &String::from_utf8_lossy(&number)),
+            Reply::Error(why) if why == OUT_OF_SPACE => reply::disk_full(),
             Reply::Error(why) => {
                 let why = format!("nothing was done: {}", without_code(&why));
                 reply::error(StatusCode::CONFLICT, why)

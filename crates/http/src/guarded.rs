@@ -9,6 +9,7 @@ use axum::http::header::{HeaderName, IF_MATCH, IF_NONE_MATCH};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
+use mds_commands::OUT_OF_SPACE;
 use mds_node::api::{Op, Outcome, RequestOptions};
 use mds_protocol::database::client_key;
 use mds_protocol::strings::Reply;
@@ -100,6 +101,7 @@ pub(super) async fn write(
                 put_version(response.headers_mut(), version);
                 response
             }
+            Reply::Error(why) if why == OUT_OF_SPACE => reply::disk_full(),
             Reply::Error(why) => *bad_request(without_code(&why)),
             _ => reply::wrong_outcome(),
         },

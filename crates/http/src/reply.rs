@@ -70,6 +70,7 @@ pub(super) fn status_of(error: &AskError) -> StatusCode {
         RequestError::Unavailable { .. }
         | RequestError::Overloaded(_)
         | RequestError::NotReady(_) => StatusCode::SERVICE_UNAVAILABLE,
+        RequestError::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
         RequestError::Unknown { .. } | RequestError::Undecided | RequestError::TimedOut { .. } => {
             StatusCode::GATEWAY_TIMEOUT
         }
@@ -108,6 +109,11 @@ pub(super) fn refused(error: &AskError) -> Response {
 /// Nothing was done, because there is too much to do.
 pub(super) fn overloaded(what: &'static str) -> Response {
     refused(&AskError::Request(RequestError::Overloaded(what)))
+}
+
+/// Nothing was done, because the disks are below their reserve.
+pub(super) fn disk_full() -> Response {
+    refused(&AskError::Request(RequestError::DiskFull))
 }
 
 /// The answer to a failed administrative request.

@@ -316,6 +316,9 @@ pub enum RequestError {
     /// This node has too much to do; nothing was done. Retry after a pause.
     #[error("overloaded: {0}")]
     Overloaded(&'static str),
+    /// Too few replicas have the disk space for it; nothing was done.
+    #[error("free disk space is below the reserve: delete data or enlarge the disks")]
+    DiskFull,
     /// This node cannot serve yet, or any more: why, in words.
     #[error("not ready: {0}")]
     NotReady(String),

@@ -24,6 +24,7 @@ mod hints;
 mod orders;
 mod queries;
 mod queue;
+mod space;
 
 use std::sync::Arc;
 
@@ -94,6 +95,7 @@ pub struct StoreIo {
     /// before one of them has changed.
     searched: Option<(Arc<Ledger>, Arc<EpochFloors>)>,
     wants_wiping: bool,
+    space: space::SpaceWatch,
 }
 
 /// Records to merge, and who waits for what becomes of them.
@@ -117,6 +119,7 @@ impl StoreIo {
             ledger: store.reader().ledger(),
             searched: None,
             wants_wiping: true,
+            space: space::SpaceWatch::default(),
             disk,
             store,
             hints,
@@ -145,6 +148,7 @@ impl StoreIo {
     pub fn begin(&mut self, mut group: StoreBatch) -> Begun {
         let is_asked_for = !group.is_empty();
         let mut done = StoreDone::default();
+        self.keep_reserve(&mut group, &mut done);
         if let Some(mark) = group.mark.take() {
             match datadir::write_hlc_mark(&*self.disk, mark) {
                 Ok(()) => done.mark = Some(mark),
@@ -351,9 +355,9 @@ impl StoreIo {
                     never: self.store.has_votes() && self.store.never_had(key, version),
                 }
             }
-            // The same version with another content, or what cannot be read again: it is there, or
-            // as good.
-            _ => MergeResult::Durable,
+            // The same version with another content: it is there, or as good.
+            Ok(_) => MergeResult::Durable,
+            Err(_) => MergeResult::Failed,
         }
     }
 
@@ -379,7 +383,7 @@ impl StoreIo {
         let refusal = merged.iter().find_map(|merged| match merged {
             Merged::EpochClosed => Some(MergeResult::EpochClosed),
             Merged::Settled => Some(MergeResult::Settled),
-            Merged::NotHere => Some(MergeResult::Refused),
+            Merged::NotHere | Merged::Unreadable => Some(MergeResult::Refused),
             _ => None,
         });
         let records = || merges.iter().map(|(_, record)| record);
@@ -449,7 +453,8 @@ impl StoreIo {
                         Merged::Applied | Merged::Same => MergeResult::Durable,
                         Merged::EpochClosed => MergeResult::EpochClosed,
                         Merged::Settled => MergeResult::Settled,
-                        Merged::NotHere => MergeResult::Refused,
+                        Merged::Unreadable if *purpose == Purpose::Hint => MergeResult::Unreadable,
+                        Merged::NotHere | Merged::Unreadable => MergeResult::Refused,
                     };
                 done.merges.extend(
                     tickets
@@ -482,8 +487,8 @@ impl StoreIo {
                 done.merges.extend(all.map(failed));
                 done.failed = Some(error.to_string());
             }
-            // One old version cannot be read, say: nothing of the group was written. The others in
-            // it must not suffer for that one.
+            // One record is beyond a limit, say: nothing of the group was written. The others in it
+            // must not suffer for that one.
             Err(_) if tickets.len() + joint_tickets.len() > 1 => {
                 let (singles, mut rest) = merges.split_at(tickets.len());
                 for (ticket, merge) in tickets.into_iter().zip(singles) {

@@ -370,7 +370,14 @@ fn closed_tree(
     if epoch > reader.ledger().closed {
         return Ok(None);
     }
-    let leaves = reader.leaves(epoch, partition)?;
+    let leaves = match reader.leaves(epoch, partition) {
+        // Like rows that were lost: no tree is equal to it, and other partitions go on.
+        Err(error) if error.is_damage() => {
+            tracing::error!(%error, %partition, %epoch, "an epoch's index cannot be read");
+            None
+        }
+        leaves => leaves?,
+    };
     Ok(leaves.map(|leaves| Tree::new(&leaves.hashes, &leaves.rows)))
 }
 
@@ -416,13 +423,21 @@ fn records(reader: &StoreReader, keys: &[Bytes]) -> Result<SyncAnswer, StoreErro
         if bytes >= BYTES_MAX {
             break;
         }
+        let read = reader.get(key).and_then(|record| {
+            check_decided(reader, record.as_slice())?;
+            Ok(record)
+        });
+        let record = match read {
+            // The answer ends before it: to leave it out would say that it is absent.
+            Err(_) if taken > 0 => break,
+            record => record?,
+        };
         taken += 1;
-        if let Some(record) = reader.get(key)? {
+        if let Some(record) = record {
             bytes += record.encoded_len();
             records.push(record);
         }
     }
-    check_decided(reader, &records)?;
     Ok(SyncAnswer::Records { records, taken })
 }
 

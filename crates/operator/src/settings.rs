@@ -53,6 +53,7 @@ const SETTINGS: &[(&str, Kind)] = &[
     ("http_connections_max", Number(1..=1 << 20)),
     ("http_requests_max", Number(1..=1 << 20)),
     ("cache_bytes_max", Number(0..=u64::MAX)),
+    ("disk_reserve_bytes", Number(0..=u64::MAX)),
     ("hint_bytes_max", Number(0..=u64::MAX)),
     ("hint_age_max_ms", Number(1_000..=30 * DAY_MS)),
     ("gossip_probe_ms", Number(10..=60_000)),

@@ -46,6 +46,14 @@ impl Function {
     }
 }
 
+/// The flags of a function of a library; none if the library does not register it.
+pub(crate) fn flags_of(library: &Bytes, name: &[u8]) -> Vec<String> {
+    let functions = with_engine(|engine| engine.functions(library)).flatten();
+    let mut functions = functions.unwrap_or_default().into_iter();
+    let function = functions.find(|it| it.name.as_bytes().eq_ignore_ascii_case(name));
+    function.map(|it| it.flags).unwrap_or_default()
+}
+
 /// A library.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Library {

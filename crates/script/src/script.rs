@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_access::User;
-use mds_commands::{Refusal, Scene};
+use mds_commands::{Growth, OUT_OF_SPACE, Refusal, Scene};
 use mds_protocol::strings::Reply;
 use mds_types::planted;
 
@@ -219,6 +219,33 @@ impl Script {
         with_all(|allowance| self.run_within(scene, allowance))
     }
 
+    /// What it may do while commands that add data are refused. As in Redis, a script with flags
+    /// does not begin unless they allow that, and any other is stopped only at its first write.
+    pub(crate) fn growth_on_low_disk(&self) -> Growth {
+        let is_flag = |flag: &str| flag == "allow-oom";
+        let allows = match &self.function {
+            _ if self.is_read_only => true,
+            Some(name) => super::library::flags_of(&self.text, name)
+                .iter()
+                .any(|it| is_flag(it)),
+            None if self.text.starts_with(b"#!") => {
+                let line = self
+                    .text
+                    .split(|byte| *byte == b'\n')
+                    .next()
+                    .unwrap_or_default();
+                let line = String::from_utf8_lossy(line);
+                line.split(|it: char| it.is_whitespace() || it == '=' || it == ',')
+                    .any(is_flag)
+            }
+            None => return Growth::RefusedUntilWrite,
+        };
+        match allows {
+            true => Growth::Allowed,
+            false => Growth::Refused,
+        }
+    }
+
     /// None: it needs a greater allowance, and has changed nothing.
     pub(crate) fn run_within(&self, scene: &mut Scene, allowance: &mut Allowance) -> Option<Reply> {
         scene.begin_step();
@@ -241,12 +268,20 @@ impl Script {
             user: self.user.as_ref(),
             listings: self.listings.as_ref(),
         };
+        let growth = scene.growth();
+        if growth != Growth::Allowed {
+            match self.growth_on_low_disk() {
+                Growth::Refused => return Some(Err(OUT_OF_SPACE.into())),
+                within => scene.set_growth(within),
+            }
+        }
         scene.set_read_only(self.is_read_only);
         let outcome = match with_engine(|engine| engine.run(&task, scene, allowance)) {
             Ok(outcome) => outcome,
             Err(why) => Some(Err(why.into())),
         };
         scene.set_read_only(false);
+        scene.set_growth(growth);
         outcome
     }
 }
@@ -309,8 +344,9 @@ fn is_without_writes(text: &[u8]) -> Result<bool, String> {
         for flag in flags.split(',').filter(|flag| !flag.is_empty()) {
             match flag {
                 "no-writes" => is_without_writes = true,
+                "allow-oom" => {}
                 // They ask for less than what is there always.
-                "allow-oom" | "allow-stale" | "no-cluster" | "allow-cross-slot-keys" => {}
+                "allow-stale" | "no-cluster" | "allow-cross-slot-keys" => {}
                 _ => return Err(format!("ERR Unexpected flag in script shebang: {flag}")),
             }
         }

@@ -11,14 +11,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::{Refusal, Scene};
+use mds_commands::{Growth, OUT_OF_SPACE, Refusal, Scene, adds_data};
 use mds_protocol::strings::Reply;
 use mds_types::{FeatureLevel, Hlc, NodeId, Version, planted};
 
 use super::command::may_find_keys;
 use super::meter::{Allowance, with_all};
 use super::words::{number, number_of};
-use super::{Command, REPLY_BYTES_MAX};
+use super::{Command, REPLY_BYTES_MAX, Script};
 
 /// Steps that its commands may count for, without what scripts do.
 const STEPS_MAX: usize = 1_000_000;
@@ -182,6 +182,18 @@ impl Transaction {
 
     /// None: its scripts need a greater allowance, and nothing has changed.
     pub(crate) fn run_within(&self, scene: &mut Scene, allowance: &mut Allowance) -> Option<Reply> {
+        // As in Redis, one command that is refused for lack of space discards them all.
+        let is_refused = |words: &Vec<Bytes>| match Script::parse(words) {
+            Some(script) => script.is_ok_and(|it| it.growth_on_low_disk() == Growth::Refused),
+            None => adds_data(words),
+        };
+        if scene.growth() == Growth::Refused
+            && !self.is_series
+            && self.commands.iter().any(is_refused)
+        {
+            let why = format!("EXECABORT Transaction discarded because of: {OUT_OF_SPACE}");
+            return Some(Reply::Error(why.into()));
+        }
         let is_as_watched = |(key, watched): &(Bytes, Watched)| match watched {
             Watched::Absent => !scene.is_there(key),
             Watched::AbsentSince(since) => {

@@ -256,7 +256,7 @@ impl NodeEvent {
                     bytes.extend_from_slice(&ticket.id.to_le_bytes());
                     bytes.push(match result {
                         MergeResult::Durable => 0,
-                        MergeResult::Refused => 1,
+                        MergeResult::Refused | MergeResult::Unreadable => 1,
                         MergeResult::Failed => 2,
                         MergeResult::EpochClosed => 3,
                         MergeResult::Settled => 4,

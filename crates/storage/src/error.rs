@@ -100,6 +100,23 @@ impl StoreError {
         }
     }
 
+    /// Whether stored bytes fail their checksum or make no sense. Reading them again will not help.
+    pub fn is_damage(&self) -> bool {
+        matches!(
+            self,
+            StoreError::Corrupt { .. } | StoreError::Engine(EngineError::Corrupt(_))
+        )
+    }
+
+    /// Whether a read has failed for a reason that may concern only what was read: damage, or an
+    /// I/O error. Other records may still be readable.
+    pub fn is_unreadable(&self) -> bool {
+        matches!(
+            self,
+            StoreError::Corrupt { .. } | StoreError::Engine(_) | StoreError::Io { .. }
+        )
+    }
+
     /// The error for damaged bytes.
     pub(crate) fn corrupt(
         file: impl Into<String>,

@@ -13,6 +13,7 @@ pub mod keys;
 pub mod open_files;
 pub mod pace;
 pub mod runs;
+pub mod space;
 pub mod store;
 
 mod cache;

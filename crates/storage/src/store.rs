@@ -28,6 +28,7 @@
 //! 8. After a failed write or sync nobody knows what is on disk: the store is *poisoned*, it
 //!    answers nothing more. A full disk, or another shortage, is refused gracefully
 //!    ([`StoreError::shortage`]) as long as the part that was appended can be cut off again.
+//! 9. A record that cannot be read fails only what depends on it, and is never taken for absent.
 //!
 //! What it does not do: decide when an epoch is closed, settled or collected, or when a partition
 //! is wiped. It carries that out, and remembers it.
@@ -140,6 +141,8 @@ pub enum Merged {
     /// Refused: it would win, but a vote was promised that nothing so old comes in. Nothing was
     /// done.
     Promised,
+    /// Refused: what it has to be compared with cannot be read. Nothing was done.
+    Unreadable,
 }
 
 impl Merged {
@@ -162,6 +165,8 @@ pub enum RowMerged {
     Settled,
     /// Refused: the partition is not here.
     NotHere,
+    /// Refused: what it has to be compared with cannot be read.
+    Unreadable,
 }
 
 /// At the end of an epoch a segment is cut that has one in so many parts of its greatest size.
@@ -180,6 +185,8 @@ pub struct Store {
     /// Ties that are over, and of which the log does not say so yet.
     released: Vec<(Bytes, Version)>,
     past: Past,
+    /// No version outside the active table is greater, if that is known.
+    older_max: Option<Version>,
     /// When [`Store::tick`] last found the log synced or synced it, nanoseconds.
     synced_at_ns: Option<u64>,
     replaced: Replaced,
@@ -204,9 +211,8 @@ impl Store {
     ///
     /// # Errors
     /// After an error nothing of the batch is visible. A [shortage](StoreError::shortage) and
-    /// [`StoreError::Behind`]: try again later. [`StoreError::Limit`]: a record is too large. A
-    /// failed or damaged read of the engine or a run file refuses the batch only. Else the store is
-    /// poisoned, and part of the batch may be found after a restart.
+    /// [`StoreError::Behind`]: try again later. [`StoreError::Limit`]: a record is too large. Else
+    /// the store is poisoned, and part of the batch may be found after a restart.
     pub fn merge_for(&mut self, merges: &[(Purpose, Record)]) -> Result<Vec<Merged>, StoreError> {
         self.merge_each(
             merges.iter().map(|(purpose, record)| (*purpose, record)),
@@ -234,8 +240,12 @@ impl Store {
             start = places.end;
             let records = &merges[places.clone()];
             let is_copied = records.iter().all(|(purpose, _)| *purpose == Purpose::Sync);
+            let is_barred = self
+                .shared
+                .readable(self.is_barred(ask, records, is_copied))?;
             placed.push(Joint {
-                is_barred: self.is_barred(ask, records, is_copied)?,
+                is_barred: is_barred == Some(true),
+                is_unreadable: is_barred.is_none(),
                 is_copied,
                 tie: Arc::new(Tie::of(ask)),
                 places,
@@ -321,6 +331,7 @@ impl Store {
             &self.shared,
             &self.promises,
             self.has_votes(),
+            self.older_max.or(self.past.greatest()),
             merges,
             joints,
         )
@@ -567,11 +578,24 @@ impl Store {
             .reserving(self.shared.options.reserve_bytes());
         self.cut_pending = false;
         self.released.clear();
+        self.older_max = self.past.greatest();
         let empty = self.shared.new_table(id);
         let mut tables = self.shared.tables.write();
         let full = std::mem::replace(&mut tables.active, empty);
         tables.frozen.push_back(Arc::new(full));
         Ok(true)
+    }
+
+    /// Has the active table flushed now, unless the flusher or the engine is busy: only in the
+    /// engine do deletes free the space of what they delete.
+    ///
+    /// # Errors
+    /// If the store is or becomes poisoned.
+    pub fn flush_early(&mut self) -> Result<(), StoreError> {
+        match self.shared.wants_flush() || self.shared.engine.is_compacting() {
+            true => Ok(()),
+            false => self.try_cut(),
+        }
     }
 
     /// Says that the cluster is in this epoch now. A segment that is worth a flush is cut, at once

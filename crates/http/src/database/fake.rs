@@ -560,6 +560,12 @@ impl Database for FakeDatabase {
     fn samples(&self) -> Vec<Sample> {
         let mut core = CoreStats::default();
         core.puts.ok = self.state.lock().unwrap().writes;
+        core.disk = Some(mds_storage::space::DiskSpace {
+            free_bytes: 60 << 30,
+            total_bytes: 100 << 30,
+            reserve_bytes: 2 << 30,
+            level: mds_storage::space::DiskLevel::Ample,
+        });
         let stats = NodeStats {
             core,
             store: Some(StoreStats::default()),

@@ -269,6 +269,12 @@ fn failures_say_what_a_client_may_do() {
             503,
             json!({"error": "overloaded: queue full"}),
         ),
+        (
+            RequestError::DiskFull,
+            507,
+            json!({"error": "free disk space is below the reserve: delete data or enlarge the \
+                disks"}),
+        ),
     ] {
         served.database.fail_next(error);
         let answer = served.put("/v1/kv/a", b"v");

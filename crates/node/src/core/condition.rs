@@ -18,6 +18,7 @@ use std::fmt;
 
 use mds_cluster::Standing;
 use mds_protocol::clocks::WrongClock;
+use mds_storage::space::DiskSpace;
 use mds_types::{Epoch, Hlc, HlcError, NodeId, PartitionId, TopologyVersion};
 
 use super::{CLOSED_BEHIND, Core, Outcomes};
@@ -57,6 +58,11 @@ pub enum Trouble {
     StoreClosed,
     /// The store reads and does not take everything, and why.
     StoreHindered(String),
+    /// The disk is below its reserve.
+    DiskLow {
+        /// Its reserve, bytes.
+        reserve_bytes: u64,
+    },
     /// The cluster has no ring yet, or this node has not heard of it.
     NoRing,
     /// Started again, the node knows an older ring than it had acknowledged.
@@ -114,7 +120,7 @@ impl Unserved {
 
 impl Trouble {
     /// All kinds, as metrics name them.
-    pub const KINDS: [&'static str; 17] = [
+    pub const KINDS: [&'static str; 18] = [
         "starting",
         "unborn",
         "joining",
@@ -123,6 +129,7 @@ impl Trouble {
         "stopping",
         "store_closed",
         "store_hindered",
+        "disk_low",
         "no_ring",
         "behind_its_word",
         "clock_wrong",
@@ -145,6 +152,7 @@ impl Trouble {
             Trouble::Stopping => "stopping",
             Trouble::StoreClosed => "store_closed",
             Trouble::StoreHindered(_) => "store_hindered",
+            Trouble::DiskLow { .. } => "disk_low",
             Trouble::NoRing => "no_ring",
             Trouble::BehindItsWord => "behind_its_word",
             Trouble::ClockWrong(_) => "clock_wrong",
@@ -162,6 +170,8 @@ impl Trouble {
     pub fn is_unfit(&self) -> bool {
         match self {
             Trouble::NoQuorum(unserved) => unserved.are_most(unserved.reads),
+            // Reads and deletes have to reach it, and all disks may be low at once.
+            Trouble::DiskLow { .. } => false,
             _ => true,
         }
     }
@@ -180,6 +190,12 @@ impl fmt::Display for Trouble {
             ),
             Trouble::Refused(reason) => write!(f, "refused for good: {reason}"),
             Trouble::Stopped(reason) | Trouble::StoreHindered(reason) => f.write_str(reason),
+            Trouble::DiskLow { reserve_bytes } => write!(
+                f,
+                "free disk space is below the reserve of {} MiB: commands that add data are \
+                refused if they need this node; delete data or enlarge the disk",
+                reserve_bytes >> 20
+            ),
             Trouble::Stopping => f.write_str("this node is shutting down"),
             Trouble::StoreClosed => f.write_str("the store is being opened"),
             Trouble::NoRing => {
@@ -404,6 +420,12 @@ impl Core {
             self.clock_trouble(wrong, now),
             self.mark_trouble(now),
             self.quorum_trouble(),
+            self.disks
+                .own
+                .filter(DiskSpace::is_low)
+                .map(|disk| Trouble::DiskLow {
+                    reserve_bytes: disk.reserve_bytes,
+                }),
         ];
         Condition {
             troubles: troubles.into_iter().flatten().collect(),
@@ -500,6 +522,7 @@ impl Core {
     /// A peer says how it is.
     pub(super) fn note_condition(&mut self, peer: NodeId, pong: &Pong) {
         self.heard_epoch(peer, Epoch(pong.epoch));
+        self.disks.hear(peer, pong.disk_level);
         let said = self.judgement.peers.entry(peer).or_default();
         said.is_fit = Some(!pong.is_unfit);
     }
@@ -543,10 +566,15 @@ impl Core {
     fn tell_peers(&mut self, now: Now) {
         let is_ready = self.condition(self.own_time(now)).is_ready();
         if std::mem::replace(&mut self.judgement.is_ready, is_ready) != is_ready {
-            let pong = Message::Pong(self.pong(now, 0));
-            for link in self.links.accepted() {
-                self.links.reply(link, &pong);
-            }
+            self.send_pongs(now);
+        }
+    }
+
+    /// Tells all peers how this node is, without being asked.
+    pub(super) fn send_pongs(&mut self, now: Now) {
+        let pong = Message::Pong(self.pong(now, 0));
+        for link in self.links.accepted() {
+            self.links.reply(link, &pong);
         }
     }
 

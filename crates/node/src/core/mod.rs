@@ -30,6 +30,7 @@
 //! - [`links`]: connections to peers and their health; [`outbox`]: what goes to the store;
 //! - [`pulse`]: how often all of that is looked after;
 //! - [`condition`]: whether this node serves as it should;
+//! - [`space`]: what is refused while disks are below their reserve;
 //! - [`slab`]: operations in flight;
 //! - [`timekeeping`]: this node's clock among the others'.
 //!
@@ -68,6 +69,7 @@ mod results;
 mod rings;
 mod scan;
 mod slab;
+mod space;
 mod stats;
 mod survey;
 #[cfg(test)]
@@ -121,12 +123,13 @@ use pulse::Pulse;
 use results::Results;
 use rings::{Replicas, RingMap};
 use slab::{Deadlines, Slab};
+use space::Disks;
 use timekeeping::Timekeeping;
 use trace::Traces;
 use turns::Turns;
 use update::Updates;
 use vote::Rivals;
-use write::RequestIds;
+use write::{RequestIds, Unstamped};
 
 #[cfg(test)]
 use tests::trio;
@@ -178,7 +181,7 @@ pub struct Core {
     turns: Turns,
     /// Writes that wait for a durable clock mark, or for the clock to be compared; and whether a
     /// mark is being made.
-    awaiting_mark: Vec<(Request, Tag, u64)>,
+    awaiting_mark: Vec<(Unstamped, u64)>,
     mark_in_flight: bool,
     request_ids: RequestIds,
     updates: Updates,
@@ -203,6 +206,7 @@ pub struct Core {
     traces: Traces,
     pulse: Pulse,
     judgement: Judgement,
+    disks: Disks,
     stats: CoreStats,
 }
 
@@ -254,6 +258,7 @@ impl Core {
             traces: Traces::default(),
             pulse: Pulse::default(),
             judgement: Judgement::default(),
+            disks: Disks::default(),
             stats: CoreStats::default(),
         }
     }
@@ -287,6 +292,8 @@ impl Core {
         }
         let members = &self.view.members;
         self.links.forget_all_but(|peer| members.contains_key(peer));
+        self.disks
+            .forget_all_but(|node| members.contains_key(node) || *node == self.view.me);
         self.sync.regroup(&self.rings, self.view.me);
     }
 
@@ -394,6 +401,9 @@ impl Core {
         if done.mark_refused {
             self.on_mark(now, false);
             self.refuse_unstamped(now, u64::MAX);
+        }
+        if let Some(space) = done.disk {
+            self.on_disk_measured(now, space);
         }
         self.store.on_done(&done);
         let (sync, mut desk) = self.anti_entropy(now);
@@ -528,7 +538,7 @@ impl Core {
         let pending = &self.pending;
         self.hedges.prune(|id| pending.contains(id));
         self.deadlines.prune(|id| pending.contains(id));
-        let mark = self.awaiting_mark.iter().map(|&(_, _, at_ns)| at_ns).min();
+        let mark = self.awaiting_mark.iter().map(|&(_, at_ns)| at_ns).min();
         let sync = self.sync.due_ns();
         let late = self.turns.next_late_ns();
         let due = [
@@ -572,6 +582,7 @@ impl Core {
             link_backlog_bytes: self.links.greatest_backlog() as u64,
             scrub: self.sync.scrub_stats(),
             bounded_bytes: self.bounds.bytes(),
+            disk: self.disks.own,
             ..self.stats
         }
     }

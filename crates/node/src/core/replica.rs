@@ -45,7 +45,17 @@ impl Core {
         if let Err(status) = self.may_serve(now, version, &request) {
             self.stats.replica_refusals += 1;
             let reply = match request {
-                ReplicaRequest::Put { .. } | ReplicaRequest::Store { .. } => {
+                // The other replicas may store it, so this node's latest result is not the newest.
+                ReplicaRequest::Put { record, .. } => {
+                    self.results.forget(&record.key);
+                    ReplicaReply::Put(status)
+                }
+                ReplicaRequest::Store { records, .. } => {
+                    if reply_to != ReplyTo::Me {
+                        records
+                            .iter()
+                            .for_each(|(_, it)| self.results.forget(&it.key));
+                    }
                     ReplicaReply::Put(status)
                 }
                 ReplicaRequest::Ask { .. } => {
@@ -221,6 +231,9 @@ impl Core {
         if !is_known && version <= self.rings.version() {
             return Err(Status::NotReplica);
         }
+        if self.is_left_to_others(partition, request) {
+            return Err(Status::Overloaded);
+        }
         let is_new = match request {
             ReplicaRequest::Put { purpose, .. } => match purpose {
                 Purpose::Hint => true,
@@ -307,6 +320,8 @@ impl Core {
                 }
                 MergeResult::Durable => Status::Ok,
                 MergeResult::Refused => Status::Overloaded,
+                // The hints behind it must not wait for it.
+                MergeResult::Unreadable => Status::Malformed,
                 MergeResult::EpochClosed => Status::EpochClosed,
                 MergeResult::Settled => Status::Settled,
                 MergeResult::Failed => Status::StorageFailed,

@@ -15,6 +15,7 @@ use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::planted;
 
 use super::turns::TURN_WAIT_MS_MAX;
+use super::write::Unstamped;
 use super::{Core, Pending};
 use crate::api::{FRONT_RESP, MachineTime, Now, Op, Outcome, Request, RequestError, Submit, Tag};
 use crate::wire::Publish;
@@ -229,23 +230,33 @@ impl Core {
         if self.mark_in_flight || self.awaiting_mark.is_empty() {
             return;
         }
-        for (request, tag, deadline_ns) in std::mem::take(&mut self.awaiting_mark) {
-            self.resubmit(now, request, tag, deadline_ns);
+        for (write, deadline_ns) in std::mem::take(&mut self.awaiting_mark) {
+            match write {
+                Unstamped::Request(request, tag) => self.resubmit(now, request, tag, deadline_ns),
+                Unstamped::Handed(errand) => self.take_up(now, errand),
+            }
+        }
+    }
+
+    fn end_unstamped(&mut self, now: Now, write: Unstamped, error: RequestError) {
+        match write {
+            Unstamped::Request(request, tag) => {
+                self.finish(now, now.mono_ns, &request.op, tag, Err(error));
+            }
+            Unstamped::Handed(errand) => self.end_errand(now, &errand, Err(error)),
         }
     }
 
     /// Refuses the writes that wait for the clock's mark and are due by then.
     pub(super) fn refuse_unstamped(&mut self, now: Now, due_ns: u64) {
         let waiting = std::mem::take(&mut self.awaiting_mark);
-        let (due, rest) = waiting
-            .into_iter()
-            .partition(|&(_, _, at_ns)| at_ns <= due_ns);
+        let (due, rest) = waiting.into_iter().partition(|&(_, at_ns)| at_ns <= due_ns);
         self.awaiting_mark = rest;
-        for (request, tag, _) in due {
+        for (write, _) in due {
             let error = RequestError::Overloaded(
                 "the clock's mark cannot be made durable; is this node's disk full?",
             );
-            self.finish(now, now.mono_ns, &request.op, tag, Err(error));
+            self.end_unstamped(now, write, error);
         }
     }
 
@@ -292,7 +303,11 @@ impl Core {
                     .latency
                     .record(now.mono_ns.saturating_sub(started_ns));
             }
-            Err(RequestError::BadRequest(_) | RequestError::TooLarge { .. }) => counts.refused += 1,
+            Err(
+                RequestError::BadRequest(_)
+                | RequestError::TooLarge { .. }
+                | RequestError::DiskFull,
+            ) => counts.refused += 1,
             Err(RequestError::Unavailable { .. }) => counts.unavailable += 1,
             Err(RequestError::Overloaded(_)) => counts.overloaded += 1,
             Err(RequestError::NotReady(_)) => counts.not_ready += 1,
@@ -333,8 +348,8 @@ impl Core {
     pub fn abandon(&mut self, now: MachineTime) {
         let now = self.judge_time(now);
         let leaving = || RequestError::NotReady("this node is shutting down".to_owned());
-        for (request, tag, _) in std::mem::take(&mut self.awaiting_mark) {
-            self.finish(now, now.mono_ns, &request.op, tag, Err(leaving()));
+        for (write, _) in std::mem::take(&mut self.awaiting_mark) {
+            self.end_unstamped(now, write, leaving());
         }
         while let Some(waiting) = self.turns.take_late(u64::MAX) {
             self.finish(

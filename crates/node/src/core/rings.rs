@@ -145,7 +145,7 @@ impl RingMap {
     }
 
     /// W in each ring that writes go to. `asked` is the request's own W.
-    fn write_needs(&self, replicas: &Replicas, asked: Option<u8>) -> Needs {
+    pub(super) fn write_needs(&self, replicas: &Replicas, asked: Option<u8>) -> Needs {
         let rings = self.rings.stage.writes();
         let w = |config: &ClusterConfig| {
             let w = asked.unwrap_or(config.write_quorum);

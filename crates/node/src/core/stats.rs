@@ -1,6 +1,8 @@
 //! What the core counts. Plain numbers, owned by the core and copied out whole: nothing on the data
 //! path takes a lock or an atomic to count.
 
+use mds_storage::space::DiskSpace;
+
 use super::ScrubStats;
 
 /// Latency buckets: bucket `i` counts operations of less than `2^i * 16` microseconds; the last
@@ -41,7 +43,7 @@ impl LatencyHistogram {
 pub struct Outcomes {
     /// Succeeded.
     pub ok: u64,
-    /// Refused as wrong or too large.
+    /// Refused as wrong or too large, or for lack of disk space.
     pub refused: u64,
     /// Too few replicas; nothing done.
     pub unavailable: u64,
@@ -127,6 +129,8 @@ pub struct CoreStats {
     pub hint_backlog_bytes: u64,
     /// Unsent bytes of the link that has most of them.
     pub link_backlog_bytes: u64,
+    /// The space on this node's disk, once it has been measured.
+    pub disk: Option<DiskSpace>,
     /// What the slow rebuild has looked at, found and cost.
     pub scrub: ScrubStats,
 }

@@ -206,6 +206,7 @@ impl Core {
             id,
             epoch: self.epoch().0,
             is_unfit: self.is_unfit(),
+            disk_level: self.disks.number(self.view.me),
             clock_us: self.time.own_wall_us,
             hybrid: self.greatest_stamp().0,
             stamping_us,

@@ -365,6 +365,8 @@ impl Core {
             let may_ask = |(index, node): &(usize, &NodeId)| {
                 !op.passed_by.contains(*index)
                     && self.is_usable(**node)
+                    // It could keep no hint of what it refuses itself.
+                    && (op.is_pressing || !self.disks.is_scarce(**node))
                     && (may_hold || op.is_pressing || **node != self.view.me)
             };
             let Some((index, &node)) = nodes.find(may_ask) else {
@@ -378,7 +380,7 @@ impl Core {
                 return self.end_errand(now, &op.errand, Err(error));
             };
             if node == self.view.me {
-                return self.put_to_vote(now, op.errand);
+                return self.take_up(now, op.errand);
             }
             op.passed_by = op.passed_by.union(ReplicaSet::from_iter([index]));
             op.target = node;
@@ -441,8 +443,9 @@ impl Core {
             self.put_to_vote(now, errand());
             return true;
         }
-        let first = replicas.nodes().iter().find(|node| self.is_usable(**node));
-        let is_one_missing = || replicas.nodes().iter().any(|node| !self.is_usable(*node));
+        let is_missing = |node: &NodeId| !self.is_usable(*node) || self.disks.is_scarce(*node);
+        let first = replicas.nodes().iter().find(|node| !is_missing(node));
+        let is_one_missing = || replicas.nodes().iter().any(is_missing);
         let is_mine = first.is_none_or(|first| *first == self.view.me);
         if is_mine && self.is_in_touch(replicas) {
             return false;
@@ -500,8 +503,13 @@ impl Core {
             takes_drafts: update.takes_drafts,
             confirms_drafts: update.confirms_drafts,
         };
-        let errand = errand_of(now, caller, update);
-        let is_new = errand.sent.is_empty() && !self.updates.queue.holds(&key);
+        self.take_up(now, errand_of(now, caller, update));
+    }
+
+    /// Carries out what was handed to this node, by another or by itself. A new plain write needs
+    /// no Paxos round, and so does not depend on reading what it overwrites.
+    pub(super) fn take_up(&mut self, now: Now, errand: Errand) {
+        let is_new = errand.sent.is_empty() && !self.updates.queue.holds(&errand.keys[0]);
         match errand.deed {
             Deed::Write { .. } if is_new => self.pass_on(now, errand),
             _ => self.put_to_vote(now, errand),
@@ -601,6 +609,10 @@ impl Core {
                 ..of_status(Status::NotServing)
             },
             Err(RequestError::Overloaded(_)) => of_status(Status::Overloaded),
+            Err(RequestError::DiskFull) => UpdateReply {
+                is_disk_full: true,
+                ..of_status(Status::Overloaded)
+            },
             Err(RequestError::NotReady(_)) => of_status(Status::NotServing),
             Err(error @ (RequestError::BadRequest(_) | RequestError::TooLarge { .. })) => {
                 let mut bytes = BytesMut::new();
@@ -640,6 +652,7 @@ impl Core {
             }
             Status::StorageFailed if op.drafts.are_confirmed => return self.take_over(now, *op),
             Status::StorageFailed => Err(RequestError::Undecided),
+            Status::Overloaded if reply.is_disk_full => Err(RequestError::DiskFull),
             Status::Overloaded => Err(RequestError::Overloaded(
                 "the key's first replica has too much to do",
             )),

@@ -53,6 +53,14 @@ const AWAITING_MARK_MAX: usize = 4 * 1024;
 /// still.
 const LAG_GRACE_NS: u64 = 10_000_000_000;
 
+/// A write that waits for the clock's mark.
+pub(super) enum Unstamped {
+    /// As its client has sent it.
+    Request(Request, Tag),
+    /// As it was handed to this node.
+    Handed(Errand),
+}
+
 /// A write in flight.
 pub(super) struct WriteOp {
     caller: Caller,
@@ -292,7 +300,8 @@ impl Core {
                 self.send_write(now, op, deadline_ns);
             }
             Ok((_, _, None)) if self.awaiting_mark.len() < AWAITING_MARK_MAX => {
-                self.awaiting_mark.push((request, tag, deadline_ns));
+                self.awaiting_mark
+                    .push((Unstamped::Request(request, tag), deadline_ns));
             }
             Ok((_, _, None)) => {
                 let error = RequestError::Overloaded("the clock's mark is not durable yet");
@@ -331,7 +340,13 @@ impl Core {
         let stamped = admitted.and_then(|admitted| Ok((admitted, self.draw_stamp(now, Hlc(0))?)));
         let ((replicas, quorum), (version, epoch)) = match stamped {
             Ok((admitted, Some(stamp))) => (admitted, stamp),
-            // The clock's mark is being made durable: a vote waits for that.
+            Ok((_, None)) if self.awaiting_mark.len() < AWAITING_MARK_MAX => {
+                let deadline_ns = errand.deadline_ns;
+                return self
+                    .awaiting_mark
+                    .push((Unstamped::Handed(errand), deadline_ns));
+            }
+            // A vote waits for the clock's mark too.
             Ok((_, None)) => return self.put_to_vote(now, errand),
             Err(error) => return self.answer_motion(now, errand.caller, Err(error)),
         };
@@ -420,6 +435,8 @@ impl Core {
         if let Some(short) = reached.hopeless() {
             return Err(unavailable(short));
         }
+        let needs = || self.rings.write_needs(&replicas, asked);
+        self.check_space(&replicas, needs, value.is_some())?;
         Ok((replicas, quorum))
     }
 

@@ -7,7 +7,9 @@ use std::sync::{Arc, OnceLock};
 use mds_cluster::ClusterView;
 use mds_storage::datadir::{self, DataDir, DataDirError, DirLock, Place};
 use mds_storage::disk::RealDisk;
+use mds_storage::engine::{EngineKind, EngineOptions};
 use mds_storage::hints::{HintLimits, HintStore};
+use mds_storage::space::Reserve;
 use mds_storage::store::{Store, StoreOptions, StoreReader};
 use mds_storage::{Disk, engine};
 use mds_types::{ClusterId, IncarnationId, NodeId};
@@ -79,6 +81,7 @@ pub(super) struct StoreOpener {
     pub(super) root: PathBuf,
     pub(super) engine: String,
     pub(super) options: StoreOptions,
+    pub(super) disk_reserve_bytes: u64,
     pub(super) hints: HintLimits,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) done: Arc<store_thread::DoneQueue>,
@@ -91,11 +94,24 @@ pub(super) struct StoreOpener {
 impl StoreOpener {
     pub(super) fn open(self, partition_count: u16, cluster: ClusterId) -> Result<(), NodeError> {
         let at = |what: &str| format!("{what} {}", self.root.display());
-        let engine = engine::open(&self.engine, &engine_path(&self.root))
+        // A disk that does not report its size gets no reserve.
+        let reserve = self.disk.capacity().map_or(Reserve::default(), |disk| {
+            Reserve::new(self.disk_reserve_bytes, disk.total_bytes)
+        });
+        let kind = self
+            .engine
+            .parse::<EngineKind>()
+            .map_err(|error| NodeError(error.to_string()))?;
+        let options = EngineOptions {
+            reserve,
+            ..EngineOptions::default()
+        };
+        let engine = engine::open_with(kind, &engine_path(&self.root), &options)
             .map_err(|error| NodeError::new(at("cannot open the engine in"), error))?;
         let options = StoreOptions {
             partition_count,
             row_seed: row_seed(cluster),
+            segment_bytes_max: reserve.segment_bytes(self.options.segment_bytes_max),
             ..self.options
         };
         let store = Store::open(self.disk.clone(), engine, options)
@@ -103,6 +119,7 @@ impl StoreOpener {
         let hints = HintStore::open(self.disk.clone(), self.hints)
             .map_err(|error| NodeError::new(at("cannot open the hints in"), error))?;
         let mut io = StoreIo::new(self.disk, store, hints);
+        io.set_reserve(reserve);
         let (reader, flusher) = (io.store().reader(), io.store().flusher());
         let (ledger, hints_pending) = (io.ledger(), io.hints_pending());
         let (batches, waiting) = std::sync::mpsc::channel();

@@ -84,6 +84,8 @@ pub struct NodeConfig {
     pub engine: String,
     /// How the store works; its partition count is replaced by the cluster's.
     pub store: StoreOptions,
+    /// The disk reserve; 0 sizes it by the disk.
+    pub disk_reserve_bytes: u64,
     /// Bounds on hints.
     pub hints: HintLimits,
     /// The core's settings.
@@ -207,6 +209,7 @@ impl Node {
                 secret: (incarnation.0 >> 64) as u64,
                 ..config.store
             },
+            disk_reserve_bytes: config.disk_reserve_bytes,
             hints: config.hints,
             disk: opened.disk.clone(),
             done: store_done.clone(),

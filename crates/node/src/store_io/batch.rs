@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_storage::Shortage;
 use mds_storage::hints::HintToken;
+use mds_storage::space::DiskSpace;
 use mds_storage::store::{Ask, Asked, Ledger, Purpose};
 use mds_types::{Epoch, EpochFloors, Hlc, NodeId, PartitionId, Record, Version};
 
@@ -181,14 +182,16 @@ pub enum MergeResult {
         /// The record was certainly never here.
         never: bool,
     },
-    /// Refused for now, leaving no trace: the disk is full, the flusher is behind, or the partition
-    /// is not here.
+    /// Refused for now, leaving no trace: the disk is full, the flusher is behind, the partition is
+    /// not here, or the present record cannot be read.
     Refused,
+    /// A hint that is refused for good, leaving no trace: the present record cannot be read.
+    Unreadable,
     /// Refused, leaving no trace: the record's epoch is closed here.
     EpochClosed,
     /// Refused, leaving no trace: the partition's watermark has passed the record's epoch.
     Settled,
-    /// The store failed and has stopped. Whether the record is there is not known.
+    /// The store failed, or a read of it. Whether the record is there is not known.
     Failed,
 }
 
@@ -224,6 +227,8 @@ pub struct StoreDone {
     /// Merges were refused because there was too little of this, or of nothing; none if there were
     /// no merges.
     pub found_shortage: Option<Option<Shortage>>,
+    /// A new measurement of the disk.
+    pub disk: Option<DiskSpace>,
     /// The store has stopped: why, in words.
     pub failed: Option<String>,
     /// What the store has promised, when that has changed.
@@ -250,6 +255,7 @@ impl StoreDone {
     pub(super) fn is_news(&self) -> bool {
         self.failed.is_some()
             || self.ledger.is_some()
+            || self.disk.is_some()
             || self.collected > 0
             || !self.kept_out.is_empty()
             || self.hints_pending.is_some()

@@ -58,7 +58,10 @@ impl StoreIo {
     ) {
         let mut by_target: std::collections::BTreeMap<NodeId, Vec<Record>> = Default::default();
         for (target, record) in hints {
-            by_target.entry(target).or_default().push(record);
+            match self.has_room_for_hint(&record) {
+                true => by_target.entry(target).or_default().push(record),
+                false => done.hints_dropped += 1,
+            }
         }
         for (target, records) in by_target {
             match self.hints.append(target, &records, wall_ms) {

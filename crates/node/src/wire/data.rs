@@ -32,7 +32,8 @@ pub enum Status {
     ClockSkew = 4,
     /// The replica's store failed. Whether the write was applied is not known.
     StorageFailed = 5,
-    /// The request makes no sense to this replica; nothing was done.
+    /// The request makes no sense to this replica, or is a hint that it can never take; nothing was
+    /// done.
     Malformed = 6,
     /// The record's epoch is closed here: no client's write of it is taken any more; nothing was
     /// done.
@@ -225,6 +226,9 @@ pub struct Pong {
     /// else 0.
     #[prost(uint64, tag = "6")]
     pub stamping_us: u64,
+    /// How much of its disk reserve it has used: 0 for none, or if it does not say; up to 3.
+    #[prost(uint32, tag = "7")]
+    pub disk_level: u32,
 }
 
 /// Hand a message to the clients of yours that listen. It has no answer.

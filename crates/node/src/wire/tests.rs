@@ -141,6 +141,7 @@ fn a_message_of_a_newer_node_is_skipped() {
         clock_us: 5,
         hybrid: 6,
         stamping_us: 7,
+        disk_level: 2,
     };
     encode(&Message::Pong(pong), &mut stream);
     assert_eq!(decode_all(&mut stream).unwrap(), [Message::Pong(pong)]);
@@ -246,6 +247,7 @@ fn one_of_each() -> Vec<Message> {
             clock_us: 3,
             hybrid: 4,
             stamping_us: 5,
+            disk_level: 0,
         }),
         Message::Roots(Roots {
             id: 1,
@@ -470,6 +472,7 @@ fn one_of_each() -> Vec<Message> {
             needed: 4,
             got: 5,
             of: 6,
+            is_disk_full: false,
         }),
         Message::RepairReports(RepairReports {
             topology: 1,

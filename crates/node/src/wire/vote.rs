@@ -325,6 +325,9 @@ pub struct UpdateReply {
     /// Of how many.
     #[prost(uint32, tag = "8")]
     pub of: u32,
+    /// With `Overloaded`: too few replicas have the disk space for it.
+    #[prost(bool, tag = "9")]
+    pub is_disk_full: bool,
 }
 
 /// Answers within answers, at most.

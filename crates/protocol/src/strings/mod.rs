@@ -217,6 +217,15 @@ impl StringCommand {
         }
     }
 
+    /// May add data: Redis refuses it when it is out of memory.
+    pub fn adds_data(&self) -> bool {
+        match &self.action {
+            Action::Remove(_) | Action::Expiry(_) => false,
+            Action::Guarded(guarded) => guarded.is_put(),
+            _ => !self.is_read(),
+        }
+    }
+
     /// Overwrites whatever is there and answers the same always, as a plain `SET` does. Such a
     /// command needs no vote: [`StringCommand::apply`] gives one result for every value.
     pub fn is_blind(&self) -> bool {

@@ -85,6 +85,10 @@ impl Guarded {
         Ok(Action::Guarded(guarded))
     }
 
+    pub(super) fn is_put(&self) -> bool {
+        self.bytes.is_some()
+    }
+
     fn holds(&self, version: Option<Version>) -> bool {
         let is_there = |tags: &[Tag]| tags.iter().any(|tag| tag.is_of(version));
         self.wanted.as_deref().is_none_or(is_there) && !is_there(&self.unwanted)

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_access::User;
+use mds_commands::OUT_OF_SPACE;
 use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_protocol::database::LIBRARIES;
 use mds_protocol::strings::Reply as Said;
@@ -21,6 +22,9 @@ use crate::space::Space;
 
 /// Somebody else may be faster so often.
 const TRIES_MAX: usize = 16;
+
+/// Stores the libraries that a delete leaves: unlike `SET`, also while the disks are low.
+const SET_ON_LOW_DISK: &str = "#!lua flags=allow-oom\nreturn redis.call('SET', KEYS[1], ARGV[1])";
 
 /// What is asked of the libraries.
 #[derive(Clone, Debug)]
@@ -170,6 +174,9 @@ impl OnLibraries {
             (Step::Change(said), Ok(Outcome::Updated { reply, .. })) => {
                 let refused = match reply {
                     Said::Array(replies) => replies.into_iter().find(is_error),
+                    Said::Error(why) if why.ends_with(OUT_OF_SPACE) => {
+                        Some(Said::Error(OUT_OF_SPACE.into()))
+                    }
                     reply => Some(reply).filter(is_error),
                 };
                 let said = refused.map_or_else(|| said.clone(), Reply::from);
@@ -229,6 +236,11 @@ impl OnLibraries {
         let key = Bytes::from_static(LIBRARIES);
         let command = match changed.is_empty() {
             true => vec!["DEL".into(), key.clone()],
+            false if matches!(self.task, Task::Delete(_)) => {
+                let text = Bytes::from_static(SET_ON_LOW_DISK.as_bytes());
+                let script = Script::new(text, vec![key.clone()], vec![changed.dump()])?;
+                script.words().to_vec()
+            }
             false => vec!["SET".into(), key.clone(), changed.dump()],
         };
         let words = Transaction::new(vec![command], vec![(key.clone(), was)]).words();

@@ -262,6 +262,10 @@ config_fields! {
     cache_bytes_max: u64 = 48 * 1024 * 1024, "bytes",
         "Memory for records that are on disk and are asked for often.",
         "Too low: reads and writes of keys that were not written lately ask the storage engine.";
+    disk_reserve_bytes: u64 = 0, "bytes",
+        "Free disk space below which commands that add data are refused, so that deletes keep \
+        working. 0: 5 % of the disk, from 256 MiB to 2 GiB, and a quarter of it at most.",
+        "Too low: compaction lacks the room to free the space of deleted data.";
     hint_bytes_max: u64 = 1024 * 1024 * 1024, "bytes",
         "Disk for the writes that one unreachable replica missed. Full: no more are kept for it.",
         "Too low: a returning replica needs read repair or sync to catch up.";

@@ -34,6 +34,7 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> shell::NodeConfig {
             value_bytes_max,
             ..StoreOptions::default()
         },
+        disk_reserve_bytes: config.disk_reserve_bytes,
         hints: HintLimits {
             bytes_per_target_max: config.hint_bytes_max,
             age_ms_max: config.hint_age_max_ms,

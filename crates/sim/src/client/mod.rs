@@ -536,6 +536,7 @@ fn heard(result: Result<Outcome, RequestError>) -> Heard {
         Err(
             RequestError::Unavailable { .. }
             | RequestError::Overloaded(_)
+            | RequestError::DiskFull
             | RequestError::NotReady(_),
         ) => Heard::Refused,
         Ok(_) => Heard::Wrong("that is no answer to what was asked".to_owned()),

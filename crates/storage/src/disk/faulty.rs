@@ -30,6 +30,7 @@ use parking_lot::Mutex;
 
 use self::image::{Inode, Names, Node, parent};
 use super::{Disk, DiskFile};
+use crate::space::Capacity;
 
 /// Counts of operations since the disk was made, failed ones included.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -277,6 +278,14 @@ fn comes_due(left: &mut Option<u64>) -> bool {
 }
 
 impl Disk for FaultyDisk {
+    fn capacity(&self) -> Option<Capacity> {
+        let state = self.state.lock();
+        state.capacity_bytes.map(|total_bytes| Capacity {
+            free_bytes: total_bytes.saturating_sub(state.used_bytes()),
+            total_bytes,
+        })
+    }
+
     fn create(&self, path: &str) -> io::Result<Box<dyn DiskFile>> {
         let mut state = self.state.lock();
         state.check_running()?;

@@ -15,6 +15,8 @@ pub mod real;
 
 use std::io;
 
+use crate::space::Capacity;
+
 pub use faulty::FaultyDisk;
 pub use real::RealDisk;
 
@@ -44,6 +46,11 @@ pub trait Disk: Send + Sync + 'static {
 
     /// Makes creations, renames and removals in a directory durable. `""` is the data directory.
     fn sync_dir(&self, dir: &str) -> io::Result<()>;
+
+    /// The size and the free space of the disk, if they are known.
+    fn capacity(&self) -> Option<Capacity> {
+        None
+    }
 }
 
 /// One append-only file.

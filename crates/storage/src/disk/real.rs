@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 
 use super::{Disk, DiskFile};
 use crate::shortage::{Shortage, retold};
+use crate::space::Capacity;
 
 /// Descriptors kept back for the log, the ledger, hints and Raft, which each open one or two at a
 /// time.
@@ -155,6 +156,10 @@ impl Disk for RealDisk {
         let dir = self.path(dir)?;
         let opened = self.opening(|| File::open(&dir));
         named(opened.and_then(|file| file.sync_all()), &dir)
+    }
+
+    fn capacity(&self) -> Option<Capacity> {
+        Capacity::of(&self.root).ok()
     }
 }
 

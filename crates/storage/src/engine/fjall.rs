@@ -23,7 +23,7 @@
 //!
 //! After a failed ingestion or compaction reads go on (each block carries a checksum), and every
 //! further ingestion fails: with the same [`EngineError::shortage`] as long as that was all, else
-//! with [`EngineError::Stopped`].
+//! with [`EngineError::Stopped`]. A compaction that is [abandoned](merge) has not failed.
 //!
 //! What it does not do: compress, and reclaim the space of a dropped range at once: removals are
 //! ingested like everything else, and [purged](purge) in bounded time.
@@ -33,7 +33,9 @@
 
 mod compactor;
 mod companion;
+mod merge;
 mod purge;
+mod stepwise;
 mod write_behind;
 
 use std::any::Any;
@@ -57,12 +59,14 @@ use parking_lot::{Condvar, Mutex, RwLock};
 
 use self::compactor::Compactor;
 use self::companion::Companion;
+use self::merge::Merger;
 use self::write_behind::WriteBehind;
 use super::directory::{sync_directory, sync_parent};
 use super::kind::EngineOptions;
 use super::reopen::Failure;
 use super::{Engine, EngineError, KeyRange, RunItem, RunOrder};
 use crate::open_files;
+use crate::space::Capacity;
 
 /// Threads of fjall's own: see above.
 const WORKER_THREADS: usize = 0;
@@ -112,6 +116,9 @@ struct Open {
 #[derive(Default)]
 struct Health {
     closing: AtomicBool,
+    is_compacting: AtomicBool,
+    /// Compaction cannot go on for now, so there is no use in waiting for it.
+    is_stalled: AtomicBool,
     /// Why no further run is taken.
     failure: Mutex<Option<Failure>>,
     /// Bytes that tombstones have superseded since the last purge.
@@ -173,7 +180,8 @@ impl FjallEngine {
     pub fn open(path: &Path, options: &EngineOptions) -> Result<FjallEngine, EngineError> {
         remove_unfinished_creation(path)?;
         check_version(path)?;
-        let companion = Companion::new(Arc::new(sync_directory));
+        let free_bytes = Arc::new(|path: &Path| Ok(Capacity::of(path)?.free_bytes));
+        let companion = Companion::new(Arc::new(sync_directory), free_bytes, options.reserve);
         let (db, records) = unwound(|| open_database(path, options, &companion))?;
         let health = Arc::new(Health::default());
         // The count is not durable. A purge leaves one run, so only further runs can hide values.
@@ -185,12 +193,14 @@ impl FjallEngine {
         let write_behind = Arc::new(WriteBehind::start(folders.into())?);
         let ingesting = Arc::default();
         let compactor = Compactor {
-            db: db.clone(),
-            records: records.clone(),
-            companion: companion.clone(),
+            merger: Merger {
+                db: db.clone(),
+                records: records.clone(),
+                companion: companion.clone(),
+                ingesting: Arc::clone(&ingesting),
+            },
             health: Arc::clone(&health),
             write_behind: Arc::clone(&write_behind),
-            ingesting: Arc::clone(&ingesting),
         };
         let compactor = thread::Builder::new()
             .name("mds-fjall-compact".to_owned())
@@ -311,7 +321,7 @@ impl Engine for FjallEngine {
 
     fn is_behind(&self) -> bool {
         // A failed engine is not waited for: the next run gets the error.
-        if self.health.check().is_err() {
+        if self.health.check().is_err() || self.health.is_stalled.load(Ordering::Relaxed) {
             return false;
         }
         let behind = self
@@ -321,6 +331,10 @@ impl Engine for FjallEngine {
             self.health.wake_compactor();
         }
         behind
+    }
+
+    fn is_compacting(&self) -> bool {
+        self.health.is_compacting.load(Ordering::Relaxed)
     }
 
     fn disk_bytes(&self) -> u64 {

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use super::{Engine, EngineError, FjallEngine, MemoryEngine, ReopeningEngine};
+use crate::space::Reserve;
 
 /// Default bound on an engine's block cache, in bytes. More makes scans cheaper; of single records
 /// the store keeps those that are asked for itself.
@@ -64,12 +65,15 @@ impl FromStr for EngineKind {
 pub struct EngineOptions {
     /// Bound on the block cache, in bytes.
     pub cache_bytes: u64,
+    /// The disk reserve, which compaction adapts to.
+    pub reserve: Reserve,
 }
 
 impl Default for EngineOptions {
     fn default() -> EngineOptions {
         EngineOptions {
             cache_bytes: CACHE_BYTES_DEFAULT,
+            reserve: Reserve::default(),
         }
     }
 }

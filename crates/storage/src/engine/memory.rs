@@ -42,6 +42,8 @@ struct Faults {
     ingest_fails_after: Option<usize>,
     /// Reads that are still to fail.
     failing_reads: usize,
+    /// Keys whose pairs fail their checksum until they are written again.
+    damaged: Vec<Bytes>,
     /// Runs find no room.
     is_full: bool,
 }
@@ -112,6 +114,29 @@ impl MemoryEngine {
         self.content.faults.lock().failing_reads = reads;
     }
 
+    /// Fault: the pairs whose keys end in `suffix` cannot be read until they are written again.
+    pub fn damage(&self, suffix: &[u8]) {
+        let map = self.content.map.read();
+        let keys = map.keys().filter(|key| key.ends_with(suffix));
+        self.content.faults.lock().damaged.extend(keys.cloned());
+    }
+
+    fn check_undamaged(&self, key: &[u8]) -> Result<(), EngineError> {
+        match self
+            .content
+            .faults
+            .lock()
+            .damaged
+            .iter()
+            .any(|it| it == key)
+        {
+            true => Err(EngineError::Corrupt(
+                "injected checksum mismatch".to_owned(),
+            )),
+            false => Ok(()),
+        }
+    }
+
     /// Fault: what [`Engine::is_behind`] says from now on.
     pub fn set_behind(&self, behind: bool) {
         self.content.behind.store(behind, Ordering::SeqCst);
@@ -137,6 +162,7 @@ impl MemoryEngine {
 
 impl Content {
     fn put(&self, map: &mut BTreeMap<Bytes, Bytes>, key: Bytes, value: Option<Bytes>) {
+        self.faults.lock().damaged.retain(|damaged| *damaged != key);
         let key_bytes = key.len() as u64;
         let old = match value {
             Some(value) => {
@@ -202,6 +228,7 @@ impl Engine for MemoryEngine {
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.check_read()?;
+        self.check_undamaged(key)?;
         Ok(self.content.map.read().get(key).cloned())
     }
 
@@ -218,6 +245,7 @@ impl Engine for MemoryEngine {
         let map = self.content.map.read();
         let mut pairs = map.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
         for (key, value) in &mut pairs {
+            self.check_undamaged(key)?;
             if !visitor(key, value.clone()) {
                 return Ok(pairs.next().is_some());
             }

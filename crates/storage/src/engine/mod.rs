@@ -209,6 +209,11 @@ pub trait Engine: Send + Sync + 'static {
         false
     }
 
+    /// Whether the engine is compacting now, so that a run that can wait had better wait.
+    fn is_compacting(&self) -> bool {
+        false
+    }
+
     /// Bytes on disk, roughly.
     fn disk_bytes(&self) -> u64;
 

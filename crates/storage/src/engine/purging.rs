@@ -13,6 +13,12 @@ pub(super) fn pause_for(bytes: u64) -> Duration {
     Duration::from_secs(bytes / BYTES_PER_S).min(PAUSE_MAX)
 }
 
+/// The pause on a disk that is below its reserve, if the last purge took `took`. Purging then takes
+/// a third of the time at most.
+pub(super) fn pause_on_low_disk(took: Duration) -> Duration {
+    (2 * took).max(Duration::from_secs(1))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -244,6 +244,10 @@ impl Engine for ReopeningEngine {
         self.glance(|engine| engine.is_behind()).unwrap_or(false)
     }
 
+    fn is_compacting(&self) -> bool {
+        self.glance(|engine| engine.is_compacting()) == Some(true)
+    }
+
     fn disk_bytes(&self) -> u64 {
         if let Some(bytes) = self.glance(|engine| engine.disk_bytes()) {
             self.disk_bytes.store(bytes, Ordering::Relaxed);

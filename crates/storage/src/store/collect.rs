@@ -29,6 +29,9 @@
 //! over epochs of which nothing dead is left. A tombstone above the floor holds it back: the epoch
 //! is walked again when the watermark, and with it the floor, has risen. A crash begins the epoch
 //! anew. Where the rows are lost, the records are scanned instead ([`unindexed`]).
+//!
+//! Damaged records and index files are passed over, and what they hold stays: keeping a tombstone
+//! is always safe. After any other failed read the epoch is held back.
 
 mod unindexed;
 
@@ -153,7 +156,7 @@ impl Store {
         let left = found.dead.len().saturating_sub(removals_max);
         let mut may_go = Vec::new();
         for (partition, header) in &found.dead[left..] {
-            let current = reader.get(&header.key)?;
+            let current = self.shared.readable(reader.get(&header.key))?.flatten();
             let is_it = |current: Record| {
                 current.version == header.version && current.kind() == Kind::Tombstone
             };
@@ -206,7 +209,10 @@ impl Store {
         let mut done = Collected::default();
         for dead in dead {
             let partition = partition_of(&dead.key, self.shared.options.partition_count);
-            let current = self.reader().get(&dead.key)?;
+            let current = self
+                .shared
+                .readable(self.reader().get(&dead.key))?
+                .flatten();
             let Some(current) = current.filter(|current| current.version == dead.version) else {
                 continue;
             };
@@ -274,7 +280,11 @@ impl Flusher {
         let mut walked = Ok(true);
         while at < partitions.len() {
             let (partition, floor) = partitions[at];
-            walked = step.walk(&mut flushing.search, partition, floor);
+            // A partition that cannot be read holds up no other.
+            let read = self
+                .shared
+                .readable(step.walk(&mut flushing.search, partition, floor));
+            walked = read.map(|is_done| is_done.unwrap_or(true));
             if !matches!(walked, Ok(true)) {
                 break;
             }
@@ -419,11 +429,12 @@ impl SearchStep<'_> {
         floor: Hlc,
     ) -> Result<u64, StoreError> {
         let reader = StoreReader::new(self.shared.clone());
-        let (tombstones, looked_at) = reader.tombstones(epoch, partition, buckets)?;
-        self.rows_left = self.rows_left.saturating_sub(looked_at.max(1));
         let mut held_back = 0;
+        let rows = reader.tombstones(epoch, partition, buckets);
+        let (tombstones, looked_at) = self.or_nothing(rows, &mut held_back)?;
+        self.rows_left = self.rows_left.saturating_sub(looked_at.max(1));
         for key in tombstones {
-            let current = reader.get(&key)?;
+            let current = self.or_nothing(reader.get(&key), &mut held_back)?;
             // Something newer may have taken its place.
             let is_it = |record: &Record| record.epoch == epoch && record.kind() == Kind::Tombstone;
             let Some(current) = current.filter(is_it) else {
@@ -435,6 +446,17 @@ impl SearchStep<'_> {
             }
         }
         Ok(held_back)
+    }
+
+    /// What was read, or nothing to collect if it cannot be read. A failure that may pass holds the
+    /// epoch back.
+    fn or_nothing<T: Default>(
+        &self,
+        read: Result<T, StoreError>,
+        held_back: &mut u64,
+    ) -> Result<T, StoreError> {
+        *held_back += u64::from(read.as_ref().is_err_and(|error| !error.is_damage()));
+        Ok(self.shared.readable(read)?.unwrap_or_default())
     }
 }
 

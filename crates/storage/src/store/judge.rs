@@ -23,6 +23,9 @@
 //! is written ([`Joint`]). So it does if it comes from another replica that does not know whether
 //! the vote is decided.
 //!
+//! If the current record cannot be read, a record still wins that is newer than everything which
+//! has ever reached the engine. Any other is refused ([`Merged::Unreadable`]).
+//!
 //! The look-up is not on the way of a usual write: a winner never needs one (see
 //! [`crate::epoch_index`], invariant 3), nor does a loser of the current record's epoch. Nor is
 //! anything hashed there: that is left to the flush, but for a record that replaces one of the same
@@ -90,6 +93,8 @@ enum Current<'a> {
     Engine(Box<Record>),
     /// Earlier in the batch.
     Batch(&'a Record),
+    /// In the engine, if there is one, and it cannot be read. Its version is this one at most.
+    Unreadable(Version),
 }
 
 impl Current<'_> {
@@ -99,6 +104,7 @@ impl Current<'_> {
             Current::Older(entry) => entry.version,
             Current::Engine(record) => record.version,
             Current::Batch(record) => record.version,
+            Current::Unreadable(at_most) => *at_most,
         }
     }
 
@@ -108,6 +114,8 @@ impl Current<'_> {
             Current::Older(entry) => entry.epoch,
             Current::Engine(record) => record.epoch,
             Current::Batch(record) => record.epoch,
+            // It may be any, so the hashes of all later epochs are rebuilt.
+            Current::Unreadable(_) => Epoch(u64::MAX),
         }
     }
 
@@ -123,6 +131,7 @@ impl Current<'_> {
             Current::Older(entry) => Ok(shared.decode(entry)?.rank()),
             Current::Engine(record) => Ok(record.rank()),
             Current::Batch(record) => Ok(record.rank()),
+            Current::Unreadable(_) => Err(StoreError::corrupt("engine", 0, "unreadable record")),
         }
     }
 
@@ -150,6 +159,8 @@ pub(super) struct Joint {
     pub(super) places: Range<usize>,
     /// None of them may come in, whatever they are.
     pub(super) is_barred: bool,
+    /// None of them may come in, because a key that their vote has read cannot be read here.
+    pub(super) is_unreadable: bool,
     /// Another replica has them so: what is newer here is as good.
     pub(super) is_copied: bool,
 }
@@ -175,11 +186,12 @@ struct Section<'a> {
 
 /// Compares each record with what is there: earlier in the batch, in the tables, in the engine.
 /// Returns what became of each, and what is to be written, into the table that is active now.
-/// `joints` are in the order of their places.
+/// `joints` are in the order of their places; no version in the engine is above `engine_max`.
 pub(super) fn judge<'a>(
     shared: &Shared,
     promises: &Promises,
     has_votes: bool,
+    engine_max: Option<Version>,
     merges: impl ExactSizeIterator<Item = (Purpose, &'a Record)> + Clone,
     joints: &[Joint],
 ) -> Result<Judged<'a>, StoreError> {
@@ -213,13 +225,18 @@ pub(super) fn judge<'a>(
         }
         let partition = partition_of(&record.key, shared.options.partition_count);
         let current = match batch.get(&record.key[..]) {
-            Some(earlier) => Some(Current::Batch(earlier)),
+            _ if section.as_ref().is_some_and(|it| it.joint.is_unreadable) => None,
+            Some(earlier) => Some(Some(Current::Batch(earlier))),
             None => {
                 // The engine has lost it; what is in memory hides that.
                 if matches!(purpose, Purpose::Rebuild { .. }) {
                     shared.cache.forget(&record.key);
                 }
-                current_of(shared, ticket, partition, &record.key, in_tables)?
+                let current = current_of(shared, ticket, partition, &record.key, in_tables);
+                // The place right behind the unreadable version is reserved.
+                let is_below = |max: &Version| max.hlc.0.saturating_add(1) < record.version.hlc.0;
+                let overwritten = || Some(Some(Current::Unreadable(engine_max.filter(is_below)?)));
+                shared.readable(current)?.or_else(overwritten)
             }
         };
         let arriving = Arriving {
@@ -241,9 +258,16 @@ pub(super) fn judge<'a>(
             || promised.is_some_and(|promise| record.version < promise.ballot)
             || has_votes
                 && current
-                    .as_ref()
-                    .is_some_and(|current| is_reserved(current.version(), record.version));
-        let (outcome, written) = arriving.judge(current, is_barred, &judged.accepted)?;
+                    .iter()
+                    .flatten()
+                    .any(|current| is_reserved(current.version(), record.version));
+        let verdict = match current {
+            Some(current) => {
+                shared.readable(arriving.judge(current, is_barred, &judged.accepted))?
+            }
+            None => None,
+        };
+        let (outcome, written) = verdict.unwrap_or((Merged::Unreadable, None));
         judged.outcomes.push(outcome);
         if let Some(written) = written {
             if written.what == What::Record && count > 1 {
@@ -332,8 +356,11 @@ pub(super) fn judge_rows<'a>(
             partition,
         };
         let in_tables = shared.tables.read().find(&header.key);
-        let current = current_of(shared, ticket, partition, &header.key, in_tables)?;
-        let (outcome, row) = arriving.judge_row(*rank, current.as_ref(), &accepted)?;
+        let verdict = current_of(shared, ticket, partition, &header.key, in_tables)
+            .and_then(|current| arriving.judge_row(*rank, current.as_ref(), &accepted));
+        let (outcome, row) = shared
+            .readable(verdict)?
+            .unwrap_or((RowMerged::Unreadable, None));
         outcomes.push(outcome);
         accepted.extend(row);
     }
@@ -402,11 +429,17 @@ impl<'a> Arriving<'a, '_> {
             (Ordering::Greater, current) => {
                 let index = self.change_of_winner(current.as_ref())?;
                 let accepted = Accepted {
-                    replaced: current.as_ref().map(Current::version),
+                    replaced: current
+                        .as_ref()
+                        .filter(|it| !matches!(it, Current::Unreadable(_)))
+                        .map(Current::version),
                     beneath: match current {
                         Some(Current::Older(entry)) => entry.record().ok(),
                         Some(Current::Engine(record)) => Some(*record),
-                        Some(Current::Active { .. } | Current::Batch(_)) | None => None,
+                        Some(
+                            Current::Active { .. } | Current::Batch(_) | Current::Unreadable(_),
+                        )
+                        | None => None,
                     },
                     ..self.accept(What::Record, index)
                 };

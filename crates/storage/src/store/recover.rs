@@ -101,6 +101,7 @@ pub(super) fn open(
     Ok(Store {
         promises: votes.promises,
         released: Vec::new(),
+        older_max: past.greatest(),
         past,
         shared: Arc::new(shared),
         log,

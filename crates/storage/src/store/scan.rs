@@ -66,7 +66,8 @@ impl StoreReader {
     /// An empty page is the last. In memory are at most `bytes_max` and one record from the engine;
     /// records of tables are shared, not copied.
     ///
-    /// Not a snapshot: a record that is written meanwhile may be seen or not.
+    /// Not a snapshot: a record that is written meanwhile may be seen or not. A page ends before a
+    /// damaged record; only the page that would begin with it fails.
     ///
     /// # Errors
     /// As [`StoreReader::get`].
@@ -74,13 +75,19 @@ impl StoreReader {
         &self,
         partition: PartitionId,
         after: Option<&[u8]>,
-        limit: usize,
+        mut limit: usize,
         bytes_max: usize,
     ) -> Result<(Vec<Record>, bool), StoreError> {
         let mut behind: Option<Bytes> = None;
         loop {
             let after = behind.as_deref().or(after);
-            let (records, end) = self.scan_step(partition, after, limit.max(1), bytes_max)?;
+            let (records, end) = match self.scan_step(partition, after, limit.max(1), bytes_max) {
+                Err(error) if error.is_damage() && limit > 1 => {
+                    limit /= 2;
+                    continue;
+                }
+                step => step?,
+            };
             // Records that are gone were all there was on the way: an empty page would be the last.
             match end {
                 Some(end) if records.is_empty() => behind = Some(end),

@@ -60,6 +60,7 @@ pub(super) enum Counter {
     Settled,
     NotHere,
     Promised,
+    Unreadable,
     RowsAlone,
     Collected,
     LogBytes,
@@ -91,6 +92,8 @@ pub struct StoreStats {
     pub not_here: u64,
     /// Records refused because a vote was promised that nothing so old comes in.
     pub promised: u64,
+    /// Reads of a record or an index row that failed in a merge, a Paxos prepare or a collection.
+    pub unreadable: u64,
     /// Superseded versions that left their row.
     pub rows_alone: u64,
     /// Dead records that were collected.
@@ -196,6 +199,19 @@ impl Shared {
         match error.shortage() {
             Some(_) => error,
             None => self.poison(error.to_string()),
+        }
+    }
+
+    /// Confines a failed read to the record that it was for: `None`, and the failure is counted and
+    /// logged. Errors of the whole store stay errors.
+    pub(super) fn readable<T>(&self, read: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
+        match read {
+            Err(error) if error.is_unreadable() => {
+                self.add(Counter::Unreadable, 1);
+                tracing::error!(%error, "a stored record cannot be read");
+                Ok(None)
+            }
+            read => read.map(Some),
         }
     }
 
@@ -321,7 +337,7 @@ impl Shared {
     }
 
     pub(super) fn count_merges(&self, outcomes: &[Merged]) {
-        let mut counts = [0; 7];
+        let mut counts = [0; 8];
         for outcome in outcomes {
             counts[*outcome as usize] += 1;
         }
@@ -329,7 +345,7 @@ impl Shared {
         add(Counter::Applied, Merged::Applied);
         add(Counter::Superseded, Merged::Superseded);
         add(Counter::Same, Merged::Same);
-        if counts[3..] != [0; 4] {
+        if counts[3..] != [0; 5] {
             add(Counter::EpochClosed, Merged::EpochClosed);
             add(Counter::Settled, Merged::Settled);
             add(Counter::NotHere, Merged::NotHere);
@@ -357,6 +373,7 @@ impl Shared {
             settled: count(Counter::Settled),
             not_here: count(Counter::NotHere),
             promised: count(Counter::Promised),
+            unreadable: count(Counter::Unreadable),
             rows_alone: count(Counter::RowsAlone),
             collected: count(Counter::Collected),
             cache_hits: count(Counter::CacheHits),

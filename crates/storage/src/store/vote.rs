@@ -71,8 +71,8 @@ pub enum Asked {
     /// Refused: what the vote would store could not come in, because its epoch is closed. Nothing
     /// was done.
     EpochClosed,
-    /// Refused: the partition is not here, or too many promises are in force. Nothing
-    /// was done.
+    /// Refused: the partition is not here, too many promises are in force, or the record of a key
+    /// cannot be read. Nothing was done.
     NotNow,
     /// Refused: what is here of the keys could not be told in one piece. Nothing was done.
     TooLarge,
@@ -141,7 +141,8 @@ impl Store {
         let mut ties = Ties::default();
         let mut answers = Vec::with_capacity(asks.len());
         for ask in asks {
-            let answer = self.answer(ask, &given, &ties)?;
+            let answer = self.shared.readable(self.answer(ask, &given, &ties))?;
+            let answer = answer.unwrap_or(Asked::NotNow);
             if let Asked::Holds { .. } = answer {
                 let promise = Promise {
                     ballot: ask.ballot,

@@ -63,6 +63,14 @@ pub(super) fn core_samples(core: &CoreStats) -> Vec<Sample> {
         counter "peer_replies_dropped" = core.replies_dropped, "Replies without a way back.";
         gauge "store_backlog" = core.store_backlog, "Merges handed to the store and not done yet.";
     });
+    if let Some(disk) = core.disk {
+        samples.extend(samples! {
+            gauge "disk_free_bytes" = disk.free_bytes, "Free space on the data directory's disk.";
+            gauge "disk_total_bytes" = disk.total_bytes, "Size of the data directory's disk.";
+            gauge "disk_reserve_bytes" = disk.reserve_bytes, "Free space that is kept for deletes.";
+            gauge "disk_low" = disk.is_low().into(), "1 while the disk is below its reserve.";
+        });
+    }
     samples
 }
 

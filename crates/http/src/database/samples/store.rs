@@ -23,6 +23,8 @@ pub(super) fn store_samples(store: &StoreStats) -> Vec<Sample> {
     samples.extend(samples! {
         counter "store_rows_alone" = store.rows_alone,
             "Superseded versions that left their row in the epoch index.";
+        counter "store_unreadable" = store.unreadable,
+            "Reads of stored records that failed in a write, a Paxos prepare or a collection.";
         counter "store_collected" = store.collected,
             "Dead records that were collected: tombstones of settled epochs, and expired values.";
         counter "store_cache_hits" = store.cache_hits,

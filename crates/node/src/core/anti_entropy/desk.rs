@@ -33,6 +33,8 @@ pub(in crate::core) struct Desk<'a> {
     pub(super) is_at_work: bool,
     /// Whether it answers as a replica.
     pub(super) is_replica: bool,
+    /// Whether its disk has room for values from other replicas.
+    pub(super) takes_values: bool,
     /// Requests that it has served so far.
     pub(super) served: u64,
     clock: &'a HlcClock,
@@ -141,6 +143,7 @@ impl Core {
             now,
             is_at_work: self.is_member_serving() && !self.is_draining,
             is_replica: self.is_replica_serving(),
+            takes_values: !self.disks.is_scarce(self.view.me),
             served: self.served(),
             stamping_us: self.stamping_us(now),
             view: &self.view,

@@ -10,7 +10,8 @@
 //!    for a record that is nowhere.
 //!
 //! Then the roots are compared again. If anything goes wrong on the way, nothing is lost: the next
-//! round finds the same difference.
+//! round finds the same difference. A record that either side cannot read is passed over, so that
+//! it holds up no other; so are all values while this disk has no room for them.
 //!
 //! **It gives way**, at the pace of all that is brought here ([`super::pacing`]): after a page of
 //! records a repair rests as long as that says, and then one after the other goes on.
@@ -41,6 +42,10 @@ const DIFFERING_MAX: usize = 4_096;
 /// Keys fetched at a time, at most: requests wait while they are merged.
 pub(super) const FETCH_KEYS_MAX: usize = 256;
 
+/// Records that one repair passes over because they cannot be read or stored, at most: beyond that
+/// more is wrong than single records.
+const PASSED_OVER_MAX: usize = 256;
+
 /// A repair in flight.
 pub(super) struct RepairOp {
     member: NodeId,
@@ -59,6 +64,7 @@ pub(super) struct RepairOp {
     merges_left: usize,
     merging_since_ns: u64,
     has_failed: bool,
+    passed_over: usize,
     /// What it waits for now has to come before this.
     until_ns: u64,
 }
@@ -109,6 +115,7 @@ impl AntiEntropy {
                 merges_left: 0,
                 merging_since_ns: 0,
                 has_failed: false,
+                passed_over: 0,
                 until_ns: 0,
             };
             let id = self.ops.insert(SyncOp::Repair(Box::new(op)));
@@ -126,7 +133,7 @@ impl AntiEntropy {
         let key = (op.partition, op.epoch);
         self.queued.remove(&key);
         // Whether it helped is for the next round to find out.
-        if !op.has_failed {
+        if !op.has_failed && op.passed_over == 0 {
             self.next_round_ns = self.next_round_ns.min(desk.now.mono_ns);
         }
         self.begin_repairs(desk);
@@ -191,6 +198,11 @@ impl AntiEntropy {
             (Step::OwnRows(theirs, more), Some(SyncAnswer::Rows { rows: mine, .. })) => {
                 let (theirs, more) = (std::mem::take(theirs), *more);
                 op.take_rows(theirs, &mine, more);
+                if !desk.takes_values {
+                    let count = op.missing.len();
+                    op.missing.retain(|_, row| row.kind == Kind::Tombstone);
+                    op.passed_over = op.passed_over.max((op.missing.len() < count).into());
+                }
                 self.go_on(desk, id);
             }
             _ => self.on_repair_failed(desk, id),
@@ -304,6 +316,12 @@ impl AntiEntropy {
         if !matches!(op.step, Step::Records) {
             return;
         }
+        if reply.status == Status::StorageFailed as i32 && op.passed_over < PASSED_OVER_MAX {
+            // An answer ends before a record that cannot be read, and fails if that is its first.
+            op.missing.pop_first();
+            op.passed_over += 1;
+            return self.go_on(desk, id);
+        }
         let records = decode_all(&reply.records);
         let taken = reply.taken as usize;
         let records = match records {
@@ -343,7 +361,8 @@ impl AntiEntropy {
     pub(super) fn on_repair_merged(&mut self, desk: &mut Desk<'_>, id: u64, status: Status) {
         let Some(op) = self.repair(id) else { return };
         op.merges_left = op.merges_left.saturating_sub(1);
-        op.has_failed |= status != Status::Ok;
+        op.passed_over += usize::from(status != Status::Ok);
+        op.has_failed |= op.passed_over >= PASSED_OVER_MAX;
         if op.merges_left == 0 {
             self.on_merges_done(desk, id);
         }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use mds_cluster::Standing;
 use mds_storage::pace::Unpaced;
+use mds_storage::space::DiskLevel;
 use mds_storage::store::{PartitionLedger, PartitionState, Settlement};
 use mds_types::{ClusterConfig, Epoch, EpochFloors, Hlc, Record, Ring, RingStage, Rings, Topology};
 
@@ -124,6 +125,56 @@ fn what_a_replica_missed_is_found_and_brought_over() {
         "of one bucket of one partition: {}",
         stats.rows
     );
+}
+
+/// Node 3 has missed 3,000 writes, of which no hint is left.
+fn far_behind() -> Trio {
+    let mut trio = Trio::new();
+    trio.put(1, "{t}gone", "v").unwrap();
+    trio.kill(3);
+    for number in 0..3_000 {
+        trio.put(1, &format!("{{t}}{number:04}"), "v").unwrap();
+    }
+    let key = Bytes::from("{t}gone");
+    trio.submit(1, Op::Delete { key }, RequestOptions::default());
+    trio.run();
+    let forgotten = &mut trio.node(1).core.store.batch.hints_forgotten;
+    forgotten.push(id(3));
+    trio.run();
+    trio
+}
+
+#[test]
+fn a_record_that_its_source_cannot_read_holds_up_no_other_and_nothing_is_settled_without_it() {
+    let mut trio = far_behind();
+    trio.damage(1, "{t}0100");
+    trio.damage(2, "{t}0100");
+    trio.revive(3);
+    trio.enter(3);
+    trio.pass_ms(3_000);
+    let reader = trio.node(3).io.store().reader();
+    let is_missing = |at: &usize| {
+        reader
+            .get(format!("{{t}}{at:04}").as_bytes())
+            .unwrap()
+            .is_none()
+    };
+    assert_eq!((0..3_000).filter(is_missing).collect::<Vec<_>>(), [100]);
+    assert_eq!(trio.settled(), [Epoch(0); 3]);
+}
+
+#[test]
+fn a_replica_without_room_fetches_the_deletes_first_and_the_values_when_it_has_room() {
+    let mut trio = far_behind();
+    trio.fill(&[3], DiskLevel::Scarce);
+    trio.revive(3);
+    trio.enter(3);
+    trio.pass_ms(3_000);
+    assert_eq!(trio.stored("{t}gone")[2].as_deref(), Some("(deleted)"));
+    assert_eq!(trio.sync_stats(3).records, 1);
+    trio.fill(&[3], DiskLevel::Ample);
+    trio.pass_ms(5_000);
+    assert_eq!(trio.settled(), [Epoch(1); 3]);
 }
 
 /// A repair rests after each page but the last, and none is forgotten.

@@ -77,7 +77,7 @@ impl std::fmt::Debug for LongRun {
 impl Core {
     /// Has the commands of a vote run elsewhere, on what its promises have found.
     pub(super) fn run_aside(&mut self, now: Now, id: u64) {
-        let limits = self.vote_limits(now);
+        let limits = self.vote_limits(now, id);
         let Some(Pending::Vote(op)) = self.pending.get_mut(id) else {
             return;
         };

@@ -192,7 +192,7 @@ impl Core {
             return;
         }
         let version = self.rings.version();
-        let limits = self.vote_limits(now);
+        let limits = self.vote_limits(now, id);
         let Some(Pending::Vote(op)) = self.pending.get(id) else {
             return;
         };

@@ -9,7 +9,9 @@
 //! 2. It answers the first commands, one at least; the others get a vote of their own.
 
 use bytes::Bytes;
-use mds_commands::{Events, Found, PageCache, Scene, Sizes, Stored, entries_added, is_in_pages};
+use mds_commands::{
+    Events, Found, Growth, PageCache, Scene, Sizes, Stored, entries_added, is_in_pages,
+};
 use mds_protocol::database::{client_key, database_of, key_in};
 use mds_protocol::strings::Reply;
 use mds_script::{Allowance, Command};
@@ -17,8 +19,8 @@ use mds_types::{Body, FeatureLevel, Record, Version, planted};
 
 use super::{Answers, Motion, VoteOp};
 use crate::api::Now;
-use crate::core::Core;
 use crate::core::update::Deed;
+use crate::core::{Core, Pending};
 
 /// Pages that one run looks into without its vote being on them, at most.
 pub(super) const LENT_PAGES_MAX: usize = 16 * 1024;
@@ -65,6 +67,7 @@ pub(super) struct Limits {
     pub(super) sizes: Sizes,
     pub(super) level: FeatureLevel,
     pub(super) events: Events,
+    pub(super) growth: Growth,
 }
 
 /// Commands with all that they go by.
@@ -180,6 +183,7 @@ impl Run<'_> {
         let mut scene = Scene::new(limits.wall_ms, limits.value_bytes_max, limits.seed);
         scene.set_vote(self.name, limits.sizes);
         scene.set_level(limits.level);
+        scene.set_growth(limits.growth);
         scene.tell(limits.events, database_of(&self.keys[0]).unwrap_or(0));
         for (key, found) in self.keys.iter().zip(self.found) {
             scene.place_or_bury(client_key(key), found.map(Found::of));
@@ -257,7 +261,7 @@ impl VoteOp {
 }
 
 impl Core {
-    pub(super) fn vote_limits(&self, now: Now) -> Limits {
+    pub(super) fn vote_limits(&self, now: Now, id: u64) -> Limits {
         let mut sizes = self.config.collections;
         if self.view.level < FeatureLevel::LATE_CHANGES {
             sizes.late_bytes_max = 0;
@@ -269,6 +273,21 @@ impl Core {
             sizes,
             level: self.view.level,
             events: self.notices.events(),
+            growth: self.growth_of(id),
+        }
+    }
+
+    /// Whether the replicas of a vote have the disk space for commands that add data.
+    fn growth_of(&self, id: u64) -> Growth {
+        let vote = self.pending.get(id).filter(|_| self.disks.is_any_low());
+        let Some(Pending::Vote(op)) = vote else {
+            return Growth::Allowed;
+        };
+        let replicas = self.rings.write_replicas(self.partition_of(&op.keys[0]));
+        let needs = || self.rings.result_needs(&replicas, op.asked_w());
+        match self.check_space(&replicas, needs, true) {
+            Ok(()) => Growth::Allowed,
+            Err(_) => Growth::Refused,
         }
     }
 }

@@ -52,7 +52,7 @@ impl Core {
     pub(super) fn go_on(&mut self, now: Now, id: u64) -> bool {
         let may_stamp = matches!(self.may_stamp(), Ok(true));
         let ring = self.rings.version();
-        let limits = self.vote_limits(now);
+        let limits = self.vote_limits(now, id);
         let Some(Pending::Vote(op)) = self.pending.get(id) else {
             return false;
         };
@@ -146,6 +146,11 @@ impl Core {
         if op.attempts.is_empty() && !needs.are_met_by(usable) {
             // Where W is more than a majority, that can be known before anything is done.
             return self.give_up(now, id, unavailable(needs.shortfall(usable)));
+        }
+        // Commands that add data were refused one by one, when they ran.
+        let is_for_clients = op.attempts.is_empty() && !op.motions.is_empty();
+        if is_for_clients && let Err(error) = self.check_space(&replicas, || needs, false) {
+            return self.give_up(now, id, error);
         }
         let answers = made.answers;
         planted!(PublishedBeforeStored => for message in answers.messages.clone() {

@@ -81,7 +81,7 @@ impl VoteOp {
 impl Core {
     /// Has a trial run, where that may save something. Returns pages without which it cannot tell.
     pub(super) fn try_out(&mut self, now: Now, id: u64) -> Vec<Bytes> {
-        let limits = self.vote_limits(now);
+        let limits = self.vote_limits(now, id);
         let Some(Pending::Vote(op)) = self.pending.get_mut(id) else {
             return Vec::new();
         };

@@ -1,15 +1,18 @@
 //! The compaction thread: after each run, and when asked, one step after the other until a step
 //! changes nothing; and now and then a [purge](super::purge).
+//!
+//! Compaction that lacks room, or meets a damaged file, is *stalled*: it is tried again later, and
+//! the engine takes runs meanwhile. Those may be the deletes that make room.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use fjall::{AbstractTree, Database, Keyspace};
-use parking_lot::Mutex;
+use lsm_tree::compaction::Leveled;
 
-use super::companion::Companion;
-use super::purge::{Held, Purged, forget_earlier_versions, purge};
+use super::super::purging::pause_on_low_disk;
+use super::merge::{Abandoned, Merger};
+use super::purge::{Held, Purged};
 use super::write_behind::WriteBehind;
 use super::{EngineError, Health, unwound};
 
@@ -17,124 +20,159 @@ use super::{EngineError, Health, unwound};
 const PURGE_PAUSE_MIN: Duration = Duration::from_secs(1);
 const PURGE_RETRY_PAUSE: Duration = Duration::from_secs(60);
 
+/// How long compaction waits after it has lacked room, and after it has met a damaged file.
+const NO_ROOM_PAUSE: Duration = Duration::from_secs(10);
+const DAMAGE_PAUSE: Duration = Duration::from_secs(600);
+
 /// What the thread works with.
 pub(super) struct Compactor {
-    pub(super) db: Database,
-    pub(super) records: Keyspace,
-    pub(super) companion: Companion,
+    pub(super) merger: Merger,
     pub(super) health: Arc<Health>,
     pub(super) write_behind: Arc<WriteBehind>,
-    /// Held by whoever ingests a run.
-    pub(super) ingesting: Arc<Mutex<()>>,
 }
 
 impl Compactor {
     pub(super) fn run(self) {
-        let mut purges = Purges {
-            last: Instant::now(),
-            pause_min: Duration::ZERO,
-            left: None,
-        };
-        let mut purge_at = None;
-        while self.health.wait_for_work(purge_at) {
+        let mut purges = Purges::new(Instant::now());
+        let (mut purge_at, mut stalled_until) = (None, None);
+        let is_due = |at: Instant| at <= Instant::now();
+        while self
+            .health
+            .wait_for_work(purge_at.into_iter().chain(stalled_until).min())
+        {
             let _writing = self.write_behind.begin();
+            self.health.is_compacting.store(true, Ordering::Relaxed);
             let worked = unwound(|| {
-                self.settle()?;
-                let now = Instant::now();
-                let held = self.held();
-                if purges.next(held).is_some_and(|at| at <= now) {
+                if stalled_until.is_none_or(is_due) {
+                    stalled_until = self.settle()?.map(|pause| Instant::now() + pause);
+                    let is_stalled = stalled_until.is_some();
+                    self.health.is_stalled.store(is_stalled, Ordering::Relaxed);
+                }
+                if self.next_purge(&purges).is_some_and(is_due) {
+                    let (began, superseded) = (Instant::now(), self.held().superseded_bytes);
                     let purged = self.purge()?;
+                    let mut left = Held::of(&self.merger.records);
                     if purged == Purged::Whole {
-                        let superseded = &self.health.superseded_bytes;
-                        superseded.fetch_sub(held.superseded_bytes, Ordering::SeqCst);
+                        let total = &self.health.superseded_bytes;
+                        total.fetch_sub(superseded, Ordering::SeqCst);
+                    } else {
+                        left.superseded_bytes = superseded;
                     }
-                    purges.done(purged, Held::of(&self.records));
+                    purges.done(purged, left, began, Instant::now());
                 }
                 Ok(())
             });
-            match worked {
-                // What has given up is not broken.
-                Err(_) if self.companion.has_given_up() => {}
-                Err(error) => {
-                    self.health.fail("compaction", &error);
-                    return;
-                }
-                Ok(()) => {}
+            self.health.is_compacting.store(false, Ordering::Relaxed);
+            if let Err(error) = worked {
+                return self.health.fail("compaction", &error);
             }
-            purge_at = purges.next(self.held());
+            purge_at = self.next_purge(&purges);
         }
     }
 
     fn held(&self) -> Held {
         Held {
             superseded_bytes: self.health.superseded_bytes.load(Ordering::SeqCst),
-            ..Held::of(&self.records)
+            ..Held::of(&self.merger.records)
         }
     }
 
-    fn settle(&self) -> Result<(), EngineError> {
-        let mut has_changed = false;
-        while !self.health.is_closing() && compact_once(&self.db, &self.records)? {
-            has_changed = true;
-        }
-        if has_changed {
-            forget_earlier_versions(&self.db, &self.records)?;
-        }
-        Ok(())
+    /// Compacts as usual. Returns the time until the next attempt, if it is stalled.
+    fn settle(&self) -> Result<Option<Duration>, EngineError> {
+        let table_bytes = self.merger.companion.reserve().table_bytes();
+        let strategy = Leveled::default().with_table_target_size(table_bytes);
+        Ok(match self.merger.settle(strategy)? {
+            None | Some(Abandoned::GaveWay) => None,
+            Some(Abandoned::NoRoom) => Some(NO_ROOM_PAUSE),
+            Some(Abandoned::Damaged) => Some(DAMAGE_PAUSE),
+        })
+    }
+
+    fn next_purge(&self, purges: &Purges) -> Option<Instant> {
+        let companion = &self.merger.companion;
+        let is_low = companion.reserve().is_near(companion.free_bytes());
+        purges.next(self.held(), is_low)
     }
 
     fn purge(&self) -> Result<Purged, EngineError> {
-        let (held, began) = (Held::of(&self.records), Instant::now());
-        let purged = purge(&self.db, &self.records, &self.companion, &self.ingesting)?;
-        let took = began.elapsed();
+        let (held, began) = (Held::of(&self.merger.records), Instant::now());
+        let purged = self.merger.purge()?;
         match purged {
-            Purged::Whole => tracing::debug!(?held, ?took, "what was removed is purged"),
-            Purged::GivenUp => tracing::debug!(?held, "a purge gave way to writers"),
-            Purged::NoRoom => tracing::warn!(
+            Purged::Abandoned(Abandoned::NoRoom) => tracing::warn!(
                 bytes = held.bytes,
-                "what was removed stays on disk: there is no room to write what is left once more"
+                "deleted data may stay on disk: there is too little free space to compact it"
             ),
+            _ => tracing::debug!(?held, ?purged, took = ?began.elapsed(), "a purge has ended"),
         }
         Ok(purged)
     }
 }
 
-/// One step; whether it changed anything.
-pub(super) fn compact_once(db: &Database, records: &Keyspace) -> Result<bool, EngineError> {
-    let before = records.tree.current_version().id();
-    records
-        .tree
-        .compact(
-            records.config.compaction_strategy.clone(),
-            db.supervisor.snapshot_tracker.get_seqno_safe_to_gc(),
-        )
-        .map_err(fjall::Error::from)?;
-    Ok(records.tree.current_version().id() != before)
-}
-
 /// When the next purge is due.
 struct Purges {
-    /// When the last one ended, or the engine was opened.
+    /// When the last one ended, or the engine was opened; and how long it took.
     last: Instant,
-    pause_min: Duration,
-    /// What the last one left: it would do no better now.
-    left: Option<Held>,
+    took: Duration,
+    outcome: Option<(Purged, Held)>,
 }
 
 impl Purges {
-    fn next(&self, held: Held) -> Option<Instant> {
-        let pause = held.pause().filter(|_| self.left != Some(held))?;
-        Some(self.last + pause.max(self.pause_min))
+    fn new(now: Instant) -> Purges {
+        Purges {
+            last: now,
+            took: Duration::ZERO,
+            outcome: None,
+        }
     }
 
-    fn done(&mut self, purged: Purged, left: Held) {
-        self.last = Instant::now();
-        let is_whole = purged == Purged::Whole;
-        self.pause_min = if is_whole {
-            PURGE_PAUSE_MIN
-        } else {
-            PURGE_RETRY_PAUSE
+    fn next(&self, held: Held, is_low: bool) -> Option<Instant> {
+        let pause_min = match self.outcome {
+            None => Duration::ZERO,
+            // It would do no better now.
+            Some((Purged::Whole, left)) if left == held => return None,
+            Some((Purged::Whole | Purged::Partly, _)) => PURGE_PAUSE_MIN,
+            Some((Purged::Abandoned(Abandoned::Damaged), _)) => {
+                return Some(self.last + held.pause()?.max(DAMAGE_PAUSE));
+            }
+            Some((Purged::Abandoned(_), left)) if left == held && is_low => {
+                return Some(self.last + PURGE_RETRY_PAUSE.max(pause_on_low_disk(self.took)));
+            }
+            Some((Purged::Abandoned(_), _)) => PURGE_RETRY_PAUSE,
         };
-        self.left = is_whole.then_some(left);
+        let pause = match is_low {
+            // Also if nothing is known to be stale: overwritten pairs show only in a merge.
+            true => pause_on_low_disk(self.took),
+            false => held.pause()?.max(pause_min),
+        };
+        Some(self.last + pause)
+    }
+
+    fn done(&mut self, purged: Purged, left: Held, began: Instant, now: Instant) {
+        (self.last, self.took) = (now, now - began);
+        self.outcome = Some((purged, left));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_low_disk_is_purged_after_every_change_and_not_otherwise() {
+        let held = |entries| Held {
+            entries,
+            removals: 0,
+            bytes: 1 << 40,
+            stale_bytes: 0,
+            superseded_bytes: 0,
+        };
+        let (began, took) = (Instant::now(), Duration::from_secs(5));
+        let mut purges = Purges::new(began);
+        purges.done(Purged::Whole, held(10), began, began + took);
+        assert_eq!(purges.next(held(10), true), None);
+        assert_eq!(purges.next(held(11), false), None);
+        assert_eq!(purges.next(held(11), true), Some(began + 3 * took));
+        purges.done(Purged::Partly, held(10), began, began + took);
+        assert_eq!(purges.next(held(10), true), Some(began + 3 * took));
     }
 }

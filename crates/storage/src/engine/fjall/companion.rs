@@ -9,14 +9,15 @@
 //!
 //! **Moving values** out of files that hold stale ones, while [purging](super::purge).
 //!
-//! **Giving up**: a compaction may take minutes. It ends early when the engine is closed, and a
-//! purge also when runs queue up.
+//! **Giving up**: a compaction may take minutes. It ends early when the engine is closed or the
+//! disk is about to be full, and a purge also when runs queue up.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use fjall::compaction::filter::{
     CompactionFilter, CompactionFilterResult, Context, Factory, ItemAccessor, Verdict,
@@ -25,10 +26,17 @@ use fjall::{Keyspace, LsmError};
 use parking_lot::Mutex;
 
 use super::BLOBS_DIRECTORY;
+use super::merge::Abandoned;
 use super::purge::Moving;
+use crate::space::Reserve;
 
-/// Pairs between two looks at whether to give up.
-const PAIRS_A_LOOK: u32 = 1024;
+/// Pairs between two looks at whether to give up. A value stored apart may be large, so each of
+/// those is a reason to look too, but not more often than [`LOOK_EVERY`].
+const PAIRS_A_LOOK: u32 = 256;
+const LOOK_EVERY: Duration = Duration::from_millis(1);
+
+/// Measures the free space on the disk of a directory.
+pub(super) type FreeBytes = dyn Fn(&Path) -> io::Result<u64> + Send + Sync;
 
 /// Makes the names in a directory durable.
 pub(super) type SyncNames = dyn Fn(&Path) -> io::Result<()> + Send + Sync;
@@ -39,23 +47,31 @@ pub(super) struct Companion(Arc<AssertUnwindSafe<Shared>>);
 
 struct Shared {
     sync_names: Arc<SyncNames>,
+    free_bytes: Arc<FreeBytes>,
+    reserve: Reserve,
     /// Where values stored apart are: known once the database is open, and nothing is compacted
     /// before.
     values: OnceLock<PathBuf>,
     /// While a purge is going on.
     moving: Mutex<Option<Moving>>,
     is_closing: AtomicBool,
-    has_given_up: AtomicBool,
+    abandoned: Mutex<Option<Abandoned>>,
 }
 
 impl Companion {
-    pub(super) fn new(sync_names: Arc<SyncNames>) -> Companion {
+    pub(super) fn new(
+        sync_names: Arc<SyncNames>,
+        free_bytes: Arc<FreeBytes>,
+        reserve: Reserve,
+    ) -> Companion {
         Companion(Arc::new(AssertUnwindSafe(Shared {
             sync_names,
+            free_bytes,
+            reserve,
             values: OnceLock::new(),
             moving: Mutex::new(None),
             is_closing: AtomicBool::new(false),
-            has_given_up: AtomicBool::new(false),
+            abandoned: Mutex::new(None),
         })))
     }
 
@@ -76,9 +92,23 @@ impl Companion {
         self.0.is_closing.store(true, Ordering::SeqCst);
     }
 
-    /// Whether a compaction has given up since this was last asked: its error is none.
-    pub(super) fn has_given_up(&self) -> bool {
-        self.0.has_given_up.swap(false, Ordering::SeqCst)
+    pub(super) fn is_closing(&self) -> bool {
+        self.0.is_closing.load(Ordering::SeqCst)
+    }
+
+    /// Why a compaction has given up since this was last asked: its error is none.
+    pub(super) fn take_abandoned(&self) -> Option<Abandoned> {
+        self.0.abandoned.lock().take()
+    }
+
+    pub(super) fn reserve(&self) -> Reserve {
+        self.0.reserve
+    }
+
+    /// Free space on the engine's disk. One that cannot be measured counts as unlimited.
+    pub(super) fn free_bytes(&self) -> u64 {
+        let measured = self.0.values.get().map(|path| (self.0.free_bytes)(path));
+        measured.and_then(Result::ok).unwrap_or(u64::MAX)
     }
 
     /// Compactions move these, until what is returned is dropped.
@@ -107,6 +137,8 @@ impl Factory for Companion {
             companion: self.clone(),
             moving: self.0.moving.lock().clone(),
             pairs: 0,
+            looked_at: Instant::now(),
+            floor_bytes: self.0.reserve.compaction_floor(self.free_bytes()),
         })
     }
 }
@@ -116,22 +148,36 @@ struct Along {
     companion: Companion,
     moving: Option<Moving>,
     pairs: u32,
+    looked_at: Instant,
+    /// It gives up when less than this is free.
+    floor_bytes: u64,
+}
+
+impl Along {
+    fn reason_to_give_up(&self) -> Option<Abandoned> {
+        if self.companion.is_closing() || self.moving.as_ref().is_some_and(Moving::is_in_the_way) {
+            return Some(Abandoned::GaveWay);
+        }
+        (self.companion.free_bytes() < self.floor_bytes).then_some(Abandoned::NoRoom)
+    }
 }
 
 impl CompactionFilter for Along {
     fn filter_item(&mut self, pair: ItemAccessor<'_>, _: &Context) -> CompactionFilterResult {
         self.pairs = self.pairs.wrapping_add(1);
-        if self.pairs.is_multiple_of(PAIRS_A_LOOK) {
-            let shared = &self.companion.0;
-            let is_in_the_way = self.moving.as_ref().is_some_and(Moving::is_in_the_way);
-            if is_in_the_way || shared.is_closing.load(Ordering::SeqCst) {
-                shared.has_given_up.store(true, Ordering::SeqCst);
+        if self.pairs.is_multiple_of(PAIRS_A_LOOK)
+            || pair.is_indirection() && self.looked_at.elapsed() >= LOOK_EVERY
+        {
+            self.looked_at = Instant::now();
+            if let Some(why) = self.reason_to_give_up() {
+                *self.companion.0.abandoned.lock() = Some(why);
                 return Err(LsmError::Io(io::ErrorKind::Interrupted.into()));
             }
         }
         match &self.moving {
             Some(moving) if pair.is_indirection() && moving.includes(pair.key())? => {
-                Ok(Verdict::ReplaceValue(pair.value()?))
+                // A damaged value stays where it is, and reading it keeps failing.
+                Ok(pair.value().map_or(Verdict::Keep, Verdict::ReplaceValue))
             }
             _ => Ok(Verdict::Keep),
         }

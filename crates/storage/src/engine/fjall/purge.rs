@@ -16,32 +16,25 @@
 //!
 //! **Its cost is bounded**: the more it has to write, the longer it waits after the last one
 //! ([`pause_for`]). Where most was removed there is little to write, and no wait. It gives up, and
-//! tries again later, when runs queue up behind it, and does not begin without room for a copy of
-//! what is left.
+//! tries again later, when runs queue up behind it.
+//!
+//! **It needs little room.** Values are moved out of as many files as there is room for, the
+//! emptiest first; the other files wait for the next purge. If the disk is low and not even the
+//! tables can be copied, the upper levels are merged down [in steps](super::stepwise) instead.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::fs;
-use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fjall::{AbstractTree, AnyTree, Database, Keyspace, SeqNo};
+use fjall::{AbstractTree, AnyTree, Keyspace, SeqNo};
 use lsm_tree::ValueType;
 use lsm_tree::compaction::PullDown;
-use parking_lot::Mutex;
 
 use super::super::EngineError;
 use super::super::purging::pause_for;
-use super::companion::Companion;
-use super::write_behind::numbers_in;
-use super::{BLOBS_DIRECTORY, L0_RUNS_BEHIND, TABLES_DIRECTORY};
-
-/// Tables of this many bytes are written.
-const TABLE_BYTES: u64 = 64 * 1024 * 1024;
-
-/// Beyond a copy of what is left, this much room has to be free, bytes.
-const ROOM_SPARE_BYTES: u64 = 256 * 1024 * 1024;
+use super::L0_RUNS_BEHIND;
+use super::merge::{Abandoned, Merger};
 
 /// Runs that queue up behind a purge before it gives up: fewer than those with which the engine
 /// says that it is behind.
@@ -100,20 +93,52 @@ impl Held {
 pub(super) struct Moving {
     tree: AnyTree,
     from: Arc<HashSet<u64>>,
+    /// These are all files that hold stale values.
+    is_complete: bool,
+    /// Runs in level 0 when the merge began.
+    runs_before: usize,
 }
 
 impl Moving {
-    pub(super) fn of(records: &Keyspace) -> Moving {
+    /// Chooses files with stale values, the emptiest first, whose live values fit in `budget`.
+    pub(super) fn within(records: &Keyspace, mut budget: u64) -> Result<Moving, EngineError> {
         let version = records.tree.current_version();
-        Moving {
-            tree: records.tree.clone(),
-            from: Arc::new(version.gc_stats().keys().copied().collect()),
+        let mut live: BTreeMap<u64, u64> = BTreeMap::new();
+        for table in version.iter_tables() {
+            let references = table.list_blob_file_references();
+            for file in references.map_err(fjall::Error::from)?.unwrap_or_default() {
+                *live.entry(file.blob_file_id).or_default() += file.on_disk_bytes;
+            }
         }
+        let mut stale = Vec::new();
+        for file in version.blob_files.iter() {
+            if version.gc_stats().contains_key(&file.id()) {
+                let live = live.get(&file.id()).copied().unwrap_or(0);
+                let per_mille =
+                    live.saturating_mul(1_000) / fs::metadata(file.path())?.len().max(1);
+                stale.push((per_mille, live, file.id()));
+            }
+        }
+        stale.sort_unstable();
+        let mut from = HashSet::new();
+        for &(_, live, file) in &stale {
+            if let Some(left) = budget.checked_sub(live) {
+                budget = left;
+                from.insert(file);
+            }
+        }
+        Ok(Moving {
+            tree: records.tree.clone(),
+            is_complete: from.len() == stale.len(),
+            from: Arc::new(from),
+            runs_before: records.tree.l0_run_count(),
+        })
     }
 
     /// Whether so many runs have queued up meanwhile that writers would soon have to wait.
     pub(super) fn is_in_the_way(&self) -> bool {
-        self.tree.l0_run_count() >= RUNS_IN_QUEUE_MAX
+        let runs = self.tree.l0_run_count();
+        runs >= RUNS_IN_QUEUE_MAX && runs >= self.runs_before + RUNS_IN_QUEUE_MAX / 2
     }
 
     /// Whether the newest value of a key lies in one of these files. If an older one is asked for
@@ -144,104 +169,65 @@ fn file_of(reference: &[u8]) -> Option<u64> {
 pub(super) enum Purged {
     /// Nothing stale is left, but for what has come meanwhile.
     Whole,
-    /// Runs queued up, or the engine is closing.
-    GivenUp,
-    /// There is no room for a copy of what is left.
-    NoRoom,
+    /// It has freed some space, and another purge can free more.
+    Partly,
+    /// It has not come to an end.
+    Abandoned(Abandoned),
 }
 
-/// Purges a database that nobody else compacts. Whoever ingests a run holds `ingesting`.
-pub(super) fn purge(
-    db: &Database,
-    records: &Keyspace,
-    companion: &Companion,
-    ingesting: &Mutex<()>,
-) -> Result<Purged, EngineError> {
-    let lasting = Held::of(records).lasting_bytes();
-    if lasting > 0 && free_bytes(records.path())? < lasting.saturating_add(ROOM_SPARE_BYTES) {
-        return Ok(Purged::NoRoom);
-    }
-    for _ in 0..MERGES_MAX {
-        let next = NextFiles::of(records)?;
-        let moving = companion.move_along(Moving::of(records));
-        let merged = records.tree.major_compact(TABLE_BYTES, watermark(db));
-        drop(moving);
-        if companion.has_given_up() {
-            let _alone = ingesting.lock();
-            next.remove_unlisted(records)?;
-            return Ok(Purged::GivenUp);
+impl Merger {
+    /// Purges the database.
+    pub(super) fn purge(&self) -> Result<Purged, EngineError> {
+        let (tree, reserve) = (&self.records.tree, self.companion.reserve());
+        let before = Held::of(&self.records);
+        let mut is_complete = true;
+        for _ in 0..MERGES_MAX {
+            let free = self.companion.free_bytes();
+            let version = tree.current_version();
+            let tables: u64 = version.iter_levels().map(|level| level.size()).sum();
+            drop(version);
+            // Overwritten pairs count as lasting until they are merged. On a low disk the merge is
+            // tried all the same: the companion stops it in time.
+            let tables = tables.min(Held::of(&self.records).lasting_bytes());
+            let budget = reserve.compaction_budget(free);
+            if tables > budget && !reserve.is_near(free) {
+                return Ok(Purged::Abandoned(Abandoned::NoRoom));
+            }
+            let moving = Moving::within(&self.records, budget.saturating_sub(tables))?;
+            is_complete = moving.is_complete;
+            let moving = self.companion.move_along(moving);
+            let abandoned = self.merge(|below| tree.major_compact(reserve.table_bytes(), below));
+            drop(moving);
+            match abandoned? {
+                Some(Abandoned::NoRoom) => {
+                    return Ok(match self.merge_in_steps(budget)? {
+                        Some(why) => Purged::Abandoned(why),
+                        None => self.progress_since(before),
+                    });
+                }
+                Some(why) => return Ok(Purged::Abandoned(why)),
+                None => {}
+            }
+            // To merge nothing into nothing drops the files that are dead by now.
+            let nothing = Arc::new(PullDown(EMPTY_LEVEL, EMPTY_LEVEL));
+            self.merge(|below| tree.compact(nothing, below))?;
+            self.forget_earlier_versions()?;
+            if tree.stale_blob_bytes() == 0 {
+                return Ok(Purged::Whole);
+            }
         }
-        merged.map_err(fjall::Error::from)?;
-        // To merge nothing into nothing drops the files that are dead by now.
-        let nothing = Arc::new(PullDown(EMPTY_LEVEL, EMPTY_LEVEL));
-        let dropped = records.tree.compact(nothing, watermark(db));
-        dropped.map_err(fjall::Error::from)?;
-        if records.tree.stale_blob_bytes() == 0 {
-            break;
-        }
-    }
-    forget_earlier_versions(db, records)?;
-    Ok(Purged::Whole)
-}
-
-fn watermark(db: &Database) -> SeqNo {
-    db.supervisor.snapshot_tracker.get_seqno_safe_to_gc()
-}
-
-/// Forgets the versions that no snapshot needs, and with them go their files. fjall learns that
-/// with the next version only, so it gets one with nothing new in it.
-pub(super) fn forget_earlier_versions(
-    db: &Database,
-    records: &Keyspace,
-) -> Result<(), EngineError> {
-    records.start_ingestion()?.finish()?;
-    let mut versions = records.tree.get_version_history_lock();
-    let forgotten = versions.maintenance(records.path(), watermark(db));
-    Ok(forgotten.map_err(fjall::Error::from)?)
-}
-
-/// The numbers from which on new files are named.
-struct NextFiles {
-    table: u64,
-    blob: u64,
-}
-
-impl NextFiles {
-    fn of(records: &Keyspace) -> Result<NextFiles, EngineError> {
-        let newest = numbers_in(&records.path().join(BLOBS_DIRECTORY))?
-            .into_iter()
-            .max();
-        Ok(NextFiles {
-            table: records.tree.next_table_id(),
-            blob: newest.map_or(0, |newest| newest + 1),
+        Ok(match is_complete {
+            true => Purged::Whole,
+            false => self.progress_since(before),
         })
     }
 
-    /// Removes what a merge that was given up has left. While nothing is ingested, all newer files
-    /// are in the current version, or its leftovers.
-    fn remove_unlisted(&self, records: &Keyspace) -> Result<(), EngineError> {
-        let version = records.tree.current_version();
-        let tables: HashSet<u64> = version.iter_tables().map(|table| table.id()).collect();
-        let blobs: HashSet<u64> = version.blob_files.iter().map(|file| file.id()).collect();
-        for (directory, first, listed) in [
-            (TABLES_DIRECTORY, self.table, tables),
-            (BLOBS_DIRECTORY, self.blob, blobs),
-        ] {
-            let directory = records.path().join(directory);
-            for number in numbers_in(&directory)? {
-                if number >= first && !listed.contains(&number) {
-                    fs::remove_file(directory.join(number.to_string()))?;
-                }
-            }
+    fn progress_since(&self, before: Held) -> Purged {
+        match Held::of(&self.records).bytes < before.bytes {
+            true => Purged::Partly,
+            false => Purged::Abandoned(Abandoned::NoRoom),
         }
-        Ok(())
     }
-}
-
-/// Bytes that this user may still write on the disk of a directory.
-fn free_bytes(directory: &Path) -> io::Result<u64> {
-    let disk = rustix::fs::statvfs(directory)?;
-    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
 #[cfg(test)]

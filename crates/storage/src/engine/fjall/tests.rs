@@ -3,11 +3,15 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 
+use lsm_tree::compaction::Leveled;
 use mds_types::format::NEWER;
 
-use super::compactor::compact_once;
-use super::purge::{Moving, Purged, purge};
+use super::merge::Abandoned;
+use super::purge::{Moving, Purged};
 use super::*;
+use crate::space::Reserve;
+
+mod low_disk;
 
 fn open(path: &Path) -> Result<FjallEngine, EngineError> {
     FjallEngine::open(path, &EngineOptions::default())
@@ -128,10 +132,11 @@ fn a_panic_inside_fjall_is_an_error() {
 }
 
 /// A database without a compaction thread, of which each step is asked for.
-struct ByHand {
-    db: Database,
-    records: Keyspace,
-    companion: Companion,
+type ByHand = Merger;
+
+/// A companion on a disk without a limit.
+fn companion(sync_names: Arc<companion::SyncNames>) -> Companion {
+    Companion::new(sync_names, Arc::new(|_| Ok(u64::MAX)), Reserve::default())
 }
 
 impl ByHand {
@@ -141,6 +146,7 @@ impl ByHand {
             db,
             records,
             companion,
+            ingesting: Arc::default(),
         }
     }
 
@@ -152,10 +158,6 @@ impl ByHand {
             Ok((Bytes::from(format!("{key:04}")), Some(value)))
         });
         ingest(&self.records, &self.companion, &mut run)
-    }
-
-    fn purge(&self) -> Purged {
-        purge(&self.db, &self.records, &self.companion, &Mutex::new(())).unwrap()
     }
 
     fn version(&self) -> u64 {
@@ -185,7 +187,7 @@ fn names_of_new_files_are_synced_before_a_version_lists_them() {
             Ok(())
         }
     };
-    let by_hand = ByHand::open(directory.path(), Companion::new(Arc::new(sync)));
+    let by_hand = ByHand::open(directory.path(), companion(Arc::new(sync)));
     let values = by_hand.records.path().join(BLOBS_DIRECTORY);
     let new_names = |change: &mut dyn FnMut()| {
         let there = names_in(&values);
@@ -205,9 +207,11 @@ fn names_of_new_files_are_synced_before_a_version_lists_them() {
         );
     }
     // A step at a time: each has to have synced before its own version.
-    compact_once(&by_hand.db, &by_hand.records).unwrap();
+    by_hand.settle(Leveled::default()).unwrap();
     let moving = || {
-        let _moving = by_hand.companion.move_along(Moving::of(&by_hand.records));
+        let _moving = by_hand
+            .companion
+            .move_along(Moving::within(&by_hand.records, u64::MAX).unwrap());
         by_hand.records.major_compact().unwrap();
     };
     let moved = (0..2).map(|_| new_names(&mut || moving()));
@@ -227,13 +231,13 @@ fn a_compaction_whose_names_cannot_be_synced_is_none() {
             false => Ok(()),
         }
     };
-    let by_hand = ByHand::open(directory.path(), Companion::new(Arc::new(sync)));
+    let by_hand = ByHand::open(directory.path(), companion(Arc::new(sync)));
     for first in 0..4 {
         by_hand.ingest(first, 8, 4).unwrap();
     }
     is_broken.store(true, Ordering::SeqCst);
     let before = by_hand.version();
-    let error = unwound(|| compact_once(&by_hand.db, &by_hand.records)).unwrap_err();
+    let error = unwound(|| by_hand.settle(Leveled::default())).unwrap_err();
     assert!(matches!(error, EngineError::Io(_)), "{error}");
     assert!(by_hand.ingest(0, 8, 1).is_err());
     assert_eq!(by_hand.version(), before);
@@ -308,16 +312,19 @@ fn what_was_removed_leaves_the_disk() {
 #[test]
 fn a_purge_that_gives_up_leaves_nothing_behind() {
     let directory = tempfile::tempdir().unwrap();
-    let by_hand = ByHand::open(directory.path(), Companion::new(Arc::new(sync_directory)));
+    let by_hand = ByHand::open(directory.path(), companion(Arc::new(sync_directory)));
     by_hand.ingest(0, 3_000, 1).unwrap();
     by_hand.ingest(0, 1_000, 3).unwrap();
-    assert_eq!(by_hand.purge(), Purged::Whole);
+    assert_eq!(by_hand.purge().unwrap(), Purged::Whole);
     let files = || {
         [TABLES_DIRECTORY, BLOBS_DIRECTORY].map(|name| names_in(&by_hand.records.path().join(name)))
     };
     let (before, version) = (files(), by_hand.version());
     by_hand.companion.close();
-    assert_eq!(by_hand.purge(), Purged::GivenUp);
+    assert_eq!(
+        by_hand.purge().unwrap(),
+        Purged::Abandoned(Abandoned::GaveWay)
+    );
     assert_eq!((files(), by_hand.version()), (before, version));
 }
 

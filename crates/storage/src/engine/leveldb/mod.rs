@@ -76,7 +76,7 @@ impl LevelDbEngine {
         let handle = Arc::new(RwLock::new(Some(handle)));
         Ok(LevelDbEngine {
             path: path.to_owned(),
-            purger: Purger::start(path.to_owned(), Arc::clone(&handle))?,
+            purger: Purger::start(path.to_owned(), options.reserve, Arc::clone(&handle))?,
             handle,
             changing: Mutex::new(()),
             failure: Mutex::new(None),
@@ -155,7 +155,8 @@ impl Engine for LevelDbEngine {
             }
             write_rest(handle, &mut batch)
         });
-        if has_removals {
+        // Overwritten values are worth a purge only on a low disk.
+        if has_removals || self.purger.is_disk_low() {
             self.purger.removed();
         }
         ingested

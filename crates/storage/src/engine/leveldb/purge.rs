@@ -2,20 +2,21 @@
 //!
 //! LevelDB keeps a removed pair until a compaction meets it in the last level that has its key,
 //! which may be never. So after removals everything is compacted, in pieces, because closing waits
-//! for the one that is under way; as often as [`pause_for`] allows. An earlier life may have left
-//! removals, too.
+//! for the one that is under way; as often as [`pause_for`] allows, or more often on a low disk. An
+//! earlier life may have left removals, too.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, RwLock};
 
 use super::super::EngineError;
-use super::super::purging::pause_for;
+use super::super::purging::{pause_for, pause_on_low_disk};
 use super::directory_bytes;
 use super::handle::Handle;
+use crate::space::{Capacity, Reserve};
 
 /// A piece has about so many bytes.
 const PIECE_BYTES: u64 = 256 * 1024 * 1024;
@@ -29,10 +30,17 @@ pub(super) struct Purger {
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
-#[derive(Default)]
 struct State {
+    path: PathBuf,
+    reserve: Reserve,
     asked: Mutex<Asked>,
     changed: Condvar,
+}
+
+impl State {
+    fn is_disk_low(&self) -> bool {
+        Capacity::of(&self.path).is_ok_and(|disk| self.reserve.is_near(disk.free_bytes))
+    }
 }
 
 #[derive(Default)]
@@ -44,20 +52,31 @@ struct Asked {
 impl Purger {
     pub(super) fn start(
         path: PathBuf,
+        reserve: Reserve,
         handle: Arc<RwLock<Option<Handle>>>,
     ) -> Result<Purger, EngineError> {
-        let state = Arc::new(State::default());
+        let state = Arc::new(State {
+            path,
+            reserve,
+            asked: Mutex::default(),
+            changed: Condvar::new(),
+        });
         state.asked.lock().has_removals = true;
         let thread = thread::Builder::new()
             .name("mds-ldb-purge".to_owned())
             .spawn({
                 let state = Arc::clone(&state);
-                move || run(&state, &path, &handle)
+                move || run(&state, &handle)
             })?;
         Ok(Purger {
             state,
             thread: Mutex::new(Some(thread)),
         })
+    }
+
+    /// Whether the disk is near or below its reserve.
+    pub(super) fn is_disk_low(&self) -> bool {
+        self.state.is_disk_low()
     }
 
     /// Something was removed.
@@ -83,8 +102,9 @@ impl Drop for Purger {
     }
 }
 
-fn run(state: &State, path: &std::path::Path, handle: &RwLock<Option<Handle>>) {
-    let mut last = Instant::now();
+fn run(state: &State, handle: &RwLock<Option<Handle>>) {
+    let path = &state.path;
+    let (mut last, mut took) = (Instant::now(), Duration::ZERO);
     loop {
         {
             let mut asked = state.asked.lock();
@@ -96,8 +116,12 @@ fn run(state: &State, path: &std::path::Path, handle: &RwLock<Option<Handle>>) {
                     state.changed.wait(&mut asked);
                     continue;
                 }
-                // A directory that cannot be read shows elsewhere.
-                let due = last + pause_for(directory_bytes(path).unwrap_or(u64::MAX));
+                let due = last
+                    + match state.is_disk_low() {
+                        true => pause_on_low_disk(took),
+                        // A directory that cannot be read shows elsewhere.
+                        false => pause_for(directory_bytes(path).unwrap_or(u64::MAX)),
+                    };
                 if due <= Instant::now() {
                     break;
                 }
@@ -105,6 +129,7 @@ fn run(state: &State, path: &std::path::Path, handle: &RwLock<Option<Handle>>) {
             }
             asked.has_removals = false;
         }
+        let began = Instant::now();
         let pieces = (directory_bytes(path).unwrap_or(0) / PIECE_BYTES + 1).min(PREFIXES.into());
         let prefixes = handle.read().as_ref().map_or(0, prefixes_used);
         for piece in 0..pieces {
@@ -122,7 +147,7 @@ fn run(state: &State, path: &std::path::Path, handle: &RwLock<Option<Handle>>) {
                 handle.compact(&from, &to);
             }
         }
-        last = Instant::now();
+        (last, took) = (Instant::now(), began.elapsed());
     }
 }
 

@@ -165,13 +165,9 @@ fn engine_read_errors_are_errors_and_damaged_values_are_named() {
         reader.count_live(partition, 0),
         Err(StoreError::Engine(_))
     ));
-    let merged = store.merge(&[record("b", 1, "x"), record("a", 2, "x")]);
-    assert!(matches!(merged, Err(StoreError::Engine(_))));
-    assert_eq!(
-        hlc_of(&reader, "b"),
-        None,
-        "nothing of the batch was written"
-    );
+    let merged = store.merge(&[record("a", 2, "x"), record("b", 1, "x")]);
+    assert_eq!(merged.unwrap(), [Merged::Unreadable, Merged::Applied]);
+    assert_eq!(hlc_of(&reader, "b"), Some(1));
     assert_eq!(hlc_of(&reader, "a"), Some(1));
 
     let key = crate::keys::engine_key(partition, crate::keys::Keyspace::Eventual, b"a");
@@ -189,10 +185,8 @@ fn engine_read_errors_are_errors_and_damaged_values_are_named() {
             reader.count_live(partition, 0),
             Err(StoreError::Corrupt { .. })
         ));
-        assert!(matches!(
-            store.merge(&[record("a", 2, "x")]),
-            Err(StoreError::Corrupt { .. })
-        ));
+        let merged = store.merge(&[record("a", 2, "x")]);
+        assert_eq!(merged.unwrap(), [Merged::Unreadable]);
     }
 }
 

@@ -163,6 +163,7 @@ impl Life {
         }
         let Some(store) = &mut self.store else { return };
         match store.merge_for(&batch) {
+            Ok(outcomes) if outcomes.contains(&Merged::Unreadable) => self.failed_to_read(),
             Ok(outcomes) => {
                 for ((outcome, expected), merge) in outcomes.iter().zip(expected).zip(&batch) {
                     self.seen.outcomes[*outcome as usize] += 1;
@@ -190,12 +191,16 @@ impl Life {
         }
     }
 
+    /// Run files cannot be read only past a planned crash point, where nothing is written either.
+    fn failed_to_read(&mut self) {
+        assert!(self.bench.disk.is_stopped(), "seed {}", self.seed);
+        self.crash();
+    }
+
     /// None of these changes is visible. What else is known of them depends on the error.
     fn failed_to_merge(&mut self, error: &StoreError, changes: Vec<Record>) {
         match error {
             StoreError::Behind { .. } | StoreError::Full | StoreError::Engine(_) => {}
-            // A run file that cannot be read past a planned crash point refuses the batch.
-            StoreError::Io { .. } if self.bench.disk.is_stopped() => self.crash(),
             StoreError::Poisoned { .. } => {
                 // Nobody knows how much of it is in the log.
                 self.history.extend(changes);
@@ -224,6 +229,7 @@ impl Life {
         let rows: Vec<_> = offers.iter().map(row).collect();
         let Some(store) = &mut self.store else { return };
         match store.merge_rows(&rows) {
+            Ok(outcomes) if outcomes.contains(&RowMerged::Unreadable) => self.failed_to_read(),
             Ok(outcomes) => {
                 assert_eq!(outcomes, expected, "seed {}", self.seed);
                 self.seen.rows_taken += changes.len() as u64;

@@ -1,0 +1,127 @@
+//! One merge of tables, and the ways in which it may end early without harm.
+//!
+//! **Invariant**: a merge that ends early has installed no version, and its files are deleted.
+
+use std::collections::HashSet;
+use std::fs;
+use std::sync::Arc;
+
+use fjall::{AbstractTree, Database, Keyspace, LsmError, SeqNo};
+use lsm_tree::compaction::Leveled;
+use parking_lot::Mutex;
+
+use super::companion::Companion;
+use super::write_behind::numbers_in;
+use super::{BLOBS_DIRECTORY, EngineError, TABLES_DIRECTORY};
+
+/// Why a merge ended early.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Abandoned {
+    /// Runs queued up behind it, or the engine is closing.
+    GaveWay,
+    /// Its output does not fit on the disk.
+    NoRoom,
+    /// One of its input files is damaged.
+    Damaged,
+}
+
+/// A database with all that its one compacting thread needs.
+pub(super) struct Merger {
+    pub(super) db: Database,
+    pub(super) records: Keyspace,
+    pub(super) companion: Companion,
+    /// Held while a run is ingested.
+    pub(super) ingesting: Arc<Mutex<()>>,
+}
+
+impl Merger {
+    /// Runs a merge, which is given the sequence number below which no snapshot reads.
+    pub(super) fn merge(
+        &self,
+        merge: impl FnOnce(SeqNo) -> Result<(), LsmError>,
+    ) -> Result<Option<Abandoned>, EngineError> {
+        let next = NextFiles::of(&self.records)?;
+        let merged = merge(self.watermark()).map_err(|error| fjall::Error::from(error).into());
+        let why = match (self.companion.take_abandoned(), merged) {
+            (Some(why), _) => why,
+            (None, Ok(())) => return Ok(None),
+            (None, Err(EngineError::Corrupt(error))) => {
+                tracing::error!(
+                    error,
+                    "compaction cannot read a damaged file: the node serves on, but its disk usage \
+                     grows and its reads get slower. Replace this node"
+                );
+                Abandoned::Damaged
+            }
+            (None, Err(error)) => return Err(error),
+        };
+        let _alone = self.ingesting.lock();
+        next.remove_unlisted(&self.records)?;
+        Ok(Some(why))
+    }
+
+    /// Takes the steps of leveled compaction that are due.
+    pub(super) fn settle(&self, strategy: Leveled) -> Result<Option<Abandoned>, EngineError> {
+        let (strategy, tree) = (Arc::new(strategy), &self.records.tree);
+        while !self.companion.is_closing() {
+            let before = tree.current_version().id();
+            let abandoned = self.merge(|watermark| tree.compact(strategy.clone(), watermark))?;
+            if abandoned.is_some() || tree.current_version().id() == before {
+                return Ok(abandoned);
+            }
+            self.forget_earlier_versions()?;
+        }
+        Ok(Some(Abandoned::GaveWay))
+    }
+
+    /// Forgets the versions that no snapshot needs, and with them go their files. fjall learns that
+    /// with the next version only, so it gets one with nothing new in it.
+    pub(super) fn forget_earlier_versions(&self) -> Result<(), EngineError> {
+        self.records.start_ingestion()?.finish()?;
+        let mut versions = self.records.tree.get_version_history_lock();
+        let forgotten = versions.maintenance(self.records.path(), self.watermark());
+        Ok(forgotten.map_err(fjall::Error::from)?)
+    }
+
+    fn watermark(&self) -> SeqNo {
+        self.db.supervisor.snapshot_tracker.get_seqno_safe_to_gc()
+    }
+}
+
+/// The numbers from which on new files are named.
+struct NextFiles {
+    table: u64,
+    blob: u64,
+}
+
+impl NextFiles {
+    fn of(records: &Keyspace) -> Result<NextFiles, EngineError> {
+        let newest = numbers_in(&records.path().join(BLOBS_DIRECTORY))?
+            .into_iter()
+            .max();
+        Ok(NextFiles {
+            table: records.tree.next_table_id(),
+            blob: newest.map_or(0, |newest| newest + 1),
+        })
+    }
+
+    /// Removes what a merge that was given up has left. While nothing is ingested, all newer files
+    /// are in the current version, or its leftovers.
+    fn remove_unlisted(&self, records: &Keyspace) -> Result<(), EngineError> {
+        let version = records.tree.current_version();
+        let tables: HashSet<u64> = version.iter_tables().map(|table| table.id()).collect();
+        let blobs: HashSet<u64> = version.blob_files.iter().map(|file| file.id()).collect();
+        for (directory, first, listed) in [
+            (TABLES_DIRECTORY, self.table, tables),
+            (BLOBS_DIRECTORY, self.blob, blobs),
+        ] {
+            let directory = records.path().join(directory);
+            for number in numbers_in(&directory)? {
+                if number >= first && !listed.contains(&number) {
+                    fs::remove_file(directory.join(number.to_string()))?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,157 @@
+//! A record that cannot be read fails what depends on it, and nothing else.
+
+use super::epochs::{bench, flush, settle, tombstone};
+use super::*;
+
+const PARTITION: PartitionId = PartitionId(0);
+
+/// A store whose engine holds `a`, `b` and `c` at stamp 110, and cannot read `b`.
+fn damaged() -> (Bench, Store) {
+    let mut bench = bench();
+    bench.options.cache_bytes_max = 0;
+    let mut store = bench.open();
+    store.begin_votes(Hlc(0)).unwrap();
+    for key in ["a", "b", "c"] {
+        merge(&mut store, key, 110);
+    }
+    flush(&mut store);
+    bench.engine.damage(b"b");
+    (bench, store)
+}
+
+fn ask_of(keys: &[&'static str], hlc: u64) -> Ask {
+    Ask {
+        keys: keys.iter().map(|key| Bytes::from(*key)).collect(),
+        ballot: record("", hlc, "").version,
+        epoch: Epoch(1),
+        wants_lineage: false,
+    }
+}
+
+#[test]
+fn a_batch_of_merges_goes_on_past_it_with_one_sync() {
+    let (_bench, mut store) = damaged();
+    let syncs = store.reader().stats().syncs;
+    let batch = [
+        record("a", 120, "x"),
+        record("b", 105, "x"),
+        record("c", 120, "x"),
+    ];
+    let merged = store.merge(&batch).unwrap();
+    assert_eq!(
+        merged,
+        [Merged::Applied, Merged::Unreadable, Merged::Applied]
+    );
+    let stats = store.reader().stats();
+    assert_eq!((stats.syncs - syncs, stats.unreadable), (1, 1));
+    assert!(store.reader().get(b"b").is_err(), "it is not absent");
+}
+
+#[test]
+fn only_a_write_that_is_certainly_newer_replaces_it() {
+    let (bench, store) = damaged();
+    drop(store);
+    let mut store = bench.open();
+    let mut merged = |hlc| store.merge(&[record("b", hlc, "x")]).unwrap()[0];
+    assert_eq!([109, 110, 111].map(&mut merged), [Merged::Unreadable; 3]);
+    assert_eq!(merged(112), Merged::Applied);
+    assert_eq!(hlc_of(&store.reader(), "b"), Some(112));
+}
+
+#[test]
+fn the_hashes_of_an_epoch_stay_exact_when_it_is_replaced() {
+    let (_bench, mut store) = damaged();
+    merge(&mut store, "b", 120);
+    let reader = store.reader();
+    let rebuilt = reader.rebuilt_leaves(Epoch(1), PARTITION).unwrap();
+    assert_eq!(rebuilt.row_count(), 3);
+    assert_eq!(reader.leaves(Epoch(1), PARTITION).unwrap(), Some(rebuilt));
+}
+
+#[test]
+fn only_the_prepares_that_name_it_are_refused() {
+    let (_bench, mut store) = damaged();
+    let asks = [
+        ask_of(&["b", "c"], 130),
+        ask_of(&["a"], 131),
+        ask_of(&["b"], 132),
+    ];
+    let answers = store.ask(&asks).unwrap();
+    assert!(
+        matches!(
+            answers[..],
+            [Asked::NotNow, Asked::Holds { .. }, Asked::NotNow]
+        ),
+        "{answers:?}"
+    );
+    assert_eq!((store.promised(b"b"), store.promised(b"c")), (None, None));
+}
+
+#[test]
+fn a_transaction_that_has_read_it_is_refused_whole_and_alone() {
+    let (_bench, mut store) = damaged();
+    let vote = Purpose::Vote { base: None };
+    let merges = [
+        (Purpose::Write, record("a", 130, "x")),
+        (vote, record("c", 130, "x")),
+    ];
+    let merged = store.merge_joint(&merges, &[(ask_of(&["b", "c"], 130), 1)]);
+    assert_eq!(merged.unwrap(), [Merged::Applied, Merged::Unreadable]);
+    assert_eq!(hlc_of(&store.reader(), "c"), Some(110));
+}
+
+#[test]
+fn the_rows_of_other_keys_are_taken() {
+    let (_bench, mut store) = damaged();
+    let rows = store
+        .reader()
+        .index_rows(Epoch(1), RowRange::Partition(PARTITION));
+    let mut rows: Vec<_> = rows
+        .unwrap()
+        .into_iter()
+        .map(|row| (Epoch(1), row))
+        .collect();
+    rows.sort_by_key(|(_, row)| row.key.clone());
+    let expected = [
+        RowMerged::Present,
+        RowMerged::Unreadable,
+        RowMerged::Present,
+    ];
+    assert_eq!(store.merge_rows(&rows).unwrap(), expected);
+}
+
+#[test]
+fn a_page_ends_before_it_and_never_passes_over_it() {
+    let (_bench, store) = damaged();
+    let page = |after: &[u8]| {
+        let (records, more) = store
+            .reader()
+            .scan_page(PARTITION, Some(after), 100, 1 << 20)?;
+        Ok::<_, StoreError>((
+            records.into_iter().map(|it| it.key).collect::<Vec<_>>(),
+            more,
+        ))
+    };
+    assert_eq!(page(b"0").unwrap(), (vec!["a".into()], true));
+    assert!(page(b"a").unwrap_err().is_damage());
+    assert_eq!(page(b"b").unwrap(), (vec!["c".into()], false));
+}
+
+#[test]
+fn the_tombstones_beside_it_are_collected() {
+    let (bench, mut store) = damaged();
+    store
+        .merge(&["d", "e", "f"].map(|key| tombstone(key, 150)))
+        .unwrap();
+    flush(&mut store);
+    bench.engine.damage(b"e");
+    store.close_epochs(Epoch(1)).unwrap();
+    settle(&mut store, 1);
+    let collected = collect(&mut store, PARTITION, Hlc(u64::MAX)).unwrap();
+    assert_eq!(collected.removed, 2);
+    assert_eq!(
+        store.reader().ledger().partition(PARTITION).collected,
+        Epoch(1)
+    );
+    assert!(store.reader().get(b"e").is_err());
+}
