@@ -9,13 +9,21 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use mds_types::slot::partition_of;
-use mds_types::{ClusterConfig, Record};
+use mds_types::{Body, ClusterConfig, Record, Version};
 
 use super::expires_in_time::can_be_seen;
 use super::{Broken, Watch};
 use crate::history::History;
 
 const INVARIANT: &str = "a count is the number of live records";
+
+/// The value that garbage collection has replaced with this tombstone, perhaps after the count.
+fn expired_before<'a>(tombstone: &Record, watch: &'a Watch) -> Option<&'a Record> {
+    let earlier = watch.records_from(&tombstone.key, Version::default());
+    let value = earlier.filter(|it| it.body != Body::Tombstone).last()?;
+    let had_expired = value.expires_at_ms? <= tombstone.version.hlc.physical_us() / 1_000;
+    (tombstone.body == Body::Tombstone && had_expired).then_some(value)
+}
 
 pub(super) fn check(
     replicas: &[Vec<Record>],
@@ -38,7 +46,8 @@ pub(super) fn check(
         let (mut least, mut most) = (0, 0);
         for record in of_partition {
             let is_live = !watch.is_dead(record, count.returned_ns);
-            let may_be_live = can_be_seen(record, count.invoked_ns);
+            let uncollected = expired_before(record, watch).unwrap_or(record);
+            let may_be_live = can_be_seen(uncollected, count.invoked_ns);
             least += u64::from(count.is_at_rest && is_live);
             most += u64::from(!count.is_at_rest || may_be_live);
         }
@@ -57,8 +66,6 @@ pub(super) fn check(
 
 #[cfg(test)]
 mod tests {
-    use mds_types::Body;
-
     use super::super::tests_support::record;
     use super::*;
     use crate::history::Count;

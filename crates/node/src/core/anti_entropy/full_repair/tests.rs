@@ -41,7 +41,7 @@ impl Trio {
         }
     }
 
-    fn delete(&mut self, key: &str) {
+    fn delete_key(&mut self, key: &str) {
         let key = Bytes::copy_from_slice(key.as_bytes());
         let tag = self.submit(1, Op::Delete { key }, RequestOptions::default());
         assert!(self.answer(tag).unwrap().is_ok());
@@ -90,7 +90,7 @@ fn after_an_absence(level: FeatureLevel) -> Trio {
     trio.put(1, "deleted", "v").unwrap();
     trio.kill(3);
     trio.put(1, "missed", "v").unwrap();
-    trio.delete("deleted");
+    trio.delete_key("deleted");
     trio.enter_later(5);
     trio.lose_index(1);
     trio.lose_index(2);
@@ -198,7 +198,7 @@ fn absent_one_is_ahead() -> Trio {
     let mut trio = Trio::new();
     trio.put(1, "kept", "v").unwrap();
     trio.put(1, "deleted", "v").unwrap();
-    trio.delete("deleted");
+    trio.delete_key("deleted");
     trio.kill(3);
     trio.enter_later(3);
     trio.believe_equal(3);
@@ -247,7 +247,7 @@ fn deleted_values_after_an_exclusion() -> usize {
     trio.put(1, "kept", "v").unwrap();
     trio.put(1, "deleted", "v").unwrap();
     trio.kill(3);
-    trio.delete("deleted");
+    trio.delete_key("deleted");
     trio.enter_later(3);
     trio.believe_equal(1);
     trio.believe_equal(2);
