@@ -136,7 +136,8 @@ impl Scan {
 
     fn take_page(&mut self, mut records: Vec<Record>, mut next: Option<Bytes>) {
         let missing = self.missing();
-        if records.len() > missing {
+        if records.len() > missing || records.len() == missing && next.is_some() {
+            // The cursor names a live key: a node that never saw it can find no other.
             records.truncate(missing);
             next = records.last().map(|record| record.key.clone());
         } else if next.is_some() {

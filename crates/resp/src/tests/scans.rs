@@ -16,7 +16,7 @@ fn scan_all(
 ) -> Vec<String> {
     let mut found = Vec::new();
     let mut cursor = "0".to_owned();
-    loop {
+    for _ in 0..10_000 {
         let reply = client.text(&format!("scan {cursor} {options}"));
         let mut lines = reply.split("\r\n");
         assert_eq!(lines.next(), Some("*2"));
@@ -33,6 +33,7 @@ fn scan_all(
         }
         between(client);
     }
+    panic!("the scan does not end");
 }
 
 fn filled(count: usize) -> Client {
@@ -66,6 +67,18 @@ fn deleted_keys_add_hardly_any_calls() {
     let mut calls = 1;
     let found = scan_all(&mut client, "count 10", |_| calls += 1);
     assert_eq!((found.len(), calls), (25, 3));
+}
+
+#[test]
+fn a_scan_through_changing_nodes_gets_past_tombstones() {
+    let mut client = filled(300);
+    for index in (0..300).filter(|index| index % 3 > 0) {
+        client.text(&format!("del key{index}"));
+    }
+    let found = scan_all(&mut client, "count 1", |client| {
+        client.front.forget_cursors()
+    });
+    assert_eq!(found.len(), 100);
 }
 
 #[test]
