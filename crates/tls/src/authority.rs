@@ -228,6 +228,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs the program openssl; .ci/run runs it"]
     fn openssl_accepts_all_certificates_while_the_authority_is_rotated() {
         let ((old, old_node), (_, new)) = (released(), Authority::new(term()).unwrap());
         for [first, second] in [[&old, &new], [&new, &old]] {
