@@ -186,6 +186,9 @@ fn carry_out(
     let is_alive = |node| local.is_alive(node);
     let command = match command_for(&state, is_alive, change_id, change) {
         Ok(command) => command,
+        Err(reason) if replaces_at_same_address(local, change) => {
+            return say(RingOutcome::NotYet(reason));
+        }
         Err(reason) => return say(RingOutcome::Refused(reason)),
     };
     if let Some(reason) = still_starting(&state, is_alive, &command) {
@@ -209,6 +212,16 @@ fn carry_out(
         tracing::info!(command = text, ?outcome, "an administrator's request");
         say(outcome);
     });
+}
+
+/// Whether the request replaces a node by one that listens on the same address. The old node has
+/// stopped then, but the failure detector needs some seconds to notice, so the request waits.
+fn replaces_at_same_address(local: &LocalNode, change: &RingRequest) -> bool {
+    let RingRequest::Replace { dead, with, .. } = change else {
+        return false;
+    };
+    let address = local.address(*dead);
+    dead != with && address.is_some() && address == local.address(*with)
 }
 
 /// The command that a request comes to.

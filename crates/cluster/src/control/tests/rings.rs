@@ -239,6 +239,29 @@ fn a_dead_node_is_replaced_and_may_not_come_back() {
     assert!(has_ring_among(&world, &rest, &expected));
 }
 
+#[test]
+fn a_wiped_node_replaces_its_old_self_before_gossip_has_noticed_the_death() {
+    let mut world = grown(521, 3, 0);
+    let (leader, victim) = (world.leader().unwrap(), follower(&world));
+    let dead = world.id(victim);
+    world.crash(victim, true);
+    world.wipe(victim);
+    let with = world.id(victim);
+    world.run_until(20 * SECOND, |world| {
+        world.view(leader).members.contains_key(&with)
+    });
+    assert!(world.view(leader).peers[&dead].alive);
+
+    let replace = RingRequest::Replace {
+        dead,
+        with,
+        forced: false,
+    };
+    world.ask(leader, 3, replace);
+    let expected = ids(&world, 0..3);
+    world.run_until(60 * SECOND, |world| has_ring(world, &expected));
+}
+
 fn has_ring_among(world: &World, nodes: &[usize], expected: &BTreeSet<NodeId>) -> bool {
     nodes.iter().all(|node| ring(world, *node) == *expected)
 }
