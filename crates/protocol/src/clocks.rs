@@ -171,10 +171,15 @@ impl Clocks {
         slowest.map_or(now.wall_us, |slowest| slowest.min(now.wall_us))
     }
 
+    /// Whether all known clocks agree with this node's, within the bound.
+    pub fn is_unanimous(&self, now: Moment) -> bool {
+        (self.unanimous.0..=self.unanimous.1).contains(&now.offset_us())
+    }
+
     /// Whether this node's clock is wrong now.
     pub fn wrong(&self, now: Moment) -> Option<WrongClock> {
         let own = now.offset_us();
-        if (self.unanimous.0..=self.unanimous.1).contains(&own) {
+        if self.is_unanimous(now) {
             return None;
         }
         let bound_us = self.bound_us as i64;

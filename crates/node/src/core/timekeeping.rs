@@ -80,6 +80,8 @@ pub(super) struct Timekeeping {
     wrong: Option<WrongClock>,
     /// Enough others were heard once.
     is_compared: bool,
+    /// Whether a known clock disagrees with this machine's.
+    is_disputed: bool,
     /// While stamps are ahead of physical time.
     lead: Option<Lead>,
     /// The greatest stamp that was met in this node's own store.
@@ -94,6 +96,7 @@ impl Timekeeping {
             own_wall_us: 0,
             wrong: None,
             is_compared: false,
+            is_disputed: false,
             lead: None,
             stored: Hlc(0),
         }
@@ -120,6 +123,7 @@ impl Core {
     pub(super) fn judge_time(&mut self, now: MachineTime) -> Now {
         self.time.own_wall_us = now.wall_us;
         self.time.wrong = self.wrong_clock(now);
+        self.time.is_disputed = !self.time.clocks.is_unanimous(Timekeeping::moment(now));
         self.judged_time(now)
     }
 
@@ -183,7 +187,9 @@ impl Core {
         Ok(self.is_clock_trusted())
     }
 
-    /// Whether this node's clock has been compared with the others, and is not wrong.
+    /// Whether this node's clock has been compared with the others, and is not wrong. If the only
+    /// known clock disagrees, a third member has to decide: the rule for two clocks would let a
+    /// node that is behind trust itself.
     pub(super) fn is_clock_trusted(&mut self) -> bool {
         if !self.time.is_compared {
             let others = self.others_on_ring();
@@ -191,7 +197,11 @@ impl Core {
                 || !self.links.awaits_first_pong()
                 || planted!(WrongClockBelieved);
         }
-        self.time.is_compared && self.time.wrong.is_none()
+        let is_undecided = self.time.is_disputed
+            && self.time.clocks.compared() == 1
+            && self.others_on_ring() > 1
+            && !planted!(WrongClockBelieved);
+        self.time.is_compared && self.time.wrong.is_none() && !is_undecided
     }
 
     fn others_on_ring(&self) -> usize {
