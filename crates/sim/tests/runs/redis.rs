@@ -23,3 +23,9 @@ fn a_run_with_redis_clients_follows_from_its_seed() {
     assert_eq!(hash(3), hash(3));
     assert_ne!(hash(3), hash(4));
 }
+
+/// A node whose clock is an hour behind reaches only one of its two peers.
+#[test]
+fn a_node_that_is_behind_its_only_peer_loses_no_write_with_an_expiry() {
+    assert_eq!(run(9_209_671, &Settings::resp()).violations, []);
+}

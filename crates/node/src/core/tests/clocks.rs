@@ -79,26 +79,6 @@ fn a_node_that_starts_with_a_wrong_clock_stamps_nothing() {
 }
 
 #[test]
-fn a_node_that_is_behind_the_only_peer_it_has_heard_acknowledges_no_write() {
-    let mut trio = Trio::new();
-    trio.put(1, "k", "right").unwrap();
-    trio.kill(2);
-    trio.kill(3);
-    trio.ahead_us.insert(id(3), -HOUR_US);
-    trio.restart(3);
-    trio.revive(3);
-    trio.pass_ms(3_000);
-    let tag = trio.submit(3, put("k", "wrong"), RequestOptions::default());
-    trio.pass_ms(10_000);
-    let answer = trio.answer(tag).expect("answered by its deadline");
-    assert!(
-        matches!(answer, Err(RequestError::NotReady(_))),
-        "{answer:?}"
-    );
-    assert_eq!(trio.stored("k")[0], Some("right".to_owned()));
-}
-
-#[test]
 fn values_do_not_expire_early_at_a_node_whose_clock_is_ahead() {
     let mut trio = Trio::new();
     let expires_at_ms = Some(trio.time().wall_ms() + 60_000);
