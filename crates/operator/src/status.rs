@@ -5,7 +5,7 @@
 //! | `Ready` | all is as the resource asks for, and all nodes serve |
 //! | `Available` | every key can be read and written |
 //! | `Progressing` | the operator does something, or waits for the database to |
-//! | `Degraded` | somebody should look: a node is down, health says so, or a refusal |
+//! | `Degraded` | a node is down, health reports a problem, or a change was refused |
 //!
 //! Each holds for the generation that it names: `kubectl wait` goes by that.
 
