@@ -27,8 +27,8 @@
 //! an epoch with few writes all of a partition's, or the collection of an epoch would cost
 //! thousands of reads for a handful of rows. `collected` rises, durably and after the removals,
 //! over epochs of which nothing dead is left. A tombstone above the floor holds it back: the epoch
-//! is walked again when the watermark, and with it the floor, has risen. After a crash the walk starts
-//! again. If the index rows are lost, the records are scanned instead ([`unindexed`]).
+//! is walked again when the watermark, and with it the floor, has risen. After a crash the walk
+//! starts again. If the index rows are lost, the records are scanned instead ([`unindexed`]).
 //!
 //! Damaged records and index files are passed over, and what they hold stays: keeping a tombstone
 //! is always safe. After any other failed read the epoch is held back.
