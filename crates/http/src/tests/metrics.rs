@@ -1,4 +1,4 @@
-//! The table of metrics in `docs/http.md` against what a node shows.
+//! The table of metrics in `docs/reference/metrics.md` against what a node shows.
 
 use std::collections::BTreeMap;
 
@@ -35,12 +35,10 @@ fn shown(text: &str) -> BTreeMap<String, &str> {
     kinds
 }
 
-/// What the tables below "## Metrics" say: rows that begin with a name in backticks and a kind.
+/// The metrics in the page's tables: rows that begin with a name in backticks and a kind.
 fn documented(page: &str) -> BTreeMap<String, &str> {
-    let (_, section) = page.split_once("\n## Metrics\n").unwrap();
-    let section = section.split("\n## ").next().unwrap();
     let mut kinds = BTreeMap::new();
-    for row in section.lines().filter(|line| line.starts_with("| `")) {
+    for row in page.lines().filter(|line| line.starts_with("| `")) {
         let cells: Vec<&str> = row.split('|').map(str::trim).collect();
         if !["counter", "gauge", "histogram"].contains(&cells[2]) {
             continue;
@@ -63,7 +61,7 @@ fn every_metric_is_in_the_manual_and_no_other() {
     served.get("/health");
     let text = served.get("/metrics").text();
     let shown = shown(&text);
-    let documented = documented(include_str!("../../../../docs/http.md"));
+    let documented = documented(include_str!("../../../../docs/reference/metrics.md"));
     let missing = |from: &BTreeMap<String, &str>, other: &BTreeMap<String, &str>| {
         let names = from
             .iter()
@@ -72,10 +70,6 @@ fn every_metric_is_in_the_manual_and_no_other() {
             .map(|(name, kind)| format!("{name} ({kind})"))
             .collect::<Vec<_>>()
     };
-    assert_eq!(missing(&shown, &documented), [""; 0], "not in docs/http.md");
-    assert_eq!(
-        missing(&documented, &shown),
-        [""; 0],
-        "only in docs/http.md"
-    );
+    assert_eq!(missing(&shown, &documented), [""; 0], "not documented");
+    assert_eq!(missing(&documented, &shown), [""; 0], "only documented");
 }

@@ -1,6 +1,6 @@
 //! What a node counts, as lists: a metric is an entry.
 //!
-//! `docs/http.md` describes each; a test holds the two against each other.
+//! `docs/reference/metrics.md` describes each; a test holds the two against each other.
 
 /// Samples without labels, each an entry: `kind "name" = number, "help";`.
 macro_rules! samples {
