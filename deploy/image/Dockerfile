@@ -11,7 +11,7 @@ COPY Cargo.toml Cargo.lock ./
 COPY crates crates
 # Names of functions and frame pointers stay, for `mydatastore profile`; what debuggers need, most of the binary, goes.
 ENV CARGO_PROFILE_RELEASE_STRIP=debuginfo RUSTFLAGS="-C force-frame-pointers=yes"
-# A server needs no simulator: see docs/http.md.
+# A server needs no simulator: see docs/internals/simulator-events.md.
 RUN cargo build --release --locked --no-default-features -p mydatastore && mkdir -p /root-of-image/data && \
     cp target/release/mydatastore /root-of-image/
 

@@ -10,9 +10,9 @@
 //!
 //! **Reserving.** To sync an append that makes a file longer, a file system writes down the new
 //! length too, and with a journal that costs twice as much again, or waits for other files
-//! (`docs/performance.md`). So the newest segment may end in zeroes, over which appends go; they
-//! are cut off before the next one is born. Great appends are not worth it: they would write
-//! everything twice.
+//! (`docs/internals/performance.md`). So the newest segment may end in zeroes, over which appends
+//! go; they are cut off before the next one is born. Great appends are not worth it: they would
+//! write everything twice.
 
 use bytes::Bytes;
 

@@ -1,7 +1,8 @@
 // What the lab's parts hand to each other. Only types: nothing here runs.
 
 /**
- * One event of a run, as `GET /v1/simulate` tells it: when, what, and the fields of its kind (docs/http.md).
+ * One event of a run, as `GET /v1/simulate` tells it: when, what, and the fields of its kind
+ * (docs/internals/simulator-events.md).
  * @typedef {{at: number, kind: string, [field: string]: any}} Happening
  */
 
