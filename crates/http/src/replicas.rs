@@ -130,7 +130,7 @@ fn hints(app: &App, view: &ClusterView, members: Vec<(NodeId, Described)>) -> Ve
     let own = own.map(|(node, count)| (name(view, node), count)).collect();
     let others = members.into_iter().filter_map(|(node, said)| match said {
         // Of a version that keeps them otherwise nothing is known.
-        Described::Anew { text, .. } => {
+        Described::Changed { text, .. } => {
             let portrait: Portrait = serde_json::from_slice(&text).ok()?;
             Some((node, portrait.hints))
         }

@@ -270,7 +270,7 @@ pub enum Holding {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Described {
     /// It says something new.
-    Anew {
+    Changed {
         /// Names what it says.
         mark: u64,
         /// What it says.

@@ -15,6 +15,8 @@
 //!    it. So is one that less than half of the clocks agree with, its own counted: of three that
 //!    show three times nobody is right. Where halves disagree, the half that is ahead is taken to
 //!    be wrong: its stamps would do the harm.
+//!    If the only known clock disagrees and a third member exists, both count as wrong until that
+//!    member is heard.
 //! 3. A node that is alone, or among nodes that do not tell their clocks, believes its own.
 //! 4. Hybrid stamps are counted by how many members have reached them: clocks that were ahead
 //!    together leave such stamps behind, and who stamps below them when the clocks are right again
@@ -75,6 +77,8 @@ pub struct WrongClock {
 #[derive(Clone, Debug)]
 pub struct Clocks {
     bound_us: u64,
+    /// The other members, heard or not.
+    peers: usize,
     heard: BTreeMap<NodeId, Heard>,
     /// The offsets of those heard, growing.
     offsets: Vec<i64>,
@@ -90,6 +94,7 @@ impl Clocks {
     pub fn new(bound_us: u64) -> Clocks {
         Clocks {
             bound_us,
+            peers: 0,
             heard: BTreeMap::new(),
             offsets: Vec::new(),
             between: (i64::MIN, i64::MAX),
@@ -145,9 +150,14 @@ impl Clocks {
         );
     }
 
-    /// Other members whose clocks are known.
-    pub fn compared(&self) -> usize {
-        self.heard.len()
+    /// Sets the number of other members.
+    pub fn expect(&mut self, peers: usize) {
+        self.peers = peers;
+    }
+
+    /// Whether the clocks of more than half of the other members are known.
+    pub fn knows_most(&self) -> bool {
+        2 * self.heard.len() > self.peers
     }
 
     /// By how much this node's clock is ahead of the agreed time, microseconds.
@@ -172,7 +182,7 @@ impl Clocks {
     }
 
     /// Whether all known clocks agree with this node's, within the bound.
-    pub fn is_unanimous(&self, now: Moment) -> bool {
+    fn is_unanimous(&self, now: Moment) -> bool {
         (self.unanimous.0..=self.unanimous.1).contains(&now.offset_us())
     }
 
@@ -187,7 +197,7 @@ impl Clocks {
         let agreeing = up_to(own.saturating_add(bound_us))
             - up_to(own.saturating_sub(bound_us).saturating_sub(1));
         let (ahead_us, compared) = (self.ahead_us(now), self.offsets.len());
-        let is_outvoted = 2 * (agreeing + 1) < compared + 1;
+        let is_outvoted = 2 * (agreeing + 1) < compared + 1 || compared == 1 && self.peers > 1;
         (is_outvoted || ahead_us.unsigned_abs() > self.bound_us).then_some(WrongClock {
             ahead_us,
             compared,

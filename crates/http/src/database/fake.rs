@@ -326,7 +326,7 @@ impl State {
                 let says = |(node, said): &(NodeId, Described)| {
                     let has = |mark| known.contains(&(*node, mark));
                     let said = match said {
-                        Described::Anew { mark, .. } if has(*mark) => Described::AsKnown,
+                        Described::Changed { mark, .. } if has(*mark) => Described::AsKnown,
                         said => said.clone(),
                     };
                     (*node, said)

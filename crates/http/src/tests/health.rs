@@ -34,7 +34,7 @@ fn cluster(second: &Value) -> Served {
         },
         ..EpochsReport::default()
     });
-    let says = |portrait: &Value| Described::Anew {
+    let says = |portrait: &Value| Described::Changed {
         mark: 1,
         text: portrait.to_string().into(),
     };

@@ -28,7 +28,7 @@ fn each_replica_is_shown_by_itself_and_who_keeps_hints_for_it() {
         .database
         .set_hints(vec![(NodeId(3), 2), (NodeId(9), 5)]);
     let portrait = json!({"status": {}, "hints": {"node-3": 410}}).to_string();
-    let said = Described::Anew {
+    let said = Described::Changed {
         mark: 1,
         text: portrait.into(),
     };

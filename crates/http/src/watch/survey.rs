@@ -85,7 +85,7 @@ impl Surveyor {
                     self.said.insert(node, said);
                     continue;
                 }
-                (Described::Anew { mark, text }, _) => match serde_json::from_slice(&text) {
+                (Described::Changed { mark, text }, _) => match serde_json::from_slice(&text) {
                     Ok(portrait) => {
                         let said = Said::new(&view, node, mark, without_nulls(portrait));
                         self.said.insert(node, said);

@@ -66,7 +66,7 @@ impl Events {
 
 fn says(epoch: u64) -> Described {
     let text = json!({"status": {"epoch": epoch, "standing": "active"}}).to_string();
-    Described::Anew {
+    Described::Changed {
         mark: epoch,
         text: text.into(),
     }
@@ -309,7 +309,7 @@ async fn watching_a_large_cluster_at_rest_costs_next_to_nothing() {
     let portrait = app.watch.portrait(&app, 1_000).to_string();
     let said = (2..=NODES).map(|node| {
         let text = Bytes::from(portrait.clone());
-        (NodeId(node), Described::Anew { mark: node, text })
+        (NodeId(node), Described::Changed { mark: node, text })
     });
     database.set_said(said.collect());
     let (mut seen, mut before) = (Seen::default(), Document::default());

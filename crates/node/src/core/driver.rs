@@ -91,7 +91,11 @@ impl Core {
         for run in std::mem::take(&mut self.long_runs) {
             driver.run(self, now, run);
         }
-        let answers = std::mem::take(&mut self.done);
+        let mut answers = std::mem::take(&mut self.done);
+        self.delayed.hold(now.mono_ns, &mut answers);
+        let is_stopping = self.is_draining || self.stopped.is_some();
+        let by_ns = if is_stopping { u64::MAX } else { now.mono_ns };
+        self.delayed.release(by_ns, &mut answers);
         if !answers.is_empty() {
             let now = self.now(now);
             driver.answer(self, now, answers);
@@ -100,7 +104,7 @@ impl Core {
         if !messages.is_empty() {
             driver.publish(messages);
         }
-        self.carry_news(self.judged_time(now), driver);
+        self.carry_news(self.time.peek(now), driver);
         let inquiries = std::mem::take(&mut self.inquiries);
         if !inquiries.is_empty() {
             driver.describe(self, inquiries);

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use mds_protocol::quorum::Promised;
 use mds_types::{Census, Epoch, Hlc, NodeId, PartitionId, Record, TopologyVersion, Version};
 
+use super::survey::{Inquiry, SurveyAnswer};
 use super::{Core, Direction, LinkId};
 use crate::api::Now;
 use crate::store_io::ReplyTo;
@@ -412,7 +413,7 @@ impl Core {
                 let reply = TraceReply { id, requests };
                 self.links.reply(link, &Message::TraceReply(reply));
             }
-            Message::Describe(question) => self.on_describe(link, question),
+            Message::Describe(question) => self.inquiries.push(Inquiry::new(link, question)),
             Message::Ping(ping) => {
                 let pong = Message::Pong(self.pong(now, ping.id));
                 self.links.reply(link, &pong);
@@ -471,9 +472,17 @@ impl Core {
                 }
                 (status, _) => (reply.id, ReplicaReply::Put(status)),
             },
-            Message::Pong(pong) => return self.on_pong(now, peer, pong),
-            Message::TraceReply(reply) => return self.on_traces(peer, reply),
-            Message::Description(said) => return self.on_description(peer, said),
+            Message::Pong(pong) => return self.on_pong(now, peer, &pong),
+            Message::TraceReply(reply) => {
+                return self.on_survey_answer(
+                    reply.id,
+                    peer,
+                    SurveyAnswer::Requests(reply.requests),
+                );
+            }
+            Message::Description(said) => {
+                return self.on_survey_answer(said.id, peer, SurveyAnswer::Description(said));
+            }
             Message::UpdateReply(reply) => return self.on_update_reply(now, peer, reply),
             Message::Draft(draft) => return self.on_draft(peer, draft),
             Message::Yours(yours) => return self.on_yours(&yours),

@@ -20,8 +20,10 @@
 //!    ([`Sweep`](mds_commands::Sweep)), or if it is listed as [`Litter`].
 //! 4. No candidate is lost: it is in the index, in a job, or a scan of its partition is scheduled.
 //! 5. The jobs in flight are bounded in number, keys and bytes, and nothing else limits their rate:
-//!    when one ends, the next one begins in the same turn.
+//!    when one ends, the next one begins in the same turn. If that is too slow, clients are slowed
+//!    down ([`backpressure`]).
 
+mod backpressure;
 mod index;
 mod scans;
 
@@ -38,10 +40,12 @@ use mds_types::{FeatureLevel, PartitionId, Version};
 use super::Core;
 use super::update::Errand;
 use super::vote::Caller;
-use crate::api::Now;
+use crate::api::{Now, Op, Tag};
 use crate::store_io::{
     Candidate, GarbageAnswer, GarbageQuery, Orphans, ReadAnswer, ReadQuery, ReplyTo, Ticket,
 };
+use backpressure::Controller;
+pub(super) use backpressure::DelayedReplies;
 use index::{ExpiryIndex, PageQueue};
 use scans::Scans;
 
@@ -72,6 +76,10 @@ const READING: Load = Load {
 
 /// Batches that one turn begins, at most, so that requests get in between.
 const BATCHES_PER_TURN: usize = 16;
+
+/// Garbage is overdue when it has waited this many times [`GcConfig::delay_ms`](super::GcConfig)
+/// beyond that delay.
+const OVERDUE_DELAYS: u64 = 2;
 
 /// The least time that a vote is given.
 const VOTE_TIMEOUT_NS_MIN: u64 = 5_000_000_000;
@@ -113,6 +121,7 @@ pub(super) struct Collector {
     /// The sum over the jobs of each [`Kind`].
     in_flight: [Load; 2],
     can_continue: bool,
+    controller: Controller,
 }
 
 impl Collector {
@@ -150,6 +159,30 @@ impl Core {
         usable.next() == Some(&self.view.me) && 2 * (1 + usable.count()) > replicas.nodes().len()
     }
 
+    /// Has the reply to a request delayed if it may create garbage for a collector that is behind.
+    pub(super) fn apply_backpressure(&mut self, op: &Op, tag: Tag) {
+        let key = match op {
+            Op::Put {
+                key,
+                expires_at_ms: Some(_),
+                ..
+            } => Some(key),
+            Op::Update { keys, words } => {
+                let spec = words.first().and_then(|name| mds_commands::find(name));
+                keys.first()
+                    .filter(|_| spec.is_none_or(|spec| spec.writes()))
+            }
+            _ => None,
+        };
+        let Some(key) = key else { return };
+        let replicas = self
+            .rings
+            .replicas(self.partition_of(key), self.rings.stage().reads());
+        if let Some(collector) = replicas.nodes().iter().find(|node| self.is_usable(**node)) {
+            self.delayed.mark(tag, *collector);
+        }
+    }
+
     fn reaches_all_replicas(&self, partition: PartitionId) -> bool {
         let replicas = self.rings.write_replicas(partition);
         replicas.nodes().iter().all(|node| self.is_usable(*node))
@@ -161,6 +194,15 @@ impl Core {
         for candidate in candidates {
             match candidate {
                 Candidate::Replaced { key, at_ms } => self.gc.expiring.remove(at_ms, &key),
+                Candidate::Created { key, is_page } => {
+                    let kind = if is_page {
+                        Kind::Orphans
+                    } else {
+                        Kind::Expired
+                    };
+                    let is_mine = self.is_collector_of(self.partition_of(&key));
+                    self.gc.controller.flows[kind as usize].created += i64::from(is_mine);
+                }
                 Candidate::Expiring { key, at_ms, bytes } => {
                     if !self.is_collector_of(self.partition_of(&key)) {
                         self.leave_to_scan(now, &key, at_ms);
@@ -206,14 +248,29 @@ impl Core {
     /// Begins the work that is due, as far as the limits allow.
     pub(super) fn collect_garbage(&mut self, now: Now) {
         self.gc.can_continue = false;
+        if let Some(delay_us) = self.gc.controller.adjust(now.mono_ns) {
+            self.delayed.set_delay(self.view.me, delay_us);
+            self.send_pongs(now);
+        }
         let may_vote = self.view.level >= FeatureLevel::VOTES && !self.is_draining;
-        let slowest_ms = self.slowest_clock_ms(now);
+        let slowest_ms = self.time.slowest_ms(now);
         let Some(slowest_ms) = slowest_ms.filter(|_| may_vote && self.is_replica_serving()) else {
             return;
         };
         let delay_ms = self.config.gc.delay_ms;
         let by_ms = slowest_ms.saturating_sub(delay_ms);
         let by_ms = by_ms - by_ms % (delay_ms / BATCHES_PER_DELAY).max(1);
+        let overdue_ms = OVERDUE_DELAYS * delay_ms;
+        let [keys, pages] = &mut self.gc.controller.flows;
+        keys.is_overdue |= self
+            .gc
+            .expiring
+            .first(by_ms.saturating_sub(overdue_ms))
+            .is_some();
+        pages.is_overdue |= self
+            .gc
+            .orphans
+            .has_due(now.mono_ns.saturating_sub(overdue_ms * NS_PER_MS));
         for _ in 0..BATCHES_PER_TURN {
             let has_expired = self.delete_expired(now, by_ms);
             if !self.delete_orphans(now) && !has_expired {
@@ -428,6 +485,7 @@ impl Core {
         if count > 0 {
             self.gc.scans.succeeded(job.partition);
         }
+        self.gc.controller.flows[job.kind as usize].deleted += count;
         match job.kind {
             Kind::Expired => self.stats.gc_expired_keys += count.unsigned_abs(),
             Kind::Orphans => self.stats.gc_pages += count.unsigned_abs(),

@@ -168,7 +168,7 @@ impl Core {
         token: Option<HintToken>,
     ) {
         planted!(HintRestamped => for record in &mut records {
-            let hlc = self.clock.now(self.stamping_us(now));
+            let hlc = self.clock.now(self.time.stamping_us(now));
             record.version.node = self.view.me;
             record.version.hlc = hlc.unwrap_or(record.version.hlc);
         });

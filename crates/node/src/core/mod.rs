@@ -29,7 +29,7 @@
 //! - [`rings`]: who holds what, in the ring and in the one that it changes to;
 //! - [`links`]: connections to peers and their health; [`outbox`]: what goes to the store;
 //! - [`pulse`]: how often all of that is looked after;
-//! - [`condition`]: whether this node serves as it should;
+//! - [`condition`], [`readiness`]: whether this node is ready, and why not;
 //! - [`space`]: what is refused while disks are below their reserve;
 //! - [`slab`]: operations in flight;
 //! - [`timekeeping`]: this node's clock among the others'.
@@ -63,6 +63,7 @@ mod publish;
 mod pulse;
 mod queue;
 mod read;
+mod readiness;
 mod replica;
 mod requests;
 mod results;
@@ -90,7 +91,7 @@ use mds_commands::PageCache;
 use mds_protocol::placement::Placement;
 use mds_storage::store::Ledger;
 use mds_types::slot::partition_of;
-use mds_types::{Epoch, Hlc, HlcClock, NodeId, PartitionId};
+use mds_types::{Epoch, Hlc, HlcClock, NodeId, PartitionId, planted};
 
 pub use anti_entropy::{Copying, RingReport, ScrubStats, SyncReport, SyncStats};
 pub use condition::{Condition, Trouble, Unserved};
@@ -110,9 +111,8 @@ use crate::wire::{self, Message, Status, WireError};
 use anti_entropy::AntiEntropy;
 use awaits::Awaits;
 use bounds::Bounds;
-use condition::Judgement;
 use exchange::{ReplicaReply, ReplicaRequest};
-use gc::Collector;
+use gc::{Collector, DelayedReplies};
 use hinting::Hinting;
 use homes::Homes;
 use links::Links;
@@ -120,10 +120,12 @@ use news::Courier;
 use notices::Notices;
 use outbox::Outbox;
 use pulse::Pulse;
+use readiness::Readiness;
 use results::Results;
 use rings::{Replicas, RingMap};
 use slab::{Deadlines, Slab};
 use space::Disks;
+use survey::SurveyAnswer;
 use timekeeping::Timekeeping;
 use trace::Traces;
 use turns::Turns;
@@ -177,12 +179,11 @@ pub struct Core {
     read_latency_us: (u64, u64),
     local_requests: VecDeque<(u64, ReplicaRequest)>,
     gc: Collector,
+    delayed: DelayedReplies<Result<Outcome, RequestError>>,
     local_replies: VecDeque<(u64, ReplicaReply)>,
     turns: Turns,
-    /// Writes that wait for a durable clock mark, or for the clock to be compared; and whether a
-    /// mark is being made.
+    /// Writes that wait for a durable clock mark, or for the clock to be compared.
     awaiting_mark: Vec<(Unstamped, u64)>,
-    mark_in_flight: bool,
     request_ids: RequestIds,
     updates: Updates,
     awaits: Awaits,
@@ -205,7 +206,7 @@ pub struct Core {
     inquiries: Vec<Inquiry>,
     traces: Traces,
     pulse: Pulse,
-    judgement: Judgement,
+    readiness: Readiness,
     disks: Disks,
     stats: CoreStats,
 }
@@ -215,11 +216,12 @@ impl Core {
     /// last durable one. It serves once its store is open.
     pub fn new(config: CoreConfig, view: Arc<ClusterView>, mark: Hlc) -> Core {
         let clock = HlcClock::new(mark, config.clock_skew_us_max);
-        let time = Timekeeping::new(config.clock_skew_us_max);
+        let rings = RingMap::new(view.rings.clone());
+        let time = Timekeeping::new(config.clock_skew_us_max, &rings, view.me);
         let notices = Notices::new(config.events);
         Core {
             config,
-            rings: RingMap::new(view.rings.clone()),
+            rings,
             view,
             clock,
             time,
@@ -232,10 +234,10 @@ impl Core {
             read_latency_us: (2_000, 1_000),
             local_requests: VecDeque::new(),
             gc: Collector::default(),
+            delayed: DelayedReplies::default(),
             local_replies: VecDeque::new(),
             turns: Turns::default(),
             awaiting_mark: Vec::new(),
-            mark_in_flight: false,
             request_ids: RequestIds::default(),
             updates: Updates::default(),
             awaits: Awaits::default(),
@@ -257,7 +259,7 @@ impl Core {
             inquiries: Vec::new(),
             traces: Traces::default(),
             pulse: Pulse::default(),
-            judgement: Judgement::default(),
+            readiness: Readiness::default(),
             disks: Disks::default(),
             stats: CoreStats::default(),
         }
@@ -265,9 +267,17 @@ impl Core {
 
     // ---- inputs -------------------------------------------------------------------------------
 
+    /// The time for a front-end. The core notes whether the machine's clock is wrong, so a shell
+    /// calls this right before each call into a front-end.
+    pub fn now(&mut self, machine: MachineTime) -> Now {
+        let now = self.time.judge(machine);
+        let wall_us = planted!(FrontOnMachineClock => machine.wall_us, else now.wall_us);
+        Now { wall_us, ..now }
+    }
+
     /// Takes a request that comes through no front-end on this thread.
     pub fn submit(&mut self, now: MachineTime, request: Request, tag: Tag) {
-        let now = self.judge_time(now);
+        let now = self.time.judge(now);
         Submit::submit(self, now, request, tag);
     }
 
@@ -283,8 +293,9 @@ impl Core {
         let epoch_before = self.view.epoch;
         let floors_before = std::mem::replace(&mut self.view, view).floors.clone();
         self.rings.adopt(self.view.rings.clone());
+        self.time.on_ring(&self.rings, self.view.me);
         // The clocks of as many as agree on an epoch had reached its floor.
-        self.note_stored(self.view.floors.latest());
+        self.time.note_stored(self.view.floors.latest());
         if self.view.epoch > epoch_before {
             self.begin_epoch();
         } else if floors_before != self.view.floors {
@@ -322,7 +333,7 @@ impl Core {
     /// A connection to a peer is open and its handshake done.
     pub fn on_link_open(&mut self, now: MachineTime, peer: NodeId, direction: Direction) -> LinkId {
         self.pulse.stir();
-        let now = self.judge_time(now);
+        let now = self.time.judge(now);
         let link = self.links.open(now.mono_ns, peer, direction);
         if direction == Direction::Dialled {
             self.tell_choice(peer);
@@ -344,7 +355,7 @@ impl Core {
         let Some((_, direction)) = self.links.peer(link) else {
             return Ok(());
         };
-        let now = self.judge_time(now);
+        let now = self.time.judge(now);
         if !input.is_empty() {
             // A part of a large frame is a sign of life too.
             self.links.heard(now.mono_ns, link);
@@ -377,10 +388,10 @@ impl Core {
     /// A connection has ended. What was asked on it fails now, not at its deadline.
     pub fn on_link_closed(&mut self, now: MachineTime, link: LinkId) {
         self.pulse.stir();
-        let now = self.judge_time(now);
+        let now = self.time.judge(now);
         self.traces.hung_up(link);
         if let Some(peer) = self.links.close(link) {
-            self.hung_up(peer);
+            self.readiness.hung_up(peer);
             self.on_peer_lost(now, peer);
         }
     }
@@ -388,18 +399,18 @@ impl Core {
     /// The store has done something.
     pub fn on_store_done(&mut self, now: MachineTime, mut done: StoreDone) {
         self.pulse.stir();
-        let now = self.judge_time(now);
+        let now = self.time.judge(now);
         if let Some(reason) = &done.failed {
             tracing::error!(%reason, "the store has stopped");
             self.stop(format!("the store has stopped: {reason}"));
         }
         if let Some(mark) = done.mark {
             self.clock.mark_persisted(mark);
-            self.on_mark(now, true);
+            self.time.on_mark(now, true);
             self.retry_unstamped(now);
         }
         if done.mark_refused {
-            self.on_mark(now, false);
+            self.time.on_mark(now, false);
             self.refuse_unstamped(now, u64::MAX);
         }
         if let Some(space) = done.disk {
@@ -433,13 +444,13 @@ impl Core {
         query: &ReadQuery,
         answer: Option<ReadAnswer>,
     ) {
-        let now = self.judge_time(now);
+        let now = self.time.judge(now);
         self.on_read_answer(now, ticket, query, answer);
     }
 
     /// Time has passed: deadlines, hedges, health, hints.
     pub fn on_timer(&mut self, now: MachineTime) {
-        let now = self.judge_time(now);
+        let now = self.time.judge(now);
         while let Some(id) = self.hedges.pop_due(now.mono_ns) {
             self.on_hedge_due(now, id);
         }
@@ -461,7 +472,10 @@ impl Core {
                 tracing::warn!(%peer, "peer does not answer pings; going on without it");
                 self.on_peer_lost(now, peer);
             }
-            self.tick_clock(now);
+            let mark = &mut self.store.batch.mark;
+            self.time.tick(now, &self.rings, &mut self.clock, mark);
+            self.stats.clock_ahead_us = self.time.ahead_us(now);
+            self.retry_unstamped(now);
             self.tick_hints(now);
             self.tick_votes(now);
             self.collect_garbage(now);
@@ -469,7 +483,7 @@ impl Core {
             self.tick_news(now);
             self.tick_bounds(now);
             self.tick_anti_entropy(now);
-            self.tick_condition(now);
+            self.update_readiness(now);
             self.settle_pulse(now.mono_ns);
         }
     }
@@ -503,7 +517,7 @@ impl Core {
     /// Brings requests to and answers from this node's own replica round, and makes the batch
     /// ready.
     fn settle(&mut self, now: MachineTime) {
-        let now = self.judge_time(now);
+        let now = self.time.judge(now);
         self.take_turns(now);
         if self.gc.can_continue() {
             self.collect_garbage(now);
@@ -547,6 +561,7 @@ impl Core {
             mark,
             late,
             sync,
+            self.delayed.next_ns(),
         ];
         due.into_iter()
             .flatten()
@@ -570,6 +585,13 @@ impl Core {
         gets.ok + puts.ok + deletes.ok + scans.ok + replica_puts + replica_gets
     }
 
+    /// Client requests that have ended so far, in whatever way.
+    pub fn answered(&self) -> u64 {
+        let stats = &self.stats;
+        let kinds = [&stats.gets, &stats.puts, &stats.deletes, &stats.scans];
+        kinds.into_iter().map(Outcomes::total).sum()
+    }
+
     /// Counters and gauges.
     pub fn stats(&self) -> CoreStats {
         CoreStats {
@@ -583,6 +605,7 @@ impl Core {
             scrub: self.sync.scrub_stats(),
             bounded_bytes: self.bounds.bytes(),
             disk: self.disks.own,
+            gc_delayed_replies: self.delayed.count(),
             ..self.stats
         }
     }
@@ -712,7 +735,7 @@ impl Core {
                 self.on_stock(now, id, (status == Status::Ok).then_some(page));
             }
             (Some(Pending::Survey(_)), ReplicaReply::Get(status, reading)) => {
-                self.on_inspected(id, from, status, reading);
+                self.on_survey_answer(id, from, SurveyAnswer::Holding(status, reading));
             }
             // The operation has ended, or the answer is not one to its question.
             _ => {}
@@ -743,7 +766,7 @@ impl Core {
                 }
                 Some(Pending::Update(op)) if op.target == peer => self.on_update_orphaned(now, id),
                 Some(Pending::Vote(_)) => self.on_voter_lost(now, id, peer),
-                Some(Pending::Survey(_)) => self.on_survey_lost(id, peer),
+                Some(Pending::Survey(_)) => self.on_survey_answer(id, peer, SurveyAnswer::Lost),
                 Some(
                     Pending::HintDelivery(_)
                     | Pending::Update(_)

@@ -284,7 +284,7 @@ impl Core {
             settled,
             is_tied,
         } = reading;
-        let (me, time_us) = (self.view.me, self.stamping_us(now));
+        let (me, time_us) = (self.view.me, self.time.stamping_us(now));
         let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
             return;
         };
@@ -499,7 +499,7 @@ impl Core {
 
     /// The answers differ: writes the newest back to everybody who is not known to have it.
     fn begin_repair(&mut self, now: Now, id: u64) {
-        let time_us = self.stamping_us(now);
+        let time_us = self.time.stamping_us(now);
         let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
             return;
         };

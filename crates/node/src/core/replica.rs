@@ -249,7 +249,7 @@ impl Core {
         if let ReplicaRequest::Ask { ballot, .. } = request
             && self
                 .clock
-                .observe(self.stamping_us(now), ballot.hlc)
+                .observe(self.time.stamping_us(now), ballot.hlc)
                 .is_err()
         {
             self.stats.clock_skew_refusals += 1;
@@ -279,7 +279,7 @@ impl Core {
         }
         if self
             .clock
-            .observe(self.stamping_us(now), record.version.hlc)
+            .observe(self.time.stamping_us(now), record.version.hlc)
             .is_err()
         {
             self.stats.clock_skew_refusals += 1;
@@ -307,13 +307,13 @@ impl Core {
         for (ticket, result) in merges {
             let status = match result {
                 MergeResult::Newer { top, never } => {
-                    self.note_stored(top);
+                    self.time.note_stored(top);
                     let reply = ReplicaReply::Newer(top, never);
                     self.answer(ticket.reply_to, ticket.id, reply);
                     continue;
                 }
                 MergeResult::Outvoted { top, never } => {
-                    self.note_stored(top);
+                    self.time.note_stored(top);
                     let reply = ReplicaReply::Outvoted(top, never);
                     self.answer(ticket.reply_to, ticket.id, reply);
                     continue;
@@ -374,7 +374,7 @@ impl Core {
         if let ReadQuery::Sync(question) = query {
             let answer = answer.and_then(ReadAnswer::into_sync);
             let newest = answer.as_ref().and_then(SyncAnswer::newest_stamp);
-            self.note_stored(newest.unwrap_or_default());
+            self.time.note_stored(newest.unwrap_or_default());
             let (sync, mut desk) = self.anti_entropy(now);
             return sync.on_read(&mut desk, ticket, question, answer);
         }
@@ -388,7 +388,7 @@ impl Core {
                 }),
             ) => {
                 if let Some(record) = &record {
-                    self.note_stored(record.version.hlc);
+                    self.time.note_stored(record.version.hlc);
                 }
                 let reading = Reading {
                     record,

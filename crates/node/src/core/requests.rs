@@ -37,7 +37,8 @@ pub(super) enum OpKind {
 impl Submit for Core {
     fn submit(&mut self, now: Now, mut request: Request, tag: Tag) {
         self.pulse.stir();
-        let now = planted!(FrontOnMachineClock => self.judged_time(self.own_time(now)), else now);
+        let now =
+            planted!(FrontOnMachineClock => self.time.peek(self.time.own_time(now)), else now);
         planted!(SessionIgnored => request.options.seen = None);
         // A Redis connection carries its token by itself, and its client cannot drop one that lies
         // in the future.
@@ -46,6 +47,9 @@ impl Submit for Core {
             && self.observe_client(now, seen).is_err()
         {
             request.options.seen = None;
+        }
+        if self.delayed.is_active() {
+            self.apply_backpressure(&request.op, tag);
         }
         if self.turns.must_wait(&request.op) {
             return self.wait_for_turn(now, request, tag);
@@ -70,7 +74,7 @@ impl Submit for Core {
     }
 
     fn serves(&self, node: NodeId) -> bool {
-        self.is_fit(node)
+        self.readiness.is_ready(node, self.view.me, &self.links)
     }
 
     fn pages(&self) -> Option<&PageCache> {
@@ -227,7 +231,7 @@ impl Core {
 
     /// Tries again to begin the writes that wait for the clock.
     pub(super) fn retry_unstamped(&mut self, now: Now) {
-        if self.mark_in_flight || self.awaiting_mark.is_empty() {
+        if self.time.is_syncing_mark() || self.awaiting_mark.is_empty() {
             return;
         }
         for (write, deadline_ns) in std::mem::take(&mut self.awaiting_mark) {
@@ -254,7 +258,7 @@ impl Core {
         self.awaiting_mark = rest;
         for (write, _) in due {
             let error = RequestError::Overloaded(
-                "the clock's mark cannot be made durable; is this node's disk full?",
+                "the clock's upper bound cannot be synced to disk; check whether the disk is full",
             );
             self.end_unstamped(now, write, error);
         }
@@ -341,12 +345,13 @@ impl Core {
             + self.updates.waiting()
             + self.turns.waiting_count()
             + self.awaiting_mark.len()
+            + self.delayed.held()
             + unanswered
     }
 
     /// Gives up what is still in flight: every client hears what is true of its request now.
     pub fn abandon(&mut self, now: MachineTime) {
-        let now = self.judge_time(now);
+        let now = self.time.judge(now);
         let leaving = || RequestError::NotReady("this node is shutting down".to_owned());
         for (write, _) in std::mem::take(&mut self.awaiting_mark) {
             self.end_unstamped(now, write, leaving());

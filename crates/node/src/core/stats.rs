@@ -86,6 +86,8 @@ pub struct CoreStats {
     pub gc_pages: u64,
     /// Records that its scans have read.
     pub gc_scanned_records: u64,
+    /// Replies that were delayed because garbage collection was behind.
+    pub gc_delayed_replies: u64,
     /// What those databases hold whose bound this node keeps.
     pub bounded_bytes: u64,
     /// Scan and count requests.

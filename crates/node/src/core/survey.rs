@@ -1,11 +1,11 @@
-//! Questions that need no quorum: what each replica has of a key, and how the other nodes are.
+//! Inspection requests, which need no quorum: what each replica has of a key, the status of the
+//! other nodes, and their traced requests.
 //!
-//! Everybody concerned is asked once, and the answer comes when all have said something or cannot
-//! be waited for. Nothing follows from what they say: no repair, no vote, no hint, and none of it
-//! is counted as a request. Whoever looks at a cluster must not change it.
+//! The node asks each peer once, and answers when all have replied, have failed or have run out of
+//! time. A survey causes no read repair, Paxos round or hint, and is not counted as a request:
+//! observing a cluster must not change it.
 //!
-//! How a node is, its front-end says: the core carries the question there ([`Inquiry`]) and the
-//! words back.
+//! A node's status comes from its front-end: the core passes the question on as an [`Inquiry`].
 
 use bytes::Bytes;
 use mds_types::{FeatureLevel, NodeId};
@@ -14,9 +14,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::exchange::{Reading, ReplicaRequest};
 use super::{Core, LinkId, Pending};
 use crate::api::{Described, Holding, Now, Outcome, RequestError, Survey, Tag};
-use crate::wire::{Describe, Description, Message, Status, Trace, TraceReply, TracedRequest};
+use crate::wire::{Describe, Description, Message, Status, Trace, TracedRequest};
 
-/// Who has asked how this node is.
+/// A peer's question for this node's status.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Inquiry {
     link: LinkId,
@@ -24,39 +24,73 @@ pub struct Inquiry {
     known: u64,
 }
 
-/// A question to several nodes.
+impl Inquiry {
+    pub(super) fn new(link: LinkId, Describe { id, known }: Describe) -> Inquiry {
+        Inquiry { link, id, known }
+    }
+}
+
+/// A survey in flight.
 pub(super) struct SurveyOp {
     tag: Tag,
     /// Nodes that may still answer.
     awaited: Vec<NodeId>,
-    findings: Findings,
+    /// What the client gets if no further node answers.
+    outcome: Outcome,
 }
 
-/// What each node has said so far.
-enum Findings {
-    Holdings(Vec<(NodeId, Holding)>),
-    Descriptions(Vec<(NodeId, Described)>),
-    Requests(Vec<(NodeId, Vec<TracedRequest>)>),
+/// One node's part of a survey.
+pub(super) enum SurveyAnswer {
+    Holding(Status, Reading),
+    Description(Description),
+    Requests(Vec<TracedRequest>),
+    /// The node cannot answer.
+    Lost,
 }
 
 impl SurveyOp {
-    /// A node will say nothing more.
-    fn heard(&mut self, node: NodeId) {
-        self.awaited.retain(|awaited| *awaited != node);
+    fn take(&mut self, from: NodeId, answer: SurveyAnswer) {
+        match (&mut self.outcome, answer) {
+            (Outcome::Replicas(holdings), SurveyAnswer::Holding(status, reading)) => {
+                let holding = match (status, reading.record) {
+                    (Status::Ok, Some(record)) => Holding::Record(record),
+                    (Status::Ok, None) => Holding::Nothing,
+                    _ => Holding::Unknown,
+                };
+                replace(holdings, from, holding);
+            }
+            (Outcome::Members(members), SurveyAnswer::Description(description)) => {
+                let Description { mark, text, .. } = description;
+                let changed = text.map(|text| Described::Changed { mark, text });
+                replace(members, from, changed.unwrap_or(Described::AsKnown));
+            }
+            (Outcome::Requests(all), SurveyAnswer::Requests(requests)) => {
+                replace(all, from, requests);
+            }
+            (_, SurveyAnswer::Lost) => {}
+            _ => return,
+        }
+        self.awaited.retain(|node| *node != from);
     }
 }
 
-fn entry<T>(findings: &mut [(NodeId, T)], node: NodeId) -> Option<&mut T> {
-    let mut findings = findings.iter_mut();
-    let found = findings.find(|(known, _)| *known == node);
-    found.map(|(_, said)| said)
+fn replace<T>(entries: &mut [(NodeId, T)], node: NodeId, value: T) {
+    if let Some(entry) = entries.iter_mut().find(|entry| entry.0 == node) {
+        entry.1 = value;
+    }
+}
+
+/// What the client already knows of a node; zero for nothing.
+fn known_of(known: &[(NodeId, u64)], node: NodeId) -> u64 {
+    let entry = known.iter().find(|entry| entry.0 == node);
+    entry.map_or(0, |entry| entry.1)
 }
 
 impl Core {
-    /// Asks all whom a survey concerns.
+    /// Asks every node that a survey concerns.
     ///
     /// # Errors
-    /// When the key is none, or this node knows no ring.
+    /// The key is invalid, or this node knows no ring.
     pub(super) fn begin_survey(
         &mut self,
         now: Now,
@@ -64,197 +98,89 @@ impl Core {
         tag: Tag,
         deadline_ns: u64,
     ) -> Result<(), RequestError> {
-        match survey {
-            Survey::Replicas { key } => self.survey_replicas(now, key, tag, deadline_ns)?,
-            Survey::Members { known } => self.survey_members(now, known, tag, deadline_ns),
-            Survey::Requests { since } => self.survey_requests(now, since, tag, deadline_ns),
-        }
-        Ok(())
-    }
-
-    fn survey_replicas(
-        &mut self,
-        now: Now,
-        key: &Bytes,
-        tag: Tag,
-        deadline_ns: u64,
-    ) -> Result<(), RequestError> {
-        self.check_key(key)?;
-        if self.view.config.is_none() {
-            self.coordinating()?;
-        }
-        let replicas = self.rings.write_replicas(self.partition_of(key));
-        let nodes = replicas.nodes().to_vec();
-        let unknown = nodes.iter().map(|node| (*node, Holding::Unknown));
-        let findings = Findings::Holdings(unknown.collect());
-        let id = self.open_survey(tag, nodes.clone(), findings, deadline_ns);
-        for node in nodes {
-            let request = ReplicaRequest::Get { key: key.clone() };
-            if !self.ask(now, node, id, request, deadline_ns) {
-                self.on_survey_lost(id, node);
-            }
-        }
-        self.settle_survey(id);
-        Ok(())
-    }
-
-    fn survey_members(&mut self, now: Now, known: &[(NodeId, u64)], tag: Tag, deadline_ns: u64) {
         let me = self.view.me;
-        let others: Vec<NodeId> = self.view.members.keys().copied().collect();
-        let others = others.into_iter().filter(|node| *node != me);
+        let others = self.view.members.keys().copied().filter(|node| *node != me);
         let is_understood = self.view.level >= FeatureLevel::SURVEYS;
-        let said = others.map(|node| {
-            let said = match self.links.is_usable(node) {
-                true if is_understood => Described::Silent,
-                true => Described::Unasked,
-                false => Described::Away(self.links.away_since_ms(node, now)),
-            };
-            (node, said)
-        });
-        let said: Vec<(NodeId, Described)> = said.collect();
-        let asked = said.iter().filter(|(_, said)| *said == Described::Silent);
-        let asked: Vec<NodeId> = asked.map(|(node, _)| *node).collect();
-        let id = self.open_survey(
-            tag,
-            asked.clone(),
-            Findings::Descriptions(said),
-            deadline_ns,
-        );
-        for node in asked {
-            let known = known.iter().find(|(known, _)| *known == node);
-            let known = known.map_or(0, |(_, mark)| *mark);
-            let question = Message::Describe(Describe { id, known });
-            if self.links.send(node, &question).is_err() {
-                self.on_survey_lost(id, node);
+        let can_answer = |node: &NodeId| is_understood && self.links.is_usable(*node);
+        let mut asked: Vec<NodeId> = others.clone().filter(can_answer).collect();
+        let outcome = match survey {
+            Survey::Replicas { key } => {
+                self.check_key(key)?;
+                if self.view.config.is_none() {
+                    self.coordinating()?;
+                }
+                let replicas = self.rings.write_replicas(self.partition_of(key));
+                asked = replicas.nodes().to_vec();
+                Outcome::Replicas(asked.iter().map(|it| (*it, Holding::Unknown)).collect())
             }
-        }
-        self.settle_survey(id);
-    }
-
-    fn survey_requests(&mut self, now: Now, since: &[(NodeId, u64)], tag: Tag, deadline_ns: u64) {
-        let me = self.view.me;
-        let since = |node| {
-            let known = since.iter().find(|(known, _)| *known == node);
-            known.map_or(0, |(_, number)| *number)
+            Survey::Members { .. } => {
+                let unanswered = |node| match self.links.is_usable(node) {
+                    true if is_understood => Described::Silent,
+                    true => Described::Unasked,
+                    false => Described::Away(self.links.away_since_ms(node, now)),
+                };
+                Outcome::Members(others.map(|node| (node, unanswered(node))).collect())
+            }
+            Survey::Requests { since } => {
+                let mut all = vec![(me, self.take_traces(now, known_of(since, me)))];
+                all.extend(asked.iter().map(|node| (*node, Vec::new())));
+                Outcome::Requests(all)
+            }
         };
-        let members = self.view.members.keys().copied();
-        let is_understood = self.view.level >= FeatureLevel::SURVEYS;
-        let is_asked = |node: &NodeId| is_understood && self.links.is_usable(*node);
-        let asked: Vec<NodeId> = members.filter(is_asked).collect();
-        let mut told = vec![(me, self.take_traces(now, since(me)))];
-        told.extend(asked.iter().map(|node| (*node, Vec::new())));
-        let id = self.open_survey(tag, asked.clone(), Findings::Requests(told), deadline_ns);
-        for node in asked {
-            let since = since(node);
-            if self
-                .links
-                .send(node, &Message::Trace(Trace { id, since }))
-                .is_err()
-            {
-                self.on_survey_lost(id, node);
-            }
-        }
-        self.settle_survey(id);
-    }
-
-    fn open_survey(
-        &mut self,
-        tag: Tag,
-        awaited: Vec<NodeId>,
-        findings: Findings,
-        deadline_ns: u64,
-    ) -> u64 {
+        let awaited = asked.clone();
         let op = SurveyOp {
             tag,
             awaited,
-            findings,
+            outcome,
         };
         let id = self.pending.insert(Pending::Survey(Box::new(op)));
         self.deadlines.insert(deadline_ns, id);
-        id
-    }
-
-    /// A replica says what it has.
-    pub(super) fn on_inspected(&mut self, id: u64, from: NodeId, status: Status, reading: Reading) {
-        if let Some(Pending::Survey(op)) = self.pending.get_mut(id)
-            && let Findings::Holdings(holdings) = &mut op.findings
-            && let Some(holding) = entry(holdings, from)
-        {
-            *holding = match (status, reading.record) {
-                (Status::Ok, Some(record)) => Holding::Record(record),
-                (Status::Ok, None) => Holding::Nothing,
-                _ => Holding::Unknown,
+        for node in asked {
+            let is_sent = match survey {
+                Survey::Replicas { key } => {
+                    let request = ReplicaRequest::Get { key: key.clone() };
+                    self.ask(now, node, id, request, deadline_ns)
+                }
+                Survey::Members { known } => {
+                    let known = known_of(known, node);
+                    let question = Message::Describe(Describe { id, known });
+                    self.links.send(node, &question).is_ok()
+                }
+                Survey::Requests { since } => {
+                    let since = known_of(since, node);
+                    let question = Message::Trace(Trace { id, since });
+                    self.links.send(node, &question).is_ok()
+                }
             };
-            op.heard(from);
-            self.settle_survey(id);
+            if !is_sent {
+                self.on_survey_answer(id, node, SurveyAnswer::Lost);
+            }
         }
-    }
-
-    /// Another node says how it is.
-    pub(super) fn on_description(&mut self, from: NodeId, description: Description) {
-        let Description { id, mark, text } = description;
-        if let Some(Pending::Survey(op)) = self.pending.get_mut(id)
-            && let Findings::Descriptions(descriptions) = &mut op.findings
-            && let Some(said) = entry(descriptions, from)
-        {
-            *said = match text {
-                Some(text) => Described::Anew { mark, text },
-                None => Described::AsKnown,
-            };
-            op.heard(from);
-            self.settle_survey(id);
-        }
-    }
-
-    /// Another node tells of its requests.
-    pub(super) fn on_traces(&mut self, from: NodeId, reply: TraceReply) {
-        if let Some(Pending::Survey(op)) = self.pending.get_mut(reply.id)
-            && let Findings::Requests(requests) = &mut op.findings
-            && let Some(told) = entry(requests, from)
-        {
-            *told = reply.requests;
-            op.heard(from);
-            self.settle_survey(reply.id);
-        }
-    }
-
-    /// A node cannot answer any more.
-    pub(super) fn on_survey_lost(&mut self, id: u64, node: NodeId) {
-        if let Some(Pending::Survey(op)) = self.pending.get_mut(id) {
-            op.heard(node);
-            self.settle_survey(id);
-        }
-    }
-
-    fn settle_survey(&mut self, id: u64) {
-        if let Some(Pending::Survey(op)) = self.pending.get(id)
-            && op.awaited.is_empty()
-        {
+        if matches!(self.pending.get(id), Some(Pending::Survey(op)) if op.awaited.is_empty()) {
             self.end_survey(id);
         }
+        Ok(())
     }
 
-    /// Answers with what was heard by now.
-    pub(super) fn end_survey(&mut self, id: u64) {
-        if let Some(Pending::Survey(op)) = self.pending.remove(id) {
-            let outcome = match op.findings {
-                Findings::Holdings(holdings) => Outcome::Replicas(holdings),
-                Findings::Descriptions(descriptions) => Outcome::Members(descriptions),
-                Findings::Requests(requests) => Outcome::Requests(requests),
-            };
-            self.done.push((op.tag, Ok(outcome)));
+    pub(super) fn on_survey_answer(&mut self, id: u64, from: NodeId, answer: SurveyAnswer) {
+        if let Some(Pending::Survey(op)) = self.pending.get_mut(id) {
+            op.take(from, answer);
+            if op.awaited.is_empty() {
+                self.end_survey(id);
+            }
         }
     }
 
-    /// Another node asks how this one is.
-    pub(super) fn on_describe(&mut self, link: LinkId, question: Describe) {
-        let Describe { id, known } = question;
-        self.inquiries.push(Inquiry { link, id, known });
+    /// Answers the client with what has arrived.
+    pub(super) fn end_survey(&mut self, id: u64) {
+        if let Some(Pending::Survey(op)) = self.pending.remove(id) {
+            self.done.push((op.tag, Ok(op.outcome)));
+        }
     }
 
-    /// What the front-end says of this node, for one that has asked.
+    /// Sends the front-end's status text to the peer that asked for it.
     pub fn describe(&mut self, inquiry: Inquiry, text: Bytes) {
-        // Zero says that nothing is known.
+        // Zero means that nothing is known.
         let mark = xxh3_64(&text).max(1);
         let description = Description {
             id: inquiry.id,

@@ -1,65 +1,67 @@
-//! The node's clock among the others': what time it is judged to be, and whether this node may
-//! stamp.
+//! The node's clock: which time it uses, and whether it may issue timestamps.
 //!
-//! Every input of the core comes with the two clocks of its machine. The physical one may be wrong,
-//! so it is held against the other members' first ([`mds_protocol::clocks`]): what the rest of the
-//! core gets to see as the time is this node's own clock while that is sound, and the members'
-//! median while it is not. So a replica with a wrong clock goes on taking what others stamp,
-//! expires nothing too early, and refuses nobody. Front-ends get the same time.
+//! Every input of the core carries the machine's monotonic and wall clocks. The wall clock may be
+//! wrong, so it is compared with the other members' first ([`mds_protocol::clocks`]). The rest of
+//! the core, and the front-ends, see this node's own clock while that is right, and the members'
+//! median while it is not. A replica with a wrong clock therefore still accepts the writes of
+//! others, and expires nothing early.
 //!
 //! **Invariants**
 //!
-//! 1. A node that knows its clock to be wrong stamps nothing, and forwards no plain write. It finds
-//!    out at the first request after the clock has jumped, and goes on by itself at the first one
-//!    after it was set right.
-//! 2. A started node stamps nothing before it has compared its clock with those that it can reach,
-//!    if they tell it.
-//! 3. No record comes in, by whatever way, whose stamp is further ahead of the judged time than the
-//!    bound; but for stamps that are followed.
-//! 4. What other members' stores hold from the future is *followed* within a second: everybody
-//!    stamps above it until time has caught up, so that what is written now is read, and not what a
-//!    wrong clock left behind. As far as it likes if as many members have it as make a majority of
-//!    a key's replicas, since that was acknowledged; what a single one has, for
-//!    [`FOLLOW_ALONE_US_MAX`] at most: no single clock may take the cluster into another century.
-//!    What is from the future only by a clock that is slow itself is not followed: that node goes
-//!    by the agreed time, and takes nobody along.
-//! 5. The time that is stamped by never stands still: of two writes that follow each other through
-//!    different nodes the later one has the later stamp, ahead of physical time as else. So it goes
-//!    on, slower ([`Lead`]), and all nodes go by the same.
+//! 1. A node that knows its clock to be wrong issues no timestamp and forwards no plain write. It
+//!    notices at the first request after the clock has jumped, and recovers at the first one after
+//!    the clock was corrected.
+//! 2. After a start, a node issues no timestamp before it has compared its clock with those of the
+//!    peers that it can reach and that report theirs.
+//! 3. No record is accepted, by any path, whose timestamp is further ahead of this time than the
+//!    skew bound, unless the node follows that timestamp.
+//! 4. Within a second, a node *follows* future timestamps that other members have stored: it issues
+//!    greater ones until the wall clock has caught up, so that new writes win over those of a wrong
+//!    clock. It follows any distance if enough members have them for a majority of a key's
+//!    replicas, since such a write was acknowledged, and otherwise [`FOLLOW_ALONE_US_MAX`] at most.
+//!    A node does not follow timestamps that only its own slow clock puts in the future: it uses
+//!    the agreed time.
+//! 5. The time of timestamps never stands still, so that of two consecutive writes through
+//!    different nodes the later one wins. While it is ahead of the wall clock it advances more
+//!    slowly ([`Lead`]), at the same pace on all nodes.
 
+use mds_cluster::ClusterView;
 use mds_protocol::clocks::{Clocks, Moment, WrongClock};
 use mds_types::hlc::MARK_LEAD_US;
-use mds_types::planted;
-use mds_types::{Hlc, NodeId};
+use mds_types::{Epoch, Hlc, HlcClock, HlcError, NodeId, Version, planted};
 
-use super::Core;
 use super::condition::Trouble;
+use super::links::Links;
+use super::rings::RingMap;
 use crate::api::{MachineTime, Now, RequestError};
 use crate::wire::Pong;
 
-/// Stamps of others are followed once they are this much further ahead than the bound allows,
-/// microseconds. Clocks that are just within it, now and then a little beyond, must not take the
-/// others along.
+/// Timestamps are followed once they exceed the skew bound by this much. A clock that is near the
+/// bound must not pull the others along.
 const FOLLOW_MARGIN_US: u64 = 1_000_000;
 
-/// What only one member has stamped or stored is followed this far into the future, microseconds: a
-/// week.
+/// A timestamp that only one member has is followed this far into the future: a week.
 const FOLLOW_ALONE_US_MAX: u64 = 7 * 86_400_000_000;
 
-/// How far ahead of the last stamps the clock's mark is reserved while these are ahead of physical
-/// time, microseconds. The others follow a node that starts at its mark: with the full lead, each
-/// start would take all of them as much further into the future.
+/// How far the mark is reserved ahead while timestamps lead the wall clock. The others follow a
+/// node that restarts at its mark, so the full lead would move the cluster ahead with each restart.
 const MARK_LEAD_FOLLOWING_US: u64 = 250_000;
 
-/// While stamps are ahead of physical time, theirs passes this many times as slowly.
+/// The mark may take this long to become durable. Writes wait no longer for a replica.
+const MARK_LATE_NS: u64 = 2_000_000_000;
+
+/// A mark that the store has refused is requested again after this long.
+const MARK_RETRY_NS: u64 = 500_000_000;
+
+/// While timestamps lead the wall clock, their time passes this many times more slowly.
 const LEAD_PACE: u64 = 4;
 
-/// A time ahead of the physical one, that this catches up with.
+/// A time ahead of the wall clock, which catches up with it.
 #[derive(Clone, Copy, Debug)]
 struct Lead {
-    /// What it showed at `at_ns`, microseconds since 1970.
+    /// Its value at `at_ns`, microseconds since 1970.
     from_us: u64,
-    /// When it showed `from_us`, by the monotonic clock, nanoseconds.
+    /// By the monotonic clock.
     at_ns: u64,
 }
 
@@ -70,254 +72,298 @@ impl Lead {
     }
 }
 
-/// What the core knows of time.
+/// The state of the node's clock, beside the [`HlcClock`] that issues the timestamps.
 #[derive(Debug)]
 pub(super) struct Timekeeping {
     clocks: Clocks,
     bound_us: u64,
-    /// What the machine's physical clock showed last, right or wrong.
+    /// The last reading of the machine's wall clock, right or wrong.
     pub(super) own_wall_us: u64,
     wrong: Option<WrongClock>,
-    /// Enough others were heard once.
+    /// Enough peers have reported their clocks since the start.
     is_compared: bool,
-    /// Whether a known clock disagrees with this machine's.
-    is_disputed: bool,
-    /// While stamps are ahead of physical time.
     lead: Option<Lead>,
-    /// The greatest stamp that was met in this node's own store.
+    /// The greatest timestamp that was seen in this node's own store.
     stored: Hlc,
+    /// When the *mark* that is being synced was requested: the durable upper bound of timestamps.
+    mark_asked_ns: Option<u64>,
+    /// When the store refused the latest mark.
+    mark_refused_ns: Option<u64>,
+    /// A majority of a key's replicas.
+    majority: usize,
+}
+
+fn moment(now: MachineTime) -> Moment {
+    Moment {
+        mono_us: now.mono_ns / 1_000,
+        wall_us: now.wall_us,
+    }
 }
 
 impl Timekeeping {
-    pub(super) fn new(bound_us: u64) -> Timekeeping {
-        Timekeeping {
+    pub(super) fn new(bound_us: u64, rings: &RingMap, me: NodeId) -> Timekeeping {
+        let mut time = Timekeeping {
             clocks: Clocks::new(bound_us),
             bound_us,
             own_wall_us: 0,
             wrong: None,
             is_compared: false,
-            is_disputed: false,
             lead: None,
             stored: Hlc(0),
-        }
+            mark_asked_ns: None,
+            mark_refused_ns: None,
+            majority: 1,
+        };
+        time.on_ring(rings, me);
+        time
     }
 
-    fn moment(now: MachineTime) -> Moment {
-        Moment {
-            mono_us: now.mono_ns / 1_000,
-            wall_us: now.wall_us,
-        }
-    }
-}
-
-impl Core {
-    /// The time for a front-end. The core notes whether the machine's clock is wrong, so a shell
-    /// calls this right before each call into a front-end.
-    pub fn now(&mut self, machine: MachineTime) -> Now {
-        let now = self.judge_time(machine);
-        let wall_us = planted!(FrontOnMachineClock => machine.wall_us, else now.wall_us);
-        Now { wall_us, ..now }
+    pub(super) fn on_ring(&mut self, rings: &RingMap, me: NodeId) {
+        let members = rings.rings().current.topology.members.iter();
+        let peers = members.filter(|member| member.node != me).count();
+        self.clocks.expect(peers);
+        self.majority = usize::from(rings.config().replicas) / 2 + 1;
     }
 
-    /// What time it is judged to be. To be asked once for each input.
-    pub(super) fn judge_time(&mut self, now: MachineTime) -> Now {
-        self.time.own_wall_us = now.wall_us;
-        self.time.wrong = self.wrong_clock(now);
-        self.time.is_disputed = !self.time.clocks.is_unanimous(Timekeeping::moment(now));
-        self.judged_time(now)
+    /// The time to use, noting whether the machine's clock is wrong. Call it once for each input.
+    pub(super) fn judge(&mut self, now: MachineTime) -> Now {
+        self.own_wall_us = now.wall_us;
+        self.wrong = self.wrong_at(now);
+        self.peek(now)
     }
 
-    /// The time as [`Core::judge_time`] tells it, and nothing is noted.
-    pub(super) fn judged_time(&self, now: MachineTime) -> Now {
+    /// The time as [`Timekeeping::judge`] returns it, without noting anything.
+    pub(super) fn peek(&self, now: MachineTime) -> Now {
         Now {
             mono_ns: now.mono_ns,
-            wall_us: match self.wrong_clock(now) {
+            wall_us: match self.wrong_at(now) {
                 None => now.wall_us,
-                Some(_) => self.time.clocks.time_us(Timekeeping::moment(now)),
+                Some(_) => self.clocks.time_us(moment(now)),
             },
         }
     }
 
-    /// What is wrong with this machine's clock, if anything is.
-    pub(super) fn wrong_clock(&self, now: MachineTime) -> Option<WrongClock> {
-        let clocks = &self.time.clocks;
-        planted!(WrongClockBelieved => None, else clocks.wrong(Timekeeping::moment(now)))
-    }
-
-    /// By how much this machine's physical clock is ahead of the members' median, microseconds.
-    fn clock_ahead_us(&self, now: Now) -> i64 {
-        let own = Timekeeping::moment(self.own_time(now));
-        self.time.clocks.ahead_us(own)
+    fn wrong_at(&self, now: MachineTime) -> Option<WrongClock> {
+        planted!(WrongClockBelieved => None, else self.clocks.wrong(moment(now)))
     }
 
     /// What the machine's own clocks show, right or wrong.
     pub(super) fn own_time(&self, now: Now) -> MachineTime {
         MachineTime {
             mono_ns: now.mono_ns,
-            wall_us: self.time.own_wall_us,
+            wall_us: self.own_wall_us,
         }
     }
 
-    /// The time on the slowest known clock of the cluster, milliseconds since 1970. None while this
-    /// node's clock is wrong.
-    pub(super) fn slowest_clock_ms(&self, now: Now) -> Option<u64> {
-        let own = Timekeeping::moment(self.own_time(now));
-        let slowest_us = self.time.clocks.slowest_us(own);
-        self.time.wrong.is_none().then_some(slowest_us / 1_000)
+    /// By how much the machine's wall clock is ahead of the members' median.
+    pub(super) fn ahead_us(&self, now: Now) -> i64 {
+        self.clocks.ahead_us(moment(self.own_time(now)))
     }
 
-    /// The time to stamp by, and to hold stamps against, microseconds since 1970. `now` is judged
-    /// already.
+    /// The time on the slowest known clock of the cluster. None while this node's clock is wrong.
+    pub(super) fn slowest_ms(&self, now: Now) -> Option<u64> {
+        let slowest_us = self.clocks.slowest_us(moment(self.own_time(now)));
+        self.wrong.is_none().then_some(slowest_us / 1_000)
+    }
+
+    /// The time that timestamps are issued by and checked against, microseconds since 1970.
     pub(super) fn stamping_us(&self, now: Now) -> u64 {
-        let lead_us = self.time.lead.map_or(0, |lead| lead.time_us(now));
-        now.wall_us.max(lead_us)
+        now.wall_us.max(self.lead_us(now))
     }
 
-    /// Whether this node may stamp now; not yet, as long as it has not compared its clock.
+    fn lead_us(&self, now: Now) -> u64 {
+        self.lead.map_or(0, |lead| lead.time_us(now))
+    }
+
+    /// Whether this node may issue timestamps. False until it has compared its clock.
     ///
     /// # Errors
     /// Its clock is wrong.
-    pub(super) fn may_stamp(&mut self) -> Result<bool, RequestError> {
-        if let Some(wrong) = self.time.wrong {
-            self.stats.clock_skew_refusals += 1;
-            return Err(RequestError::NotReady(
-                Trouble::ClockWrong(wrong).to_string(),
-            ));
+    pub(super) fn may_stamp(&mut self, links: &Links) -> Result<bool, RequestError> {
+        if let Some(wrong) = self.wrong {
+            let why = Trouble::ClockWrong(wrong).to_string();
+            return Err(RequestError::NotReady(why));
         }
-        Ok(self.is_clock_trusted())
+        self.is_compared = self.is_compared
+            || self.clocks.knows_most()
+            || !links.awaits_first_pong()
+            || planted!(WrongClockBelieved);
+        Ok(self.is_compared)
     }
 
-    /// Whether this node's clock has been compared with the others, and is not wrong. If the only
-    /// known clock disagrees, a third member has to decide: the rule for two clocks would let a
-    /// node that is behind trust itself.
-    pub(super) fn is_clock_trusted(&mut self) -> bool {
-        if !self.time.is_compared {
-            let others = self.others_on_ring();
-            self.time.is_compared = self.time.clocks.compared() * 2 > others
-                || !self.links.awaits_first_pong()
-                || planted!(WrongClockBelieved);
+    /// A new version above `above`, and its epoch. None until the clock has been compared and the
+    /// next `mark` is durable.
+    ///
+    /// # Errors
+    /// The clock is wrong; the caller counts that.
+    pub(super) fn draw_stamp(
+        &mut self,
+        now: Now,
+        above: Hlc,
+        clock: &mut HlcClock,
+        view: &ClusterView,
+        links: &Links,
+        mark: &mut Option<Hlc>,
+    ) -> Result<Option<(Version, Epoch)>, RequestError> {
+        if !self.may_stamp(links)? {
+            return Ok(None);
         }
-        let is_undecided = self.time.is_disputed
-            && self.time.clocks.compared() == 1
-            && self.others_on_ring() > 1
-            && !planted!(WrongClockBelieved);
-        self.time.is_compared && self.time.wrong.is_none() && !is_undecided
+        let refuse = |why, error| {
+            Err(RequestError::NotReady(format!(
+                "this node's clock {why}: {error}"
+            )))
+        };
+        // The versions of an epoch lie above its floor. Otherwise a replica could not tell a record
+        // whose tombstone was collected from one that is still to arrive.
+        let floor = view.floors.floor(view.epoch).max(above);
+        if !planted!(FloorIgnored)
+            && let Err(error) = clock.observe(self.stamping_us(now), floor)
+        {
+            return refuse("is behind the others'", error);
+        }
+        self.renew_mark(now, clock, mark);
+        match clock.now(self.stamping_us(now)) {
+            Ok(hlc) => Ok(Some((Version { hlc, node: view.me }, view.epoch))),
+            Err(HlcError::MarkExhausted) => Ok(None),
+            Err(error @ HlcError::TooFarAhead { .. }) => refuse("went back", error),
+        }
     }
 
-    fn others_on_ring(&self) -> usize {
-        let members = self.rings.rings().current.topology.members.iter();
-        members.filter(|member| member.node != self.view.me).count()
+    /// Why a timestamp issued now would be refused, here or by every peer. `floor` is that of the
+    /// current epoch.
+    pub(super) fn trouble(
+        &self,
+        now: MachineTime,
+        clock: &HlcClock,
+        floor: Hlc,
+    ) -> Option<Trouble> {
+        if let Some(wrong) = self.wrong_at(now) {
+            return Some(Trouble::ClockWrong(wrong));
+        }
+        let time_us = self.stamping_us(self.peek(now));
+        let ahead_ms = |stamp: Hlc| match clock.reaches(time_us, stamp) {
+            Err(HlcError::TooFarAhead { ahead_us, .. }) => Some(ahead_us / 1_000),
+            _ => None,
+        };
+        let is_behind = ahead_ms(floor).map(|behind_ms| Trouble::ClockBehind { behind_ms });
+        is_behind.or_else(|| {
+            let ahead_ms = ahead_ms(clock.last())?;
+            Some(Trouble::ClockSetBack { ahead_ms })
+        })
     }
 
-    /// What this node says of itself: its clocks, its epoch, and whether it is well.
-    pub(super) fn pong(&self, now: Now, id: u64) -> Pong {
-        let stamping_us = self.time.lead.map_or(0, |lead| lead.time_us(now));
+    /// A pong with this node's clocks, and nothing else.
+    pub(super) fn pong(&self, now: Now, clock: &HlcClock) -> Pong {
         Pong {
-            id,
-            epoch: self.epoch().0,
-            is_unfit: self.is_unfit(),
-            disk_level: self.disks.number(self.view.me),
-            clock_us: self.time.own_wall_us,
-            hybrid: self.greatest_stamp().0,
-            stamping_us,
+            clock_us: self.own_wall_us,
+            hybrid: clock.last().max(self.stored).0,
+            stamping_us: self.lead_us(now),
+            ..Pong::default()
         }
     }
 
-    /// A member has said how it is, and what its clocks show. One of an older version says nothing
-    /// of them.
-    pub(super) fn on_pong(&mut self, now: Now, from: NodeId, pong: Pong) {
-        self.links.answered(from);
-        self.note_condition(from, &pong);
-        // One that was not asked for, but told, has no number.
-        if pong.clock_us > 0 && pong.id > 0 {
-            let (asked_us, now_us) = (pong.id / 1_000, now.mono_ns / 1_000);
-            let hybrid = Hlc(pong.hybrid);
-            self.time
-                .clocks
-                .hear(from, asked_us, now_us, pong.clock_us, hybrid);
-            self.follow_stamps(now);
-            // Who is ahead of physical time goes by the same time as the others who are.
-            let mine_us = self.stamping_us(now);
-            let is_near = pong.stamping_us <= mine_us + self.time.bound_us + FOLLOW_MARGIN_US;
-            if pong.stamping_us > mine_us && is_near {
-                self.lead_from(now, pong.stamping_us);
-            }
-            // Its stamps so far are older than this node's next one. Refused if it lies in the
-            // future.
-            let _ = self.clock.observe(self.stamping_us(now), hybrid);
+    /// Takes the clocks from a peer's pong. An unsolicited pong has no id, and one of an older
+    /// release has no clock.
+    pub(super) fn on_pong(&mut self, now: Now, from: NodeId, pong: &Pong, clock: &mut HlcClock) {
+        if pong.clock_us == 0 || pong.id == 0 {
+            return;
         }
-        self.retry_unstamped(now);
+        let (asked_us, now_us) = (pong.id / 1_000, now.mono_ns / 1_000);
+        let hybrid = Hlc(pong.hybrid);
+        self.clocks
+            .hear(from, asked_us, now_us, pong.clock_us, hybrid);
+        self.follow_stamps(now, clock);
+        // Nodes that lead the wall clock keep the same time.
+        let mine_us = self.stamping_us(now);
+        let is_near = pong.stamping_us <= mine_us + self.bound_us + FOLLOW_MARGIN_US;
+        if pong.stamping_us > mine_us && is_near {
+            self.lead_from(now, pong.stamping_us);
+        }
+        // This node's next timestamp follows the peer's, unless those lie too far ahead.
+        let _ = clock.observe(self.stamping_us(now), hybrid);
     }
 
-    /// A stamp was met in this node's own store: what is stored is followed.
+    /// A timestamp was seen in this node's own store.
     pub(super) fn note_stored(&mut self, stamp: Hlc) {
-        self.time.stored = self.time.stored.max(stamp);
+        self.stored = self.stored.max(stamp);
     }
 
-    /// The greatest stamp that this node has given out, taken in or found stored.
-    fn greatest_stamp(&self) -> Hlc {
-        self.clock.last().max(self.time.stored)
-    }
-
-    /// Goes where others have been, if that is further than the bound allows.
-    fn follow_stamps(&mut self, now: Now) {
-        let own = self.greatest_stamp();
-        let quorum = usize::from(self.rings.config().replicas) / 2 + 1;
-        let clocks = &self.time.clocks;
-        let by_one_us = clocks.passed_by(1, own).physical_us();
+    /// Follows the members' timestamps if they are further ahead than the skew bound allows.
+    fn follow_stamps(&mut self, now: Now, clock: &HlcClock) {
+        let own = clock.last().max(self.stored);
+        let by_one_us = self.clocks.passed_by(1, own).physical_us();
         let passed_us = match by_one_us.saturating_sub(now.wall_us) <= FOLLOW_ALONE_US_MAX {
             true => by_one_us,
-            false => clocks.passed_by(quorum, own).physical_us(),
+            false => self.clocks.passed_by(self.majority, own).physical_us(),
         };
-        let far_us = self.time.bound_us + FOLLOW_MARGIN_US;
+        let far_us = self.bound_us + FOLLOW_MARGIN_US;
         if passed_us > self.stamping_us(now) + far_us {
-            // A start stamps by its mark, ahead of time. To a clock that is slow within the bound
-            // that can be too far; were it followed, the next mark would lead even that.
-            let own = Timekeeping::moment(self.own_time(now));
-            let agreed_us = self.time.clocks.agreed_us(own);
+            // A restarted node begins at its mark, ahead of time. That can be too far for a clock
+            // that is slow within the bound; if it followed, its next mark would lead even more.
+            let agreed_us = self.clocks.agreed_us(moment(self.own_time(now)));
             let is_far = passed_us > agreed_us + far_us;
             self.lead_from(now, if is_far { passed_us } else { agreed_us });
         }
     }
 
-    /// How far ahead of the time to stamp by the clock's mark is reserved, microseconds.
-    pub(super) fn mark_lead_us(&self) -> u64 {
-        match self.time.lead {
-            Some(_) => MARK_LEAD_FOLLOWING_US,
-            None => MARK_LEAD_US,
-        }
-    }
-
     fn lead_from(&mut self, now: Now, from_us: u64) {
-        if self.time.lead.is_none() {
+        if self.lead.is_none() {
             tracing::warn!(
                 ahead_s = from_us.saturating_sub(now.wall_us) as f64 / 1e6,
-                "there are stamps from the future, as clocks that were wrong together leave them: \
-                 stamping goes on from there until time has caught up"
+                "stored timestamps lie in the future, probably because several clocks were ahead; \
+                 new timestamps continue from them until the wall clock catches up"
             );
         }
         let at_ns = now.mono_ns;
-        self.time.lead = Some(Lead { from_us, at_ns });
+        self.lead = Some(Lead { from_us, at_ns });
     }
 
-    /// Looks after the clock: with each tick.
-    pub(super) fn tick_clock(&mut self, now: Now) {
-        let topology = self.rings.rings().current.topology.clone();
-        self.time
-            .clocks
-            .keep(now.mono_ns / 1_000, |node| topology.member(node).is_some());
-        self.follow_stamps(now);
-        self.stats.clock_ahead_us = self.clock_ahead_us(now);
-        match self.time.lead {
-            Some(lead) if lead.time_us(now) <= now.wall_us => {
-                self.time.lead = None;
-                tracing::info!("time has caught up with the stamps of the past");
-            }
-            // What was taken in from the future is remembered over a restart, so that the others
-            // hear of it again.
-            Some(_) => self.renew_mark(now),
-            None => {}
+    /// Sets `mark` to the next one for the store to sync, if one is due and none is being synced.
+    fn renew_mark(&mut self, now: Now, clock: &mut HlcClock, mark: &mut Option<Hlc>) {
+        let lead_us = self.lead.map_or(MARK_LEAD_US, |_| MARK_LEAD_FOLLOWING_US);
+        if !self.is_syncing_mark()
+            && let Some(next) = clock.reserve_ahead(self.stamping_us(now), lead_us)
+        {
+            (*mark, self.mark_asked_ns) = (Some(next), Some(now.mono_ns));
         }
-        self.retry_unstamped(now);
+    }
+
+    pub(super) fn is_syncing_mark(&self) -> bool {
+        self.mark_asked_ns.is_some()
+    }
+
+    /// The store has synced the mark, or had no space for it.
+    pub(super) fn on_mark(&mut self, now: Now, is_durable: bool) {
+        self.mark_asked_ns = None;
+        self.mark_refused_ns = (!is_durable).then_some(now.mono_ns);
+    }
+
+    pub(super) fn mark_trouble(&self, now_ns: u64) -> Option<Trouble> {
+        let is_late = |at_ns| now_ns.saturating_sub(at_ns) > MARK_LATE_NS;
+        let is_failing = self.mark_asked_ns.is_some_and(is_late) || self.mark_refused_ns.is_some();
+        is_failing.then_some(Trouble::MarkNotDurable)
+    }
+
+    /// Forgets old readings, follows the members' timestamps, and renews `mark` if necessary.
+    pub(super) fn tick(
+        &mut self,
+        now: Now,
+        rings: &RingMap,
+        clock: &mut HlcClock,
+        mark: &mut Option<Hlc>,
+    ) {
+        let topology = &rings.rings().current.topology;
+        self.clocks
+            .keep(now.mono_ns / 1_000, |node| topology.member(node).is_some());
+        self.follow_stamps(now, clock);
+        let is_over = |lead: &mut Lead| lead.time_us(now) <= now.wall_us;
+        if self.lead.take_if(is_over).is_some() {
+            tracing::info!("the wall clock has caught up with the stored timestamps");
+        }
+        let is_retry_due = |at_ns| now.mono_ns.saturating_sub(at_ns) >= MARK_RETRY_NS;
+        // A lead has to survive a restart, so that the other members hear of it again.
+        if self.lead.is_some() || self.mark_refused_ns.is_some_and(is_retry_due) {
+            self.renew_mark(now, clock, mark);
+        }
     }
 }

@@ -479,7 +479,7 @@ impl Core {
         }
         if self
             .clock
-            .observe(self.stamping_us(now), Hlc(update.clock))
+            .observe(self.time.stamping_us(now), Hlc(update.clock))
             .is_err()
         {
             self.stats.clock_skew_refusals += 1;
@@ -671,7 +671,7 @@ impl Core {
             _ => return self.hand_on(now, *op),
         };
         if let Ok((_, version)) = &result {
-            let _ = self.clock.observe(self.stamping_us(now), version.hlc);
+            let _ = self.clock.observe(self.time.stamping_us(now), version.hlc);
         }
         self.end_errand(now, &op.errand, result);
     }
@@ -732,7 +732,7 @@ impl Core {
         if !self.updates.is_begun {
             self.updates.is_begun = true;
             // Nobody stamps further ahead, and everything here was stamped by somebody.
-            let ahead_us = self.stamping_us(now) + self.config.clock_skew_us_max;
+            let ahead_us = self.time.stamping_us(now) + self.config.clock_skew_us_max;
             let above = Hlc::from_physical_us(ahead_us).max(self.clock.last());
             self.store.batch.votes_above = Some(above);
             // What was tied before the start is.

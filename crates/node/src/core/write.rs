@@ -235,7 +235,7 @@ impl Core {
             && is_strict
             && is_free
             // The expiry was computed here, and the replica that stamps the write cannot check it.
-            && (self.is_clock_trusted() || planted!(FrontOnMachineClock))
+            && (self.time.may_stamp(&self.links) == Ok(true) || planted!(FrontOnMachineClock))
         {
             let errand = || Errand {
                 caller,
@@ -518,34 +518,11 @@ impl Core {
         now: Now,
         above: Hlc,
     ) -> Result<Option<(Version, Epoch)>, RequestError> {
-        if !self.may_stamp()? {
-            return Ok(None);
-        }
-        // Versions of an epoch lie above its floor; else what is collected could not be told from
-        // what is still to come.
-        let floor = self.view.floors.floor(self.epoch()).max(above);
-        if !planted!(FloorIgnored)
-            && let Err(error) = self.clock.observe(self.stamping_us(now), floor)
-        {
-            self.stats.clock_skew_refusals += 1;
-            return Err(RequestError::NotReady(format!(
-                "this node's clock is behind the others': {error}"
-            )));
-        }
-        self.renew_mark(now);
-        match self.clock.now(self.stamping_us(now)) {
-            Ok(hlc) => {
-                let node = self.view.me;
-                Ok(Some((Version { hlc, node }, self.epoch())))
-            }
-            Err(HlcError::MarkExhausted) => Ok(None),
-            Err(error @ HlcError::TooFarAhead { .. }) => {
-                self.stats.clock_skew_refusals += 1;
-                Err(RequestError::NotReady(format!(
-                    "this node's clock went back: {error}"
-                )))
-            }
-        }
+        let mark = &mut self.store.batch.mark;
+        let drawn =
+            self.time
+                .draw_stamp(now, above, &mut self.clock, &self.view, &self.links, mark);
+        drawn.inspect_err(|_| self.stats.clock_skew_refusals += 1)
     }
 
     /// Takes note of a version that a client sent: what it writes from now on comes later.
@@ -553,11 +530,14 @@ impl Core {
     /// Clients are believed half as far into the future as peers are: a token at the very edge
     /// would leave this node's next stamps no room at replicas whose clocks are a little behind.
     pub(super) fn observe_client(&mut self, now: Now, seen: Version) -> Result<(), RequestError> {
-        let ahead_us = seen.hlc.physical_us().saturating_sub(self.stamping_us(now));
+        let ahead_us = seen
+            .hlc
+            .physical_us()
+            .saturating_sub(self.time.stamping_us(now));
         let max_us = self.config.clock_skew_us_max / 2;
         let believed = match ahead_us > max_us && seen.hlc > self.clock.last() {
             true => Err(HlcError::TooFarAhead { ahead_us, max_us }),
-            false => self.clock.observe(self.stamping_us(now), seen.hlc),
+            false => self.clock.observe(self.time.stamping_us(now), seen.hlc),
         };
         believed.map_err(|error| {
             self.stats.clock_skew_refusals += 1;
@@ -622,7 +602,7 @@ impl Core {
             if status == Status::EpochClosed {
                 op.is_closed = true;
                 let epoch = op.record.epoch.0.saturating_add(CLOSED_BEHIND);
-                self.heard_epoch(from, Epoch(epoch));
+                self.readiness.heard_epoch(from, Epoch(epoch));
             }
             self.on_write_failed(now, id, index, status.is_definite_refusal());
         }
@@ -652,8 +632,10 @@ impl Core {
             return self.on_write_outvoted(now, id, from, newer, never);
         }
         // The next write comes after it, if its stamp is one that may be taken in.
-        let _ = self.clock.observe(self.stamping_us(now), newer);
-        let ahead_us = newer.physical_us().saturating_sub(self.stamping_us(now));
+        let _ = self.clock.observe(self.time.stamping_us(now), newer);
+        let ahead_us = newer
+            .physical_us()
+            .saturating_sub(self.time.stamping_us(now));
         if ahead_us <= CLOCKS_APART_US_MAX || planted!(WrongClockBelieved) {
             return self.on_write_reply(now, id, from, Status::Ok);
         }
@@ -676,7 +658,7 @@ impl Core {
         top: Hlc,
         never: bool,
     ) {
-        let _ = self.clock.observe(self.stamping_us(now), top);
+        let _ = self.clock.observe(self.time.stamping_us(now), top);
         let Some(Pending::Write(op)) = self.pending.get_mut(id) else {
             return;
         };

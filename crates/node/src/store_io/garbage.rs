@@ -37,6 +37,13 @@ pub enum Candidate {
         /// The expiry that it had.
         at_ms: u64,
     },
+    /// A write has added a page, or a key with an expiry.
+    Created {
+        /// Its key.
+        key: Bytes,
+        /// Which of the two it is.
+        is_page: bool,
+    },
     /// The owner page of a tree that may be orphaned, or a page that lists [`Litter`].
     Orphans(Bytes),
 }
@@ -131,6 +138,12 @@ pub(super) fn of_merge(
         found.extend(dropped.map(|page| Candidate::Orphans(beside(&new.key, &page))));
     }
     found.extend(of_record(new));
+    let is_page = |record: &Record| record.collection() == Some(Collection::Page);
+    let is_collectable = |record: &Record| record.expires_at_ms.is_some() || is_page(record);
+    if is_collectable(new) && !old.is_some_and(is_collectable) {
+        let (key, is_page) = (new.key.clone(), is_page(new));
+        found.push(Candidate::Created { key, is_page });
+    }
     // A replica that catches up may get the pages of a collection without ever seeing its record.
     if !matches!(purpose, Purpose::Vote { .. }) {
         let tree = tree_of(new).map(|tree| beside(&new.key, &tree.owner_page()));

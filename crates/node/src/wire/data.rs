@@ -229,6 +229,9 @@ pub struct Pong {
     /// How much of its disk reserve it has used: 0 for none, or if it does not say; up to 3.
     #[prost(uint32, tag = "7")]
     pub disk_level: u32,
+    /// Its garbage collection is behind: replies to writes in its partitions should wait this long.
+    #[prost(uint32, tag = "8")]
+    pub reply_delay_us: u32,
 }
 
 /// Hand a message to the clients of yours that listen. It has no answer.

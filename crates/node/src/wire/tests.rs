@@ -142,6 +142,7 @@ fn a_message_of_a_newer_node_is_skipped() {
         hybrid: 6,
         stamping_us: 7,
         disk_level: 2,
+        reply_delay_us: 0,
     };
     encode(&Message::Pong(pong), &mut stream);
     assert_eq!(decode_all(&mut stream).unwrap(), [Message::Pong(pong)]);
@@ -248,6 +249,7 @@ fn one_of_each() -> Vec<Message> {
             hybrid: 4,
             stamping_us: 5,
             disk_level: 0,
+            reply_delay_us: 0,
         }),
         Message::Roots(Roots {
             id: 1,

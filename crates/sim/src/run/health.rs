@@ -151,7 +151,7 @@ fn ask(world: &mut World, machine: usize) {
 
 fn answer((node, described): (NodeId, Described)) -> (NodeId, Answer) {
     let answer = match described {
-        Described::Anew { text, .. } => serde_json::from_slice(&text)
+        Described::Changed { text, .. } => serde_json::from_slice(&text)
             .map_or(Answer::Unknown, |report| Answer::Report(Arc::new(report))),
         Described::Away(since_ms) => Answer::Down { since_ms },
         Described::AsKnown | Described::Silent => Answer::Down { since_ms: None },

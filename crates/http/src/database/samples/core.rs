@@ -27,6 +27,8 @@ pub(super) fn core_samples(core: &CoreStats) -> Vec<Sample> {
         counter "gc_expired_keys" = core.gc_expired_keys, "Expired keys deleted by this node.";
         counter "gc_pages" = core.gc_pages, "Orphaned pages deleted by this node.";
         counter "gc_scanned_records" = core.gc_scanned_records, "Records read to find garbage.";
+        counter "gc_delayed_replies" = core.gc_delayed_replies,
+            "Replies to writes that were delayed because garbage collection was behind.";
         gauge "bounded_bytes" = core.bounded_bytes, "In databases whose bound this node keeps.";
         counter "replica_writes" = core.replica_puts, "Records stored on behalf of coordinators.";
         counter "replica_reads" = core.replica_gets, "Reads answered on behalf of coordinators.";

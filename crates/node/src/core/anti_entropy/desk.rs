@@ -145,7 +145,7 @@ impl Core {
             is_replica: self.is_replica_serving(),
             takes_values: !self.disks.is_scarce(self.view.me),
             served: self.served(),
-            stamping_us: self.stamping_us(now),
+            stamping_us: self.time.stamping_us(now),
             view: &self.view,
             rings: &self.rings,
             config: &self.config,

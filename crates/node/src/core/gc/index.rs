@@ -77,6 +77,12 @@ impl PageQueue {
         }
     }
 
+    /// Whether a page that was not begun is due. Those that were begun stand in front.
+    pub(super) fn has_due(&self, by_ns: u64) -> bool {
+        let mut waiting = self.order.iter().filter(|(due_ns, _)| *due_ns > 0);
+        waiting.next().is_some_and(|(due_ns, _)| *due_ns <= by_ns)
+    }
+
     pub(super) fn pop_due(&mut self, now_ns: u64) -> Option<Bytes> {
         self.order.front().filter(|(due_ns, _)| *due_ns <= now_ns)?;
         let (_, page) = self.order.pop_front()?;

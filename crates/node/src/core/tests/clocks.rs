@@ -326,3 +326,18 @@ fn a_node_with_a_wrong_clock_forwards_no_plain_write() {
     trio.ahead_us.insert(id(third), -HOUR_US);
     assert_not_ready(trio.put(third, "k", "wrong"));
 }
+
+#[test]
+fn a_node_that_knows_one_other_clock_and_disagrees_with_it_is_not_ready() {
+    for jump_us in JUMPS_US {
+        let mut trio = Trio::new();
+        trio.kill(3);
+        trio.restart(3);
+        trio.ahead_us.insert(id(3), jump_us);
+        trio.frozen.insert(id(2));
+        trio.revive(3);
+        trio.pass_ms(100);
+        assert_not_ready(trio.put(3, "k", "wrong"));
+        assert_eq!(troubles(&mut trio, 3), ["clock_wrong"]);
+    }
+}

@@ -153,5 +153,5 @@ fn what_changes_is_told_once() {
         "not ready any more"
     );
     let news = Condition::WELL.news_since(&troubles(&[Trouble::MarkNotDurable]));
-    assert_eq!(news.last().unwrap().0, "ready: this node serves");
+    assert_eq!(news.last().unwrap().0, "ready: this node serves requests");
 }

@@ -302,3 +302,44 @@ fn a_command_that_takes_over_the_expiry_of_other_slots_can_still_write_pages() {
     let words = format!("RPUSH {{t}}k{}", " element".repeat(5_000));
     assert_eq!(run(&mut trio, second, None, &words), Reply::Integer(5_000));
 }
+
+/// Forty clients write expiring keys as fast as they are answered, to collectors that can delete
+/// only a fraction of that.
+#[test]
+fn clients_are_slowed_down_to_the_pace_of_deletion() {
+    let mut trio = knowing_all();
+    for node in 1..=3 {
+        trio.node(node).core.config.gc.votes_max = 2;
+        trio.node(node).core.config.gc.delay_ms = 100;
+    }
+    let (mut written, mut idle, mut backlogs) = (0, 40, Vec::new());
+    for step in 1..=1_500 {
+        for _ in 0..idle {
+            written += 1;
+            let op = Op::Put {
+                key: written.to_string().into(),
+                value: "v".into(),
+                expires_at_ms: Some(trio.time().wall_ms() + 1),
+            };
+            trio.submit(written % 3 + 1, op, RequestOptions::default());
+        }
+        let answers = trio.step_for_us(10_000);
+        assert!(answers.values().all(Result::is_ok), "{answers:?}");
+        idle = answers.len();
+        if step % 500 == 0 {
+            backlogs.push(written - total(&mut trio, |stats| stats.gc_expired_keys));
+        }
+    }
+    // Without backpressure the backlog would triple.
+    assert!(
+        backlogs[2] < backlogs[0] * 3 / 2,
+        "{backlogs:?} of {written}"
+    );
+    trio.pass_ms(10_000);
+    let delayed = total(&mut trio, |stats| stats.gc_delayed_replies);
+    assert!(delayed > 0);
+    let started_ms = trio.time().wall_ms();
+    set(&mut trio, 1, "late".into(), 100);
+    assert_eq!(trio.time().wall_ms(), started_ms);
+    assert_eq!(total(&mut trio, |stats| stats.gc_delayed_replies), delayed);
+}

@@ -82,7 +82,7 @@ fn members_describe_themselves_and_say_nothing_twice() {
         panic!("no answer");
     };
     let mark = |node: usize| match &said[node] {
-        (_, Described::Anew { mark, text }) => {
+        (_, Described::Changed { mark, text }) => {
             assert_eq!(text, &format!("node {}", node + 2));
             *mark
         }
@@ -93,7 +93,7 @@ fn members_describe_themselves_and_say_nothing_twice() {
         panic!("no answer");
     };
     assert_eq!(said[0], (id(2), Described::AsKnown));
-    assert!(matches!(said[1], (_, Described::Anew { .. })));
+    assert!(matches!(said[1], (_, Described::Changed { .. })));
 }
 
 #[test]

@@ -105,7 +105,7 @@ impl Core {
     /// A long run is over.
     pub fn on_long_run(&mut self, now: MachineTime, done: LongRunDone) {
         self.pulse.stir();
-        let now = self.judge_time(now);
+        let now = self.time.judge(now);
         if let Some(Pending::Vote(op)) = self.pending.get_mut(done.id) {
             op.awaited = 0;
             self.settle_promises_with(now, done.id, done.ran);

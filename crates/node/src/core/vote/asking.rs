@@ -114,7 +114,7 @@ impl Core {
         from: NodeId,
         answer: Result<Promises, AskRefusal>,
     ) {
-        let time_us = self.stamping_us(now);
+        let time_us = self.time.stamping_us(now);
         let Some(Pending::Vote(op)) = self.pending.get_mut(id) else {
             return;
         };

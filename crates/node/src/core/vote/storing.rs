@@ -50,7 +50,7 @@ impl Core {
     /// Stores a result right behind the latest one, if this node has that on a majority. False if
     /// the vote has to begin with its questions: nothing was sent.
     pub(super) fn go_on(&mut self, now: Now, id: u64) -> bool {
-        let may_stamp = matches!(self.may_stamp(), Ok(true));
+        let may_stamp = matches!(self.time.may_stamp(&self.links), Ok(true));
         let ring = self.rings.version();
         let limits = self.vote_limits(now, id);
         let Some(Pending::Vote(op)) = self.pending.get(id) else {

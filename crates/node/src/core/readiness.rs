@@ -1,0 +1,287 @@
+//! Computes this node's [`Condition`], and exchanges it with the peers in pongs.
+//!
+//! **Invariants**
+//!
+//! 1. No other code decides whether this node is ready.
+//! 2. The cause of each [`Trouble`] is checked again in ticks, even if no request arrives.
+
+use std::collections::BTreeMap;
+
+use mds_storage::space::DiskSpace;
+use mds_types::{ClusterConfig, Epoch, NodeId, PartitionId, TopologyVersion};
+
+use super::condition::{Condition, Trouble, Unserved, standing_trouble};
+use super::links::Links;
+use super::rings::RingMap;
+use super::{CLOSED_BEHIND, Core};
+use crate::api::{MachineTime, Now};
+use crate::wire::{Message, Pong};
+
+/// A lost quorum or peer is reported only after this long, because links break and reconnect.
+const GRACE_NS: u64 = 1_000_000_000;
+
+/// What a node can be used for from here.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Reach {
+    None,
+    /// It answers, but has closed the epoch of this node's writes.
+    Reads,
+    All,
+}
+
+/// The facts behind the condition that no other part of the core keeps.
+#[derive(Debug, Default)]
+pub(super) struct Readiness {
+    /// Why the store refuses some writes.
+    hindrance: Option<String>,
+    /// What the members report about themselves.
+    peers: BTreeMap<NodeId, Reported>,
+    /// This node is about to stop, and still serves.
+    is_leaving: bool,
+    /// What this node last reported about itself.
+    is_ready: bool,
+    /// What `found` was computed from.
+    seen: Option<(TopologyVersion, Vec<(NodeId, Reach)>)>,
+    found: Unserved,
+    /// What is reported. None until the first check.
+    reported: Option<Unserved>,
+    /// Since when `found` is worse than `reported`.
+    worse_since_ns: Option<u64>,
+}
+
+#[derive(Clone, Copy, Default, Debug)]
+struct Reported {
+    /// The latest epoch that the peer is known to be in.
+    epoch: Epoch,
+    /// False until it has said so on the current link.
+    is_ready: bool,
+}
+
+impl Readiness {
+    /// A peer is in this epoch, or in a later one.
+    pub(super) fn heard_epoch(&mut self, peer: NodeId, epoch: Epoch) {
+        let reported = self.peers.entry(peer).or_default();
+        reported.epoch = epoch.max(reported.epoch);
+    }
+
+    /// The link to a peer has closed: the next answer may come from a new process.
+    pub(super) fn hung_up(&mut self, peer: NodeId) {
+        if let Some(reported) = self.peers.get_mut(&peer) {
+            reported.is_ready = false;
+        }
+    }
+
+    /// Whether clients should be sent to a node.
+    pub(super) fn is_ready(&self, node: NodeId, me: NodeId, links: &Links) -> bool {
+        match node == me {
+            true => self.is_ready,
+            false => links.is_usable(node) && self.peers.get(&node).is_some_and(|it| it.is_ready),
+        }
+    }
+
+    fn quorum_trouble(&self, here: Epoch, links: &Links) -> Option<Trouble> {
+        let unserved = self.reported?;
+        let usable = self.peers.iter().filter(|it| links.is_usable(*it.0));
+        let latest = usable.map(|(_, reported)| reported.epoch).max();
+        if unserved.are_most(unserved.writes)
+            && !unserved.are_most(unserved.reads)
+            && let Some(elsewhere) = latest.filter(|&epoch| is_closed_to(here, epoch))
+        {
+            return Some(Trouble::BehindInEpochs { here, elsewhere });
+        }
+        (unserved.reads > 0 || unserved.writes > 0).then_some(Trouble::NoQuorum(unserved))
+    }
+
+    /// The reach of every node that holds data, in the order of their ids.
+    fn reaches(
+        &self,
+        rings: &RingMap,
+        here: Epoch,
+        is_usable: impl Fn(NodeId) -> bool,
+    ) -> Vec<(NodeId, Reach)> {
+        let rings = rings.rings();
+        let next = rings.next.iter().flat_map(|next| &next.topology.members);
+        let members = rings.current.topology.members.iter().chain(next);
+        let mut nodes: Vec<NodeId> = members.map(|member| member.node).collect();
+        nodes.sort_unstable();
+        nodes.dedup();
+        let reach = |node| {
+            let epoch = self.peers.get(&node).map(|reported| reported.epoch);
+            match is_usable(node) {
+                false => Reach::None,
+                true if epoch.is_some_and(|epoch| is_closed_to(here, epoch)) => Reach::Reads,
+                true => Reach::All,
+            }
+        };
+        nodes.into_iter().map(|node| (node, reach(node))).collect()
+    }
+
+    /// Checks which quorums can be met. An improvement is reported at once, and so is everything
+    /// until the first quorum is met.
+    fn check_quorums(&mut self, now_ns: u64, rings: &RingMap, reaches: Vec<(NodeId, Reach)>) {
+        let seen = (rings.version(), reaches);
+        if self.seen.as_ref() != Some(&seen) {
+            self.found = unserved(rings, &seen.1);
+            self.seen = Some(seen);
+        }
+        let had_any = self.reported.filter(|it| !it.are_most(it.reads));
+        let is_worse = had_any.is_some_and(|reported| self.found.is_worse_than(reported));
+        if !is_worse || now_ns >= *self.worse_since_ns.get_or_insert(now_ns) + GRACE_NS {
+            self.reported = Some(self.found);
+            self.worse_since_ns = None;
+        }
+    }
+}
+
+/// The partitions whose quorums these nodes do not meet.
+fn unserved(rings: &RingMap, reaches: &[(NodeId, Reach)]) -> Unserved {
+    let reach = |node: NodeId| {
+        let index = reaches.binary_search_by_key(&node, |&(node, _)| node);
+        index.map_or(Reach::None, |index| reaches[index].1)
+    };
+    let of = rings.partition_count();
+    let mut unserved = Unserved {
+        of,
+        ..Unserved::default()
+    };
+    for partition in (0..of).map(PartitionId) {
+        let replicas = rings.write_replicas(partition);
+        let mut writes = rings.write_quorum(&replicas, None);
+        for (index, &node) in replicas.nodes().iter().enumerate() {
+            if reach(node) != Reach::All {
+                writes.fail(index);
+            }
+        }
+        unserved.writes += u16::from(writes.hopeless().is_some());
+        let r = |config: &ClusterConfig| config.read_quorum.min(config.replicas);
+        let mut reads = rings.read_quorum(&replicas, r, None, None, None);
+        for index in replicas.of(rings.stage().reads()).iter() {
+            if replicas.node(index).map_or(Reach::None, reach) == Reach::None {
+                reads.fail(index);
+            }
+        }
+        unserved.reads += u16::from(reads.hopeless().is_some());
+    }
+    unserved
+}
+
+/// Whether a node in epoch `there` refuses what is written in epoch `here`.
+fn is_closed_to(here: Epoch, there: Epoch) -> bool {
+    there.0 >= here.0.saturating_add(CLOSED_BEHIND)
+}
+
+impl Core {
+    /// This node's condition.
+    pub fn condition(&self, now: MachineTime) -> Condition {
+        if let Some(trouble) = self.own_trouble() {
+            return Condition {
+                troubles: vec![trouble],
+            };
+        }
+        let (readiness, epoch) = (&self.readiness, self.view.epoch);
+        let floor = self.view.floors.floor(epoch);
+        let low_disk = self.disks.own.filter(DiskSpace::is_low);
+        let troubles = [
+            readiness.is_leaving.then_some(Trouble::Stopping),
+            readiness.hindrance.clone().map(Trouble::StoreHindered),
+            self.time.trouble(now, &self.clock, floor),
+            self.time.mark_trouble(now.mono_ns),
+            readiness.quorum_trouble(epoch, &self.links),
+            low_disk.map(|DiskSpace { reserve_bytes, .. }| Trouble::DiskLow { reserve_bytes }),
+        ];
+        Condition {
+            troubles: troubles.into_iter().flatten().collect(),
+        }
+    }
+
+    /// The peers that this node cannot reach, and since when, milliseconds since 1970.
+    pub fn away(&self, now: MachineTime) -> Vec<(NodeId, u64)> {
+        let now = self.time.peek(now);
+        let by_ms = now.wall_ms().saturating_sub(GRACE_NS / 1_000_000);
+        let away = self.links.away(now);
+        away.filter(|(_, since_ms)| *since_ms <= by_ms).collect()
+    }
+
+    /// Why this node coordinates nothing at all, if so.
+    pub(super) fn own_trouble(&self) -> Option<Trouble> {
+        if let Some(reason) = &self.stopped {
+            return Some(Trouble::Stopped(reason.clone()));
+        }
+        if self.is_draining {
+            return Some(Trouble::Stopping);
+        }
+        if let Some(trouble) = standing_trouble(&self.view.standing) {
+            return Some(trouble);
+        }
+        if !self.is_store_open {
+            Some(Trouble::StoreClosed)
+        } else if self.rings.version() == TopologyVersion(0) {
+            Some(Trouble::NoRing)
+        } else {
+            let is_behind = self.sync.is_behind_its_word(&self.rings);
+            is_behind.then_some(Trouble::BehindItsWord)
+        }
+    }
+
+    /// The store refuses some writes, or accepts all again.
+    pub fn set_hindrance(&mut self, hindrance: Option<String>) {
+        if self.readiness.hindrance != hindrance {
+            self.pulse.stir();
+            self.readiness.hindrance = hindrance;
+        }
+    }
+
+    /// Announces that this node is about to stop. It serves until [`Core::begin_drain`].
+    pub fn begin_leaving(&mut self, now: MachineTime) {
+        let now = self.time.judge(now);
+        self.readiness.is_leaving = true;
+        self.update_readiness(now);
+    }
+
+    /// Computes the condition again, and tells all peers at once if readiness has changed.
+    pub(super) fn update_readiness(&mut self, now: Now) {
+        let members = &self.view.members;
+        let peers = &mut self.readiness.peers;
+        peers.retain(|node, _| members.contains_key(node));
+        if self.own_trouble().is_none() {
+            let is_usable = |node| self.is_usable(node);
+            let (rings, epoch) = (&self.rings, self.view.epoch);
+            let reaches = self.readiness.reaches(rings, epoch, is_usable);
+            self.readiness.check_quorums(now.mono_ns, rings, reaches);
+        }
+        let is_ready = self.condition(self.time.own_time(now)).is_ready();
+        if std::mem::replace(&mut self.readiness.is_ready, is_ready) != is_ready {
+            self.send_pongs(now);
+        }
+    }
+
+    /// What this node reports about itself.
+    pub(super) fn pong(&self, now: Now, id: u64) -> Pong {
+        Pong {
+            id,
+            epoch: self.view.epoch.0,
+            is_unfit: !self.readiness.is_ready,
+            disk_level: self.disks.number(self.view.me),
+            reply_delay_us: self.delayed.delay_us(self.view.me),
+            ..self.time.pong(now, &self.clock)
+        }
+    }
+
+    /// Sends an unsolicited pong to every peer.
+    pub(super) fn send_pongs(&mut self, now: Now) {
+        let pong = Message::Pong(self.pong(now, 0));
+        for link in self.links.accepted() {
+            self.links.reply(link, &pong);
+        }
+    }
+
+    pub(super) fn on_pong(&mut self, now: Now, from: NodeId, pong: &Pong) {
+        self.links.answered(from);
+        self.readiness.heard_epoch(from, Epoch(pong.epoch));
+        self.readiness.peers.entry(from).or_default().is_ready = !pong.is_unfit;
+        self.disks.hear(from, pong.disk_level);
+        self.delayed.set_delay(from, pong.reply_delay_us);
+        self.time.on_pong(now, from, pong, &mut self.clock);
+        self.retry_unstamped(now);
+    }
+}
