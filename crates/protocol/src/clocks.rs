@@ -321,7 +321,7 @@ mod tests {
         assert_eq!(heard(&[]).time_us(now), now.wall_us);
         let mut clocks = heard(&[0, 0]);
         clocks.keep(REMEMBERED_US / 2, |node| node == NodeId(0));
-        assert_eq!(clocks.compared(), 1);
+        assert_eq!(clocks.heard.len(), 1);
         clocks.keep(REMEMBERED_US + 1_101, |_| true);
         assert_eq!(clocks.wrong(now), None);
     }
@@ -331,7 +331,7 @@ mod tests {
         let mut clocks = Clocks::new(BOUND_US);
         clocks.hear(NodeId(1), 0, BOUND_US, START_US, Hlc(0));
         clocks.hear(NodeId(1), 10, 9, START_US, Hlc(0));
-        assert_eq!(clocks.compared(), 0);
+        assert_eq!(clocks.heard.len(), 0);
     }
 
     #[test]
