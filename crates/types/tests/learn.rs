@@ -6,7 +6,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Parts that each chapter has, in their order.
-const PARTS: [&str; 4] = ["**Run**", "**Read**", "**Exercise.**", "**Check.**"];
+const PARTS: [&str; 5] = [
+    "*DDIA, first edition: chapter ",
+    "**Run**",
+    "**Read**",
+    "**Exercise.**",
+    "**Check.**",
+];
+
+/// Lines of a chapter, at most.
+const LINES_MAX: usize = 100;
 
 /// Where a lab's page lies, as the course names it.
 const LAB: &str = "http://127.0.0.1:8101/#/lab/";
@@ -37,13 +46,19 @@ fn links(page: &str) -> impl Iterator<Item = &str> {
     targets.filter_map(|rest| Some(rest.split_once(')')?.0))
 }
 
-/// What an item of a list says of code, such as "`first` and `second` in [file](path)": the names,
-/// and the path.
+/// The names and the path in a text such as "`first` and `second` in [file](path)".
 fn code(item: &str) -> Option<(impl Iterator<Item = &str>, &str)> {
     let (before, rest) = item.split_once("](")?;
     let (path, _) = rest.split_once(')')?;
     let names = before.split('`').skip(1).step_by(2);
     path.ends_with(".rs").then_some((names, path))
+}
+
+/// Whether the source defines a function, struct or enum variant of exactly this name.
+fn defines(source: &str, name: &str) -> bool {
+    let forms = ["fn _(", "fn _<", "struct _ ", "struct _<", "\n    _,\n"];
+    let mut definitions = forms.iter().map(|form| form.replace('_', name));
+    definitions.any(|definition| source.contains(&definition))
 }
 
 /// What a page names and is not there.
@@ -61,9 +76,11 @@ fn missing(page: &str, experiments: &str) -> Vec<String> {
             missing.push(format!("the file {path}"));
         }
     }
-    for (names, path) in page.split("\n- ").skip(1).filter_map(code) {
+    let items = page.split("\n- ").skip(1);
+    let cells = page.lines().filter(|line| line.starts_with('|'));
+    for (names, path) in items.chain(cells).filter_map(code) {
         let source = fs::read_to_string(course().join(path)).unwrap_or_default();
-        let is_lost = |name: &&str| !source.contains(&format!("fn {name}"));
+        let is_lost = |name: &&str| !defines(&source, name);
         missing.extend(
             names
                 .filter(is_lost)
@@ -92,18 +109,20 @@ fn each_chapter_has_all_parts() {
         .into_iter()
         .filter(|(name, _)| name.starts_with(char::is_numeric))
         .collect();
-    assert_eq!(chapters.len(), 12);
+    assert_eq!(chapters.len(), 14);
+    let index = fs::read_to_string(course().join("README.md")).unwrap();
     for (name, page) in chapters {
+        assert!(links(&index).any(|link| link == name), "{name} is unlisted");
         let places: Vec<_> = PARTS.iter().map(|part| page.find(part)).collect();
         assert!(places.iter().all(Option::is_some), "{name}: {places:?}");
         assert!(places.is_sorted(), "{name}: {places:?}");
-        assert!(page.lines().count() <= 70, "{name} is not short");
+        assert!(page.lines().count() <= LINES_MAX, "{name} is not short");
     }
 }
 
 #[test]
 fn what_is_missing_is_found() {
-    let page = "\n- `slot_of` and `lost` in [slot.rs](../../crates/types/src/slot.rs): `code`.\n\
+    let page = "\n- `slot_of` and `slot_o` in [slot.rs](../../crates/types/src/slot.rs): `code`.\n\
         - [gone](gone.md), [play](http://127.0.0.1:8101/#/lab/gone?n=3), \
         [free](http://127.0.0.1:8101/#/lab/free)";
     let found = missing(page, "\"id\": \"quorum\"");
@@ -112,7 +131,7 @@ fn what_is_missing_is_found() {
         [
             "the file gone.md",
             "the experiment gone",
-            "lost in ../../crates/types/src/slot.rs"
+            "slot_o in ../../crates/types/src/slot.rs"
         ]
     );
 }

@@ -13,6 +13,7 @@ mod channels;
 mod clients;
 mod cluster;
 mod conditional;
+mod course;
 mod deletes;
 mod epochs;
 mod lab;

@@ -207,6 +207,11 @@ impl Lab {
         &self.dir
     }
 
+    /// The environment variables that a node of this lab has to be started with.
+    pub(crate) fn settings(&self) -> &[(String, String)] {
+        &self.settings
+    }
+
     pub(crate) fn resp_port(&self, node: usize) -> u16 {
         7100 + self.offset + node as u16
     }
