@@ -4,7 +4,7 @@
     python3 e2e/rollback.py OLD NEW [--seconds 8]
 
 OLD and NEW are binaries `mydatastore`; NEW has to support a higher feature level. The steps are those of
-docs/operations.md, one node at a time: upgrade with `feature_level_max` at the level in force, roll back, upgrade
+docs/upgrades.md, one node at a time: upgrade with `feature_level_max` at the level in force, roll back, upgrade
 again, remove the setting. Clients write and read all the time, as in upgrade.py, and after each step collections,
 transactions and expiries are written and all earlier ones are read. In the end the level has risen, and OLD is
 refused. Needs nothing but Python.

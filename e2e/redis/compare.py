@@ -123,7 +123,7 @@ def step(known: list[str], lot: random.Random) -> list[Command]:
 
 
 def is_known(step: list[Command], here: list[bytes]) -> bool:
-    """Whether it is the difference that docs/redis.md names: arguments are judged before the key is looked at."""
+    """Whether it is the difference that the manual names: arguments are checked before the key is read."""
     words = {word for command in step for word in command.words}
     is_refused = re.search(rb"-ERR (syntax error|value is not a)", b"".join(here))
     return bool(is_refused and words & {"BITCOUNT", "BITPOS", "INCRBYFLOAT", "LCS"})

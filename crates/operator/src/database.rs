@@ -1,5 +1,4 @@
-//! The database's administration by HTTP, as `docs/http.md` describes it: as much of it as the
-//! operator needs.
+//! The part of the administration API (`docs/reference/http-admin.md`) that the operator needs.
 //!
 //! Pods are asked at their IP addresses, which no certificate names. So what a node has to show is
 //! the name that all nodes have: [`NODE_NAME`].
@@ -31,7 +30,7 @@ use crate::decide::{Cluster, Member, Node, Quorums, Stage};
 /// A node that does not answer a question within this time is taken for silent.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A request to the ring is answered within 40 s; see `docs/http.md`.
+/// A request to the ring is answered within 40 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Bytes of an answer that are read at most.
