@@ -158,9 +158,9 @@ impl fmt::Display for Trouble {
                  check the seeds of this one",
             ),
             Trouble::Joining => f.write_str(
-                "this node is joining its cluster: it is waiting for the cluster to acknowledge its start",
+                "this node is joining its cluster: its start has not been acknowledged yet",
             ),
-            Trouble::Refused(reason) => write!(f, "the cluster has permanently refused this node: {reason}"),
+            Trouble::Refused(reason) => write!(f, "permanently refused: {reason}"),
             Trouble::Stopped(reason) | Trouble::StoreHindered(reason) => f.write_str(reason),
             Trouble::DiskLow { reserve_bytes } => write!(
                 f,
@@ -174,7 +174,7 @@ impl fmt::Display for Trouble {
                 f.write_str("this node is joining its cluster: it has not received the ring yet")
             }
             Trouble::BehindItsWord => f.write_str(
-                "this node is joining its cluster: it has not received the latest ring since its restart",
+                "this node is joining its cluster: it has not received the latest ring yet",
             ),
             Trouble::ClockWrong(WrongClock {
                 ahead_us: 0,
@@ -219,10 +219,9 @@ impl fmt::Display for Trouble {
                 "too few replicas can be reached from here: of {of} partitions, {reads} cannot be \
                  read and {writes} cannot be written"
             ),
-            Trouble::Stuck { for_ms } => write!(
-                f,
-                "the data thread has not responded for {for_ms} ms"
-            ),
+            Trouble::Stuck { for_ms } => {
+                write!(f, "the data thread has not responded for {for_ms} ms")
+            }
         }
     }
 }
