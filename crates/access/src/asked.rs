@@ -1,10 +1,9 @@
 //! What a command in its words is about to do.
 
 use bytes::Bytes;
-use mds_commands::{Keys, sorts_by_pattern};
-use mds_protocol::strings::StringCommand;
+use mds_commands::{Channels, Flags, Need, sorts_by_pattern};
 
-use crate::catalog::{CommandId, Need};
+use crate::catalog::CommandId;
 use crate::internal::Naming;
 
 /// Longest name of a command.
@@ -42,8 +41,9 @@ impl Asked {
 
     /// A command on one key, which is named as the cluster stores it.
     pub fn on_key(command: CommandId, key: Bytes) -> Asked {
+        let need = command.entry().spec.map(|spec| spec.keys.first);
         Asked {
-            keys: vec![(key, command.need(0))],
+            keys: vec![(key, need.unwrap_or_default())],
             naming: Naming::Stored,
             ..Asked::bare(command)
         }
@@ -54,57 +54,25 @@ impl Asked {
         let name = words.first().filter(|name| name.len() <= NAME_BYTES_MAX)?;
         let name = std::str::from_utf8(name).ok()?.to_ascii_uppercase();
         let whole = CommandId::named(&name)?;
-        let command = match words.get(1) {
-            Some(sub) if whole.has_subcommands() => whole.subcommand(sub),
-            _ => whole,
+        let command = words.get(1).map_or(whole, |sub| whole.subcommand(sub));
+        let Some(spec) = command.entry().spec else {
+            return Some(Asked::bare(command));
         };
-        let places = places(&name, whole, words).into_iter().enumerate();
-        let by_options = need_by_options(&name, words);
-        let keys = places.filter_map(|(at, place)| {
-            let need = by_options.unwrap_or_else(|| command.need(at));
-            Some((words.get(place)?.clone(), need))
-        });
-        let channels = match name.as_str() {
-            "SUBSCRIBE" | "SSUBSCRIBE" | "PSUBSCRIBE" => words.get(1..),
-            "PUBLISH" | "SPUBLISH" => words.get(1..2),
-            _ => None,
+        let keys = spec.accesses(words);
+        let channels = match spec.channels {
+            Channels::None => None,
+            Channels::First => words.get(1..2),
+            Channels::All | Channels::Patterns => words.get(1..),
         };
         Some(Asked {
             command,
-            keys: keys.collect(),
+            keys: keys.map(|(at, need)| (words[at].clone(), need)).collect(),
             naming: Naming::Either,
             channels: channels.unwrap_or_default().to_vec(),
-            are_patterns: name == "PSUBSCRIBE",
-            finds_keys: name.starts_with("SORT") && sorts_by_pattern(words),
+            are_patterns: spec.channels == Channels::Patterns,
+            finds_keys: spec.has(Flags::KEY_PATTERNS) && sorts_by_pattern(words),
         })
     }
-}
-
-/// What a command does with its key, if its options make that differ from the catalog.
-fn need_by_options(name: &str, words: &[Bytes]) -> Option<Need> {
-    let parsed = || StringCommand::parse(words)?.ok();
-    match name {
-        "SET" if words.len() > 3 && parsed()?.is_comparing_set() => Some(Need::BOTH),
-        "BITFIELD" if parsed()?.is_read() => Some(Need::READ),
-        _ => None,
-    }
-}
-
-/// Which words of a command are keys.
-fn places(name: &str, command: CommandId, words: &[Bytes]) -> Vec<usize> {
-    let keys = match name {
-        "OBJECT" | "MEMORY" | "XGROUP" | "XINFO" => Keys::At(2, 2, 1),
-        "EVAL" | "EVALSHA" | "EVAL_RO" | "EVALSHA_RO" | "FCALL" | "FCALL_RO" => Keys::Counted(0, 2),
-        "BITOP" => Keys::At(2, -1, 1),
-        "LCS" => Keys::At(1, 2, 1),
-        "PFCOUNT" | "PFMERGE" | "WATCH" => Keys::At(1, -1, 1),
-        _ => match mds_commands::find(name.as_bytes()) {
-            Some(known) => known.keys,
-            None if command.entry().has_keys => Keys::At(1, 1, 1),
-            None => return Vec::new(),
-        },
-    };
-    keys.of(words)
 }
 
 #[cfg(test)]
@@ -190,6 +158,9 @@ mod tests {
             ("set a v ex 5", "SET w:a"),
             ("set a v ex 5 get", "SET rw:a"),
             ("set a", "SET w:a"),
+            ("incr a", "INCR rw:a"),
+            ("exists a b", "EXISTS :a :b"),
+            ("copy a b", "COPY r:a w:b"),
             ("mset a 1 b 2", "MSET w:a w:b"),
             ("bitop and a b c", "BITOP w:a r:b r:c"),
             ("zunionstore a 2 b c weights 1 2", "ZUNIONSTORE w:a r:b r:c"),

@@ -9,10 +9,10 @@
 //! | the function libraries | `FUNCTION DUMP` to read, `FUNCTION RESTORE` to write |
 //! | a page | all keys: its name does not say which collection it belongs to |
 
-use mds_commands::is_page;
+use mds_commands::{Need, is_page};
 use mds_protocol::database::{LIBRARIES, PREFIX_BYTES, database_of};
 
-use crate::catalog::{CommandId, Need};
+use crate::catalog::CommandId;
 
 /// How the keys of a request are named.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

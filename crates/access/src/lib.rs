@@ -4,7 +4,7 @@
 //! node makes [`Users`] of them, and whoever serves clients asks a [`User`] before it does
 //! anything.
 //!
-//! - [`catalog`]: the commands, their categories, and what each does with its keys;
+//! - [`catalog`]: the commands that rules can name, and their categories;
 //! - [`asked`]: what a command in its words is about to do;
 //! - `internal`: the rights that internal key names need;
 //! - [`user`]: what one user may do;
@@ -28,8 +28,9 @@ pub mod user;
 mod users;
 
 pub use asked::Asked;
-pub use catalog::{CATEGORIES, Categories, CommandId, Need};
+pub use catalog::CommandId;
 pub use internal::Naming;
+pub use mds_commands::Need;
 pub use password::{Keeper, Secret};
 pub use rules::RuleError;
 pub use user::{Denied, User};

@@ -15,7 +15,9 @@
 
 use std::fmt::Write as _;
 
-use crate::catalog::{self, Categories, CommandId, Need};
+use mds_commands::{Categories, Need};
+
+use crate::catalog::{self, CommandId};
 use crate::password::{Secret, sha256_hex};
 use crate::user::{Commands, KeyPattern, Permission, User};
 
@@ -277,7 +279,7 @@ impl Commands {
         if let Some(category) = name.strip_prefix('@') {
             let category = Categories::named(category).ok_or(UNKNOWN)?;
             for (place, entry) in catalog::all().iter().enumerate() {
-                if entry.categories.meets(category) {
+                if entry.categories.intersects(category) {
                     self.set(CommandId(place as u16), is_allowed);
                 }
             }

@@ -1,10 +1,10 @@
 //! What one user may do.
 
 use bytes::Bytes;
-use mds_commands::glob;
+use mds_commands::{Need, glob};
 
 use crate::asked::Asked;
-use crate::catalog::{self, CommandId, Need};
+use crate::catalog::{self, CommandId};
 use crate::internal::{Naming, Object};
 use crate::password::Secret;
 

@@ -8,9 +8,9 @@ use mds_types::Collection;
 use rustc_hash::FxHashMap;
 
 use super::fields::{self, Field, Fields};
-use super::tree::Tree;
 use super::value::Form;
-use super::{Refusal, Scene, glob};
+use super::{Group, Refusal, Scene, Spec, glob};
+use crate::btree::Tree;
 
 pub(crate) const SYNTAX_ERROR: &str = "ERR syntax error";
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
@@ -27,21 +27,21 @@ pub(crate) fn wrong_number(name: &str) -> Refusal {
 
 pub(crate) struct Call<'a> {
     pub(crate) scene: &'a mut Scene,
-    name: &'static str,
+    pub(crate) spec: &'static Spec,
     pub(crate) words: &'a [Bytes],
 }
 
 impl<'a> Call<'a> {
-    pub(crate) fn new(scene: &'a mut Scene, name: &'static str, words: &'a [Bytes]) -> Call<'a> {
-        Call { scene, name, words }
+    pub(crate) fn new(scene: &'a mut Scene, spec: &'static Spec, words: &'a [Bytes]) -> Call<'a> {
+        Call { scene, spec, words }
     }
 
     pub(crate) fn wrong_number(&self) -> Refusal {
-        wrong_number(self.name)
+        wrong_number(self.spec.name)
     }
 
     pub(crate) fn name(&self) -> String {
-        self.name.to_lowercase()
+        self.spec.name.to_lowercase()
     }
 
     /// With the name.
@@ -90,19 +90,6 @@ impl<'a> Call<'a> {
         self.scene.fill(self.word(index))
     }
 
-    /// What is at the key in this place was changed.
-    pub(crate) fn changed(&mut self, index: usize) {
-        self.scene.changed(self.word(index));
-    }
-
-    /// So many elements of the first key were changed: its answer.
-    pub(crate) fn changed_by(&mut self, elements: usize) -> Outcome {
-        if elements > 0 {
-            self.changed(1);
-        }
-        count_of(elements)
-    }
-
     /// How many elements `LMPOP` and its kin take: one, or what stands here behind `COUNT`.
     pub(crate) fn count_to_pop(&self, at: usize) -> Result<usize, Refusal> {
         match self.len() - at {
@@ -147,12 +134,6 @@ pub(crate) fn flag(is_so: bool) -> Outcome {
     Ok(Reply::Integer(i64::from(is_so)))
 }
 
-/// What a command says of its subcommands.
-pub(crate) fn help(lines: &'static [&'static str]) -> Outcome {
-    let lines = lines.iter().map(|line| Reply::Status(line));
-    Ok(Reply::Array(lines.collect()))
-}
-
 /// What `HSCAN` and its kin are asked.
 pub(crate) struct Scan<'a> {
     cursor: u64,
@@ -173,9 +154,9 @@ impl<'a> Scan<'a> {
         }
         let cursor = number.unwrap_or(0);
         let (mut count, mut pattern) = (SCANNED, None);
-        let scanned = match call.name {
-            "HSCAN" => Collection::Hash,
-            "SSCAN" => Collection::Set,
+        let scanned = match call.spec.group {
+            Group::Hash => Collection::Hash,
+            Group::Set => Collection::Set,
             _ => Collection::SortedSet,
         };
         let there = call.scene.value(call.word(1));

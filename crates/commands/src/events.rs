@@ -1,17 +1,16 @@
-//! What is told of changes of keys: Redis' keyspace notifications.
+//! Keyspace events: Redis' notifications about changes of keys.
 //!
-//! Whoever lets a scene tell ([`Scene::tell`]) finds a message in it for each change that a command
-//! has made, among those of scripts, and hands them out once the result is stored. What happened is
-//! named by the command, and by what was at its keys before and after it; no command says anything
-//! of this itself. Names and order are those of Redis.
-
-use std::borrow::Cow;
+//! A command's function reports its events through its [`Call`]. The scene adds `new` before the
+//! first event of a key that the command created, and `del` after the event that emptied a
+//! collection. If events are enabled ([`Scene::tell`]) they become messages, which the caller
+//! publishes once the result is stored. Names and order are those of Redis.
 
 use bytes::Bytes;
-use mds_protocol::strings::{Reply, integer};
 use mds_types::Body;
+use rustc_hash::FxHashSet;
 
-use super::{Found, Keys, Published, Refusal, Scene, Stored, find};
+use super::call::{Call, Outcome, count_of};
+use super::{Found, Group, Published, Scene, Spec, Stored};
 
 /// What kind of change it is. The numbers are what nodes tell each other.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -171,29 +170,24 @@ impl std::fmt::Display for Events {
 }
 
 /// What a scene tells.
-#[derive(Clone, Copy, Default, Debug)]
+#[derive(Default, Debug)]
 pub(crate) struct Teller {
     events: Events,
     database: u8,
+    /// The events of the running command.
+    pending: Vec<(Bytes, Change, &'static str)>,
 }
 
 impl Teller {
-    pub(crate) fn is_on(self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.events.is_any()
     }
-}
-
-/// An event at one of a command's keys.
-struct Deed {
-    key: Bytes,
-    change: Change,
-    event: Cow<'static, str>,
 }
 
 impl Scene {
     /// Tells of changes from here on. The keys are those of a numbered database.
     pub fn tell(&mut self, events: Events, database: u8) {
-        self.teller = Teller { events, database };
+        (self.teller.events, self.teller.database) = (events, database);
     }
 
     /// Whether anything is told.
@@ -234,14 +228,14 @@ impl Scene {
         if !was_there {
             self.say(key, Change::New, "new");
         }
-        let Teller { events, database } = self.teller;
+        let (events, database) = (self.teller.events, self.teller.database);
         for message in events.of_write(&body, expires, database, key) {
             self.hand_out(message);
         }
     }
 
     pub(crate) fn say(&mut self, key: &Bytes, change: Change, event: &str) {
-        let Teller { events, database } = self.teller;
+        let (events, database) = (self.teller.events, self.teller.database);
         for message in events.messages(change, event, database, key) {
             self.hand_out(message);
         }
@@ -252,246 +246,77 @@ impl Scene {
         let _ = self.publish(message);
     }
 
-    /// Carries a command out, and tells of what it has done.
-    pub(crate) fn run_and_tell(&mut self, words: &[Bytes]) -> Result<Reply, Refusal> {
-        let teller = std::mem::take(&mut self.teller);
-        let name = words.first().map(|name| name.to_ascii_uppercase());
-        let name = String::from_utf8(name.unwrap_or_default()).unwrap_or_default();
-        let mut keys: Vec<Bytes> = Vec::new();
-        for place in places_of_keys(&name, words) {
-            let key = words.get(place).filter(|key| !keys.contains(key));
-            keys.extend(key.cloned());
-        }
-        let were_there: Vec<bool> = keys.iter().map(|key| self.is_there(key)).collect();
-        let question = question_of(&name, words);
-        let before = self.count(&question);
-        let changes = self.changes();
-        let outcome = self.run(words);
-        let more = self.count(&question) - before;
-        self.teller = teller;
-        let reply = outcome?;
-        if self.changes() == changes {
-            return Ok(reply);
-        }
-        let was_there = |key: &Bytes| {
-            let place = keys.iter().position(|other| other == key);
-            place.is_some_and(|place| were_there[place])
-        };
-        let mut gone: Vec<Bytes> = Vec::new();
-        for Deed { key, change, event } in deeds_of(&name, words, &reply, more) {
-            let (was_there, is_there) = (was_there(&key), self.is_there(&key));
-            let is_moved = matches!(&*event, "rename_from" | "rename_to" | "copy_to" | "new");
-            if is_there && !was_there && !is_moved {
+    /// Those of a command's keys that exist, if events are enabled.
+    pub(crate) fn existing_keys(&self, row: &Spec, words: &[Bytes]) -> Option<FxHashSet<Bytes>> {
+        self.tells().then(|| {
+            let keys = row.keys.of(words).map(|place| &words[place]);
+            keys.filter(|key| self.is_there(key)).cloned().collect()
+        })
+    }
+
+    /// Turns the events of a command into messages, or drops them if it failed. `existed`: its
+    /// [`Scene::existing_keys`] before it ran.
+    pub(crate) fn publish_events(&mut self, existed: Option<FxHashSet<Bytes>>, is_ok: bool) {
+        let Some(mut existed) = existed else { return };
+        let pending = std::mem::take(&mut self.teller.pending);
+        for (key, change, event) in pending.into_iter().filter(|_| is_ok) {
+            let is_there = self.is_there(&key);
+            if is_there && existed.insert(key.clone()) && change != Change::New {
                 self.say(&key, Change::New, "new");
             }
-            // Of what has made nothing of a string, or stored nothing, only that is told.
-            let is_taken = !matches!(change, Change::Generic | Change::String);
-            if is_there || is_taken && !event.ends_with("store") || is_moved {
-                self.say(&key, change, &event);
+            let is_deleted = !is_there && existed.remove(&key);
+            if event != "del" || is_deleted {
+                self.say(&key, change, event);
             }
-            if was_there && !is_there && !is_moved && !gone.contains(&key) {
+            if is_deleted && change != Change::Generic {
                 self.say(&key, Change::Generic, "del");
-                gone.push(key);
             }
         }
-        Ok(reply)
     }
+}
 
-    /// The number that a question comes to, or how many answers it has.
-    fn count(&mut self, question: &[Bytes]) -> i64 {
-        match question.is_empty() {
-            true => 0,
-            false => match self.run(question) {
-                Ok(Reply::Integer(number)) => number,
-                Ok(Reply::Array(answers)) => answers.len() as i64,
-                _ => 0,
-            },
+impl Call<'_> {
+    /// Emits an event. A `del` of a key that did not exist is dropped.
+    pub(crate) fn notify(&mut self, key: &Bytes, change: Change, event: &'static str) {
+        if self.scene.tells() {
+            self.scene.teller.pending.push((key.clone(), change, event));
         }
     }
-}
 
-/// The places of a command's keys. Those that are only on one string have it behind their name.
-fn places_of_keys(name: &str, words: &[Bytes]) -> Vec<usize> {
-    match find(name.as_bytes()) {
-        // One of the others may be where the result goes.
-        _ if matches!(name, "SORT" | "GEORADIUS" | "GEORADIUSBYMEMBER") => {
-            (1..words.len()).collect()
+    /// Emits the event of a command that replaced a key, or `del` if its result was empty.
+    pub(crate) fn notify_stored(&mut self, key: &Bytes, change: Change, event: &'static str) {
+        match self.scene.is_there(key) {
+            true => self.notify(key, change, event),
+            false => self.notify(key, Change::Generic, "del"),
         }
-        Some(spec) => spec.keys.of(words),
-        None if name == "BITOP" => vec![2],
-        None => vec![1],
     }
-}
 
-/// The place of the stream that members of a group read, if it is only one.
-fn read_stream(words: &[Bytes]) -> Option<usize> {
-    match Keys::Streams.of(words)[..] {
-        [place] => Some(place),
-        _ => None,
-    }
-}
-
-/// What has to be asked before and after a command to know what it has done.
-fn question_of(name: &str, words: &[Bytes]) -> Vec<Bytes> {
-    let read = (name == "XREADGROUP").then(|| read_stream(words)).flatten();
-    let read = read.map(|place| [place, 2]);
-    let (question, places): (&[&'static str], &[usize]) = match name {
-        "SMOVE" => (&["SCARD"], &[2]),
-        "XADD" => (&["XLEN"], &[1]),
-        "XCLAIM" | "XAUTOCLAIM" => (&["XINFO", "CONSUMERS"], &[1, 2]),
-        "XREADGROUP" => match &read {
-            Some(places) => (&["XINFO", "CONSUMERS"], places),
-            None => return Vec::new(),
-        },
-        _ => return Vec::new(),
-    };
-    let question = question
-        .iter()
-        .map(|word| Bytes::from_static(word.as_bytes()));
-    let keys = places.iter().filter_map(|place| words.get(*place).cloned());
-    question.chain(keys).collect()
-}
-
-/// What a command that has changed something did, in order. `more`: by how much the answer to
-/// [`question_of`] it has grown.
-fn deeds_of(name: &str, words: &[Bytes], reply: &Reply, more: i64) -> Vec<Deed> {
-    use Change::{Generic, List, Set, SortedSet, Stream, String as Text};
-    let is = |place: usize, option: &str| {
-        let word = words.get(place);
-        word.is_some_and(|word| word.eq_ignore_ascii_case(option.as_bytes()))
-    };
-    let has = |from: usize, option: &str| (from..words.len()).any(|place| is(place, option));
-    // What stands behind keys whose number is at this place.
-    let is_behind_keys = |at: usize, option: &str| {
-        let count = words.get(at).and_then(|count| integer(count));
-        let count = count.and_then(|count| usize::try_from(count).ok());
-        count.is_some_and(|count| is(at.saturating_add(count) + 1, option))
-    };
-    let deed = |place: usize, change, event: &'static str| Deed {
-        key: words.get(place).cloned().unwrap_or_default(),
-        change,
-        event: event.into(),
-    };
-    // Which of several keys it was, the reply says.
-    let of_reply = |change, event: &'static str| {
-        let key = match reply {
-            Reply::Array(parts) => parts.first(),
-            _ => None,
+    /// Marks a key as changed, and emits the event in the class of the command's group.
+    pub(crate) fn changed_key(&mut self, key: &Bytes, event: &'static str) {
+        self.scene.changed(key);
+        let change = match self.spec.group {
+            Group::String | Group::Bitmap | Group::HyperLogLog => Change::String,
+            Group::Hash => Change::Hash,
+            Group::List => Change::List,
+            Group::Set => Change::Set,
+            Group::SortedSet | Group::Geo => Change::SortedSet,
+            Group::Stream => Change::Stream,
+            _ => Change::Generic,
         };
-        match key {
-            Some(Reply::Bulk(key)) => vec![Deed {
-                key: key.clone(),
-                change,
-                event: event.into(),
-            }],
-            _ => Vec::new(),
+        self.notify(key, change, event);
+    }
+
+    /// As [`Call::changed_key`], for the key at this position.
+    pub(crate) fn changed(&mut self, index: usize, event: &'static str) {
+        self.changed_key(self.word(index), event);
+    }
+
+    /// Replies with a number of changed elements. Unless it is 0, the first key has changed.
+    pub(crate) fn changed_by(&mut self, elements: usize, event: &'static str) -> Outcome {
+        if elements > 0 {
+            self.changed(1, event);
         }
-    };
-    let pushed = |at_left| if at_left { "lpush" } else { "rpush" };
-    let popped = |at_left| if at_left { "lpop" } else { "rpop" };
-    match name {
-        "SET" | "SETEX" | "PSETEX" => {
-            let is_timed =
-                name != "SET" || ["EX", "PX", "EXAT", "PXAT"].iter().any(|it| has(3, it));
-            let expire = is_timed.then(|| deed(1, Generic, "expire"));
-            [deed(1, Text, "set")].into_iter().chain(expire).collect()
-        }
-        "SETNX" | "GETSET" => vec![deed(1, Text, "set")],
-        "MSET" | "MSETNX" => {
-            let keys = (1..words.len()).step_by(2);
-            keys.map(|place| deed(place, Text, "set")).collect()
-        }
-        "INCR" | "DECR" | "INCRBY" | "DECRBY" => vec![deed(1, Text, "incrby")],
-        "BITFIELD" => vec![deed(1, Text, "setbit")],
-        "BITOP" => vec![deed(2, Text, "set")],
-        "PFMERGE" => vec![deed(1, Text, "pfadd")],
-        "DEL" | "UNLINK" => (1..words.len())
-            .map(|place| deed(place, Generic, "del"))
-            .collect(),
-        // The other key is taken away first, if there is one.
-        "RENAME" | "RENAMENX" => vec![
-            deed(2, Change::New, "new"),
-            deed(1, Generic, "rename_from"),
-            deed(2, Generic, "rename_to"),
-        ],
-        "COPY" => vec![deed(2, Change::New, "new"), deed(2, Generic, "copy_to")],
-        "GETEX" if has(2, "PERSIST") => vec![deed(1, Generic, "persist")],
-        "GETEX" | "EXPIRE" | "PEXPIRE" | "EXPIREAT" | "PEXPIREAT" => {
-            vec![deed(1, Generic, "expire")]
-        }
-        "PERSIST" => vec![deed(1, Generic, "persist")],
-        "RESTORE" => vec![deed(1, Generic, "restore")],
-        "HMSET" | "HSETNX" => vec![deed(1, Change::Hash, "hset")],
-        "LPUSHX" => vec![deed(1, List, "lpush")],
-        "RPUSHX" => vec![deed(1, List, "rpush")],
-        "LMOVE" | "BLMOVE" => vec![
-            deed(2, List, pushed(is(4, "LEFT"))),
-            deed(1, List, popped(is(3, "LEFT"))),
-        ],
-        "RPOPLPUSH" | "BRPOPLPUSH" => vec![deed(2, List, "lpush"), deed(1, List, "rpop")],
-        "BLPOP" => of_reply(List, "lpop"),
-        "BRPOP" => of_reply(List, "rpop"),
-        "LMPOP" => of_reply(List, popped(is_behind_keys(1, "LEFT"))),
-        "BLMPOP" => of_reply(List, popped(is_behind_keys(2, "LEFT"))),
-        "SORT" | "GEORADIUS" | "GEORADIUSBYMEMBER" => {
-            let (change, event) = match name {
-                "SORT" => (List, "sortstore"),
-                _ => (SortedSet, "georadiusstore"),
-            };
-            let keys = find(name.as_bytes()).map(|spec| spec.keys.of(words));
-            let target = keys.into_iter().flatten().skip(1);
-            target.map(|place| deed(place, change, event)).collect()
-        }
-        "SMOVE" => {
-            let added = (more > 0).then(|| deed(2, Set, "sadd"));
-            [deed(1, Set, "srem")].into_iter().chain(added).collect()
-        }
-        "ZADD" if has(2, "INCR") => vec![deed(1, SortedSet, "zincr")],
-        "ZINCRBY" => vec![deed(1, SortedSet, "zincr")],
-        "GEOADD" => vec![deed(1, SortedSet, "zadd")],
-        "BZPOPMIN" => of_reply(SortedSet, "zpopmin"),
-        "BZPOPMAX" => of_reply(SortedSet, "zpopmax"),
-        "ZMPOP" if is_behind_keys(1, "MIN") => of_reply(SortedSet, "zpopmin"),
-        "BZMPOP" if is_behind_keys(2, "MIN") => of_reply(SortedSet, "zpopmin"),
-        "ZMPOP" | "BZMPOP" => of_reply(SortedSet, "zpopmax"),
-        "XADD" => {
-            let trimmed = (more < 1).then(|| deed(1, Stream, "xtrim"));
-            [deed(1, Stream, "xadd")]
-                .into_iter()
-                .chain(trimmed)
-                .collect()
-        }
-        "XCLAIM" | "XAUTOCLAIM" if more > 0 => vec![deed(1, Stream, "xgroup-createconsumer")],
-        "XREADGROUP" if more > 0 => {
-            let made = read_stream(words).map(|place| deed(place, Stream, "xgroup-createconsumer"));
-            made.into_iter().collect()
-        }
-        // What a consumer has read or acknowledged is no change of the stream.
-        "XCLAIM" | "XAUTOCLAIM" | "XREADGROUP" | "XACK" => Vec::new(),
-        "XGROUP" => {
-            let sub = words.get(1).map(|sub| sub.to_ascii_lowercase());
-            let sub = String::from_utf8(sub.unwrap_or_default()).unwrap_or_default();
-            vec![Deed {
-                event: format!("xgroup-{sub}").into(),
-                ..deed(2, Stream, "")
-            }]
-        }
-        // All others are called as what they do.
-        _ => {
-            let change = match find(name.as_bytes()).map_or("string", |spec| spec.group) {
-                "list" => List,
-                "set" => Set,
-                "hash" => Change::Hash,
-                "sorted-set" | "geo" => SortedSet,
-                "stream" => Stream,
-                "generic" => Generic,
-                _ => Text,
-            };
-            vec![Deed {
-                event: name.to_lowercase().into(),
-                ..deed(1, change, "")
-            }]
-        }
+        count_of(elements)
     }
 }
 

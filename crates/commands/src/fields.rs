@@ -9,9 +9,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use indexmap::IndexMap;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::pages::{Desk, Opened, paged, whole};
 use super::part::{measure_part, part_bytes, put_part, read_part, take_part};
-use super::tree::{Entry, Tree, cmp_numbered};
+use crate::btree::pages::{Desk, Opened, paged, whole};
+use crate::btree::{Entry, Tree, cmp_numbered};
 
 /// Bits of a name's hash that are no part of a cursor: some clients keep it as a floating-point
 /// number.

@@ -1,77 +1,70 @@
-//! Redis' commands, as functions of what is at their keys.
+//! Redis' commands: one table that describes them all, and their functions.
 //!
-//! Whoever carries commands out (a vote, a script, a transaction, a node that has read a key) puts
-//! what is there on a [`Scene`], lets one command after the other change it, and takes off what is
-//! to be stored. Nothing here reads, stores or waits, so a command may be run as often as need be.
+//! A command is a row ([`Spec`]) and a function, which stand together in the module of its type. A
+//! caller (a Paxos round, a script, a transaction, or a node that has read a key) puts records into
+//! a [`Scene`], runs commands on it, and takes out the records to store. Nothing here does I/O or
+//! waits, so a command can run as often as necessary.
 //!
-//! What is not a string is a *collection*. A record holds it whole, in the form that its type has
-//! here; only what a command looks into is decoded, once for all commands on a scene.
+//! Every value that is not a string is a *collection*. A short one is stored in its own record, a
+//! long one in the pages of a B-tree. Only the part that a command reads is decoded.
 //!
-//! - `scene.rs`: the keys and what is at them;
-//! - `table.rs`: the commands, and which of their words are keys;
-//! - `call.rs`: one command and its words; `options.rs`: which of these are options;
-//! - `keys.rs`: commands on keys of any type, and on several; `strings.rs`: those on strings;
-//! - `hash.rs`, `list.rs`, `set.rs`, `sorted_set.rs`, `stream.rs`: a type each, with its form in
-//!   records;
-//! - `events.rs`: what is told of changes; `eviction.rs`: keys that make room;
-//! - `expiry.rs`: deleting expired keys;
-//! - `sort.rs`: what is at other keys, in the order of a collection;
-//! - `geo.rs`: places on earth, as members of sorted sets;
-//! - `dump.rs`: what Redis serializes of each type;
-//! - `rebuild.rs`: collections made at once of all their elements;
-//! - `part.rs`: how elements lie behind each other there; `show.rs`: what there is, for others;
-//! - `pages.rs`, `tree.rs`, `fields.rs`: how long collections are cut into pages.
+//! | Module | Content |
+//! |---|---|
+//! | `spec/`, `table.rs` | the format of a row, and the lookup by name |
+//! | `types/` | for each type its encoding, functions and rows |
+//! | `server.rs` | the rows of commands that only the RESP front-end can serve |
+//! | `call.rs`, `options.rs` | the arguments of one call |
+//! | `scene.rs`, `value.rs` | the keys that commands work on, and their values |
+//! | `events.rs` | keyspace events |
+//! | `eviction.rs`, `expiry.rs` | deletions that nodes start themselves |
+//! | `btree/`, `fields.rs`, `part.rs` | long collections |
+//! | `dump/`, `rebuild.rs`, `show.rs` | `DUMP`, `RESTORE`, and values for the HTTP API |
 //!
-//! Answers and errors are those of Redis 7.2. What differs is on purpose:
+//! Replies and errors are those of Redis 7.2, with two deliberate differences:
 //!
-//! - what `HSCAN` and its kin return at once: all of a collection that lies in its own record;
+//! - `HSCAN`, `SSCAN` and `ZSCAN` return a short collection in one reply;
 //! - a command that would make a value longer than the limit is refused.
 
+mod btree;
 mod call;
 mod dump;
 mod events;
 mod eviction;
 mod expiry;
 mod fields;
-mod geo;
 pub mod glob;
-mod hash;
-mod keys;
-mod list;
 mod options;
-mod pages;
 mod part;
 mod rebuild;
 mod scene;
-mod set;
+mod server;
 mod show;
-mod sort;
-mod sorted_set;
 mod space;
-mod stream;
+mod spec;
 mod strings;
-mod subcommands;
 mod table;
 #[cfg(test)]
 mod tests;
-mod tree;
+mod types;
 mod value;
 
 use std::borrow::Cow;
 
+pub use btree::pages::{Litter, PageCache, Sizes, Sweep, TreeName, is_in_pages, is_page};
 pub use dump::{dump_of_libraries, libraries_of_dump};
 pub use events::{Change, Events};
 pub use eviction::Eviction;
 pub use expiry::Expiry;
-pub use keys::{Wait, type_name};
 pub use options::Syntax;
-pub use pages::{Litter, PageCache, Sizes, Sweep, TreeName, is_in_pages, is_page};
 pub use scene::{Found, Published, Scene, Stored};
+pub use server::Handler;
 pub use show::{Elements, bytes_in_pages, elements};
-pub use sort::{check_sorted_slots, sorts_by_pattern};
 pub use space::{Growth, OUT_OF_SPACE, adds_data};
-pub use stream::entries_added;
-pub use table::{COMMANDS, Keys, Spec, find};
+pub use spec::{CATEGORIES, Categories, Channels, Flags, Group, Keys, Need, Places, Spec};
+pub use table::{all, find, find_public, lookup};
+pub use types::keys::{Wait, type_name};
+pub use types::sort::{check_sorted_slots, sorts_by_pattern};
+pub use types::stream::entries_added;
 
 /// Why a command is refused, as its client hears it.
 pub type Refusal = Cow<'static, str>;

@@ -17,6 +17,8 @@ impl Scene {
         command: &'static str,
         words: Vec<Bytes>,
     ) -> Result<Reply, Refusal> {
+        // Only the calling command has keyspace events.
+        let teller = std::mem::take(&mut self.teller);
         self.begin_step();
         self.replace(key, None);
         let outcome = match words.is_empty() {
@@ -27,6 +29,7 @@ impl Scene {
             }
         };
         self.end_step(outcome.is_ok());
+        self.teller = teller;
         outcome
     }
 }

@@ -7,7 +7,7 @@
 //! 2. What a command leaves unchanged is not taken off, so that nobody stores it again.
 //! 3. No key holds an empty collection.
 //!
-//! The pages of long collections are keys too, that only these collections know ([`super::pages`]).
+//! The pages of long collections are keys too, hidden from clients ([`crate::btree::pages`]).
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -21,10 +21,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::call::Call;
 use super::events::Teller;
-use super::pages::{Desk, Opened, PageCache, PageName, Shelf, Sizes, is_page, paged_record};
 use super::space::{Growth, OUT_OF_SPACE};
 use super::value::{Data, Form, Value};
-use super::{Refusal, WRONG_TYPE, strings, table};
+use super::{Flags, Refusal, Spec, WRONG_TYPE, strings, table};
+use crate::btree::pages::{Desk, Opened, PageCache, PageName, Shelf, Sizes, is_page, paged_record};
 
 /// Where a value is not what its record says.
 const DAMAGED: &str =
@@ -454,21 +454,29 @@ impl Scene {
     /// # Errors
     /// What its client hears if it cannot be done; then it has changed nothing.
     pub fn run(&mut self, words: &[Bytes]) -> Result<Reply, Refusal> {
-        if self.teller.is_on() {
-            return self.run_and_tell(words);
-        }
         let Some(spec) = words.first().and_then(|name| table::find(name)) else {
             return strings::run(self, words);
         };
-        spec.check(words)?;
-        if spec.writes() {
-            self.begin_write(|| spec.adds_data(words))?;
+        let row = words.get(1).map_or(spec, |argument| spec.resolve(argument));
+        let existed = self.existing_keys(row, words);
+        let outcome = self.call(spec, words);
+        self.publish_events(existed, outcome.is_ok());
+        outcome
+    }
+
+    fn call(&mut self, spec: &'static Spec, words: &[Bytes]) -> Result<Reply, Refusal> {
+        let Some(function) = spec.run else {
+            return strings::run_and_notify(self, spec, words);
+        };
+        let row = spec.check(words)?;
+        row.check_level(self.level)?;
+        if row.has(Flags::WRITE) {
+            self.begin_write(|| row.adds_data(words))?;
         }
-        if spec.grows() {
-            self.check_length(words.iter().map(|word| word.len() + 10).sum())?;
+        if row.adds_arguments() {
+            self.check_arguments(words)?;
         }
-        let name = spec.name;
-        let outcome = (spec.run)(&mut Call::new(self, name, words));
+        let outcome = function(&mut Call::new(self, spec, words));
         while let Some(index) = self.edited.pop() {
             let value = &mut self.cells[index].value;
             if value.as_ref().is_some_and(|value| value.data.is_empty()) {
@@ -493,13 +501,11 @@ impl Scene {
 
     /// What a command counts for among the steps that a script may take.
     pub fn steps_of(&self, words: &[Bytes]) -> usize {
-        let spec = words.first().and_then(|name| table::find(name));
-        let keys: Vec<usize> = match spec {
-            Some(spec) => spec.keys.of(words),
-            None => (1..words.len().min(2)).collect(),
-        };
-        let looked_at = keys.iter().map(|index| {
-            let cell = self.cells.get(&words[*index]);
+        let keys = table::lookup(words)
+            .into_iter()
+            .flat_map(|row| row.keys.of(words));
+        let looked_at = keys.map(|index| {
+            let cell = self.cells.get(&words[index]);
             match cell.and_then(|cell| cell.value.as_ref()) {
                 None => 0,
                 Some(value) => match &value.data {
@@ -541,6 +547,11 @@ impl Scene {
             true => Err("ERR Write commands are not allowed from read-only scripts.".into()),
             false => Ok(()),
         }
+    }
+
+    /// Refuses a command whose words together would not fit into a value.
+    pub(crate) fn check_arguments(&self, words: &[Bytes]) -> Result<(), Refusal> {
+        self.check_length(words.iter().map(|word| word.len() + 10).sum())
     }
 
     pub(crate) fn check_length(&self, bytes: usize) -> Result<(), Refusal> {

@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use mds_types::{Body, Collection};
 
-use super::hash::Hash;
-use super::list::List;
-use super::pages::{Opened, Shelf, is_in_pages};
-use super::set::Set;
-use super::sorted_set::SortedSet;
-use super::stream::Stream;
 use super::value::{Data, Form};
+use crate::btree::pages::{Opened, Shelf, is_in_pages};
+use crate::types::hash::Hash;
+use crate::types::list::List;
+use crate::types::set::Set;
+use crate::types::stream::Stream;
+use crate::types::zset::SortedSet;
 
 /// The elements of a collection, in its order.
 #[derive(Clone, PartialEq, Debug)]

@@ -2,9 +2,9 @@
 //! its `maxmemory`.
 
 use bytes::Bytes;
-use mds_protocol::strings::{MultiKeyCommand, StringCommand};
+use mds_protocol::strings::StringCommand;
 
-use super::table::{Spec, find};
+use super::{Handler, lookup};
 
 /// The error of a command that is refused for lack of disk space.
 pub const OUT_OF_SPACE: &str = "OOM command not allowed when free disk space is below the reserve: \
@@ -24,21 +24,10 @@ pub enum Growth {
 
 /// Whether a command is one that may add data. Scripts are judged by their own flags.
 pub fn adds_data(words: &[Bytes]) -> bool {
-    if let Some(spec) = words.first().and_then(|name| find(name)) {
-        return spec.adds_data(words);
-    }
-    match StringCommand::parse(words) {
-        Some(command) => command.is_ok_and(|command| command.adds_data()),
-        None => matches!(MultiKeyCommand::parse(words), Some(Ok(it)) if it.target().is_some()),
-    }
-}
-
-impl Spec {
-    /// Whether it may add data with these words.
-    pub(crate) fn adds_data(&self, words: &[Bytes]) -> bool {
-        let creates = |word: &Bytes| word.to_ascii_uppercase().starts_with(b"CREATE");
-        self.flags.contains(&"denyoom")
-            && self.writes_with(words)
-            && (self.name != "XGROUP" || words.get(1).is_some_and(creates))
-    }
+    lookup(words).is_some_and(|row| match row.handler {
+        Handler::Single => {
+            StringCommand::parse(words).is_some_and(|it| it.is_ok_and(|it| it.adds_data()))
+        }
+        _ => row.adds_data(words),
+    })
 }

@@ -5,8 +5,8 @@ use mds_protocol::strings::Reply;
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Collection, FeatureLevel, Hlc, NodeId, Version};
 
-use super::tree::pages_below;
 use super::*;
+use crate::btree::pages_below;
 
 const NOW_MS: u64 = 1_700_000_000_000;
 const BYTES_MAX: usize = 1 << 20;
@@ -119,7 +119,7 @@ impl Bench {
     }
 
     fn trees_of(&self, key: &str) -> usize {
-        let opened = pages::Opened::new(self.record_of(key), pages::Shelf::default());
+        let opened = btree::pages::Opened::new(self.record_of(key), btree::pages::Shelf::default());
         opened.map_or(0, |opened| opened.homes.len())
     }
 
@@ -325,15 +325,16 @@ fn no_command_panics_or_leaves_what_cannot_be_read() {
     let mut random = SplitMix64::new(11);
     let mut below = |bound: usize| random.below(bound as u64) as usize;
     let mut bench = Bench::default();
+    let specs: Vec<_> = all().iter().filter(|spec| spec.is_runnable()).collect();
     for _ in 0..60_000 {
-        let spec = &COMMANDS[below(COMMANDS.len())];
+        let spec = specs[below(specs.len())];
         let least = spec.arity.unsigned_abs() as usize;
         let more = if spec.arity < 0 { below(4) } else { 0 };
         let mut command = vec![Bytes::from_static(spec.name.as_bytes())];
         for _ in 1..least + more {
             command.push(Bytes::from_static(words[below(words.len())].as_bytes()));
         }
-        if command.iter().skip(1).any(|word| word.is_empty()) && spec.keys != Keys::At(0, 0, 0) {
+        if command.iter().skip(1).any(|word| word.is_empty()) && spec.keys.places != Places::None {
             continue;
         }
         bench.run(&command);
@@ -344,13 +345,6 @@ fn no_command_panics_or_leaves_what_cannot_be_read() {
         }
     }
     assert!(!bench.keys.is_empty());
-}
-
-#[test]
-fn the_list_is_sorted_so_that_names_are_found() {
-    assert!(COMMANDS.is_sorted_by(|one, next| one.name < next.name));
-    assert!(find(b"hGetAll").is_some());
-    assert!(find(b"get").is_none());
 }
 
 #[test]
@@ -769,7 +763,7 @@ fn groups_beyond_those_that_can_have_trees_keep_theirs_in_the_record() {
         bench.run(&split(&format!("XGROUP CREATE x {group} 0")));
         bench.run(&split(&format!("XREADGROUP GROUP {group} c STREAMS x >")));
     }
-    assert_eq!(bench.trees_of("x"), pages::HOMES_MAX);
+    assert_eq!(bench.trees_of("x"), btree::pages::HOMES_MAX);
     for group in 0..130 {
         check_on(&mut bench, &format!("XGROUP DELCONSUMER x {group} c -> 10"));
     }

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use mds_types::{Body, Collection};
 
-use crate::hash::Hash;
-use crate::list::List;
-use crate::pages::{Desk, Opened, Shelf};
-use crate::set::Set;
-use crate::sorted_set::SortedSet;
-use crate::stream::Stream;
+use crate::btree::pages::{Desk, Opened, Shelf};
+use crate::types::hash::Hash;
+use crate::types::list::List;
+use crate::types::set::Set;
+use crate::types::stream::Stream;
+use crate::types::zset::SortedSet;
 
 /// What a live key holds.
 #[derive(Clone, Debug)]

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use client::Redis;
-use mds_commands::{COMMANDS, Found, Scene, Sizes, Stored};
+use mds_commands::{Flags, Found, Group, Scene, Sizes, Stored};
 use mds_protocol::strings::{Reply, parse_double};
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Hlc, NodeId, Version};
@@ -287,13 +287,18 @@ fn random_commands_are_answered_alike() {
     ];
     let mut random = SplitMix64::new(3);
     let mut below = move |bound: usize| random.below(bound as u64) as usize;
+    let specs: Vec<_> = mds_commands::all()
+        .iter()
+        .filter(|it| it.is_runnable())
+        .collect();
     for _ in 0..COMMANDS_RUN {
-        let spec = &COMMANDS[below(COMMANDS.len())];
-        if spec.group != "stream" && (by_lot.contains(&spec.name) || spec.is_blocking()) {
+        let spec = specs[below(specs.len())];
+        if spec.group != Group::Stream && (by_lot.contains(&spec.name) || spec.has(Flags::BLOCKING))
+        {
             continue;
         }
         // These have tests of their own: there, scores are places, and dumps may have another form.
-        if spec.group == "geo" || spec.name == "DUMP" {
+        if spec.group == Group::Geo || spec.name == "DUMP" {
             continue;
         }
         let least = spec.arity.unsigned_abs() as usize;
@@ -306,25 +311,25 @@ fn random_commands_are_answered_alike() {
             };
             command.push(Bytes::from_static(word.as_bytes()));
         }
-        if let mds_commands::Keys::Counted(_, at) = spec.keys {
+        if let mds_commands::Places::Counted(_, at) = spec.keys.places {
             command[at] = Bytes::from_static([b"1", b"2"][below(2)]);
         }
         // Mostly keys of the right type.
         let own = match spec.group {
-            "hash" => 0,
-            "list" => 2,
-            "set" => 4,
-            "sorted-set" => 6,
+            Group::Hash => 0,
+            Group::List => 2,
+            Group::Set => 4,
+            Group::SortedSet => 6,
             _ => below(4) * 2,
         };
         for place in spec.keys.of(&command) {
             let own = if below(20) == 0 { below(4) * 2 } else { own };
             command[place] = Bytes::from_static(keys[own + below(2)].as_bytes());
         }
-        if spec.group == "stream" {
+        if spec.group == Group::Stream {
             command = of_streams(&mut below);
         }
-        let is_set = ["set", "hash"].contains(&spec.group);
+        let is_set = [Group::Set, Group::Hash].contains(&spec.group);
         pair.compare(&command, is_set);
     }
     pair.assert_alike();

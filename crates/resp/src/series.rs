@@ -13,6 +13,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mds_commands::{Flags, lookup};
 use mds_node::api::{Now, Op, Outcome, RequestError, RequestOptions, Submit};
 use mds_protocol::strings::Reply as Said;
 use mds_script::{Script, Transaction};
@@ -43,13 +44,6 @@ const SCRIPTS_BYTES_MAX: usize = 768 * 1024;
 
 /// Keys of a series, at most: others wait for them.
 const SERIES_KEYS_MAX: usize = 128;
-
-/// Commands that take little time, and change no more than they name.
-const JOINED: [&str; 24] = [
-    "DECR", "DECRBY", "EXPIRE", "HDEL", "HINCRBY", "HMSET", "HSET", "HSETNX", "INCR", "INCRBY",
-    "LPOP", "LPUSH", "LPUSHX", "LTRIM", "PEXPIRE", "RPOP", "RPUSH", "RPUSHX", "SADD", "SREM",
-    "XADD", "ZADD", "ZINCRBY", "ZREM",
-];
 
 /// Commands in flight as one.
 #[derive(Debug)]
@@ -87,9 +81,9 @@ impl Joinable {
         else {
             return None;
         };
-        let is_it = |name: &&str| words[0].eq_ignore_ascii_case(name.as_bytes());
+        let is_quick = lookup(words).is_some_and(|row| row.has(Flags::BATCH));
         let is_script = || level >= FeatureLevel::SERIES_OF_SCRIPTS && Script::is_one(words);
-        (JOINED.iter().any(is_it) || is_script()).then(|| Joinable {
+        (is_quick || is_script()).then(|| Joinable {
             keys: keys.clone(),
             access: *access,
             words: words.clone(),

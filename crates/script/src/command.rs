@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use mds_commands::{Eviction, Expiry, Litter, Scene, Spec, Sweep, find};
+use mds_commands::{Eviction, Expiry, Flags, Group, Litter, Scene, Spec, Sweep, find, lookup};
 use mds_protocol::strings::{MultiKeyCommand, Reply, StringCommand};
 
 use super::{Allowance, Script, Transaction};
@@ -38,7 +38,7 @@ impl Command {
         if let Some(transaction) = Transaction::parse(words) {
             return Some(transaction.map(|it| Command::Transaction(Box::new(it))));
         }
-        if find(words.first()?).is_some() {
+        if find(words.first()?).is_some_and(Spec::is_runnable) {
             return Some(Ok(Command::Other(words.to_vec())));
         }
         match StringCommand::parse(words) {
@@ -75,7 +75,7 @@ impl Command {
             Command::Single(_) => false,
             Command::Other(words) => {
                 let spec = words.first().and_then(|name| find(name));
-                spec.is_none_or(|spec| !matches!(spec.group, "hash" | "set"))
+                spec.is_none_or(|spec| !matches!(spec.group, Group::Hash | Group::Set))
             }
             Command::Script(_)
             | Command::Transaction(_)
@@ -141,9 +141,5 @@ impl Command {
 
 /// Whether a command of this name may use keys that it does not name.
 pub(crate) fn may_find_keys(words: &[Bytes]) -> bool {
-    Script::is_one(words)
-        || words
-            .first()
-            .and_then(|name| find(name))
-            .is_some_and(Spec::finds_keys)
+    Script::is_one(words) || lookup(words).is_some_and(|row| row.has(Flags::KEY_PATTERNS))
 }

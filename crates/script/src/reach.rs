@@ -4,14 +4,11 @@
 //! its keys are known. This reads the text as people write it; what it does not recognise may use
 //! any.
 
-use mds_commands::{Keys, find};
+use mds_commands::{Places, find};
 use memchr::memmem;
 
 /// A longer text is not looked through for each call.
 const TEXT_BYTES_MAX: usize = 4 * 1024;
-
-/// Commands on strings that have several keys.
-const ON_SEVERAL: [&[u8]; 4] = [b"bitop", b"lcs", b"pfcount", b"pfmerge"];
 
 /// Whether each command is named in the text, with `KEYS[n]` or a variable set to that as its key.
 pub(crate) fn keeps_to_its_keys(text: &[u8]) -> bool {
@@ -31,15 +28,11 @@ fn is_on_own_key(text: &[u8], call: &[u8]) -> Option<bool> {
     let [b'"' | b'\'', name @ .., b'"' | b'\''] = words.next()? else {
         return None;
     };
-    let count = match find(name).map(|spec| spec.keys) {
-        Some(Keys::At(0, ..)) => 0,
-        Some(Keys::At(1, 1, _)) => 1,
-        None if !ON_SEVERAL
-            .iter()
-            .any(|other| name.eq_ignore_ascii_case(other)) =>
-        {
-            1
-        }
+    let spec = find(name).filter(|spec| spec.subcommands.is_empty())?;
+    let count = match spec.keys.places {
+        Places::None if spec.is_runnable() => 0,
+        // Channels and patterns count as keys.
+        Places::None | Places::Range(1, 1, _) => 1,
         _ => usize::MAX,
     };
     Some(

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use mds_access::Asked;
-use mds_commands::{Published, Refusal, Scene, find};
+use mds_commands::{Flags, Handler, Published, Refusal, Scene, find_public, lookup};
 use mds_protocol::strings::{Reply, double_text};
 use mlua::{Lua, MultiValue, Table, Value, Variadic};
 
@@ -146,13 +146,11 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
     host.meter
         .charge(scene.steps_of(&command))
         .map_err(stopped)?;
-    let name = command[0].to_ascii_lowercase();
-    if OF_CLIENTS.iter().any(|other| other.as_bytes() == name) {
-        return error("ERR This Redis command is not allowed from script");
-    }
-    // Words of the database's own are no commands.
-    if name.contains(&b'.') {
+    let Some(spec) = find_public(&command[0]) else {
         return error(UNKNOWN);
+    };
+    if lookup(&command).is_some_and(|row| row.has(Flags::NOSCRIPT)) {
+        return error(NOT_ALLOWED);
     }
     if let Some(user) = &*host.user.borrow()
         && let Some(asked) = Asked::of(&command)
@@ -161,7 +159,10 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
         let why = user.refusal(asked.command, &denied);
         return error(&format!("ERR ACL failure in script: {why}"));
     }
-    if let b"publish" | b"spublish" = &name[..] {
+    if !spec.is_scriptable() {
+        return error(NOT_ALLOWED);
+    }
+    if let Handler::Publish | Handler::Spublish = spec.handler {
         let [_, channel, message] = &command[..] else {
             return error("ERR Wrong number of args calling Redis command from script");
         };
@@ -169,7 +170,7 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
         let published = Published {
             channel: channel.clone(),
             message: message.clone(),
-            is_sharded: name.len() > "publish".len(),
+            is_sharded: spec.handler == Handler::Spublish,
         };
         return match scene.publish(published) {
             // Who hears it is known when the script is over.
@@ -179,8 +180,8 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
     }
     let length = |scene: &Scene| command.get(1).map_or(0, |key| scene.string_bytes(key));
     let (changes, before) = (scene.changes(), length(&scene));
-    let outcome = match &name[..] {
-        b"keys" | b"scan" => list(host, &command, &mut scene).map_err(stopped)?,
+    let outcome = match spec.handler {
+        Handler::Keys | Handler::Scan => list(host, &command, &mut scene).map_err(stopped)?,
         _ => scene.run(&command),
     };
     if scene.changes() > changes {
@@ -197,7 +198,7 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
             Ok((reply, Value::Nil))
         }
         // What a command finds wrong by itself it says in its own words.
-        Err(why) if find(&name).is_some_and(|spec| spec.check(&command).is_ok()) => error(&why),
+        Err(why) if spec.is_runnable() && spec.check(&command).is_ok() => error(&why),
         Err(why)
             if why.starts_with("ERR unknown command") || why.starts_with("ERR unknown sub") =>
         {
@@ -234,28 +235,6 @@ fn list(
 const NO_LISTINGS: &str = "ERR KEYS and SCAN can be called only on the port for a single Redis, by \
     a script that has their name in its text and is no function, nor part of a transaction";
 
-const UNKNOWN: &str = "ERR Unknown Redis command called from script";
+const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 
-/// Commands that would need a client, or run other commands.
-const OF_CLIENTS: [&str; 20] = [
-    "auth",
-    "client",
-    "cluster",
-    "config",
-    "discard",
-    "eval",
-    "eval_ro",
-    "evalsha",
-    "evalsha_ro",
-    "exec",
-    "fcall",
-    "fcall_ro",
-    "function",
-    "hello",
-    "multi",
-    "quit",
-    "reset",
-    "script",
-    "unwatch",
-    "watch",
-];
+const UNKNOWN: &str = "ERR Unknown Redis command called from script";

@@ -30,7 +30,7 @@ mod scans;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_commands::{Expiry, Litter};
+use mds_commands::{Expiry, Flags, Litter};
 use mds_protocol::database::{client_key, database_of};
 use mds_protocol::strings::Reply;
 use mds_script::Command;
@@ -168,9 +168,9 @@ impl Core {
                 ..
             } => Some(key),
             Op::Update { keys, words } => {
-                let spec = words.first().and_then(|name| mds_commands::find(name));
+                let spec = mds_commands::lookup(words);
                 keys.first()
-                    .filter(|_| spec.is_none_or(|spec| spec.writes()))
+                    .filter(|_| spec.is_none_or(|spec| spec.has(Flags::WRITE)))
             }
             _ => None,
         };

@@ -3,13 +3,12 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use mds_access::{Asked, CATEGORIES, Categories, DEFAULT, Naming, User, catalog};
+use mds_access::{Asked, DEFAULT, Naming, User, catalog};
+use mds_commands::{CATEGORIES, Categories, Flags, Spec, lookup};
 use mds_node::api::Now;
 use mds_node::front::Errand;
 
-use super::object::help;
 use super::strings::words_of;
-use super::table::{self, Found, Spec};
 use super::{Action, Call, Planned, reply, shown};
 use crate::action::AfterErrand;
 use crate::conn::Conn;
@@ -18,9 +17,6 @@ use crate::reply::Reply;
 
 const NO_PASSWORDS: &str = "ERR AUTH <password> called without any password configured for the \
                             default user. Are you sure your configuration is correct?";
-
-/// What Redis lets everybody say, also whoever has not logged in.
-const FOR_ALL: [&str; 4] = ["AUTH", "HELLO", "QUIT", "RESET"];
 
 const NOT_LOGGED_IN: &str = "NOAUTH Authentication required.";
 
@@ -32,7 +28,7 @@ const REFUSALS_SHOWN: usize = 10;
 
 /// Why a client may not give the command in hand.
 pub(super) fn refusal(call: &mut Call<'_>, spec: &Spec) -> Option<Cow<'static, str>> {
-    if call.conn.may_do_everything || FOR_ALL.contains(&spec.name) {
+    if call.conn.may_do_everything || spec.has(Flags::NO_AUTH) {
         return None;
     }
     if call.conn.user.is_none() {
@@ -68,7 +64,6 @@ pub(super) fn refusal_at_exec(
 
 fn check(conn: &Conn, words: &[Bytes]) -> Option<(String, Refusal)> {
     let user = conn.user.as_ref().filter(|_| !conn.may_do_everything)?;
-    // All commands of the table are in the catalog: a test says so.
     let asked = asked_by(conn, words)?;
     let denied = user.check(&asked).err()?;
     let refusal = Refusal::of(&denied, &asked, conn, &user.name);
@@ -111,35 +106,25 @@ pub(super) fn log_in(call: &Call<'_>, name: Bytes, password: usize, after: After
 pub(super) fn acl(call: &mut Call<'_>) -> Planned {
     match call.arg(1).to_ascii_uppercase().as_slice() {
         b"WHOAMI" => {
-            call.expect_len(2..=2)?;
             let name = call.conn.user.as_ref().map(|user| user.name.clone());
             reply(Reply::string(name.unwrap_or_default()))
         }
         b"USERS" => {
-            call.expect_len(2..=2)?;
             let users = call.shared.users.iter();
             let names = users.map(|user| Reply::string(user.name.clone()));
             reply(Reply::Array(names.collect()))
         }
         b"LIST" => {
-            call.expect_len(2..=2)?;
             let users = call.shared.users.iter();
             let lines = users.map(|user| format!("user {} {}", user.name, user.describe()));
             reply(Reply::Array(lines.map(Reply::string).collect()))
         }
-        b"GETUSER" => {
-            call.expect_len(3..=3)?;
-            reply(match call.shared.users.find(call.arg(2)) {
-                Some(user) => described(user),
-                None => Reply::Null,
-            })
-        }
-        b"SETUSER" => {
-            call.expect_len(3..)?;
-            set_user(call, 2)
-        }
+        b"GETUSER" => reply(match call.shared.users.find(call.arg(2)) {
+            Some(user) => described(user),
+            None => Reply::Null,
+        }),
+        b"SETUSER" => set_user(call, 2),
         b"DELUSER" => {
-            call.expect_len(3..)?;
             audit(call, &format!("ACL DELUSER {}", shown(call.arg(2))));
             let names = call.command.args_from(2).map(Bytes::copy_from_slice);
             let errand = Errand::DeleteUsers {
@@ -171,39 +156,17 @@ pub(super) fn acl(call: &mut Call<'_>) -> Planned {
                 AfterErrand::Ok,
             ))
         }
-        b"DRYRUN" => {
-            call.expect_len(4..)?;
-            dry_run(call)
-        }
+        b"DRYRUN" => dry_run(call),
         b"LOG" => {
             call.expect_len(2..=3)?;
             log(call)
         }
-        b"LOAD" | b"SAVE" => {
-            call.expect_len(2..=2)?;
-            Err(
-                "ERR there is no ACL file here: the cluster agrees on its users, and all nodes \
+        b"LOAD" | b"SAVE" => Err(
+            "ERR there is no ACL file here: the cluster agrees on its users, and all nodes \
                  keep them"
-                    .into(),
-            )
-        }
-        b"HELP" => {
-            call.expect_len(2..=2)?;
-            help(&[
-                "ACL <subcommand>, about the users of the cluster. Subcommands are:",
-                "CAT [<category>]  the categories, or the commands of one",
-                "DELUSER <name> [<name> ...]  removes users, and closes their connections",
-                "DRYRUN <name> <command> [<argument> ...]  whether a user might do that",
-                "GENPASS [<bits>]  a password that nobody can guess",
-                "GETUSER <name>  what a user may do",
-                "LIST  all users, as SETUSER takes them",
-                "LOG [<count> | RESET]  what was refused at this node",
-                "SETUSER <name> [<rule> ...]  makes or changes a user, at all nodes",
-                "USERS  the names of all users",
-                "WHOAMI  the name of this connection's user",
-            ])
-        }
-        _ => call.unknown_subcommand(),
+                .into(),
+        ),
+        _ => call.other_subcommand(),
     }
 }
 
@@ -276,7 +239,7 @@ fn categories(call: &Call<'_>) -> Planned {
         return Err(format!("ERR Unknown category '{}'", shown(call.arg(2))).into());
     };
     let entries = catalog::all().iter();
-    let entries = entries.filter(|entry| entry.categories.meets(category));
+    let entries = entries.filter(|entry| entry.categories.intersects(category));
     let names = entries.map(|entry| Reply::string(entry.name.to_lowercase()));
     reply(Reply::Array(names.collect()))
 }
@@ -286,13 +249,12 @@ fn dry_run(call: &Call<'_>) -> Planned {
         return Err(format!("ERR User '{}' not found", shown(call.arg(2))).into());
     };
     let words = &words_of(call)[3..];
-    let (spec, asked) = match (table::find(&words[0]), asked_by(call.conn, words)) {
-        (Some(Found::Known(spec)), Some(asked)) => (spec, asked),
+    let (spec, asked) = match (lookup(words), asked_by(call.conn, words)) {
+        (Some(spec), Some(asked)) => (spec, asked),
         _ => return Err(format!("ERR Command '{}' not found", shown(&words[0])).into()),
     };
     if !spec.takes(words.len()) {
-        let name = spec.name.to_lowercase();
-        return Err(format!("ERR wrong number of arguments for '{name}' command").into());
+        return Err(super::wrong_number(spec.name));
     }
     reply(match user.check(&asked) {
         Ok(()) => Reply::OK,
@@ -317,28 +279,4 @@ fn log(call: &mut Call<'_>) -> Planned {
 /// A login has failed.
 pub(crate) fn wrong_password(name: &[u8], conn: &Conn) -> Refusal {
     Refusal::new(Reason::Auth, "AUTH".to_owned(), conn, &shown(name))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::commands::table::all;
-
-    #[test]
-    fn every_command_has_its_place_in_the_catalog() {
-        for spec in all() {
-            let least = spec.arity.unsigned_abs() as usize;
-            let mut words = vec![Bytes::from(spec.name)];
-            // A number of keys that is in range, wherever one stands.
-            words.extend((1..least.max(4)).map(|_| Bytes::from_static(b"1")));
-            let asked = Asked::of(&words).unwrap_or_else(|| panic!("{}", spec.name));
-            assert_eq!(asked.command.entry().name, spec.name);
-            let names_keys = spec.keys != (0, 0, 0) && !asked.command.has_subcommands();
-            assert!(
-                !names_keys || spec.group == "pubsub" || !asked.keys.is_empty(),
-                "{}",
-                spec.name
-            );
-        }
-    }
 }

@@ -7,12 +7,11 @@ use bytes::Bytes;
 use mds_node::wire::Publish;
 use mds_types::limits::VALUE_BYTES_MAX;
 
-use super::object::help;
 use super::{Action, Call, Planned, reply};
 use crate::conn::Conn;
 use crate::reply::{Protocol, Reply};
 use crate::subscriptions::{SUBSCRIPTIONS_MAX, Subscriptions, Way};
-use mds_commands::glob;
+use mds_commands::{Flags, Refusal, Spec, glob};
 
 /// What a client listens to from now on, or does not any more.
 #[derive(Clone, Debug)]
@@ -155,14 +154,14 @@ pub(super) fn is_bare_listener(call: &Call<'_>) -> bool {
 }
 
 /// Why such a client may not give a command.
-pub(super) fn refusal(call: &Call<'_>, name: &'static str) -> Option<String> {
-    let is_allowed = name.ends_with("SUBSCRIBE") || matches!(name, "PING" | "QUIT" | "RESET");
-    (is_bare_listener(call) && !is_allowed).then(|| {
-        let name = name.to_lowercase();
+pub(super) fn refusal(call: &Call<'_>, spec: &Spec) -> Option<Refusal> {
+    (is_bare_listener(call) && !spec.has(Flags::SUBSCRIBER)).then(|| {
+        let name = spec.name.to_lowercase();
         format!(
             "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / \
              RESET are allowed in this context"
         )
+        .into()
     })
 }
 
@@ -195,21 +194,7 @@ pub(super) fn pubsub(call: &mut Call<'_>) -> Planned {
         b"SHARDCHANNELS" => names(call, Way::Sharded),
         b"NUMSUB" => counts(call, Way::Channel),
         b"SHARDNUMSUB" => counts(call, Way::Sharded),
-        b"NUMPAT" => {
-            call.expect_len(2..=2)?;
-            reply(Reply::Integer(all(Way::Pattern).len() as i64))
-        }
-        b"HELP" => {
-            call.expect_len(2..=2)?;
-            help(&[
-                "PUBSUB <subcommand>. Subcommands are:",
-                "CHANNELS [<pattern>]  channels that somebody listens to",
-                "NUMPAT  patterns that somebody listens to",
-                "NUMSUB [<channel> ...]  how many listen to each",
-                "SHARDCHANNELS [<pattern>]  the same for sharded channels",
-                "SHARDNUMSUB [<channel> ...]  the same for sharded channels",
-            ])
-        }
-        _ => call.unknown_subcommand(),
+        b"NUMPAT" => reply(Reply::Integer(all(Way::Pattern).len() as i64)),
+        _ => call.other_subcommand(),
     }
 }

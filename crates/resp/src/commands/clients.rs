@@ -75,7 +75,6 @@ pub(super) fn list(call: &mut Call<'_>) -> Planned {
 }
 
 pub(super) fn kill(call: &mut Call<'_>) -> Planned {
-    call.expect_len(3..)?;
     acl::audit(call, "CLIENT KILL");
     let address = |index| String::from_utf8_lossy(call.arg(index)).into_owned();
     if call.len() == 3 {

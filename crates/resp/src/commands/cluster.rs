@@ -12,13 +12,13 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use mds_cluster::{ClusterView, Standing};
+use mds_commands::Spec;
 use mds_node::api::Submit;
 use mds_protocol::Placement;
 use mds_types::limits::SLOT_COUNT;
 use mds_types::slot::{partition_of_slot, slot_of, slots_of};
 use mds_types::{NodeId, PartitionId};
 
-use super::table::Spec;
 use super::{Call, NO_CLUSTER, Planned, keyspace, reply};
 use crate::jobs::WalkKind;
 use crate::reply::Reply;
@@ -30,38 +30,18 @@ pub(super) fn cluster(call: &mut Call<'_>) -> Planned {
     }
     let sub = call.arg(1).to_ascii_uppercase();
     match sub.as_slice() {
-        b"INFO" => {
-            call.expect_len(2..=2)?;
-            info(call)
-        }
-        b"NODES" => {
-            call.expect_len(2..=2)?;
-            nodes(call)
-        }
-        b"SLOTS" => {
-            call.expect_len(2..=2)?;
-            slots(call)
-        }
-        b"SHARDS" => {
-            call.expect_len(2..=2)?;
-            shards(call)
-        }
-        b"MYID" => {
-            call.expect_len(2..=2)?;
-            reply(Reply::string(long_id(call.view.me)))
-        }
-        b"KEYSLOT" => {
-            call.expect_len(3..=3)?;
-            reply(Reply::Integer(i64::from(slot_of(call.arg(2)))))
-        }
+        b"INFO" => info(call),
+        b"NODES" => nodes(call),
+        b"SLOTS" => slots(call),
+        b"SHARDS" => shards(call),
+        b"MYID" => reply(Reply::string(long_id(call.view.me))),
+        b"KEYSLOT" => reply(Reply::Integer(i64::from(slot_of(call.arg(2))))),
         b"COUNTKEYSINSLOT" => {
-            call.expect_len(3..=3)?;
             let slot = checked_slot(call.integer(2)?).ok_or("ERR Invalid slot")?;
             let partition = partition_of_slot(slot, call.partition_count()?);
             keyspace::walk_slot(WalkKind::CountInSlot(slot), partition)
         }
         b"GETKEYSINSLOT" => {
-            call.expect_len(4..=4)?;
             let (slot, most) = (call.integer(2)?, call.integer(3)?);
             let invalid = "ERR Invalid slot or number of keys";
             let slot = checked_slot(slot).ok_or(invalid)?;
@@ -69,13 +49,13 @@ pub(super) fn cluster(call: &mut Call<'_>) -> Planned {
             let partition = partition_of_slot(slot, call.partition_count()?);
             keyspace::walk_slot(WalkKind::KeysInSlot(slot, most), partition)
         }
-        _ => call.unknown_subcommand(),
+        _ => call.other_subcommand(),
     }
 }
 
 /// What a client hears that goes by the map, when it is to look at it again.
 pub(super) fn moved(call: &mut Call<'_>, spec: &Spec) -> Option<Cow<'static, str>> {
-    let has_one_key = spec.keys == (1, 1, 1);
+    let has_one_key = spec.keys.range() == [1; 3];
     if call.conn.routing == Routing::Anywhere || !has_one_key || !call.is_cluster() {
         return None;
     }

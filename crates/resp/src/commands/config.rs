@@ -12,7 +12,6 @@ use mds_commands::{Events, glob};
 use mds_node::front::KEEPALIVE;
 use mds_protocol::database::DATABASE_COUNT;
 
-use super::object::help;
 use super::tuning::Choice;
 use super::{Action, Call, Planned, acl, ok, reply, shown};
 use crate::codec::{BULK_BYTES_MAX, parse_i64};
@@ -26,35 +25,14 @@ const SLOW_LEN: &str = "slowlog-max-len";
 
 pub(super) fn config(call: &mut Call<'_>) -> Planned {
     match call.arg(1).to_ascii_uppercase().as_slice() {
-        b"GET" => {
-            call.expect_len(3..)?;
-            get(call)
-        }
-        b"SET" => {
-            call.expect_len(4..)?;
-            set(call)
-        }
+        b"GET" => get(call),
+        b"SET" => set(call),
         b"RESETSTAT" => {
-            call.expect_len(2..=2)?;
             call.shared.tally.reset();
             ok()
         }
-        b"REWRITE" => {
-            call.expect_len(2..=2)?;
-            Err("ERR The server is running without a config file".into())
-        }
-        b"HELP" => {
-            call.expect_len(2..=2)?;
-            help(&[
-                "CONFIG <subcommand>. Subcommands are:",
-                "GET <pattern> [<pattern> ...]  settings of this node, by their names in Redis",
-                "SET <name> <value> [<name> <value> ...]  chooses notify-keyspace-events, for all \
-                nodes, and what SLOWLOG remembers at this one",
-                "RESETSTAT  begins anew to count what INFO shows of commands",
-                "REWRITE  an error: `mydatastore config` shows how a node is configured",
-            ])
-        }
-        _ => call.unknown_subcommand(),
+        b"REWRITE" => Err("ERR The server is running without a config file".into()),
+        _ => call.other_subcommand(),
     }
 }
 

@@ -66,11 +66,10 @@ pub(super) fn selected(call: &Call<'_>) -> Result<Space, std::borrow::Cow<'stati
 }
 
 /// Every node serves every request: it only says how the client chooses among them.
-pub(super) fn readonly(call: &mut Call<'_>) -> Planned {
+pub(super) fn readonly(call: &mut Call<'_>, reads: bool) -> Planned {
     if !call.is_cluster() {
         return Err(NO_CLUSTER.into());
     }
-    let reads = call.is(0, "READONLY");
     call.conn.routing.reads_replicas(reads);
     ok()
 }
@@ -171,53 +170,36 @@ fn checked_name(name: &[u8]) -> Result<Bytes, Cow<'static, str>> {
 pub(super) fn client(call: &mut Call<'_>) -> Planned {
     let sub = call.arg(1).to_ascii_uppercase();
     match sub.as_slice() {
-        b"ID" => {
-            call.expect_len(2..=2)?;
-            reply(Reply::Integer(client_id(call.conn)))
-        }
-        b"GETNAME" => {
-            call.expect_len(2..=2)?;
-            reply(match call.conn.name.is_empty() {
-                true => Reply::Null,
-                false => Reply::Bulk(call.conn.name.clone()),
-            })
-        }
+        b"ID" => reply(Reply::Integer(client_id(call.conn))),
+        b"GETNAME" => reply(match call.conn.name.is_empty() {
+            true => Reply::Null,
+            false => Reply::Bulk(call.conn.name.clone()),
+        }),
         b"SETNAME" => {
-            call.expect_len(3..=3)?;
             call.conn.name = checked_name(call.arg(2))?;
             ok()
         }
         b"SETINFO" => set_info(call),
-        b"INFO" => {
-            call.expect_len(2..=2)?;
-            reply(Reply::Verbatim(
-                clients::client_line(call.conn, call.now).into(),
-            ))
-        }
+        b"INFO" => reply(Reply::Verbatim(
+            clients::client_line(call.conn, call.now).into(),
+        )),
         b"LIST" => clients::list(call),
         b"KILL" => clients::kill(call),
         b"PAUSE" => Err(
             "ERR CLIENT PAUSE is not known here: clients of other nodes would go on writing".into(),
         ),
         // Nobody is paused.
-        b"UNPAUSE" => {
-            call.expect_len(2..=2)?;
-            ok()
-        }
+        b"UNPAUSE" => ok(),
         // No client is evicted here. Where a database has a bound, each read counts as a use.
-        b"NO-EVICT" | b"NO-TOUCH" => {
-            call.expect_len(3..=3)?;
-            match call.is(2, "ON") || call.is(2, "OFF") {
-                true => ok(),
-                false => Err(SYNTAX_ERROR.into()),
-            }
-        }
+        b"NO-EVICT" | b"NO-TOUCH" => match call.is(2, "ON") || call.is(2, "OFF") {
+            true => ok(),
+            false => Err(SYNTAX_ERROR.into()),
+        },
         b"TRACKING" => tracking::tracking(call),
         b"CACHING" => tracking::caching(call),
         b"TRACKINGINFO" => tracking::info(call),
         b"GETREDIR" => tracking::get_redirect(call),
         b"REPLY" => {
-            call.expect_len(3..=3)?;
             let wanted = match call.arg(2).to_ascii_uppercase().as_slice() {
                 b"ON" => Replies::All,
                 b"OFF" => Replies::None,
@@ -227,12 +209,11 @@ pub(super) fn client(call: &mut Call<'_>) -> Planned {
             call.conn.want_replies(wanted);
             ok()
         }
-        _ => call.unknown_subcommand(),
+        _ => call.other_subcommand(),
     }
 }
 
 fn set_info(call: &mut Call<'_>) -> Planned {
-    call.expect_len(4..=4)?;
     let (is_name, is_version) = (call.is(2, "LIB-NAME"), call.is(2, "LIB-VER"));
     if !is_name && !is_version {
         let option = super::shown(call.arg(2));

@@ -1,9 +1,9 @@
 //! Functions: `FCALL`, and the libraries that they are in.
 
 use bytes::Bytes;
+use mds_commands::{Flags, Spec};
 use mds_script::Policy;
 
-use super::object::help;
 use super::{Action, Call, Planned, keyed};
 use crate::jobs::{FunctionCall, Job, LibraryTask, OnLibraries};
 
@@ -13,7 +13,7 @@ fn run(call: &Call<'_>, task: LibraryTask) -> Planned {
 }
 
 /// Calls a function; `FCALL_RO` one that never writes.
-pub(super) fn fcall(call: &mut Call<'_>) -> Planned {
+pub(super) fn fcall(call: &mut Call<'_>, spec: &Spec) -> Planned {
     let count = call.integer(2);
     let count = count.map_err(|_| "ERR Bad number of keys provided")?;
     let count = usize::try_from(count).map_err(|_| "ERR Number of keys can't be negative")?;
@@ -31,7 +31,7 @@ pub(super) fn fcall(call: &mut Call<'_>) -> Planned {
         function: own(1),
         keys,
         arguments: (3 + count..call.len()).map(own).collect(),
-        is_read: call.is(0, "FCALL_RO"),
+        is_read: spec.has(Flags::READONLY),
         is_cluster: call.is_cluster(),
         user: call.conn.user.clone(),
     });
@@ -40,7 +40,6 @@ pub(super) fn fcall(call: &mut Call<'_>) -> Planned {
 
 pub(super) fn function(call: &mut Call<'_>) -> Planned {
     let task = if call.is(1, "LOAD") {
-        call.expect_len(3..)?;
         let mut is_replacing = false;
         for index in 2..call.len() - 1 {
             if !call.is(index, "REPLACE") {
@@ -53,7 +52,6 @@ pub(super) fn function(call: &mut Call<'_>) -> Planned {
     } else if call.is(1, "LIST") {
         list(call)?
     } else if call.is(1, "DELETE") {
-        call.expect_len(3..=3)?;
         LibraryTask::Delete(call.command.share(2))
     } else if call.is(1, "FLUSH") {
         call.expect_len(2..=3)?;
@@ -62,7 +60,6 @@ pub(super) fn function(call: &mut Call<'_>) -> Planned {
         }
         LibraryTask::Flush
     } else if call.is(1, "DUMP") {
-        call.expect_len(2..=2)?;
         LibraryTask::Dump
     } else if call.is(1, "RESTORE") {
         call.expect_len(3..=4)?;
@@ -80,27 +77,12 @@ pub(super) fn function(call: &mut Call<'_>) -> Planned {
         )?;
         LibraryTask::Restore(call.command.share(2), *policy)
     } else if call.is(1, "STATS") {
-        call.expect_len(2..=2)?;
         LibraryTask::Stats
     } else if call.is(1, "KILL") {
-        call.expect_len(2..=2)?;
         // None runs for longer than a moment.
         return Err("NOTBUSY No scripts in execution right now.".into());
-    } else if call.is(1, "HELP") {
-        call.expect_len(2..=2)?;
-        return help(&[
-            "FUNCTION <subcommand>. Subcommands are:",
-            "DELETE <library>  deletes a library",
-            "DUMP  all libraries as RESTORE takes them",
-            "FLUSH [ASYNC|SYNC]  deletes all libraries",
-            "KILL  an error: functions end by themselves",
-            "LIST [LIBRARYNAME <pattern>] [WITHCODE]  the libraries and their functions",
-            "LOAD [REPLACE] <code>  adds a library, for all nodes; answers its name",
-            "RESTORE <dump> [FLUSH|APPEND|REPLACE]  adds libraries; by default if no name is taken",
-            "STATS  how many libraries and functions there are",
-        ]);
     } else {
-        return call.unknown_subcommand();
+        return call.other_subcommand();
     };
     run(call, task)
 }

@@ -6,9 +6,9 @@
 use std::fmt::Write as _;
 
 use mds_cluster::Standing;
+use mds_commands::all;
 use mds_types::NodeId;
 
-use super::table::all;
 use super::{Action, Call, Planned, REDIS_VERSION, cluster, connection, reply};
 use crate::census::Keyspace;
 use crate::jobs::{Census, Job};

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use mds_commands::{Scene, Wait, find};
+use mds_commands::{Flags, Scene, Wait, find, lookup};
 use mds_node::api::{Now, Op};
 use mds_protocol::strings::{MultiKeyCommand, StringCommand};
 use mds_script::{Allowance, Command};
@@ -21,9 +21,6 @@ use crate::reply::Reply;
 /// What Redis Cluster says of keys that it cannot use together.
 pub(super) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 
-/// Commands that put something into a queue.
-const HANDING_OVER: [&str; 6] = ["LPUSH", "LPUSHX", "RPUSH", "RPUSHX", "XADD", "ZADD"];
-
 pub(crate) fn each_once(mut keys: Vec<Bytes>) -> Vec<Bytes> {
     keys.sort_unstable();
     keys.dedup();
@@ -32,8 +29,10 @@ pub(crate) fn each_once(mut keys: Vec<Bytes>) -> Vec<Bytes> {
 
 /// The keys that a command names, each once, and whether it may write.
 pub(super) fn keys_of(words: &[Bytes]) -> (Vec<Bytes>, bool) {
-    if let Some(spec) = words.first().and_then(|name| find(name)) {
-        let keys = spec.keys.of(words).into_iter();
+    if let Some(spec) = lookup(words)
+        && find(&words[0]).is_some_and(|it| it.is_runnable())
+    {
+        let keys = spec.keys.of(words);
         let keys = keys.map(|place| words[place].clone()).collect();
         return (each_once(keys), spec.writes_with(words));
     }
@@ -69,10 +68,11 @@ pub(super) fn run(call: &mut Call<'_>) -> Planned {
         return Ok(read(command, keys, words));
     }
     let then = Then::Updated(call.view.replicas_of_vote());
+    let hands_over = lookup(&words).is_some_and(|row| row.has(Flags::HANDOVER));
     let mut action = vote(command.finds_keys(), keys, words, then);
     // A Redis Cluster keeps no order among keys either.
     if !call.is_cluster()
-        && HANDING_OVER.iter().any(|name| call.is(0, name))
+        && hands_over
         && let Action::Ask { access, .. } = &mut action
     {
         *access = Access::Handover;

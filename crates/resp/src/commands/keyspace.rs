@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use mds_commands::{Handler, Spec};
 use mds_types::PartitionId;
 
 use super::{
@@ -66,14 +67,14 @@ pub(super) fn keys(call: &mut Call<'_>) -> Planned {
 }
 
 /// With or without `ASYNC`, the reply comes when all deletions are done.
-pub(super) fn flush(call: &mut Call<'_>) -> Planned {
-    acl::audit(call, "FLUSHALL or FLUSHDB");
+pub(super) fn flush(call: &mut Call<'_>, spec: &Spec) -> Planned {
+    acl::audit(call, spec.name);
     match call.len() {
         1 => {}
         2 if call.is(1, "ASYNC") || call.is(1, "SYNC") => {}
         _ => return Err(SYNTAX_ERROR.into()),
     }
-    if call.conn.space.database().is_some() && call.is(0, "FLUSHALL") {
+    if call.conn.space.database().is_some() && spec.handler == Handler::FlushAll {
         let partitions = u32::from(call.partition_count()?);
         let walk = Walk::new(WalkKind::DeleteDatabases, 0, partitions);
         return run(Job::Walk(walk));

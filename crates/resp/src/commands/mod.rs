@@ -12,7 +12,7 @@
 //! A command that reads a value and writes what follows from it (`INCR`, `APPEND`, `SET NX`,
 //! `EXPIRE`) is atomic in Redis. On replicas where the last write wins it would not be: two `INCR`
 //! at once would both succeed and count once. So it is put to a vote on its keys. What not even
-//! that can do is refused loudly ([`needs_one_step`]).
+//! that can do is refused loudly ([`unknown_command`]).
 
 mod acl;
 mod channels;
@@ -21,6 +21,7 @@ mod cluster;
 mod config;
 mod connection;
 mod functions;
+mod handlers;
 mod info;
 mod keyed;
 mod keyspace;
@@ -30,7 +31,6 @@ mod scripts;
 mod sentinel;
 mod server;
 mod strings;
-mod table;
 mod tracking;
 mod transactions;
 mod tuning;
@@ -40,8 +40,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_access::Users;
+use mds_access::{CommandId, Users};
 use mds_cluster::ClusterView;
+use mds_commands::{Categories, Flags, Spec, all, find_public};
 use mds_node::api::{Change, Now, Op, Submit};
 use mds_node::wire::News;
 use mds_types::NodeId;
@@ -160,7 +161,7 @@ impl Shared {
             audiences: BTreeMap::new(),
             news: Vec::new(),
             keyspaces: Keyspaces::default(),
-            tally: Tally::new(table::all().len()),
+            tally: Tally::new(all().len()),
             rates: [Rate::default(); 3],
             gauge: None,
             blocked: 0,
@@ -250,7 +251,7 @@ impl Call<'_> {
         self.conn.space.database().is_none()
     }
 
-    /// Refuses another number of arguments for the subcommand in hand.
+    /// Limits the number of words of a subcommand further than the arity in its row does.
     fn expect_len(
         &self,
         wanted: impl std::ops::RangeBounds<usize>,
@@ -258,12 +259,15 @@ impl Call<'_> {
         if wanted.contains(&self.len()) {
             return Ok(());
         }
-        let name = String::from_utf8_lossy(self.arg(0)).to_lowercase();
-        let sub = String::from_utf8_lossy(self.arg(1)).to_lowercase();
-        Err(format!("ERR wrong number of arguments for '{name}|{sub}' command").into())
+        let (name, sub) = (shown(self.arg(0)), shown(self.arg(1)));
+        Err(wrong_number(&format!("{name}|{sub}")))
     }
 
-    fn unknown_subcommand(&self) -> Planned {
+    /// Answers `HELP` from the command's rows, and refuses any other subcommand.
+    fn other_subcommand(&self) -> Planned {
+        if let Some(spec) = find_public(self.arg(0)).filter(|_| self.is(1, "HELP")) {
+            return reply(spec.help().into());
+        }
         let name = String::from_utf8_lossy(self.arg(0)).to_uppercase();
         let sub = shown(self.arg(1));
         Err(format!("ERR unknown subcommand '{sub}'. Try {name} HELP.").into())
@@ -315,15 +319,9 @@ fn read(key: Bytes, then: Then) -> Planned {
     })
 }
 
-/// The names of all commands.
-#[cfg(test)]
-pub(crate) fn all_names() -> Vec<&'static str> {
-    table::all().iter().map(|spec| spec.name).collect()
-}
-
 /// The name of a command that was begun.
 pub(super) fn name_of(begun: Begun) -> &'static str {
-    let spec = table::all().get(usize::from(begun.place));
+    let spec = all().get(usize::from(begun.place));
     spec.map_or("", |spec| spec.name)
 }
 
@@ -341,13 +339,13 @@ pub(super) fn plan(call: &mut Call<'_>) -> Action {
 /// changed meanwhile. A script carries its user's rights, so it is planned again.
 pub(super) fn replan(call: &mut Call<'_>, action: Action) -> Action {
     call.conn.is_user_changed = false;
-    let spec = match table::find(call.arg(0)) {
-        Some(table::Found::Known(spec)) if !matches!(action, Action::Answer(_)) => spec,
-        _ => return action,
+    let spec = find_public(call.arg(0));
+    let Some(spec) = spec.filter(|_| !matches!(action, Action::Answer(_))) else {
+        return action;
     };
     let planned = match acl::refusal(call, spec) {
         Some(why) => Err(why),
-        None if scripts::runs_one(spec.name) => (spec.run)(call),
+        None if spec.has(Flags::SCRIPT) => handlers::run(call, spec),
         None => return action,
     };
     planned.unwrap_or_else(|text| {
@@ -361,52 +359,56 @@ pub(super) fn replan(call: &mut Call<'_>, action: Action) -> Action {
 
 /// Looks the command up and plans it.
 fn plan_alone(call: &mut Call<'_>) -> Action {
-    let planned = match table::find(call.arg(0)) {
-        None => {
-            call.conn.begun = Begun::default();
-            Err(unknown_command(call))
-        }
-        Some(table::Found::Refused(name)) => Err(needs_one_step(name)),
-        Some(table::Found::Known(spec)) => {
-            call.conn.last_command = spec.name;
-            call.conn.begun = Begun {
-                place: table::place_of(spec),
-                at_ns: call.now.mono_ns,
-            };
-            if let Some(why) = channels::refusal(call, spec.name) {
-                Err(why.into())
-            } else if spec.takes(call.len()) {
-                if let Some(why) = acl::refusal(call, spec) {
-                    call.shared.tally.reject(call.conn.begun.place);
-                    call.conn.begun = Begun::default();
-                    transactions::break_off(call.conn);
-                    return Action::Answer(Answer::Reply(Reply::Error(why)));
-                }
-                match call.conn.queue.is_some() && !transactions::is_control(spec) {
-                    true => transactions::enqueue(call, spec),
-                    false => match cluster::moved(call, spec) {
-                        Some(moved) => Err(moved),
-                        None => (spec.run)(call),
-                    },
-                }
-            } else {
-                call.shared.tally.reject(call.conn.begun.place);
-                call.conn.begun = Begun::default();
-                let name = spec.name.to_lowercase();
-                Err(format!("ERR wrong number of arguments for '{name}' command").into())
-            }
-        }
+    call.conn.begun = Begun::default();
+    let planned = match find_public(call.arg(0)) {
+        Some(spec) => plan_known(call, spec),
+        None => Err(unknown_command(call)),
     };
     planned.unwrap_or_else(|text| {
-        let found = table::find(call.arg(0));
-        if !matches!(found, Some(table::Found::Known(spec)) if transactions::is_control(spec)) {
-            transactions::break_off(call.conn);
-        }
+        transactions::break_off(call.conn);
         Action::Answer(Answer::Reply(Reply::Error(text)))
     })
 }
 
+/// An error aborts the transaction that the command is queued in.
+fn plan_known(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
+    call.conn.last_command = spec.name;
+    let row = spec.resolve(call.arg(1));
+    let refusal = match row.takes(call.len()) {
+        true => acl::refusal(call, spec).or_else(|| channels::refusal(call, spec)),
+        false => Some(wrong_number(row.name)),
+    };
+    if let Some(why) = refusal.or_else(|| row.check_level(call.view.level).err()) {
+        call.shared.tally.reject(spec.id);
+        return Err(why);
+    }
+    call.conn.begun = Begun {
+        place: spec.id,
+        at_ns: call.now.mono_ns,
+    };
+    if spec.has(Flags::IMMEDIATE) {
+        // Its own errors, such as a nested `MULTI`, leave the transaction intact.
+        return handlers::run(call, spec).or_else(|why| reply(Reply::Error(why)));
+    }
+    if call.conn.queue.is_some() {
+        return transactions::enqueue(call, spec);
+    }
+    cluster::moved(call, spec).map_or_else(|| handlers::run(call, spec), Err)
+}
+
+fn wrong_number(name: &str) -> Cow<'static, str> {
+    let name = name.to_lowercase();
+    format!("ERR wrong number of arguments for '{name}' command").into()
+}
+
 fn unknown_command(call: &Call<'_>) -> Cow<'static, str> {
+    // The keyspace commands of Redis that are not served all move keys to another database.
+    let name = shown(call.arg(0)).to_ascii_uppercase();
+    let entry = CommandId::named(&name).map(CommandId::entry);
+    if entry.is_some_and(|it| it.spec.is_none() && it.categories.contains(Categories::KEYSPACE)) {
+        let why = "keys cannot be moved atomically between databases or servers";
+        return format!("ERR {name} is not supported, because {why}").into();
+    }
     let mut text = format!(
         "ERR unknown command '{}', with args beginning with: ",
         shown(call.arg(0))
@@ -421,13 +423,4 @@ fn unknown_command(call: &Call<'_>) -> Cow<'static, str> {
         text.push_str(&format!("'{arg}' "));
     }
     text.into()
-}
-
-/// The refusal of what would have to be one step, and cannot be.
-fn needs_one_step(name: &str) -> Cow<'static, str> {
-    format!(
-        "ERR {name} is not known here. It is not emulated, as it could be done by half without a \
-        word"
-    )
-    .into()
 }

@@ -2,9 +2,9 @@
 //! want to know who they are.
 
 use bytes::Bytes;
+use mds_commands::{all, find_public};
 
-use super::object::{self, help};
-use super::table::{self, Found, all};
+use super::object;
 use super::{Call, Planned, ok, reply};
 use crate::reply::Reply;
 
@@ -37,26 +37,12 @@ pub(super) fn slowlog(call: &mut Call<'_>) -> Planned {
             });
             reply(Reply::Array(entries.collect()))
         }
-        b"LEN" => {
-            call.expect_len(2..=2)?;
-            reply(Reply::Integer(call.shared.tally.slow.len() as i64))
-        }
+        b"LEN" => reply(Reply::Integer(call.shared.tally.slow.len() as i64)),
         b"RESET" => {
-            call.expect_len(2..=2)?;
             call.shared.tally.slow.clear();
             ok()
         }
-        b"HELP" => {
-            call.expect_len(2..=2)?;
-            help(&[
-                "SLOWLOG <subcommand>, about the commands of this node's clients. Subcommands are:",
-                "GET [<count>]  the latest that took long (default: 10, -1: all): number, time, \
-                microseconds, name and keys, client and its name",
-                "LEN  how many are remembered",
-                "RESET  forgets them",
-            ])
-        }
-        _ => call.unknown_subcommand(),
+        _ => call.other_subcommand(),
     }
 }
 
@@ -64,32 +50,14 @@ pub(super) fn latency(call: &mut Call<'_>) -> Planned {
     match call.arg(1).to_ascii_uppercase().as_slice() {
         b"HISTOGRAM" => histogram(call),
         // Redis notes events of its own that were slow, if it is told to. Here are none.
-        b"LATEST" => {
-            call.expect_len(2..=2)?;
-            reply(Reply::Array(Vec::new()))
-        }
-        b"HISTORY" => {
-            call.expect_len(3..=3)?;
-            reply(Reply::Array(Vec::new()))
-        }
+        b"LATEST" => reply(Reply::Array(Vec::new())),
+        b"HISTORY" => reply(Reply::Array(Vec::new())),
         b"RESET" => reply(Reply::Integer(0)),
-        b"DOCTOR" => {
-            call.expect_len(2..=2)?;
-            reply(Reply::Verbatim(Bytes::from_static(
-                b"Slow events are not noted one by one here. LATENCY HISTOGRAM and SLOWLOG GET \
+        b"DOCTOR" => reply(Reply::Verbatim(Bytes::from_static(
+            b"Slow events are not noted one by one here. LATENCY HISTOGRAM and SLOWLOG GET \
                 show how long commands take, and /metrics shows requests.\n",
-            )))
-        }
-        b"HELP" => {
-            call.expect_len(2..=2)?;
-            help(&[
-                "LATENCY <subcommand>. Subcommands are:",
-                "HISTOGRAM [<command> ...]  how many calls took less than which time, in \
-                microseconds",
-                "LATEST, HISTORY <event>, RESET, DOCTOR  events of Redis' own: there are none",
-            ])
-        }
-        _ => call.unknown_subcommand(),
+        ))),
+        _ => call.other_subcommand(),
     }
 }
 
@@ -97,10 +65,7 @@ fn histogram(call: &Call<'_>) -> Planned {
     let wanted: Vec<&str> = call
         .command
         .args_from(2)
-        .filter_map(|name| match table::find(name) {
-            Some(Found::Known(spec)) => Some(spec.name),
-            _ => None,
-        })
+        .filter_map(|name| Some(find_public(name)?.name))
         .collect();
     let counts = call.shared.tally.commands();
     let called = counts.filter(|(place, count)| {
@@ -124,7 +89,6 @@ pub(super) fn memory(call: &mut Call<'_>) -> Planned {
     match call.arg(1).to_ascii_uppercase().as_slice() {
         b"USAGE" => object::memory_usage(call),
         b"STATS" => {
-            call.expect_len(2..=2)?;
             let clients = (
                 Reply::text("clients.normal"),
                 call.shared.untaken_bytes as u64,
@@ -139,40 +103,20 @@ pub(super) fn memory(call: &mut Call<'_>) -> Planned {
             let fields = fields.map(|(name, bytes)| (name, Reply::Integer(bytes.cast_signed())));
             reply(Reply::Map(fields.collect()))
         }
-        b"DOCTOR" => {
-            call.expect_len(2..=2)?;
-            reply(Reply::Verbatim(Bytes::from_static(
-                b"Data lies on disk, and what is kept of it in memory is bounded by \
+        b"DOCTOR" => reply(Reply::Verbatim(Bytes::from_static(
+            b"Data lies on disk, and what is kept of it in memory is bounded by \
                 `cache_bytes_max`.\n",
-            )))
-        }
-        b"PURGE" => {
-            call.expect_len(2..=2)?;
-            ok()
-        }
-        b"MALLOC-STATS" => {
-            call.expect_len(2..=2)?;
-            reply(Reply::text("Stats not supported for the current allocator"))
-        }
-        b"HELP" => {
-            call.expect_len(2..=2)?;
-            help(&[
-                "MEMORY <subcommand>. Subcommands are:",
-                "DOCTOR  where memory goes",
-                "MALLOC-STATS  says that there are none",
-                "PURGE  accepted: memory is given back by itself",
-                "STATS  bytes that this node takes",
-                "USAGE <key> [SAMPLES <count>]  bytes that the key and its value take on each \
-                replica",
-            ])
-        }
-        _ => call.unknown_subcommand(),
+        ))),
+        b"PURGE" => ok(),
+        b"MALLOC-STATS" => reply(Reply::text("Stats not supported for the current allocator")),
+        _ => call.other_subcommand(),
     }
 }
 
 pub(super) fn module(call: &mut Call<'_>) -> Planned {
     match call.is(1, "LIST") {
         true => reply(Reply::Array(Vec::new())),
+        false if call.is(1, "HELP") => call.other_subcommand(),
         false => Err("ERR there are no modules here, and none can be loaded".into()),
     }
 }

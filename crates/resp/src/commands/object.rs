@@ -6,7 +6,7 @@ use mds_node::api::Now;
 use mds_types::Body;
 use mds_types::limits::{KEY_BYTES_MAX, RECORD_BYTES_MAX, VALUE_BYTES_MAX};
 
-use super::{Call, NOT_AN_INTEGER, Planned, SYNTAX_ERROR, Then, read, reply};
+use super::{Call, NOT_AN_INTEGER, Planned, SYNTAX_ERROR, Then, read};
 use crate::codec::parse_i64;
 use crate::reply::Reply;
 
@@ -61,11 +61,6 @@ impl Question {
     }
 }
 
-pub(super) fn help(lines: &'static [&'static str]) -> Planned {
-    let lines = lines.iter().map(|&line| Reply::Simple(line));
-    reply(Reply::Array(lines.collect()))
-}
-
 pub(super) fn object(call: &mut Call<'_>) -> Planned {
     let question = if call.is(1, "ENCODING") {
         Question::Encoding
@@ -75,25 +70,14 @@ pub(super) fn object(call: &mut Call<'_>) -> Planned {
         Question::Frequency
     } else if call.is(1, "REFCOUNT") {
         Question::References
-    } else if call.is(1, "HELP") {
-        call.expect_len(2..=2)?;
-        return help(&[
-            "OBJECT <subcommand> <key>. Subcommands are:",
-            "ENCODING  how Redis would keep the value",
-            "FREQ      an error: reads are not counted",
-            "IDLETIME  seconds since the key was written",
-            "REFCOUNT  always 1",
-        ]);
     } else {
-        return call.unknown_subcommand();
+        return call.other_subcommand();
     };
-    call.expect_len(3..=3)?;
     read(call.command.share(2), Then::Question(question))
 }
 
 /// `MEMORY USAGE`.
 pub(super) fn memory_usage(call: &mut Call<'_>) -> Planned {
-    call.expect_len(3..)?;
     for index in (3..call.len()).step_by(2) {
         if !call.is(index, "SAMPLES") || index + 1 == call.len() {
             return Err(SYNTAX_ERROR.into());

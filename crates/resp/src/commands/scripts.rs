@@ -1,11 +1,11 @@
 //! Scripts: `EVAL` and its kin, and `SCRIPT`.
 
 use bytes::Bytes;
+use mds_commands::{Flags, Handler, Spec};
 use mds_node::wire::News;
 use mds_script::{Command, Script};
 use mds_types::FeatureLevel;
 
-use super::object::help;
 use super::strings::words_of;
 use super::{Action, Call, Planned, Then, keyed, ok, reply};
 use crate::jobs::{Job, Listing};
@@ -22,14 +22,12 @@ fn hash_of(word: &[u8]) -> String {
     String::from_utf8_lossy(word).to_ascii_lowercase()
 }
 
-/// Whether the command of this name runs a script or a function.
-pub(super) fn runs_one(name: &str) -> bool {
-    name.starts_with("EVAL") || name.starts_with("FCALL")
-}
-
 /// The script in hand: what `EVAL` and its kin give.
-pub(super) fn script_of(call: &mut Call<'_>) -> Result<Script, std::borrow::Cow<'static, str>> {
-    let is_by_name = call.is(0, "EVALSHA") || call.is(0, "EVALSHA_RO");
+pub(super) fn script_of(
+    call: &mut Call<'_>,
+    spec: &Spec,
+) -> Result<Script, std::borrow::Cow<'static, str>> {
+    let is_by_name = spec.handler == Handler::EvalSha;
     let text = match is_by_name {
         true => known(call)?,
         false => call.command.share(1),
@@ -51,15 +49,15 @@ pub(super) fn script_of(call: &mut Call<'_>) -> Result<Script, std::borrow::Cow<
         Some(user) => script.given_by(user),
         None => script,
     };
-    Ok(match call.is(0, "EVAL_RO") || call.is(0, "EVALSHA_RO") {
+    Ok(match spec.has(Flags::READONLY) {
         true => script.read_only(),
         false => script,
     })
 }
 
 /// Runs a script: in a vote on its keys, or, if it does not write, on what is read there.
-pub(super) fn eval(call: &mut Call<'_>) -> Planned {
-    let script = script_of(call)?;
+pub(super) fn eval(call: &mut Call<'_>, spec: &Spec) -> Planned {
+    let script = script_of(call, spec)?;
     let can_list = !call.is_cluster() && call.view.level >= FeatureLevel::LISTINGS;
     if can_list && script.may_list() {
         let listing = Listing::new(script, call.view.replicas_of_vote());
@@ -87,7 +85,6 @@ pub(super) fn eval(call: &mut Call<'_>) -> Planned {
 
 pub(super) fn script(call: &mut Call<'_>) -> Planned {
     if call.is(1, "LOAD") {
-        call.expect_len(3..=3)?;
         let text = call.command.share(2);
         mds_script::check(&text)?;
         call.shared.news.push(News {
@@ -96,7 +93,6 @@ pub(super) fn script(call: &mut Call<'_>) -> Planned {
         });
         reply(Reply::string(call.shared.scripts.load(&text)))
     } else if call.is(1, "EXISTS") {
-        call.expect_len(3..)?;
         let hashes = call.command.args_from(2).map(hash_of);
         let known = hashes.map(|hash| Reply::Integer(call.shared.scripts.has(&hash).into()));
         reply(Reply::Array(known.collect()))
@@ -112,19 +108,9 @@ pub(super) fn script(call: &mut Call<'_>) -> Planned {
         });
         ok()
     } else if call.is(1, "KILL") {
-        call.expect_len(2..=2)?;
         // None runs for longer than a second.
         Err("NOTBUSY No scripts in execution right now.".into())
-    } else if call.is(1, "HELP") {
-        call.expect_len(2..=2)?;
-        help(&[
-            "SCRIPT <subcommand>. Subcommands are:",
-            "EXISTS <sha1> [<sha1> ...]  which scripts this node knows",
-            "FLUSH [ASYNC|SYNC]  has all nodes forget all scripts",
-            "KILL  an error: scripts end by themselves",
-            "LOAD <script>  has all nodes know a script; answers its SHA-1",
-        ])
     } else {
-        call.unknown_subcommand()
+        call.other_subcommand()
     }
 }

@@ -7,7 +7,6 @@
 use mds_types::NodeId;
 
 use super::cluster::{host_and_port, long_id};
-use super::object::help;
 use super::{Call, Planned, reply};
 use crate::reply::Reply;
 
@@ -58,17 +57,18 @@ pub(super) fn sentinel(call: &mut Call<'_>) -> Planned {
         }
         b"HELP" => {
             call.expect_len(2..=2)?;
-            help(&[
+            let lines = [
                 "SENTINEL <subcommand>. Subcommands are:",
-                "GET-MASTER-ADDR-BY-NAME <name>  a node that serves, whatever the name",
-                "MASTER <name>  the same with more words",
-                "MASTERS  the same as the only one of a list",
-                "MYID  this node",
-                "REPLICAS <name>  none: every node is a master",
-                "SENTINELS <name>  the other nodes, which answer such questions too",
-            ])
+                "GET-MASTER-ADDR-BY-NAME <name>  returns the address of a serving node",
+                "MASTER <name>  describes that node; any name is accepted",
+                "MASTERS  returns a list with only that node",
+                "MYID  returns the ID of this node",
+                "REPLICAS <name>  returns an empty list, because every node is a master",
+                "SENTINELS <name>  lists the other nodes, which also answer SENTINEL",
+            ];
+            reply(Reply::Array(lines.map(Reply::Simple).into()))
         }
-        _ => call.unknown_subcommand(),
+        _ => call.other_subcommand(),
     }
 }
 

@@ -4,11 +4,10 @@
 //! settings of Redis that mean nothing here are left out.
 
 use bytes::Bytes;
-use mds_access::Asked;
-use mds_commands::Keys;
+use mds_commands::{Spec, all, find_public};
+use mds_protocol::strings::Reply as Said;
 
 use super::strings::words_of;
-use super::table::{self, Found, Spec, all};
 use super::{Call, Planned, reply};
 use crate::reply::Reply;
 
@@ -25,9 +24,11 @@ pub(super) fn command(call: &mut Call<'_>) -> Planned {
         return reply(Reply::Array(all().iter().map(describe).collect()));
     }
     let named = |call: &Call<'_>| -> Vec<Option<&'static Spec>> {
-        let lookup = |name: &[u8]| match table::find(name) {
-            Some(Found::Known(spec)) => Some(spec),
-            _ => None,
+        // A subcommand is named like `client|id`.
+        let lookup = |name: &[u8]| {
+            let spec = find_public(name.split(|byte| *byte == b'|').next()?)?;
+            let mut rows = std::iter::once(spec).chain(spec.subcommands);
+            rows.find(|row| name.eq_ignore_ascii_case(row.name.as_bytes()))
         };
         match call.len() {
             2 => all().iter().map(Some).collect(),
@@ -35,7 +36,6 @@ pub(super) fn command(call: &mut Call<'_>) -> Planned {
         }
     };
     if call.is(1, "COUNT") {
-        call.expect_len(2..=2)?;
         reply(Reply::Integer(all().len() as i64))
     } else if call.is(1, "LIST") {
         call.expect_len(2..=2)?;
@@ -51,27 +51,25 @@ pub(super) fn command(call: &mut Call<'_>) -> Planned {
                 .collect(),
         ))
     } else if call.is(1, "GETKEYS") {
-        call.expect_len(4..)?;
         keys_of_command(&words_of(call)[2..])
     } else if call.is(1, "DOCS") {
         reply(Reply::Map(
             named(call).into_iter().flatten().map(document).collect(),
         ))
     } else {
-        call.unknown_subcommand()
+        call.other_subcommand()
     }
 }
 
 fn keys_of_command(words: &[Bytes]) -> Planned {
-    let spec = match table::find(&words[0]) {
-        Some(Found::Known(spec)) => spec,
-        _ => return Err("ERR Invalid command specified".into()),
-    };
+    let spec = find_public(&words[0]).ok_or("ERR Invalid command specified")?;
+    let spec = words.get(1).map_or(spec, |argument| spec.resolve(argument));
     if !spec.takes(words.len()) {
         return Err("ERR Invalid number of arguments specified for command".into());
     }
-    let keys = Asked::of(words).map(|asked| asked.keys);
-    let keys = keys.into_iter().flatten().map(|(key, _)| Reply::Bulk(key));
+    let keys = spec
+        .accesses(words)
+        .map(|(at, _)| Reply::Bulk(words[at].clone()));
     match keys.collect::<Vec<_>>() {
         none if none.is_empty() => Err("ERR The command has no key arguments".into()),
         keys => reply(Reply::Array(keys)),
@@ -80,12 +78,10 @@ fn keys_of_command(words: &[Bytes]) -> Planned {
 
 /// A command in the ten fields of `COMMAND`.
 fn describe(spec: &Spec) -> Reply {
-    let (first, last, step) = spec.keys;
-    // Of such a command Cluster clients ask which keys it has; of others they reckon it themselves.
-    let known = mds_commands::find(spec.name.as_bytes());
-    let is_moving = known.is_some_and(|known| !matches!(known.keys, Keys::At(..)));
-    let flags = spec.flags.iter().copied();
-    let flags = flags.chain(is_moving.then_some("movablekeys"));
+    let [first, last, step] = spec.keys.range();
+    let flags = spec.reported_flags().names();
+    let categories = spec.categories().names();
+    let categories = categories.map(|name| Said::Line(format!("@{name}").into()).into());
     Reply::Array(vec![
         Reply::string(spec.name.to_lowercase()),
         Reply::Integer(spec.arity),
@@ -93,19 +89,23 @@ fn describe(spec: &Spec) -> Reply {
         Reply::Integer(first),
         Reply::Integer(last),
         Reply::Integer(step),
-        Reply::Set(Vec::new()),
+        Reply::Set(categories.collect()),
         Reply::Array(Vec::new()),
         Reply::Array(Vec::new()),
-        Reply::Array(Vec::new()),
+        Reply::Array(spec.subcommands.iter().map(describe).collect()),
     ])
 }
 
 fn document(spec: &Spec) -> (Reply, Reply) {
-    let fields = vec![
+    let mut fields = vec![
         (Reply::text("summary"), Reply::text(spec.summary)),
         (Reply::text("since"), Reply::text(env!("CARGO_PKG_VERSION"))),
-        (Reply::text("group"), Reply::text(spec.group)),
+        (Reply::text("group"), Reply::text(spec.group.name())),
     ];
+    if !spec.subcommands.is_empty() {
+        let subcommands = spec.subcommands.iter().map(document).collect();
+        fields.push((Reply::text("subcommands"), Reply::Map(subcommands)));
+    }
     (Reply::string(spec.name.to_lowercase()), Reply::Map(fields))
 }
 

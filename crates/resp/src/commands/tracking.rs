@@ -4,10 +4,10 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use mds_access::Asked;
+use mds_commands::{Flags, Handler, find_public};
 
 use super::strings::words_of;
-use super::table::{self, Found};
-use super::{Action, Call, Planned, SYNTAX_ERROR, ok, reply, scripts, shown};
+use super::{Action, Call, Planned, SYNTAX_ERROR, ok, reply, shown};
 use crate::reply::Reply;
 use crate::tracking::{Kept, Mode, PREFIXES_MAX, Tracking};
 
@@ -22,7 +22,6 @@ const NOT_CHOOSING: &str = "ERR CLIENT CACHING can be called only when the clien
     mode with OPTIN or OPTOUT mode enabled";
 
 pub(super) fn tracking(call: &mut Call<'_>) -> Planned {
-    call.expect_len(3..)?;
     if call.is(2, "OFF") && call.len() == 3 {
         call.conn.tracking = None;
         return ok();
@@ -121,7 +120,7 @@ pub(super) fn note_read(call: &mut Call<'_>, action: &Action) {
         return;
     }
     let read = read_by(call, action);
-    let is_client = call.is(0, "CLIENT");
+    let is_client = find_public(call.arg(0)).is_some_and(|it| it.handler == Handler::Client);
     let Some(tracking) = &mut call.conn.tracking else {
         return;
     };
@@ -145,11 +144,11 @@ fn read_by(call: &Call<'_>, action: &Action) -> Kept {
             has_others: queue.has_scripts(),
         };
     }
-    let Some(Found::Known(spec)) = table::find(call.arg(0)) else {
+    let Some(spec) = find_public(call.arg(0)) else {
         return Kept::default();
     };
-    let is_script = scripts::runs_one(spec.name);
-    let reads = is_script || spec.flags.contains(&"readonly");
+    let is_script = spec.has(Flags::SCRIPT);
+    let reads = is_script || spec.resolve(call.arg(1)).has(Flags::READONLY);
     let Some(asked) = reads.then(|| Asked::of(&words_of(call))).flatten() else {
         return Kept::default();
     };
@@ -160,7 +159,6 @@ fn read_by(call: &Call<'_>, action: &Action) -> Kept {
 }
 
 pub(super) fn caching(call: &mut Call<'_>) -> Planned {
-    call.expect_len(3..=3)?;
     let Some(tracking) = &mut call.conn.tracking else {
         return Err(NOT_CHOOSING.into());
     };
@@ -200,12 +198,10 @@ fn redirect(call: &Call<'_>) -> i64 {
 }
 
 pub(super) fn get_redirect(call: &mut Call<'_>) -> Planned {
-    call.expect_len(2..=2)?;
     reply(Reply::Integer(redirect(call)))
 }
 
 pub(super) fn info(call: &mut Call<'_>) -> Planned {
-    call.expect_len(2..=2)?;
     let mut flags = vec!["off"];
     let mut prefixes: &[Bytes] = &[];
     if let Some(tracking) = &call.conn.tracking {

@@ -11,12 +11,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_access::User;
+use mds_commands::{Flags, Handler, Spec};
 use mds_node::api::{Now, Outcome, RequestError};
 use mds_script::{COMMANDS_MAX, Command, Script, Transaction, Watched};
 use mds_types::{FeatureLevel, Hlc, Version};
 
 use self::recheck::QueuedScript;
-use super::table::Spec;
 use super::{Action, Call, Planned, Then, connection, functions, keyed, ok, reply, scripts};
 use crate::answer::Answer;
 use crate::conn::Conn;
@@ -31,15 +31,6 @@ const QUEUED_BYTES_MAX: usize = 16 * 1024 * 1024;
 const DISCARDED: &str = "EXECABORT Transaction discarded because of previous errors.";
 
 const QUEUED: Reply = Reply::Simple("QUEUED");
-
-/// Commands that have nothing to do with keys.
-const WITHOUT_KEYS: [&str; 16] = [
-    "CLIENT", "CLUSTER", "COMMAND", "CONFIG", "INFO", "LATENCY", "MODULE", "PUBLISH", "PUBSUB",
-    "ROLE", "SCRIPT", "SELECT", "SLOWLOG", "SPUBLISH", "UNWATCH", "WAIT",
-];
-
-/// Commands that look at keys, and not in the vote: they would see what later ones write.
-const LOOKING: [&str; 6] = ["DBSIZE", "KEYS", "MEMORY", "OBJECT", "RANDOMKEY", "SCAN"];
 
 /// The commands since `MULTI`.
 #[derive(Clone, Default, Debug)]
@@ -56,7 +47,7 @@ pub(crate) struct Queue {
     selected: Option<Space>,
     /// Those that are no part of the vote, with their places among all.
     asides: Vec<(usize, Aside)>,
-    /// One of [`LOOKING`] that is among these.
+    /// A deferred command that reads keys: it would see the writes that follow it.
     looking: Option<&'static str>,
     bytes: usize,
     /// One of them writes.
@@ -205,56 +196,50 @@ pub(super) fn unwatch(call: &mut Call<'_>) -> Planned {
     ok()
 }
 
-/// Whether a command is carried out although there was a `MULTI`.
-pub(super) fn is_control(spec: &Spec) -> bool {
-    matches!(
-        spec.name,
-        "MULTI" | "EXEC" | "DISCARD" | "WATCH" | "QUIT" | "RESET"
-    )
-}
-
 /// Keeps a command for `EXEC`.
 pub(super) fn enqueue(call: &mut Call<'_>, spec: &Spec) -> Planned {
-    if let "FCALL" | "FCALL_RO" = spec.name {
+    if spec.handler == Handler::Fcall {
         call.conn.is_fenced = true;
-        return functions::fcall(call);
+        return functions::fcall(call, spec);
     }
     let mut queue = call.conn.queue.take().unwrap_or_default();
-    let put = put_into(&mut queue, call, spec.name);
+    let put = put_into(&mut queue, call, spec);
     call.conn.queue = Some(queue);
     put.and_then(|()| reply(QUEUED))
 }
 
-fn put_into(
-    queue: &mut Queue,
-    call: &mut Call<'_>,
-    name: &'static str,
-) -> Result<(), Cow<'static, str>> {
-    let space = call.conn.space;
+fn put_into(queue: &mut Queue, call: &mut Call<'_>, spec: &Spec) -> Result<(), Cow<'static, str>> {
+    let (space, name) = (call.conn.space, spec.name);
     let refusal = |name| Err(format!("ERR {name} cannot be part of a transaction").into());
     // Other mistakes in a script fail that command only, as in Redis. A limit fails them all.
-    match name {
-        "EVAL" | "EVAL_RO" => mds_script::check_length(&call.command.share(1))?,
-        "SCRIPT" if call.is(1, "LOAD") && call.len() == 3 => {
+    match spec.handler {
+        Handler::Eval => mds_script::check_length(&call.command.share(1))?,
+        Handler::Script if call.is(1, "LOAD") => {
             mds_script::check_length(&call.command.share(2))?;
         }
         _ => {}
     }
-    match name {
-        "EVAL" | "EVALSHA" | "EVAL_RO" | "EVALSHA_RO" => {
-            return queue.put_script(space, name, scripts::script_of(call));
+    match spec.handler {
+        Handler::Eval | Handler::EvalSha => {
+            return queue.put_script(space, name, scripts::script_of(call, spec));
         }
-        "SELECT" => queue.selected = connection::selected(call).ok().or(queue.selected),
-        "CLIENT" if call.is(1, "REPLY") => return refusal("CLIENT REPLY"),
-        "SCRIPT" if call.is(1, "LOAD") && mds_script::check(&call.command.share(2)).is_ok() => {
+        Handler::Select => queue.selected = connection::selected(call).ok().or(queue.selected),
+        Handler::Client if call.is(1, "REPLY") => return refusal("CLIENT REPLY"),
+        Handler::Script
+            if call.is(1, "LOAD") && mds_script::check(&call.command.share(2)).is_ok() =>
+        {
             // The commands behind it may name it.
             call.shared.scripts.add(&call.command.share(2));
         }
-        _ if LOOKING.contains(&name) => queue.looking = Some(name),
-        _ if WITHOUT_KEYS.contains(&name) => {}
+        _ if spec.has(Flags::DEFERRED) => {
+            let reads = spec.resolve(call.arg(1)).has(Flags::READONLY);
+            queue.looking = reads.then_some(name).or(queue.looking);
+        }
         _ => {
             let words: Vec<Bytes> = (0..call.len()).map(|it| call.command.share(it)).collect();
-            mds_commands::find(&words[0]).map_or(Ok(()), |spec| spec.check(&words))?;
+            if spec.is_runnable() {
+                spec.check(&words)?;
+            }
             keyed::check_found(call, &words)?;
             if !Transaction::takes(&words) {
                 return refusal(name);

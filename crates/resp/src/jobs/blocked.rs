@@ -115,11 +115,10 @@ impl Blocked {
     /// so does who names further keys, as one of those may be wrong.
     fn passes_over(&self, reply: &Said) -> bool {
         let is_wrong_type = matches!(reply, Said::Error(why) if why.starts_with("WRONGTYPE"));
-        let is_of_group = || self.words[0].eq_ignore_ascii_case(b"XREADGROUP");
         is_wrong_type
             && self.answer.is_some()
             && self.keys.len() == self.wait.keys.len()
-            && !is_of_group()
+            && !self.wait.is_of_group
     }
 
     pub(super) fn on_done(

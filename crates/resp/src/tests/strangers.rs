@@ -3,7 +3,6 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::commands::all_names;
 
 /// A client of a cluster whose default user has a password.
 fn stranger() -> Client {
@@ -16,7 +15,7 @@ fn stranger() -> Client {
 }
 
 fn command() -> impl Strategy<Value = Vec<u8>> {
-    let name = prop::sample::select(all_names());
+    let name = prop::sample::select(mds_commands::all()).prop_map(|spec| spec.name);
     let word = prop_oneof![
         "[a-z0-9*]{0,8}",
         Just("secre".to_owned()),

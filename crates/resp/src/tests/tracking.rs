@@ -1,5 +1,7 @@
 //! Two connections of one client: one reads, the other hears what is old.
 
+use mds_commands::{Categories, Places};
+
 use super::*;
 
 const LISTENER: u64 = 8;
@@ -150,17 +152,14 @@ fn caching_no_holds_for_one_command_even_if_that_is_unknown() {
 
 #[test]
 fn every_command_that_reads_a_key_invalidates_it() {
-    let read = mds_access::Categories::named("read").unwrap();
-    let served = crate::commands::all_names();
     let mut count = 0;
-    for entry in mds_access::catalog::all() {
-        let name = entry.name.split('|').next().unwrap();
-        if !(entry.has_keys && entry.categories.meets(read) && served.contains(&name)) {
+    for entry in mds_access::catalog::all().iter().filter_map(|it| it.spec) {
+        if !entry.categories().contains(Categories::READ) || entry.keys.places == Places::None {
             continue;
         }
         let mut client = Client::single();
         client.text("hello 3\r\nclient tracking on");
-        let operands = if name == "XREAD" {
+        let operands = if entry.name == "XREAD" {
             "streams 1 1"
         } else {
             "1 1"

@@ -1,0 +1,164 @@
+//! Where commands get pages from.
+//!
+//! **Invariant**: a page is used only if it has the hash that the link to it knows. So it may come
+//! from anywhere, and nothing that keeps pages has to hear of changes.
+
+use std::cell::RefCell;
+use std::collections::{BTreeSet, HashMap};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mds_types::planted;
+use parking_lot::Mutex;
+use quick_cache::Weighter;
+use quick_cache::unsync::Cache;
+use rustc_hash::{FxBuildHasher, FxHashMap};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::pages::{PageName, Sizes};
+
+/// Pages that are asked for at once where nobody knows how far a command will look: so many, and
+/// twice as many as there are already.
+const AHEAD: usize = 4;
+
+/// What a page in the cache takes beside its bytes, about.
+const ENTRY_BYTES: usize = 160;
+
+/// Pages that were lately written or read, for the scenes of all threads.
+#[derive(Clone)]
+pub struct PageCache(Arc<Mutex<Cached>>);
+
+/// The same pages give way in each run: its hashes have no seed. No client chooses the names.
+type Cached = Cache<PageName, (u64, Bytes), ByLength, FxBuildHasher>;
+
+#[derive(Clone)]
+struct ByLength;
+
+impl Weighter<PageName, (u64, Bytes)> for ByLength {
+    fn weight(&self, _: &PageName, (_, page): &(u64, Bytes)) -> u64 {
+        (ENTRY_BYTES + page.len()) as u64
+    }
+}
+
+impl PageCache {
+    /// One that keeps so many bytes.
+    pub fn new(bytes_max: usize) -> PageCache {
+        let pages = bytes_max / Sizes::default().page_bytes_max;
+        let (hasher, lifecycle) = Default::default();
+        let cache = Cache::with(pages, bytes_max as u64, ByLength, hasher, lifecycle);
+        PageCache(Arc::new(Mutex::new(cache)))
+    }
+
+    /// Keeps a copy of a page, or forgets one that was deleted.
+    pub fn put(&self, name: &[u8], page: Option<&Bytes>) {
+        let Ok(name) = PageName::try_from(name) else {
+            return;
+        };
+        match page.map(|page| (xxh3_64(page), Bytes::copy_from_slice(page))) {
+            Some(page) => self.0.lock().insert(name, page),
+            None => drop(self.0.lock().remove(&name)),
+        }
+    }
+
+    pub(crate) fn get(&self, name: &PageName) -> Option<(u64, Bytes)> {
+        self.0.lock().get(name).cloned()
+    }
+}
+
+impl std::fmt::Debug for PageCache {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} pages", self.0.lock().len())
+    }
+}
+
+/// The pages at hand, and those that were asked for in vain.
+#[derive(Clone, Default)]
+pub(crate) struct Shelf(Rc<RefCell<Pages>>);
+
+/// Where pages may be found that nobody has put here, each with its hash.
+type Lender = Box<dyn Fn(&PageName) -> Option<(u64, Bytes)>>;
+
+#[derive(Default)]
+struct Pages {
+    lender: Option<Lender>,
+    /// Pages that it has lent, and may lend.
+    lent: usize,
+    lent_max: usize,
+    there: HashMap<Bytes, Option<Bytes>>,
+    /// Those that were looked into, with their hashes.
+    opened: FxHashMap<PageName, (u64, Bytes)>,
+    /// Those that are not there, and were lent by nobody.
+    missing: BTreeSet<Bytes>,
+    /// One of them is not what its parent knows of it.
+    is_torn: bool,
+}
+
+impl Shelf {
+    pub(crate) fn put(&self, name: Bytes, page: Option<Bytes>) {
+        self.0.borrow_mut().there.insert(name, page);
+    }
+
+    pub(crate) fn set_lender(&self, lender: Lender, pages_max: usize) {
+        let pages = &mut *self.0.borrow_mut();
+        (pages.lender, pages.lent_max) = (Some(lender), pages_max);
+    }
+
+    pub(crate) fn lent(&self) -> usize {
+        self.0.borrow().lent
+    }
+
+    /// The page with this name and hash. If it is not here it is asked for.
+    pub(crate) fn read(&self, name: PageName, hash: u64) -> Option<Bytes> {
+        let pages = &mut *self.0.borrow_mut();
+        let is_it = |(its, _): &(u64, Bytes)| *its == hash || planted!(PageBelieved);
+        if let Some((_, page)) = pages.opened.get(&name).filter(|page| is_it(page)) {
+            return Some(page.clone());
+        }
+        let page = match pages.there.get(&name[..]) {
+            Some(page) => {
+                let page = page.clone().map(|page| (xxh3_64(&page), page));
+                let page = page.filter(is_it);
+                pages.is_torn |= page.is_none();
+                page
+            }
+            None => {
+                let lender = pages.lender.as_ref();
+                let lender = lender.filter(|_| pages.lent < pages.lent_max);
+                let lent = lender.and_then(|lend| lend(&name)).filter(is_it);
+                match lent {
+                    Some(_) => pages.lent += 1,
+                    None => drop(pages.missing.insert(Bytes::copy_from_slice(&name))),
+                }
+                lent
+            }
+        }?;
+        pages.opened.insert(name, page.clone());
+        Some(page.1)
+    }
+
+    /// So many pages are missing that whoever looks through all should wait for these.
+    pub(crate) fn waits(&self) -> bool {
+        let pages = self.0.borrow();
+        pages.missing.len() >= AHEAD + 2 * (pages.there.len() + pages.lent)
+    }
+
+    pub(crate) fn missing(&self) -> Vec<Bytes> {
+        self.0.borrow().missing.iter().cloned().collect()
+    }
+
+    pub(crate) fn is_short(&self) -> bool {
+        !self.0.borrow().missing.is_empty()
+    }
+
+    pub(crate) fn is_torn(&self) -> bool {
+        self.0.borrow().is_torn
+    }
+}
+
+impl std::fmt::Debug for Shelf {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let pages = self.0.borrow();
+        write!(f, "{} pages", pages.there.len())
+    }
+}

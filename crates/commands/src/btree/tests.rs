@@ -1,0 +1,158 @@
+//! Sorted trees against a model, stored and read anew after each few changes; and what they write.
+
+use std::collections::BTreeMap;
+
+use mds_types::Version;
+use mds_types::random::SplitMix64;
+
+use super::*;
+use crate::btree::pages::{Desk, PageCache, Sizes};
+use crate::fields::Field;
+use crate::types::zset::Scored;
+
+/// A tree with its pages.
+struct Kept<E> {
+    tree: Tree<E>,
+    sizes: Sizes,
+    pages: PageCache,
+    written_bytes: usize,
+}
+
+impl<E: Entry> Kept<E> {
+    fn new(tree: Tree<E>, sizes: Sizes) -> Kept<E> {
+        Kept {
+            tree,
+            sizes,
+            pages: PageCache::new(1 << 30),
+            written_bytes: 0,
+        }
+    }
+
+    /// What lies between two votes.
+    fn store(&mut self) {
+        assert!(!self.tree.pages.shelf.is_short());
+        let mut written = Vec::new();
+        self.tree.pack_in_pages(&mut Desk {
+            pages_pending: true,
+            key: &Bytes::from_static(b"key"),
+            sizes: self.sizes,
+            bytes_max: usize::MAX,
+            vote: Version::default(),
+            trees: &mut 0,
+            written: &mut written,
+        });
+        for (name, page) in written {
+            self.written_bytes += page.as_ref().map_or(0, Bytes::len);
+            self.pages.put(&name, page.as_ref());
+        }
+        let (mut top, shelf, pages) = (BytesMut::new(), Shelf::default(), self.pages.clone());
+        self.tree.put_top(&mut top);
+        self.written_bytes += top.len();
+        shelf.set_lender(Box::new(move |name| pages.get(name)), usize::MAX);
+        let home = self.tree.home().unwrap().clone();
+        self.tree = Tree::take_top(home, top.freeze(), shelf).unwrap();
+    }
+}
+
+/// Whole ranges go and fill again: forks lose their first links, and are joined.
+#[test]
+fn each_mark_is_found_at_its_place_however_the_tree_has_grown_and_shrunk() {
+    for seed in 0..12 {
+        let mut random = SplitMix64::new(seed);
+        let sizes = Sizes {
+            whole_bytes_max: 0,
+            page_bytes_max: [300, 2_000][seed as usize % 2],
+            late_bytes_max: [0, 400, 3_000][seed as usize % 3],
+        };
+        let member = Bytes::from(vec![b'm'; sizes.page_bytes_max / 5]);
+        let entry = |score: u64| -> Scored { (score as f64, member.clone()) };
+        let mut model = BTreeMap::from([(9_999, entry(9_999))]);
+        let mut kept = Kept::new(Tree::of([entry(9_999)]), sizes);
+        for round in 0..400 {
+            for _ in 0..3 {
+                let from = random.below(400);
+                let is_filling = random.below(2) == 0;
+                let length = random.below(if is_filling && round % 40 > 9 { 4 } else { 60 });
+                for score in from..from + length {
+                    let (was_there, expected) = match is_filling {
+                        true => (
+                            kept.tree.put(entry(score)).is_some(),
+                            model.insert(score, entry(score)),
+                        ),
+                        false => (
+                            kept.tree.take_out(&entry(score).mark()).is_some(),
+                            model.remove(&score),
+                        ),
+                    };
+                    assert_eq!(was_there, expected.is_some(), "seed {seed}: {score}");
+                }
+            }
+            kept.store();
+            for (place, entry) in model.values().enumerate() {
+                let found = kept.tree.find(&entry.mark()).map(|(place, _)| place);
+                assert_eq!(found, Some(place), "seed {seed}: {}", entry.0);
+            }
+            assert!(kept.tree.clone().iter().eq(model.values()), "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn a_change_among_ten_times_as_many_fields_writes_little_more() {
+    let written_by_change = |length: usize| {
+        let mut kept = Kept::new(Tree::default(), Sizes::default());
+        let measured = length / 4;
+        for number in 0..length + measured {
+            let value = Bytes::from_static(&[b'x'; 40]);
+            kept.tree.put(Field {
+                name: format!("{number:012}").into(),
+                value,
+            });
+            if number % if number < length { 1_000 } else { 25 } == 0 {
+                kept.store();
+            }
+            if number == length {
+                kept.written_bytes = 0;
+            }
+        }
+        kept.written_bytes / measured
+    };
+    let (short, long) = (written_by_change(20_000), written_by_change(200_000));
+    assert!(long < 1_600 && long < 2 * short, "{short} and {long} bytes");
+}
+
+/// The most links or entries of any node in memory.
+fn widest<E: Entry>(node: &Node<E>) -> (usize, usize) {
+    let Node::Fork(links) = node else {
+        return (0, node.width());
+    };
+    let below = links.iter().filter_map(|link| link.node.get());
+    below.fold((links.len(), 0), |most, node| {
+        let (links, entries) = widest(node);
+        (most.0.max(links), most.1.max(entries))
+    })
+}
+
+/// Each change goes through the links of the forks above it, so their width bounds its cost.
+#[test]
+fn nodes_stay_narrow_however_many_entries_one_vote_adds() {
+    const ADDED: u64 = 140_000;
+    let entry = |score: u64| -> Scored { (score as f64, Bytes::new()) };
+    let mut kept = Kept::new(Tree::default(), Sizes::default());
+    // First a new tree grows, then a stored one in its middle.
+    let first = (0..ADDED / 2).chain(3 * ADDED / 2..2 * ADDED);
+    for scores in [first.collect(), Vec::from_iter(ADDED / 2..3 * ADDED / 2)] {
+        for score in scores {
+            kept.tree.put(entry(score));
+        }
+        assert_eq!(kept.tree.iter().count(), kept.tree.len());
+        let (links, entries) = widest(&kept.tree.top);
+        assert!(links <= FORK_LINKS_MAX && entries <= LEAF_ENTRIES_MAX);
+        kept.store();
+    }
+    for score in (0..2 * ADDED).step_by(61) {
+        let found = kept.tree.find(&entry(score).mark());
+        assert_eq!(found, Some((score as usize, entry(score))));
+    }
+    assert!(kept.tree.iter().cloned().eq((0..2 * ADDED).map(entry)));
+}

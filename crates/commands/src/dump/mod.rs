@@ -1,0 +1,563 @@
+//! Values as Redis serializes them: `DUMP` and `RESTORE`.
+//!
+//! A dump is one byte for the form of the value; the value as in an RDB file; two bytes for the
+//! version of that format; and a CRC-64 of all before. Both numbers are little-endian.
+//!
+//! All forms are read that Redis 4 to 7.2 write. Written are those that the most versions know: one
+//! string behind the other, with their number before them.
+
+mod libraries;
+pub(crate) mod packed;
+pub(crate) mod raw;
+
+use bytes::Bytes;
+use crc::{CRC_64_REDIS, Crc, Table};
+use mds_protocol::strings::{Reply, double_text, parse_double};
+use mds_types::Collection;
+use mds_types::limits::VALUE_BYTES_MAX;
+
+pub use self::libraries::{dump_of_libraries, libraries_of_dump};
+use self::raw::{BAD_DATA, Reader, TOO_LONG, Writer};
+use crate::call::{Call, Outcome, SYNTAX_ERROR};
+use crate::spec::{Spec, commands};
+use crate::types::hash::Hash;
+use crate::types::list::List;
+use crate::types::set::Set;
+use crate::types::stream::{Stream, dumped as stream};
+use crate::types::zset::SortedSet;
+use crate::value::{Data, Form, Value};
+use crate::{Change, Refusal, Scene};
+
+/// The version and the checksum.
+const FOOTER_BYTES: usize = 10;
+
+/// The first version of the format that has everything but what is named below. A Redis takes no
+/// dump of a later version than its own.
+const FORMAT: u16 = 6;
+/// The first one with scores of eight bytes.
+const FORMAT_OF_SCORES: u16 = 8;
+/// The first one that counts what was ever added to a stream, and that has libraries.
+const FORMAT_OF_STREAMS: u16 = 10;
+
+const CHECKSUM: Crc<u64, Table<1>> = Crc::<u64, Table<1>>::new(&CRC_64_REDIS);
+
+/// The forms of values. Those that end in `_PACKED` are one string that holds all elements.
+mod form {
+    pub(super) const STRING: u8 = 0;
+    pub(super) const LIST: u8 = 1;
+    pub(super) const SET: u8 = 2;
+    /// With scores as text.
+    pub(super) const SORTED_SET_OF_TEXT: u8 = 3;
+    pub(super) const HASH: u8 = 4;
+    pub(super) const SORTED_SET: u8 = 5;
+    pub(super) const LIST_PACKED: u8 = 10;
+    pub(super) const SET_OF_NUMBERS: u8 = 11;
+    pub(super) const SORTED_SET_PACKED: u8 = 12;
+    pub(super) const HASH_PACKED: u8 = 13;
+    pub(super) const LIST_OF_PACKED: u8 = 14;
+    pub(super) const STREAM: u8 = 15;
+    /// From here on it is a `listpack`, where before it was a `ziplist`.
+    pub(super) const HASH_PACKED_ANEW: u8 = 16;
+    pub(super) const SORTED_SET_PACKED_ANEW: u8 = 17;
+    pub(super) const LIST_OF_PACKED_ANEW: u8 = 18;
+    pub(super) const STREAM_COUNTED: u8 = 19;
+    pub(super) const SET_PACKED_ANEW: u8 = 20;
+    pub(super) const STREAM_WITH_TIMES: u8 = 21;
+}
+
+fn dump(call: &mut Call<'_>) -> Outcome {
+    let Some(value) = call.scene.value(call.word(1)) else {
+        return Ok(Reply::Nil);
+    };
+    let (mut out, mut format) = (Writer::default(), FORMAT);
+    match value.data.collection() {
+        None => {
+            out.byte(form::STRING);
+            if let Data::String(bytes) = &value.data {
+                out.string(bytes);
+            }
+        }
+        Some(Collection::List) => {
+            let list = call.see::<List>(1)?.cloned().unwrap_or_default();
+            out.strings(form::LIST, &list.into_elements());
+        }
+        Some(Collection::Set) => {
+            let set = call.see::<Set>(1)?;
+            let members = set.iter().flat_map(|set| set.members()).cloned();
+            out.strings(form::SET, &members.collect::<Vec<_>>());
+        }
+        Some(Collection::Hash) => {
+            let hash = call.see::<Hash>(1)?.cloned().unwrap_or_default();
+            let fields = hash.into_fields();
+            out.byte(form::HASH);
+            out.length(fields.len() as u64);
+            for (field, value) in &fields {
+                out.string(field);
+                out.string(value);
+            }
+        }
+        Some(Collection::SortedSet) => {
+            let set = call.see::<SortedSet>(1)?.cloned().unwrap_or_default();
+            let members = set.into_members();
+            format = FORMAT_OF_SCORES;
+            out.byte(form::SORTED_SET);
+            out.length(members.len() as u64);
+            for (member, score) in &members {
+                out.string(member);
+                out.bytes(&score.to_le_bytes());
+            }
+        }
+        Some(Collection::Stream) => {
+            format = FORMAT_OF_STREAMS;
+            out.byte(form::STREAM_COUNTED);
+            if let Some(stream) = call.see::<Stream>(1)? {
+                stream::write(stream, &mut out);
+            }
+        }
+        Some(Collection::Page) => return Err(crate::WRONG_TYPE.into()),
+    }
+    Ok(Reply::Bulk(footed(out, format)))
+}
+
+/// Puts the version and the checksum behind what was written.
+fn footed(mut out: Writer, format: u16) -> Bytes {
+    out.bytes(&format.to_le_bytes());
+    let checksum = CHECKSUM.checksum(out.written());
+    out.bytes(&checksum.to_le_bytes());
+    out.into_bytes()
+}
+
+/// What stands before them.
+fn unfooted(dump: &Bytes) -> Result<Bytes, Refusal> {
+    const WRONG: &str = "ERR DUMP payload version or checksum are wrong";
+    let checked = dump.len().checked_sub(8).ok_or(WRONG)?;
+    let length = dump.len().checked_sub(FOOTER_BYTES).ok_or(WRONG)?;
+    match CHECKSUM.checksum(&dump[..checked]).to_le_bytes() == dump[checked..] {
+        true => Ok(dump.slice(..length)),
+        false => Err(WRONG.into()),
+    }
+}
+
+/// What a dump holds: a string, or what a command makes a collection of.
+enum Dumped {
+    String(Bytes),
+    Stream(Stream),
+    /// The command, its words, and how many elements these are. No two may be the same.
+    Made(&'static str, Vec<Bytes>, usize),
+}
+
+impl Dumped {
+    fn read(dump: &Bytes, bytes_max: usize) -> Result<Dumped, Refusal> {
+        let mut reader = Reader::new(unfooted(dump)?, bytes_max);
+        let dumped = Dumped::take(&mut reader)?;
+        match reader.is_at_end() {
+            true => Ok(dumped),
+            false => Err(BAD_DATA.into()),
+        }
+    }
+
+    fn take(reader: &mut Reader) -> Result<Dumped, Refusal> {
+        let form = reader.byte()?;
+        let made = |command, parts: usize, words: Vec<Bytes>| {
+            let is_whole = !words.is_empty() && words.len().is_multiple_of(parts);
+            let elements = words.len() / parts;
+            let made = Dumped::Made(command, words, elements);
+            is_whole.then_some(made).ok_or(Refusal::from(BAD_DATA))
+        };
+        match form {
+            form::STRING => Ok(Dumped::String(reader.string()?)),
+            form::LIST => made("RPUSH", 1, reader.strings(1)?),
+            form::SET => made("SADD", 1, reader.strings(1)?),
+            form::HASH => made("HSET", 2, reader.strings(2)?),
+            form::SORTED_SET | form::SORTED_SET_OF_TEXT => {
+                let mut words = Vec::new();
+                for _ in 0..reader.length()? {
+                    let member = reader.string()?;
+                    let score = match form {
+                        form::SORTED_SET => f64::from_le_bytes(reader.number()?),
+                        _ => reader.score()?,
+                    };
+                    words.extend([score_word(score)?, member]);
+                }
+                made("ZADD", 2, words)
+            }
+            form::LIST_PACKED => made("RPUSH", 1, packed::ziplist(&reader.string()?)?),
+            form::LIST_OF_PACKED => {
+                let mut elements = Vec::new();
+                for _ in 0..reader.length()? {
+                    elements.append(&mut packed::ziplist(&reader.string()?)?);
+                }
+                made("RPUSH", 1, elements)
+            }
+            form::LIST_OF_PACKED_ANEW => {
+                let mut elements = Vec::new();
+                for _ in 0..reader.length()? {
+                    match reader.length()? {
+                        1 => elements.push(reader.string()?),
+                        2 => elements.append(&mut packed::listpack(&reader.string()?)?),
+                        _ => return Err(BAD_DATA.into()),
+                    }
+                }
+                made("RPUSH", 1, elements)
+            }
+            form::SET_OF_NUMBERS => made("SADD", 1, packed::intset(&reader.string()?)?),
+            form::SET_PACKED_ANEW => made("SADD", 1, packed::listpack(&reader.string()?)?),
+            form::HASH_PACKED => made("HSET", 2, packed::ziplist(&reader.string()?)?),
+            form::HASH_PACKED_ANEW => made("HSET", 2, packed::listpack(&reader.string()?)?),
+            form::SORTED_SET_PACKED | form::SORTED_SET_PACKED_ANEW => {
+                let packed = reader.string()?;
+                let mut words = match form {
+                    form::SORTED_SET_PACKED => packed::ziplist(&packed)?,
+                    _ => packed::listpack(&packed)?,
+                };
+                // The member comes first there.
+                for pair in words.chunks_exact_mut(2) {
+                    pair.swap(0, 1);
+                    pair[0] = score_word(parse_double(&pair[0]).ok_or(BAD_DATA)?)?;
+                }
+                made("ZADD", 2, words)
+            }
+            form::STREAM | form::STREAM_COUNTED | form::STREAM_WITH_TIMES => {
+                let is_counted = form != form::STREAM;
+                let has_times = form == form::STREAM_WITH_TIMES;
+                Ok(Dumped::Stream(stream::read(reader, is_counted, has_times)?))
+            }
+            _ => Err(BAD_DATA.into()),
+        }
+    }
+
+    /// Puts it in the place of what is at a key.
+    fn put(self, scene: &mut Scene, key: &Bytes) -> Result<(), Refusal> {
+        match self {
+            Dumped::String(bytes) => {
+                scene.check_length(bytes.len())?;
+                let value = Value {
+                    data: Data::String(bytes),
+                    expires_at_ms: None,
+                };
+                scene.replace(key, Some(value));
+            }
+            Dumped::Stream(stream) => {
+                // A dump has field names once for many entries, so it can be far smaller. No vote
+                // stores this much; refuse it before its pages are built.
+                if stream.bytes() > 2 * VALUE_BYTES_MAX {
+                    return Err(scene.over_limit(TOO_LONG));
+                }
+                scene.put(key, stream);
+            }
+            Dumped::Made(command, words, elements) => {
+                let made = scene.rebuild(key, command, words)?;
+                if made != Reply::length(elements) {
+                    return Err(BAD_DATA.into());
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn score_word(score: f64) -> Result<Bytes, Refusal> {
+    match score.is_nan() {
+        true => Err(BAD_DATA.into()),
+        false => Ok(double_text(score).into()),
+    }
+}
+
+/// The options of `RESTORE`.
+#[derive(Default)]
+struct Options {
+    is_replacing: bool,
+    is_ttl_absolute: bool,
+}
+
+impl Options {
+    fn parse(call: &Call<'_>) -> Result<Options, Refusal> {
+        let mut options = Options::default();
+        let (mut has_idle_time, mut has_frequency) = (false, false);
+        let mut at = 4;
+        while at < call.len() {
+            let has_operand = at + 1 < call.len();
+            if call.is(at, "REPLACE") {
+                options.is_replacing = true;
+            } else if call.is(at, "ABSTTL") {
+                options.is_ttl_absolute = true;
+            } else if call.is(at, "IDLETIME") && has_operand && !has_frequency {
+                // Neither is kept: nothing is ever evicted.
+                at += 1;
+                if call.integer(at)? < 0 {
+                    return Err("ERR Invalid IDLETIME value, must be >= 0".into());
+                }
+                has_idle_time = true;
+            } else if call.is(at, "FREQ") && has_operand && !has_idle_time {
+                at += 1;
+                if !(0..=255).contains(&call.integer(at)?) {
+                    return Err("ERR Invalid FREQ value, must be >= 0 and <= 255".into());
+                }
+                has_frequency = true;
+            } else {
+                return Err(SYNTAX_ERROR.into());
+            }
+            at += 1;
+        }
+        Ok(options)
+    }
+}
+
+fn restore(call: &mut Call<'_>) -> Outcome {
+    let options = Options::parse(call)?;
+    let key = call.word(1);
+    if !options.is_replacing && call.scene.value(key).is_some() {
+        return Err("BUSYKEY Target key name already exists.".into());
+    }
+    let ttl_ms = u64::try_from(call.integer(2)?);
+    let ttl_ms = ttl_ms.map_err(|_| "ERR Invalid TTL value, must be >= 0")?;
+    let now_ms = call.scene.now_ms();
+    let expires_at_ms = match ttl_ms {
+        0 => None,
+        at_ms if options.is_ttl_absolute => Some(at_ms),
+        ttl_ms => Some(now_ms.saturating_add(ttl_ms)),
+    };
+    let dumped = Dumped::read(call.word(3), call.scene.bytes_max());
+    let dumped = dumped.map_err(|why| match why == TOO_LONG {
+        true => call.scene.over_limit(why),
+        false => why,
+    })?;
+    call.scene.begin_step();
+    let outcome = dumped.put(call.scene, key);
+    call.scene.end_step(outcome.is_ok());
+    outcome?;
+    if expires_at_ms.is_some() {
+        let value = call.scene.replace(key, None);
+        let is_alive = expires_at_ms > Some(now_ms);
+        let value = value.filter(|_| is_alive).map(|value| Value {
+            expires_at_ms,
+            ..value
+        });
+        call.scene.replace(key, value);
+    }
+    call.notify_stored(key, Change::Generic, "restore");
+    Ok(Reply::Ok)
+}
+
+pub(crate) const COMMANDS: &[Spec] = commands! { Generic:
+    "DUMP" 2 [READONLY] key(R) => dump, "Serializes a value";
+    "RESTORE" -4 [WRITE DENYOOM] key(W) => restore, "Creates a key from the output of DUMP",
+        handler: Handler::Restore, categories: &[Acl::KEYSPACE, Acl::DANGEROUS];
+};
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use mds_types::random::SplitMix64;
+
+    #[test]
+    fn the_checksum_is_that_of_redis() {
+        assert_eq!(CHECKSUM.checksum(b"123456789"), 0xe9c6_d914_c4b8_d9ca);
+    }
+
+    fn run(scene: &mut Scene, words: &[&[u8]]) -> Result<Reply, Refusal> {
+        let words: Vec<Bytes> = words
+            .iter()
+            .map(|word| Bytes::copy_from_slice(word))
+            .collect();
+        scene.run(&words)
+    }
+
+    fn scene() -> Scene {
+        let mut scene = Scene::new(1_000, 1 << 20, 0);
+        scene.place("k".into(), None);
+        scene
+    }
+
+    /// A dump with its footer.
+    fn whole(value: &[u8], format: u16) -> Vec<u8> {
+        let mut dump = [value, &format.to_le_bytes()].concat();
+        dump.extend(CHECKSUM.checksum(&dump).to_le_bytes());
+        dump
+    }
+
+    fn restore(dump: &[u8]) -> Result<Scene, Refusal> {
+        let mut scene = scene();
+        let outcome = run(&mut scene, &[b"RESTORE", b"k", b"0", dump]);
+        assert!(scene.is_there(b"k") == outcome.is_ok() && scene.missing().is_empty());
+        outcome.map(|_| scene)
+    }
+
+    #[test]
+    fn dumps_of_redis_7_are_read() {
+        let hello = b"\x00\x05hello\x0a\x00cr\xdfve4\x20\x0a";
+        let number = b"\x00\xc2\x87\xd6\x12\x00\x0a\x00\xe9>\x1e6+;\x7c^";
+        let packed =
+            b"\x00\xc3\x0e2\x01aa\xe0\x15\x00\x00b\xe0\x06\x01\x01ba\x0a\x00\xe1}\xae{\x01\
+            \xf8\xb8\xc3";
+        let unpacked = ["a".repeat(32), "ba".repeat(9)].concat();
+        for (dump, text) in [
+            (&hello[..], "hello"),
+            (number, "1234567"),
+            (packed, &unpacked),
+        ] {
+            let mut scene = restore(dump).unwrap();
+            let value = run(&mut scene, &[b"GET", b"k"]);
+            assert_eq!(value, Ok(Reply::Bulk(text.to_owned().into())));
+        }
+    }
+
+    #[test]
+    fn wrong_words_are_refused_by_name() {
+        let dump = whole(b"\x00\x01a", 6);
+        for (ttl, options, why) in [
+            ("0", "foo", SYNTAX_ERROR),
+            ("0", "IDLETIME", SYNTAX_ERROR),
+            ("0", "FREQ 1 IDLETIME 1", SYNTAX_ERROR),
+            (
+                "0",
+                "IDLETIME -1",
+                "ERR Invalid IDLETIME value, must be >= 0",
+            ),
+            (
+                "0",
+                "FREQ 256",
+                "ERR Invalid FREQ value, must be >= 0 and <= 255",
+            ),
+            ("-1", "ABSTTL", "ERR Invalid TTL value, must be >= 0"),
+            ("x", "REPLACE", crate::call::NOT_AN_INTEGER),
+        ] {
+            let mut words = vec![&b"RESTORE"[..], b"k", ttl.as_bytes(), &dump];
+            words.extend(options.split(' ').map(str::as_bytes));
+            assert_eq!(run(&mut scene(), &words), Err(why.into()));
+        }
+        let mut scene = restore(&dump).unwrap();
+        let again = run(&mut scene, &[b"RESTORE", b"k", b"x", b"what"]);
+        assert_eq!(again, Err("BUSYKEY Target key name already exists.".into()));
+        let again = run(&mut scene, &[b"RESTORE", b"k", b"0", b"what", b"REPLACE"]);
+        let why = "ERR DUMP payload version or checksum are wrong";
+        assert_eq!(again, Err(why.into()));
+    }
+
+    /// What the versions before 7 have written.
+    #[test]
+    fn ziplists_are_read() {
+        let number = b"\x0b\x00\x00\x00\x04\x00\x00\x00\x02\x00";
+        let elements = [
+            &b"\x00\x01a"[..],
+            b"\x03\xf3",
+            b"\x02\xfe\x80",
+            b"\x03\xc0\x00\x01",
+            b"\x04\xf0\x00\x00\x80",
+            b"\x05\xd0\xff\xff\xff\x7f",
+            b"\x06\xe0\x00\x00\x00\x00\x00\x00\x00\x80",
+            b"\xfe\x0a\x00\x00\x00\x40\x02bc",
+        ];
+        let expected = ["a", "2", "-128", "256", "-8388608", "2147483647"];
+        let expected = expected.into_iter().chain(["-9223372036854775808", "bc"]);
+        let expected = expected.map(|text| Reply::Bulk(text.into())).collect();
+        let mut ziplist = [&number[4..8], &[8, 0], &elements.concat(), &[0xff]].concat();
+        let length = (ziplist.len() as u32 + 4).to_le_bytes();
+        ziplist = [&length, &ziplist[..]].concat();
+        let packed = [&[ziplist.len() as u8][..], &ziplist].concat();
+        let mut scene = restore(&whole(&[&[form::LIST_PACKED], &packed[..]].concat(), 6)).unwrap();
+        let shown = run(&mut scene, &[b"LRANGE", b"k", b"0", b"-1"]);
+        assert_eq!(shown, Ok(Reply::Array(expected)));
+        let of_one = [&[form::LIST_OF_PACKED, 1], &packed[..]].concat();
+        assert!(restore(&whole(&of_one, 7)).is_ok());
+        let mut scene = restore(&whole(&[&[form::HASH_PACKED], &packed[..]].concat(), 6)).unwrap();
+        let value = run(&mut scene, &[b"HGET", b"k", b"-128"]);
+        assert_eq!(value, Ok(Reply::Bulk("256".into())));
+    }
+
+    #[test]
+    fn no_element_may_be_there_twice() {
+        for value in [
+            &b"\x02\x02\x01a\x01a"[..],
+            b"\x04\x02\x01a\x01b\x01a\x01c",
+            b"\x01\x00",
+        ] {
+            assert_eq!(restore(&whole(value, 6)).unwrap_err(), BAD_DATA);
+        }
+        assert!(restore(&whole(b"\x01\x02\x01a\x01a", 6)).is_ok());
+    }
+
+    #[test]
+    fn a_stream_that_expands_beyond_what_can_be_stored_is_refused() {
+        let (mut source, name) = (scene(), Bytes::from(vec![b'f'; 400_000]));
+        let add = ["XADD".into(), "k".into(), "*".into(), name, "v".into()];
+        for _ in 0..100 {
+            source.run(&add).unwrap();
+        }
+        let Ok(Reply::Bulk(dump)) = run(&mut source, &[b"DUMP", b"k"]) else {
+            panic!("no dump");
+        };
+        assert_eq!(restore(&dump).unwrap_err(), TOO_LONG);
+    }
+
+    #[test]
+    fn a_key_expires_as_it_is_told() {
+        let dump = whole(b"\x01\x01\x01a", 6);
+        for (words, left_ms) in [
+            (&[&b"9"[..]][..], Some(9)),
+            (&[b"0"], None),
+            (&[b"1009", b"ABSTTL"], Some(9)),
+            (&[b"1000", b"ABSTTL"], Some(-1)),
+        ] {
+            let mut scene = scene();
+            let restore = [&[b"RESTORE", &b"k"[..], words[0], &dump], &words[1..]].concat();
+            assert_eq!(run(&mut scene, &restore), Ok(Reply::Ok));
+            let ttl = run(&mut scene, &[b"PTTL", b"k"]);
+            let expected = match left_ms {
+                None => -1,
+                Some(-1) => -2,
+                Some(left_ms) => left_ms,
+            };
+            assert_eq!(ttl, Ok(Reply::Integer(expected)));
+        }
+    }
+
+    #[test]
+    fn damaged_dumps_are_refused_or_read_and_never_more() {
+        let commands = [
+            "SET k aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa",
+            "RPUSH k a b 1 2",
+            "SADD k 1 2 3",
+            "HSET k a 1 b 2",
+            "ZADD k 1 a 2.5 b",
+            "XADD k 1-1 a 1 b 2",
+        ];
+        let mut random = SplitMix64::new(1);
+        let mut refused = 0;
+        let packed = [
+            &b"\x10\x0f\x0f\x00\x00\x00\x02\x00\x81a\x02\x01\x01\xff"[..],
+            b"\x12\x01\x02\x09\x09\x00\x00\x00\x01\x00\x01\x01\xff",
+            b"\x0b\x0c\x02\x00\x00\x00\x02\x00\x00\x00\x01\x00\x02\x00",
+            b"\x00\xc3\x0e2\x01aa\xe0\x15\x00\x00b\xe0\x06\x01\x01ba",
+        ];
+        let made = commands.map(|command| {
+            let mut scene = scene();
+            let words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+            run(&mut scene, &words).unwrap();
+            if command.starts_with("XADD") {
+                run(&mut scene, &[b"XGROUP", b"CREATE", b"k", b"g", b"0"]).unwrap();
+                let read = "XREADGROUP GROUP g c STREAMS k >";
+                let read: Vec<&[u8]> = read.split(' ').map(str::as_bytes).collect();
+                run(&mut scene, &read).unwrap();
+            }
+            match run(&mut scene, &[b"DUMP", b"k"]) {
+                Ok(Reply::Bulk(dump)) => dump[..dump.len() - FOOTER_BYTES].to_vec(),
+                other => panic!("{other:?}"),
+            }
+        });
+        let values = made.iter().map(|value| &value[..]).chain(packed);
+        for value in values {
+            for _ in 0..4_000 {
+                let mut damaged = value.to_vec();
+                for _ in 0..=random.below(3) {
+                    let place = random.below(damaged.len() as u64) as usize;
+                    damaged[place] = random.below(256) as u8;
+                }
+                damaged.truncate(damaged.len() - random.below(3) as usize % damaged.len());
+                refused += usize::from(restore(&whole(&damaged, 10)).is_err());
+            }
+        }
+        assert!(refused > 10_000, "{refused}");
+    }
+}

@@ -1,0 +1,131 @@
+//! Places on earth. They are members of sorted sets, whose scores say where they are.
+
+mod grid;
+pub(crate) mod search;
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use mds_protocol::strings::Reply;
+
+use self::grid::Place;
+use crate::Refusal;
+use crate::call::{Call, Outcome, SYNTAX_ERROR};
+use crate::spec::{Spec, commands};
+use crate::types::zset::{Scored, SortedSet, mark_of_score, zadd};
+
+impl SortedSet {
+    /// The members with scores from the first one on and below the second.
+    fn within(&self, scores: &Range<f64>) -> impl Iterator<Item = &Scored> {
+        let before = |end: f64| self.entries.count_before(&mark_of_score(end).to_be_bytes());
+        let within = before(scores.start)..before(scores.end);
+        self.entries.range(within).map(|(_, entry)| entry)
+    }
+}
+
+/// Reads a longitude and, behind it, a latitude.
+fn place_at(call: &Call<'_>, index: usize) -> Result<Place, Refusal> {
+    let place = Place {
+        longitude: call.float(index)?,
+        latitude: call.float(index + 1)?,
+    };
+    match place.is_valid() {
+        true => Ok(place),
+        false => {
+            let Place {
+                longitude,
+                latitude,
+            } = place;
+            Err(format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}").into())
+        }
+    }
+}
+
+/// Meters in a unit.
+fn unit_at(call: &Call<'_>, index: usize) -> Result<f64, Refusal> {
+    let units = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
+    let unit = units.iter().find(|(name, _)| call.is(index, name));
+    let unit = unit.ok_or("ERR unsupported unit provided. please use M, KM, FT, MI")?;
+    Ok(unit.1)
+}
+
+/// A distance as it is shown.
+fn distance_reply(distance: f64) -> Reply {
+    Reply::Bulk(format!("{distance:.4}").into())
+}
+
+fn place_reply(place: Place) -> Reply {
+    let degrees = |number: f64| {
+        let text = format!("{number:.17}");
+        let text = text.trim_end_matches('0').trim_end_matches('.');
+        Reply::Double(Bytes::from(
+            if text == "-0" { "0" } else { text }.to_owned(),
+        ))
+    };
+    Reply::Array(vec![degrees(place.longitude), degrees(place.latitude)])
+}
+
+fn geoadd(call: &mut Call<'_>) -> Outcome {
+    let (mut at, mut only_new, mut only_old) = (2, false, false);
+    while at < call.len() {
+        if call.is(at, "NX") {
+            only_new = true;
+        } else if call.is(at, "XX") {
+            only_old = true;
+        } else if !call.is(at, "CH") {
+            break;
+        }
+        at += 1;
+    }
+    let places = call.rest(at);
+    if !places.len().is_multiple_of(3) || only_new && only_old {
+        return Err(SYNTAX_ERROR.into());
+    }
+    let mut words = call.words[..at].to_vec();
+    for (index, member) in (at..).step_by(3).zip(places.iter().skip(2).step_by(3)) {
+        let score = place_at(call, index)?.score();
+        words.extend([score.to_string().into(), member.clone()]);
+    }
+    zadd(&mut Call::new(call.scene, call.spec, &words))
+}
+
+/// Where each of the members is that a command names.
+fn places_of(call: &mut Call<'_>) -> Result<Vec<Option<Place>>, Refusal> {
+    let members = call.rest(2);
+    let set = call.see::<SortedSet>(1)?;
+    let place = |member| Some(Place::of_score(set?.score_of(member)?));
+    Ok(members.iter().map(|member| place(member)).collect())
+}
+
+fn geopos(call: &mut Call<'_>) -> Outcome {
+    let places = places_of(call)?.into_iter();
+    let replies = places.map(|place| place.map_or(Reply::NilArray, place_reply));
+    Ok(Reply::Array(replies.collect()))
+}
+
+fn geohash(call: &mut Call<'_>) -> Outcome {
+    let places = places_of(call)?.into_iter();
+    let text = |place: Place| Reply::Bulk(place.geohash().into());
+    let replies = places.map(|place| place.map_or(Reply::Nil, text));
+    Ok(Reply::Array(replies.collect()))
+}
+
+fn geodist(call: &mut Call<'_>) -> Outcome {
+    let unit_m = match call.len() {
+        4 => 1.0,
+        5 => unit_at(call, 4)?,
+        _ => return Err(SYNTAX_ERROR.into()),
+    };
+    let places = places_of(call)?;
+    Ok(match places[..] {
+        [Some(one), Some(other), ..] => distance_reply(one.distance(other) / unit_m),
+        _ => Reply::Nil,
+    })
+}
+
+pub(crate) const COMMANDS: &[Spec] = commands! { Geo:
+    "GEOADD" -5 [WRITE DENYOOM] key(W) => geoadd, "Adds members with coordinates";
+    "GEOPOS" -2 [READONLY] key(R) => geopos, "Returns the coordinates of members";
+    "GEOHASH" -2 [READONLY] key(R) => geohash, "Returns the geohashes of members";
+    "GEODIST" -4 [READONLY] key(R) => geodist, "Returns the distance between two members";
+};

@@ -1,0 +1,387 @@
+//! Members that are near a place.
+
+use bytes::Bytes;
+use mds_protocol::strings::Reply;
+
+use super::grid::{Place, scores_around};
+use super::{distance_reply, place_at, place_reply, unit_at};
+use crate::call::{Call, Outcome, SYNTAX_ERROR, count_of};
+use crate::spec::{Spec, commands};
+use crate::types::zset::SortedSet;
+use crate::{Change, Refusal, options};
+
+/// Which words a command has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// A place, a radius, then options.
+    AroundPlace,
+    /// A member, a radius, then options.
+    AroundMember,
+    /// Options only: the place and the shape are among them.
+    Search,
+    /// A key that gets the result, then the words of a search.
+    SearchAndStore,
+}
+
+impl Kind {
+    fn is_search(self) -> bool {
+        matches!(self, Kind::Search | Kind::SearchAndStore)
+    }
+}
+
+/// How far members may be away, in a unit of so many meters.
+#[derive(Clone, Copy)]
+struct Shape {
+    extent: Extent,
+    unit_m: f64,
+}
+
+#[derive(Clone, Copy)]
+enum Extent {
+    Radius(f64),
+    /// Width and height.
+    Box(f64, f64),
+}
+
+impl Shape {
+    fn radius_at(call: &Call<'_>, index: usize) -> Result<Shape, Refusal> {
+        let radius = call.float(index).map_err(|_| "ERR need numeric radius")?;
+        if radius < 0.0 {
+            return Err("ERR radius cannot be negative".into());
+        }
+        Ok(Shape {
+            extent: Extent::Radius(radius),
+            unit_m: unit_at(call, index + 1)?,
+        })
+    }
+
+    fn box_at(call: &Call<'_>, index: usize) -> Result<Shape, Refusal> {
+        let width = call.float(index).map_err(|_| "ERR need numeric width")?;
+        let height = call.float(index + 1);
+        let height = height.map_err(|_| "ERR need numeric height")?;
+        if width < 0.0 || height < 0.0 {
+            return Err("ERR height or width cannot be negative".into());
+        }
+        Ok(Shape {
+            extent: Extent::Box(width, height),
+            unit_m: unit_at(call, index + 2)?,
+        })
+    }
+
+    /// Meters to each side, to the top, and to what is farthest.
+    fn reach_m(self) -> (f64, f64, f64) {
+        let (width, height, farthest) = match self.extent {
+            Extent::Radius(radius) => (radius, radius, radius),
+            Extent::Box(width, height) => {
+                let (width, height) = (width / 2.0, height / 2.0);
+                (width, height, (width * width + height * height).sqrt())
+            }
+        };
+        let unit_m = self.unit_m;
+        (width * unit_m, height * unit_m, farthest * unit_m)
+    }
+
+    /// How many meters a place is away, if it is within reach.
+    fn distance(self, center: Place, place: Place) -> Option<f64> {
+        let (width_m, height_m, farthest_m) = self.reach_m();
+        let distance_m = center.distance(place);
+        let is_within = match self.extent {
+            Extent::Radius(_) => distance_m <= farthest_m,
+            Extent::Box(..) => {
+                let beside = Place {
+                    longitude: center.longitude,
+                    ..place
+                };
+                center.distance_in_latitude(place) <= height_m && place.distance(beside) <= width_m
+            }
+        };
+        is_within.then_some(distance_m)
+    }
+}
+
+/// How the place in the middle is given.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Center {
+    Member,
+    Degrees,
+}
+
+/// What a command asks for.
+#[derive(Default)]
+struct Search {
+    given_by: Option<Center>,
+    /// None where there is no key that could hold the member.
+    center: Option<Place>,
+    shape: Option<Shape>,
+    with_distance: bool,
+    with_score: bool,
+    with_place: bool,
+    is_descending: Option<bool>,
+    count: Option<usize>,
+    /// Whatever is found first.
+    any: bool,
+    target: Option<Bytes>,
+    stores_distances: bool,
+}
+
+/// What was found.
+struct Hit {
+    member: Bytes,
+    score: f64,
+    place: Place,
+    distance_m: f64,
+}
+
+fn place_of_member(
+    call: &mut Call<'_>,
+    key: &Bytes,
+    member: &Bytes,
+) -> Result<Option<Place>, Refusal> {
+    let Some(set) = call.scene.see::<SortedSet>(key)? else {
+        return Ok(None);
+    };
+    let score = set.score_of(member);
+    let score = score.ok_or("ERR could not decode requested zset member")?;
+    Ok(Some(Place::of_score(score)))
+}
+
+impl Search {
+    fn parse(
+        call: &mut Call<'_>,
+        kind: Kind,
+        key: &Bytes,
+        is_read: bool,
+    ) -> Result<Search, Refusal> {
+        let mut search = Search::default();
+        let syntax = match kind {
+            Kind::AroundPlace => {
+                search.center = Some(place_at(call, 2)?);
+                search.shape = Some(Shape::radius_at(call, 4)?);
+                options::GEORADIUS
+            }
+            Kind::AroundMember => {
+                search.center = place_of_member(call, key, call.word(2))?;
+                // Redis does not look at the radius where there is nothing.
+                if search.center.is_some() {
+                    search.shape = Some(Shape::radius_at(call, 3)?);
+                }
+                options::GEORADIUSBYMEMBER
+            }
+            Kind::Search => options::GEOSEARCH,
+            Kind::SearchAndStore => {
+                search.target = Some(call.word(1).clone());
+                options::GEOSEARCHSTORE
+            }
+        };
+        for at in syntax.options(call.words) {
+            search.option(call, kind, key, is_read, at)?;
+        }
+        search.check(call, kind)?;
+        Ok(search)
+    }
+
+    /// Reads the option at this position.
+    fn option(
+        &mut self,
+        call: &mut Call<'_>,
+        kind: Kind,
+        key: &Bytes,
+        is_read: bool,
+        at: usize,
+    ) -> Result<(), Refusal> {
+        let more = call.len() - 1 - at;
+        let is_other = |center| self.given_by.is_some_and(|given_by| given_by != center);
+        let is_box = self
+            .shape
+            .is_some_and(|shape| matches!(shape.extent, Extent::Box(..)));
+        let is_circle = self.shape.is_some() && !is_box;
+        if call.is(at, "WITHDIST") {
+            self.with_distance = true;
+        } else if call.is(at, "WITHHASH") {
+            self.with_score = true;
+        } else if call.is(at, "WITHCOORD") {
+            self.with_place = true;
+        } else if call.is(at, "ANY") {
+            self.any = true;
+        } else if call.is(at, "ASC") || call.is(at, "DESC") {
+            self.is_descending = Some(call.is(at, "DESC"));
+        } else if call.is(at, "COUNT") && more > 0 {
+            let count = usize::try_from(call.integer(at + 1)?).ok();
+            let count = count.filter(|count| *count > 0);
+            self.count = Some(count.ok_or("ERR COUNT must be > 0")?);
+        } else if kind == Kind::SearchAndStore && call.is(at, "STOREDIST") {
+            self.stores_distances = true;
+        } else if !is_read
+            && !kind.is_search()
+            && more > 0
+            && (call.is(at, "STORE") || call.is(at, "STOREDIST"))
+        {
+            self.target = Some(call.word(at + 1).clone());
+            self.stores_distances = call.is(at, "STOREDIST");
+        } else if kind.is_search()
+            && more > 0
+            && call.is(at, "FROMMEMBER")
+            && !is_other(Center::Member)
+        {
+            self.center = place_of_member(call, key, call.word(at + 1))?;
+            self.given_by = Some(Center::Member);
+        } else if kind.is_search()
+            && more > 1
+            && call.is(at, "FROMLONLAT")
+            && !is_other(Center::Degrees)
+        {
+            self.center = Some(place_at(call, at + 1)?);
+            self.given_by = Some(Center::Degrees);
+        } else if kind.is_search() && more > 1 && call.is(at, "BYRADIUS") && !is_box {
+            self.shape = Some(Shape::radius_at(call, at + 1)?);
+        } else if kind.is_search() && more > 2 && call.is(at, "BYBOX") && !is_circle {
+            self.shape = Some(Shape::box_at(call, at + 1)?);
+        } else {
+            return Err(SYNTAX_ERROR.into());
+        }
+        Ok(())
+    }
+
+    fn check(&self, call: &Call<'_>, kind: Kind) -> Result<(), Refusal> {
+        if self.target.is_some() && (self.with_distance || self.with_score || self.with_place) {
+            let name = match kind {
+                Kind::SearchAndStore => "GEOSEARCHSTORE",
+                _ => "STORE option in GEORADIUS",
+            };
+            return Err(format!(
+                "ERR {name} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
+            )
+            .into());
+        }
+        let name = String::from_utf8_lossy(call.word(0));
+        if kind.is_search() && self.given_by.is_none() {
+            return Err(format!(
+                "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {name}"
+            )
+            .into());
+        }
+        if kind.is_search() && self.shape.is_none() {
+            return Err(format!(
+                "ERR exactly one of BYRADIUS and BYBOX can be specified for {name}"
+            )
+            .into());
+        }
+        match self.any && self.count.is_none() {
+            true => Err("ERR the ANY argument requires COUNT argument".into()),
+            false => Ok(()),
+        }
+    }
+
+    /// What is there, in the order that is asked for.
+    fn hits(&self, set: &SortedSet) -> Vec<Hit> {
+        let Some((center, shape)) = self.center.zip(self.shape) else {
+            return Vec::new();
+        };
+        let cells = scores_around(center, shape.reach_m());
+        let near = cells.iter().flat_map(|scores| set.within(scores));
+        let near = near.filter_map(|(score, member)| {
+            let place = Place::of_score(*score);
+            Some(Hit {
+                member: member.clone(),
+                score: *score,
+                place,
+                distance_m: shape.distance(center, place)?,
+            })
+        });
+        let count = self.count.unwrap_or(usize::MAX);
+        let mut hits: Vec<Hit> = match self.any {
+            true => near.take(count).collect(),
+            false => near.collect(),
+        };
+        // The first ones are the nearest, unless it does not matter which.
+        let is_sorted = self.count.is_some() && !self.any;
+        match self.is_descending.or(is_sorted.then_some(false)) {
+            Some(false) => hits.sort_by(|one, other| one.distance_m.total_cmp(&other.distance_m)),
+            Some(true) => hits.sort_by(|one, other| other.distance_m.total_cmp(&one.distance_m)),
+            None => {}
+        }
+        hits.truncate(count);
+        hits
+    }
+
+    fn reply(&self, hit: Hit, unit_m: f64) -> Reply {
+        let member = Reply::Bulk(hit.member);
+        if !(self.with_distance || self.with_score || self.with_place) {
+            return member;
+        }
+        let distance = || distance_reply(hit.distance_m / unit_m);
+        let parts = [
+            self.with_distance.then(distance),
+            self.with_score.then_some(Reply::Integer(hit.score as i64)),
+            self.with_place.then(|| place_reply(hit.place)),
+        ];
+        let parts = std::iter::once(member).chain(parts.into_iter().flatten());
+        Reply::Array(parts.collect())
+    }
+}
+
+fn search(call: &mut Call<'_>, kind: Kind, is_read: bool) -> Outcome {
+    let key = match kind {
+        Kind::SearchAndStore => call.word(2),
+        _ => call.word(1),
+    };
+    call.scene.see::<SortedSet>(key)?;
+    let search = Search::parse(call, kind, key, is_read)?;
+    let unit_m = search.shape.map_or(1.0, |shape| shape.unit_m);
+    let set = call.scene.see::<SortedSet>(key)?;
+    let hits = set.map_or_else(Vec::new, |set| search.hits(set));
+    let Some(target) = &search.target else {
+        let replies = hits.into_iter().map(|hit| search.reply(hit, unit_m));
+        return Ok(Reply::Array(replies.collect()));
+    };
+    let count = hits.len();
+    let entries = hits.into_iter().map(|hit| match search.stores_distances {
+        true => (hit.distance_m / unit_m, hit.member),
+        false => (hit.score, hit.member),
+    });
+    call.scene.put(target, SortedSet::of(entries.collect()));
+    let event = if kind.is_search() {
+        "geosearchstore"
+    } else {
+        "georadiusstore"
+    };
+    call.notify_stored(target, Change::SortedSet, event);
+    count_of(count)
+}
+
+fn georadius(call: &mut Call<'_>) -> Outcome {
+    search(call, Kind::AroundPlace, false)
+}
+
+fn georadius_ro(call: &mut Call<'_>) -> Outcome {
+    search(call, Kind::AroundPlace, true)
+}
+
+fn georadiusbymember(call: &mut Call<'_>) -> Outcome {
+    search(call, Kind::AroundMember, false)
+}
+
+fn georadiusbymember_ro(call: &mut Call<'_>) -> Outcome {
+    search(call, Kind::AroundMember, true)
+}
+
+fn geosearch(call: &mut Call<'_>) -> Outcome {
+    search(call, Kind::Search, false)
+}
+
+fn geosearchstore(call: &mut Call<'_>) -> Outcome {
+    search(call, Kind::SearchAndStore, false)
+}
+
+pub(crate) const COMMANDS: &[Spec] = commands! { Geo:
+    "GEORADIUS" -6 [WRITE DENYOOM] stored(&options::GEORADIUS) => georadius,
+        "Returns or stores the members near a point";
+    "GEORADIUS_RO" -6 [READONLY] key(R) => georadius_ro, "Returns the members near a point";
+    "GEORADIUSBYMEMBER" -5 [WRITE DENYOOM] stored(&options::GEORADIUSBYMEMBER) => georadiusbymember,
+        "Returns or stores the members near a member";
+    "GEORADIUSBYMEMBER_RO" -5 [READONLY] key(R) => georadiusbymember_ro,
+        "Returns the members near a member";
+    "GEOSEARCH" -7 [READONLY] key(R) => geosearch, "Returns the members in a circle or box";
+    "GEOSEARCHSTORE" -8 [WRITE DENYOOM] two(W, R) => geosearchstore,
+        "Stores the members in a circle or box";
+};

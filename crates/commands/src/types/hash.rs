@@ -1,0 +1,236 @@
+//! Hashes: fields with values.
+//!
+//! ```text
+//! field | value | field | value ...        each a part; in pages too
+//! ```
+
+use bytes::Bytes;
+use mds_protocol::strings::{LongDouble, Reply, integer};
+
+use crate::btree::pages::{Desk, Opened};
+use crate::call::{Call, Draw, NOT_A_FLOAT, Outcome, SYNTAX_ERROR, Scan};
+use crate::call::{count_of, flag};
+use crate::fields::Fields;
+use crate::spec::{Spec, commands};
+use crate::types::keys::PACKED_MAX;
+use crate::value::{Data, Form, within_data};
+
+/// What is at a key of this type.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Hash {
+    pub(crate) fields: Fields,
+}
+
+impl Form for Hash {
+    within_data!(Hash fields);
+
+    fn decode(opened: Opened) -> Option<Hash> {
+        let fields = Fields::decode(opened, true)?;
+        Some(Hash { fields })
+    }
+
+    fn encode(&mut self, desk: &mut Desk<'_>) -> Bytes {
+        self.fields.encode(desk, true)
+    }
+
+    fn detach(&mut self) {
+        self.fields.detach();
+    }
+}
+
+impl Hash {
+    pub(crate) fn into_fields(self) -> Vec<(Bytes, Bytes)> {
+        let fields = self.fields.iter();
+        fields
+            .map(|(field, value)| (field.clone(), value.clone()))
+            .collect()
+    }
+
+    /// How many fields there are, and the longest of them or their values, if they are few.
+    pub(crate) fn extent(&self) -> (usize, usize) {
+        let lengths = self.fields.iter().take(PACKED_MAX + 1);
+        let longest = lengths.map(|(field, value)| field.len().max(value.len()));
+        (self.fields.len(), longest.max().unwrap_or(0))
+    }
+}
+
+fn bulk(bytes: Option<Bytes>) -> Reply {
+    bytes.map_or(Reply::Nil, Reply::Bulk)
+}
+
+fn put_all(call: &mut Call<'_>) -> Result<usize, crate::Refusal> {
+    if !call.len().is_multiple_of(2) {
+        return Err(call.wrong_number());
+    }
+    let pairs = call.rest(2);
+    let hash = call.fill::<Hash>(1)?;
+    let mut added = 0;
+    for pair in pairs.chunks_exact(2) {
+        added += usize::from(hash.fields.set(pair[0].clone(), pair[1].clone()));
+    }
+    call.changed(1, "hset");
+    Ok(added)
+}
+
+fn hset(call: &mut Call<'_>) -> Outcome {
+    count_of(put_all(call)?)
+}
+
+fn hmset(call: &mut Call<'_>) -> Outcome {
+    put_all(call)?;
+    Ok(Reply::Ok)
+}
+
+fn hsetnx(call: &mut Call<'_>) -> Outcome {
+    let (field, value) = (call.word(2), call.word(3));
+    let hash = call.fill::<Hash>(1)?;
+    let is_new = !hash.fields.contains(field);
+    if is_new {
+        hash.fields.set(field.clone(), value.clone());
+        call.changed(1, "hset");
+    }
+    flag(is_new)
+}
+
+fn hget(call: &mut Call<'_>) -> Outcome {
+    let field = call.word(2);
+    let hash = call.see::<Hash>(1)?;
+    Ok(bulk(hash.and_then(|hash| hash.fields.get(field))))
+}
+
+fn hmget(call: &mut Call<'_>) -> Outcome {
+    let fields = call.rest(2);
+    let hash = call.see::<Hash>(1)?;
+    let value = |field: &Bytes| bulk(hash.and_then(|hash| hash.fields.get(field)));
+    Ok(Reply::Array(fields.iter().map(value).collect()))
+}
+
+fn hgetall(call: &mut Call<'_>) -> Outcome {
+    let hash = call.see::<Hash>(1)?;
+    let fields = hash.iter().flat_map(|hash| hash.fields.iter());
+    let pair =
+        |(field, value): (&Bytes, &Bytes)| (Reply::Bulk(field.clone()), Reply::Bulk(value.clone()));
+    Ok(Reply::Map(fields.map(pair).collect()))
+}
+
+fn hkeys(call: &mut Call<'_>) -> Outcome {
+    let hash = call.see::<Hash>(1)?;
+    let fields = hash.iter().flat_map(|hash| hash.fields.names());
+    Ok(Reply::Array(fields.cloned().map(Reply::Bulk).collect()))
+}
+
+fn hvals(call: &mut Call<'_>) -> Outcome {
+    let hash = call.see::<Hash>(1)?;
+    let values = hash.iter().flat_map(|hash| hash.fields.iter());
+    let values = values.map(|(_, value)| value);
+    Ok(Reply::Array(values.cloned().map(Reply::Bulk).collect()))
+}
+
+fn hlen(call: &mut Call<'_>) -> Outcome {
+    let hash = call.see::<Hash>(1)?;
+    count_of(hash.map_or(0, |hash| hash.fields.len()))
+}
+
+fn hstrlen(call: &mut Call<'_>) -> Outcome {
+    let field = call.word(2);
+    let hash = call.see::<Hash>(1)?;
+    let value = hash.and_then(|hash| hash.fields.get(field));
+    count_of(value.map_or(0, |value| value.len()))
+}
+
+fn hexists(call: &mut Call<'_>) -> Outcome {
+    let field = call.word(2);
+    let hash = call.see::<Hash>(1)?;
+    flag(hash.is_some_and(|hash| hash.fields.contains(field)))
+}
+
+fn hdel(call: &mut Call<'_>) -> Outcome {
+    let fields = call.rest(2);
+    let mut removed = 0;
+    if let Some(hash) = call.edit::<Hash>(1)? {
+        removed = fields
+            .iter()
+            .filter(|field| hash.fields.remove(field))
+            .count();
+    }
+    call.changed_by(removed, "hdel")
+}
+
+fn hincrby(call: &mut Call<'_>) -> Outcome {
+    let (field, change) = (call.word(2), call.integer(3)?);
+    let hash = call.fill::<Hash>(1)?;
+    let old = hash.fields.get(field).map_or(Some(0), |old| integer(&old));
+    let old = old.ok_or("ERR hash value is not an integer")?;
+    let sum = old.checked_add(change);
+    let sum = sum.ok_or("ERR increment or decrement would overflow")?;
+    hash.fields.set(field.clone(), sum.to_string().into());
+    call.changed(1, "hincrby");
+    Ok(Reply::Integer(sum))
+}
+
+fn hincrbyfloat(call: &mut Call<'_>) -> Outcome {
+    let (field, change) = (call.word(2), LongDouble::parse(call.word(3)));
+    let change = change.ok_or(NOT_A_FLOAT)?;
+    if !change.is_finite() {
+        return Err("ERR value is NaN or Infinity".into());
+    }
+    let hash = call.fill::<Hash>(1)?;
+    let old = hash.fields.get(field);
+    let old = old.as_deref().unwrap_or(b"0");
+    let old = LongDouble::parse(old).ok_or("ERR hash value is not a float")?;
+    let sum = old.sum(change);
+    let sum = sum.ok_or("ERR increment would produce NaN or Infinity")?;
+    let text = Bytes::from(sum.to_string());
+    hash.fields.set(field.clone(), text.clone());
+    call.changed(1, "hincrbyfloat");
+    Ok(Reply::Bulk(text))
+}
+
+fn hrandfield(call: &mut Call<'_>) -> Outcome {
+    let draw = Draw::parse(call)?;
+    let are_values_wanted = call.len() == 4 && call.is(3, "WITHVALUES");
+    if call.len() > 4 || call.len() == 4 && !are_values_wanted {
+        return Err(SYNTAX_ERROR.into());
+    }
+    let words = call.len();
+    let mut random = call.scene.random().split();
+    let hash = call.see::<Hash>(1)?;
+    let places = draw.places(hash.map_or(0, |hash| hash.fields.len()), &mut random);
+    let drawn = places.into_iter().filter_map(|place| {
+        let (field, value) = hash?.fields.at(place)?;
+        Some((Reply::Bulk(field.clone()), Reply::Bulk(value.clone())))
+    });
+    Ok(match words {
+        2 => drawn.map(|(field, _)| field).next().unwrap_or(Reply::Nil),
+        3 => Reply::Array(drawn.map(|(field, _)| field).collect()),
+        _ => Reply::Pairs(drawn.collect()),
+    })
+}
+
+fn hscan(call: &mut Call<'_>) -> Outcome {
+    let scan = Scan::parse(call)?;
+    let hash = call.see::<Hash>(1)?;
+    let (fields, next) = hash.map_or_else(Default::default, |hash| scan.of(&hash.fields));
+    let both = fields.into_iter();
+    let both = both.flat_map(|(field, value)| [field.clone(), value.clone()]);
+    Scan::reply(both, next)
+}
+
+pub(crate) const COMMANDS: &[Spec] = commands! { Hash:
+    "HSET" -4 [WRITE DENYOOM FAST BATCH] key(W) => hset, "Sets fields";
+    "HMSET" -4 [WRITE DENYOOM FAST BATCH] key(W) => hmset, "Sets fields, and replies OK";
+    "HSETNX" 4 [WRITE DENYOOM FAST BATCH] key(W) => hsetnx, "Sets a field if it does not exist";
+    "HGET" 3 [READONLY FAST] key(R) => hget, "Returns the value of a field";
+    "HMGET" -3 [READONLY FAST] key(R) => hmget, "Returns the values of fields";
+    "HGETALL" 2 [READONLY] key(R) => hgetall, "Returns all fields and values";
+    "HKEYS" 2 [READONLY] key(R) => hkeys, "Returns all fields";
+    "HVALS" 2 [READONLY] key(R) => hvals, "Returns all values";
+    "HLEN" 2 [READONLY FAST] key(META) => hlen, "Counts the fields";
+    "HSTRLEN" 3 [READONLY FAST] key(META) => hstrlen, "Returns the length of a field's value";
+    "HEXISTS" 3 [READONLY FAST] key(META) => hexists, "Tests whether a field exists";
+    "HDEL" -3 [WRITE FAST BATCH] key(W) => hdel, "Removes fields";
+    "HINCRBY" 4 [WRITE DENYOOM FAST BATCH] key(RW) => hincrby, "Adds an integer to a field";
+    "HINCRBYFLOAT" 4 [WRITE DENYOOM FAST] key(RW) => hincrbyfloat, "Adds a float to a field";
+    "HRANDFIELD" -2 [READONLY] key(R) => hrandfield, "Returns random fields";
+    "HSCAN" -3 [READONLY] key(R) => hscan, "Iterates over the fields";
+};

@@ -1,0 +1,291 @@
+//! Commands on keys of any type, and on several strings.
+
+use bytes::Bytes;
+use mds_protocol::strings::{Reply, integer, parse_double};
+use mds_types::Collection;
+
+use crate::call::{Call, NOT_AN_INTEGER, Outcome, SYNTAX_ERROR, count_of, flag};
+use crate::spec::{Spec, commands};
+use crate::types::hash::Hash;
+use crate::types::list::List;
+use crate::types::set::Set;
+use crate::types::zset::SortedSet;
+use crate::value::{Data, Value};
+use crate::{Change, Flags, Places, Refusal, Scene, lookup};
+
+const NO_SUCH_KEY: &str = "ERR no such key";
+
+/// A string up to this length is in one piece with its object in Redis, and `embstr`.
+const EMBEDDED_BYTES_MAX: usize = 44;
+
+/// Elements that Redis keeps in a `listpack`, at most, and their bytes.
+pub(crate) const PACKED_MAX: usize = 128;
+const PACKED_BYTES_MAX: usize = 64;
+
+/// Members that it keeps in an `intset`, at most.
+pub(crate) const NUMBERS_MAX: usize = 512;
+
+/// Bytes of a list that it keeps in one `listpack`, at most.
+const LIST_BYTES_MAX: usize = 8 * 1024;
+
+/// What a blocking command waits for, if it finds nothing to take.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Wait {
+    /// Something that comes to one of these keys.
+    pub keys: Vec<Bytes>,
+    /// For so long, in milliseconds; none: for ever.
+    pub timeout_ms: Option<u64>,
+    /// Those of the command's words that mean "from now on", with the key of each.
+    pub from_now: Vec<(usize, Bytes)>,
+    /// The client waits as a consumer of a stream's group.
+    pub is_of_group: bool,
+}
+
+impl Wait {
+    /// What a command waits for. None: it does not wait, or something is wrong with it, which it
+    /// says itself.
+    pub fn of(words: &[Bytes]) -> Option<Wait> {
+        let spec = lookup(words).filter(|spec| spec.has(Flags::BLOCKING))?;
+        let mut keys: Vec<usize> = spec.keys.of(words).collect();
+        let timeout_at = match spec.keys.places {
+            Places::Streams => return Wait::for_streams(spec, words, &keys),
+            Places::Counted(..) => 1,
+            _ => words.len() - 1,
+        };
+        if !spec.keys.rest.reads {
+            // The other key is the destination of a move.
+            keys.truncate(1);
+        }
+        Some(Wait {
+            keys: keys.into_iter().map(|place| words[place].clone()).collect(),
+            timeout_ms: timeout_of(words.get(timeout_at)?).ok()?,
+            from_now: Vec::new(),
+            is_of_group: false,
+        })
+    }
+
+    /// `XREAD` and `XREADGROUP` wait if they are told to.
+    fn for_streams(spec: &Spec, words: &[Bytes], keys: &[usize]) -> Option<Wait> {
+        keys.first()?;
+        let block = crate::options::XREAD
+            .operands_of(words, &["BLOCK"])
+            .last()?;
+        let timeout_ms = u64::try_from(integer(words.get(block)?)?).ok()?;
+        let key = |place: &usize| words[*place].clone();
+        let ids = keys.iter().map(|place| (place + keys.len(), key(place)));
+        Some(Wait {
+            keys: keys.iter().map(key).collect(),
+            timeout_ms: Some(timeout_ms).filter(|ms| *ms > 0),
+            from_now: ids
+                .filter(|(id, _)| words.get(*id).is_some_and(|id| id == "$"))
+                .collect(),
+            is_of_group: spec.has(Flags::WRITE),
+        })
+    }
+}
+
+fn timeout_of(word: &[u8]) -> Result<Option<u64>, Refusal> {
+    let seconds = parse_double(word).filter(|seconds| *seconds < 1e15);
+    let seconds = seconds.ok_or("ERR timeout is not a float or out of range")?;
+    if seconds < 0.0 {
+        return Err("ERR timeout is negative".into());
+    }
+    Ok((seconds > 0.0).then_some((seconds * 1_000.0).ceil() as u64))
+}
+
+/// Checks how long a blocking command may wait.
+pub(crate) fn check_timeout(call: &Call<'_>, index: usize) -> Result<(), Refusal> {
+    timeout_of(call.word(index)).map(|_| ())
+}
+
+fn del(call: &mut Call<'_>) -> Outcome {
+    let mut removed = 0;
+    for key in call.rest(1) {
+        removed += usize::from(call.scene.replace(key, None).is_some());
+        call.notify(key, Change::Generic, "del");
+    }
+    count_of(removed)
+}
+
+fn exists(call: &mut Call<'_>) -> Outcome {
+    let keys = call.rest(1).iter();
+    let there = keys.filter(|key| call.scene.value(key).is_some());
+    count_of(there.count())
+}
+
+fn type_of(call: &mut Call<'_>) -> Outcome {
+    let value = call.scene.value(call.word(1));
+    Ok(Reply::Status(value.map_or("none", |value| {
+        type_name(value.data.collection())
+    })))
+}
+
+/// What `TYPE` says.
+pub fn type_name(collection: Option<Collection>) -> &'static str {
+    match collection {
+        None => "string",
+        Some(Collection::Hash) => "hash",
+        Some(Collection::List) => "list",
+        Some(Collection::Set) => "set",
+        Some(Collection::SortedSet) => "zset",
+        Some(Collection::Stream) => "stream",
+        Some(Collection::Page) => "page",
+    }
+}
+
+fn rename_to(call: &mut Call<'_>, only_if_absent: bool) -> Result<bool, Refusal> {
+    let (source, target) = (call.word(1), call.word(2));
+    if call.scene.value(source).is_none() {
+        return Err(NO_SUCH_KEY.into());
+    }
+    if source == target {
+        return Ok(!only_if_absent);
+    }
+    if only_if_absent && call.scene.value(target).is_some() {
+        return Ok(false);
+    }
+    let value = call.scene.replace(source, None);
+    call.scene.replace(target, value);
+    // As in Redis, the target is new even if it existed.
+    call.notify(target, Change::New, "new");
+    call.notify(source, Change::Generic, "rename_from");
+    call.notify(target, Change::Generic, "rename_to");
+    Ok(true)
+}
+
+fn rename(call: &mut Call<'_>) -> Outcome {
+    rename_to(call, false).map(|_| Reply::Ok)
+}
+
+fn renamenx(call: &mut Call<'_>) -> Outcome {
+    flag(rename_to(call, true)?)
+}
+
+fn copy(call: &mut Call<'_>) -> Outcome {
+    let (mut is_replacing, mut index) = (false, 3);
+    while index < call.len() {
+        if call.is(index, "REPLACE") {
+            is_replacing = true;
+        } else if call.is(index, "DB") && index + 1 < call.len() {
+            index += 1;
+            integer(call.word(index)).ok_or(NOT_AN_INTEGER)?;
+            return Err("ERR a key cannot be copied to another database: it is elsewhere".into());
+        } else {
+            return Err(SYNTAX_ERROR.into());
+        }
+        index += 1;
+    }
+    let (source, target) = (call.word(1), call.word(2));
+    if source == target {
+        return Err("ERR source and destination objects are the same".into());
+    }
+    let Some(value) = call.scene.copy(source)? else {
+        return flag(false);
+    };
+    if !is_replacing && call.scene.value(target).is_some() {
+        return flag(false);
+    }
+    call.scene.replace(target, Some(value));
+    call.notify(target, Change::New, "new");
+    call.notify(target, Change::Generic, "copy_to");
+    flag(true)
+}
+
+fn mget(call: &mut Call<'_>) -> Outcome {
+    let value = |key| match call.scene.value(key).map(|value| &value.data) {
+        Some(Data::String(bytes)) => Reply::Bulk(bytes.clone()),
+        _ => Reply::Nil,
+    };
+    Ok(Reply::Array(call.words[1..].iter().map(value).collect()))
+}
+
+fn set_all(call: &mut Call<'_>) {
+    for pair in call.rest(1).chunks_exact(2) {
+        let value = Value {
+            data: Data::String(pair[1].clone()),
+            expires_at_ms: None,
+        };
+        call.scene.replace(&pair[0], Some(value));
+        call.notify(&pair[0], Change::String, "set");
+    }
+}
+
+fn mset(call: &mut Call<'_>) -> Outcome {
+    call.scene.check_arguments(call.words)?;
+    if call.len().is_multiple_of(2) {
+        return Err(call.wrong_number());
+    }
+    set_all(call);
+    Ok(Reply::Ok)
+}
+
+fn msetnx(call: &mut Call<'_>) -> Outcome {
+    call.scene.check_arguments(call.words)?;
+    if call.len().is_multiple_of(2) {
+        return Err(call.wrong_number());
+    }
+    let mut keys = call.rest(1).iter().step_by(2);
+    if keys.any(|key| call.scene.value(key).is_some()) {
+        return flag(false);
+    }
+    set_all(call);
+    flag(true)
+}
+
+impl Scene {
+    /// How Redis 7.2 would keep what is at a key.
+    pub fn encoding(&mut self, key: &Bytes) -> Option<&'static str> {
+        let packed = |count, longest, other| match (count, longest) {
+            (..=PACKED_MAX, ..=PACKED_BYTES_MAX) => "listpack",
+            _ => other,
+        };
+        let value = self.value(key)?;
+        Some(match value.data.collection() {
+            None => match &value.data {
+                Data::String(bytes) if integer(bytes).is_some() => "int",
+                Data::String(bytes) if bytes.len() <= EMBEDDED_BYTES_MAX => "embstr",
+                _ => "raw",
+            },
+            Some(Collection::Hash) => {
+                let (count, longest) = self.see::<Hash>(key).ok()??.extent();
+                packed(count, longest, "hashtable")
+            }
+            Some(Collection::List) => match self.see::<List>(key).ok()??.extent() {
+                (_, ..=LIST_BYTES_MAX) => "listpack",
+                _ => "quicklist",
+            },
+            Some(Collection::Set) => match self.see::<Set>(key).ok()??.extent() {
+                (..=NUMBERS_MAX, _, true) => "intset",
+                (count, longest, _) => packed(count, longest, "hashtable"),
+            },
+            Some(Collection::SortedSet) => {
+                let (count, longest) = self.see::<SortedSet>(key).ok()??.extent();
+                packed(count, longest, "skiplist")
+            }
+            Some(Collection::Stream) => "stream",
+            Some(Collection::Page) => return None,
+        })
+    }
+}
+
+pub(crate) const COMMANDS: &[Spec] = commands! { Generic:
+    "DEL" -2 [WRITE] all(W, W) => del, "Deletes keys", handler: Handler::Del;
+    "UNLINK" -2 [WRITE FAST] all(W, W) => del, "Deletes keys, like DEL", handler: Handler::Del;
+    "EXISTS" -2 [READONLY FAST] all(META, META) => exists, "Counts the keys that exist",
+        handler: Handler::Exists;
+    "TOUCH" -2 [READONLY FAST] all(META, META) => exists, "Counts the keys that exist, like EXISTS",
+        handler: Handler::Exists;
+    "TYPE" 2 [READONLY FAST] key(META) => type_of, "Returns the type of a key",
+        handler: Handler::Type;
+    "RENAME" 3 [WRITE] two(RW, W) => rename, "Renames a key";
+    "RENAMENX" 3 [WRITE FAST] two(RW, W) => renamenx, "Renames a key if the new name is free";
+    "COPY" -3 [WRITE DENYOOM] two(R, W) => copy, "Copies a key within its database";
+};
+
+pub(crate) const STRINGS: &[Spec] = commands! { String:
+    "MGET" -2 [READONLY FAST] all(R, R) => mget, "Returns the values of keys",
+        handler: Handler::Mget;
+    "MSET" -3 [WRITE DENYOOM] range(1, -1, 2, W, W) => mset,
+        "Sets keys; not atomic on the Cluster port", handler: Handler::Mset;
+    "MSETNX" -3 [WRITE DENYOOM] range(1, -1, 2, W, W) => msetnx, "Sets keys if none of them exists";
+};

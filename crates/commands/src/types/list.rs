@@ -1,0 +1,506 @@
+//! Lists: elements in an order.
+//!
+//! ```text
+//! element | element ...        each a part; in pages too
+//! ```
+
+use bytes::{Bytes, BytesMut};
+use mds_protocol::strings::Reply;
+
+use crate::Refusal;
+use crate::btree::pages::{Desk, Opened, paged, whole};
+use crate::btree::{Entry, Tree};
+use crate::call::{Call, Outcome, SYNTAX_ERROR, count_of, places_between};
+use crate::part::{measure_part, part_bytes, put_part, take_part};
+use crate::spec::{Spec, commands};
+use crate::value::{Data, Form, within_data};
+
+/// What is at a key of this type.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct List {
+    elements: Tree<Bytes>,
+}
+
+/// An element of a list.
+impl Entry for Bytes {
+    const IS_SCATTERED: bool = false;
+
+    fn put(&self, out: &mut BytesMut) {
+        put_part(out, self);
+    }
+
+    fn take(bytes: &mut Bytes) -> Option<Bytes> {
+        take_part(bytes)
+    }
+
+    fn measure(bytes: &[u8]) -> Option<(usize, usize)> {
+        let (taken, length) = measure_part(bytes)?;
+        Some((taken, part_bytes(length)))
+    }
+
+    fn bytes(&self) -> usize {
+        part_bytes(self.len())
+    }
+
+    fn cmp_written(_: &[u8], _: &[u8]) -> Option<std::cmp::Ordering> {
+        None
+    }
+
+    fn mark(&self) -> Bytes {
+        Bytes::new()
+    }
+}
+
+/// An end of a list.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Side {
+    Left,
+    Right,
+}
+
+impl Side {
+    fn push_event(self) -> &'static str {
+        if self == Side::Left { "lpush" } else { "rpush" }
+    }
+
+    fn pop_event(self) -> &'static str {
+        if self == Side::Left { "lpop" } else { "rpop" }
+    }
+}
+
+impl Form for List {
+    within_data!(List elements);
+
+    fn decode(mut opened: Opened) -> Option<List> {
+        let elements = match opened.homes.pop() {
+            Some(home) => Tree::take_top(home, opened.bytes, opened.shelf)?,
+            None => Tree::take_whole(opened.bytes)?,
+        };
+        Some(List { elements })
+    }
+
+    fn encode(&mut self, desk: &mut Desk<'_>) -> Bytes {
+        let is_whole = self.elements.pack(desk);
+        let mut out = match is_whole {
+            true => whole(self.elements.bytes()),
+            false => paged(self.elements.home().as_slice()),
+        };
+        match is_whole {
+            true => self.elements.put_whole(&mut out),
+            false => self.elements.put_top(&mut out),
+        }
+        out.freeze()
+    }
+
+    fn detach(&mut self) {
+        self.elements.detach();
+    }
+}
+
+impl List {
+    fn push(&mut self, side: Side, element: Bytes) {
+        let place = match side {
+            Side::Left => 0,
+            Side::Right => self.elements.len(),
+        };
+        self.elements.insert(place, element);
+    }
+
+    fn pop(&mut self, side: Side) -> Option<Bytes> {
+        let place = match side {
+            Side::Left => 0,
+            Side::Right => self.elements.len().checked_sub(1)?,
+        };
+        self.elements.remove(place)
+    }
+
+    /// The place that a number means: negative ones count from the end.
+    fn place(&self, number: i64) -> Option<usize> {
+        let length = self.elements.len() as i64;
+        let place = if number < 0 { length + number } else { number };
+        usize::try_from(place).ok().filter(|_| place < length)
+    }
+
+    pub(crate) fn into_elements(self) -> Vec<Bytes> {
+        self.elements.iter().cloned().collect()
+    }
+
+    /// How many elements there are, and the bytes of all.
+    pub(crate) fn extent(&self) -> (usize, usize) {
+        (self.elements.len(), self.elements.bytes())
+    }
+}
+
+fn side(call: &Call<'_>, index: usize) -> Result<Side, Refusal> {
+    if call.is(index, "LEFT") {
+        Ok(Side::Left)
+    } else if call.is(index, "RIGHT") {
+        Ok(Side::Right)
+    } else {
+        Err(SYNTAX_ERROR.into())
+    }
+}
+
+fn push(call: &mut Call<'_>, side: Side, only_if_there: bool) -> Outcome {
+    if only_if_there && call.see::<List>(1)?.is_none() {
+        return count_of(0);
+    }
+    let elements = call.rest(2);
+    let list = call.fill::<List>(1)?;
+    for element in elements {
+        list.push(side, element.clone());
+    }
+    let length = list.elements.len();
+    call.changed(1, side.push_event());
+    count_of(length)
+}
+
+fn lpush(call: &mut Call<'_>) -> Outcome {
+    push(call, Side::Left, false)
+}
+
+fn rpush(call: &mut Call<'_>) -> Outcome {
+    push(call, Side::Right, false)
+}
+
+fn lpushx(call: &mut Call<'_>) -> Outcome {
+    push(call, Side::Left, true)
+}
+
+fn rpushx(call: &mut Call<'_>) -> Outcome {
+    push(call, Side::Right, true)
+}
+
+/// Takes elements off a list; none if it is not there.
+fn take(
+    call: &mut Call<'_>,
+    key: &Bytes,
+    side: Side,
+    count: usize,
+) -> Result<Option<Vec<Reply>>, Refusal> {
+    let Some(list) = call.scene.edit::<List>(key)? else {
+        return Ok(None);
+    };
+    let count = count.min(list.elements.len());
+    let taken = (0..count).filter_map(|_| list.pop(side));
+    let taken: Vec<Reply> = taken.map(Reply::Bulk).collect();
+    if !taken.is_empty() {
+        call.changed_key(key, side.pop_event());
+    }
+    Ok(Some(taken))
+}
+
+fn pop(call: &mut Call<'_>, side: Side) -> Outcome {
+    if call.len() > 3 {
+        return Err(call.wrong_number());
+    }
+    if call.len() == 3 {
+        let count = call.count(2)?;
+        let taken = take(call, call.word(1), side, count)?;
+        return Ok(taken.map_or(Reply::NilArray, Reply::Array));
+    }
+    let taken = take(call, call.word(1), side, 1)?;
+    Ok(taken
+        .and_then(|mut taken| taken.pop())
+        .unwrap_or(Reply::Nil))
+}
+
+fn lpop(call: &mut Call<'_>) -> Outcome {
+    pop(call, Side::Left)
+}
+
+fn rpop(call: &mut Call<'_>) -> Outcome {
+    pop(call, Side::Right)
+}
+
+/// The first list that there is, with what was taken off it.
+fn pop_first(
+    call: &mut Call<'_>,
+    keys: &[Bytes],
+    side: Side,
+    count: usize,
+) -> Result<Option<(Reply, Vec<Reply>)>, Refusal> {
+    for key in keys {
+        if let Some(taken) = take(call, key, side, count)? {
+            return Ok(Some((Reply::Bulk(key.clone()), taken)));
+        }
+    }
+    Ok(None)
+}
+
+/// `BLPOP` and `BRPOP` where there is something, or for whoever does not wait.
+fn pop_now(call: &mut Call<'_>, side: Side) -> Outcome {
+    let keys = &call.rest(1)[..call.len() - 2];
+    crate::types::keys::check_timeout(call, call.len() - 1)?;
+    let popped = pop_first(call, keys, side, 1)?;
+    Ok(popped.map_or(Reply::NilArray, |(key, mut taken)| {
+        taken.insert(0, key);
+        Reply::Array(taken)
+    }))
+}
+
+fn blpop(call: &mut Call<'_>) -> Outcome {
+    pop_now(call, Side::Left)
+}
+
+fn brpop(call: &mut Call<'_>) -> Outcome {
+    pop_now(call, Side::Right)
+}
+
+fn pop_several(call: &mut Call<'_>, at: usize) -> Outcome {
+    let (keys, next) = call.counted_keys(at)?;
+    let side = side(call, next)?;
+    let count = call.count_to_pop(next + 1)?;
+    // What stands before the number of keys is a timeout.
+    if at > 1 {
+        crate::types::keys::check_timeout(call, 1)?;
+    }
+    let popped = pop_first(call, keys, side, count)?;
+    Ok(popped.map_or(Reply::NilArray, |(key, taken)| {
+        Reply::Array(vec![key, Reply::Array(taken)])
+    }))
+}
+
+fn lmpop(call: &mut Call<'_>) -> Outcome {
+    pop_several(call, 1)
+}
+
+fn blmpop(call: &mut Call<'_>) -> Outcome {
+    pop_several(call, 2)
+}
+
+fn shift(call: &mut Call<'_>, from: Side, to: Side) -> Outcome {
+    let (source, target) = (call.word(1), call.word(2));
+    if call.see::<List>(1)?.is_none() {
+        return Ok(Reply::Nil);
+    }
+    // Nothing is taken for a target that does not take it.
+    call.see::<List>(2)?;
+    let Some(element) = call
+        .scene
+        .edit::<List>(source)?
+        .and_then(|list| list.pop(from))
+    else {
+        return Ok(Reply::Nil);
+    };
+    call.scene.fill::<List>(target)?.push(to, element.clone());
+    call.changed(2, to.push_event());
+    call.changed(1, from.pop_event());
+    Ok(Reply::Bulk(element))
+}
+
+fn rpoplpush(call: &mut Call<'_>) -> Outcome {
+    shift(call, Side::Right, Side::Left)
+}
+
+fn lmove(call: &mut Call<'_>) -> Outcome {
+    let (from, to) = (side(call, 3)?, side(call, 4)?);
+    shift(call, from, to)
+}
+
+fn brpoplpush(call: &mut Call<'_>) -> Outcome {
+    crate::types::keys::check_timeout(call, 3)?;
+    rpoplpush(call)
+}
+
+fn blmove(call: &mut Call<'_>) -> Outcome {
+    let (from, to) = (side(call, 3)?, side(call, 4)?);
+    crate::types::keys::check_timeout(call, 5)?;
+    shift(call, from, to)
+}
+
+fn llen(call: &mut Call<'_>) -> Outcome {
+    let list = call.see::<List>(1)?;
+    count_of(list.map_or(0, |list| list.elements.len()))
+}
+
+fn lindex(call: &mut Call<'_>) -> Outcome {
+    // Redis looks for the key first.
+    if call.see::<List>(1)?.is_none() {
+        return Ok(Reply::Nil);
+    }
+    let number = call.integer(2)?;
+    let element = call.see::<List>(1)?.and_then(|list| {
+        let place = list.place(number)?;
+        list.elements.get(place).cloned()
+    });
+    Ok(element.map_or(Reply::Nil, Reply::Bulk))
+}
+
+fn lrange(call: &mut Call<'_>) -> Outcome {
+    let (first, last) = (call.integer(2)?, call.integer(3)?);
+    let list = call.see::<List>(1)?;
+    let elements = list.iter().flat_map(|list| {
+        let places = places_between(first, last, list.elements.len());
+        list.elements
+            .range(places)
+            .map(|(_, element)| element.clone())
+    });
+    Ok(Reply::Array(elements.map(Reply::Bulk).collect()))
+}
+
+fn lset(call: &mut Call<'_>) -> Outcome {
+    let element = call.word(3);
+    // Redis looks for the key first.
+    if call.see::<List>(1)?.is_none() {
+        return Err("ERR no such key".into());
+    }
+    let number = call.integer(2)?;
+    if let Some(list) = call.edit::<List>(1)? {
+        let place = list.place(number).ok_or("ERR index out of range")?;
+        list.elements.replace(place, element.clone());
+    }
+    call.changed(1, "lset");
+    Ok(Reply::Ok)
+}
+
+fn lrem(call: &mut Call<'_>) -> Outcome {
+    let (count, element) = (call.integer(2)?, call.word(3));
+    let wanted = match usize::try_from(count.unsigned_abs()) {
+        Ok(wanted @ 1..) => wanted,
+        _ => usize::MAX,
+    };
+    let Some(list) = call.edit::<List>(1)? else {
+        return count_of(0);
+    };
+    let is_it = |(_, one): &(usize, &Bytes)| *one == element;
+    let all = list.elements.range(0..list.elements.len());
+    let place = |(place, _)| place;
+    let mut places: Vec<usize> = match count < 0 {
+        true => all.rev().filter(is_it).take(wanted).map(place).collect(),
+        false => all.filter(is_it).take(wanted).map(place).collect(),
+    };
+    // From the end on, so that the others stay where they are.
+    places.sort_unstable();
+    for place in places.iter().rev() {
+        list.elements.remove(*place);
+    }
+    call.changed_by(places.len(), "lrem")
+}
+
+fn ltrim(call: &mut Call<'_>) -> Outcome {
+    let (first, last) = (call.integer(2)?, call.integer(3)?);
+    let Some(list) = call.edit::<List>(1)? else {
+        return Ok(Reply::Ok);
+    };
+    let length = list.elements.len();
+    let places = places_between(first, last, length);
+    list.elements.cut(places.end..length);
+    list.elements.cut(0..places.start);
+    let is_changed = places.len() < length;
+    if is_changed {
+        call.changed(1, "ltrim");
+    }
+    Ok(Reply::Ok)
+}
+
+fn linsert(call: &mut Call<'_>) -> Outcome {
+    let is_behind = call.is(2, "AFTER");
+    if !is_behind && !call.is(2, "BEFORE") {
+        return Err(SYNTAX_ERROR.into());
+    }
+    let (pivot, element) = (call.word(3), call.word(4));
+    let Some(list) = call.edit::<List>(1)? else {
+        return count_of(0);
+    };
+    let mut all = list.elements.range(0..list.elements.len());
+    let Some((place, _)) = all.find(|(_, one)| *one == pivot) else {
+        return Ok(Reply::Integer(-1));
+    };
+    let place = place + usize::from(is_behind);
+    list.elements.insert(place, element.clone());
+    let length = list.elements.len();
+    call.changed(1, "linsert");
+    count_of(length)
+}
+
+fn lpos(call: &mut Call<'_>) -> Outcome {
+    let element = call.word(2);
+    let (mut rank, mut count, mut looks_max) = (1, None, usize::MAX);
+    for index in (3..call.len()).step_by(2) {
+        if index + 1 == call.len() {
+            return Err(SYNTAX_ERROR.into());
+        }
+        if call.is(index, "RANK") {
+            rank = call.integer(index + 1)?;
+            if rank == 0 {
+                return Err(
+                    "ERR RANK can't be zero: use 1 to start from the first match, 2 from \
+                            the second ... or use negative to start from the end of the list"
+                        .into(),
+                );
+            }
+        } else if call.is(index, "COUNT") {
+            let number = call.count(index + 1);
+            count = Some(number.map_err(|_| "ERR COUNT can't be negative")?);
+        } else if call.is(index, "MAXLEN") {
+            let number = call.count(index + 1);
+            looks_max = match number.map_err(|_| "ERR MAXLEN can't be negative")? {
+                0 => usize::MAX,
+                number => number,
+            };
+        } else {
+            return Err(SYNTAX_ERROR.into());
+        }
+    }
+    let wanted = match count {
+        None => 1,
+        Some(0) => usize::MAX,
+        Some(count) => count,
+    };
+    let passed = rank.unsigned_abs() as usize - 1;
+    let list = call.see::<List>(1)?;
+    let found: Vec<usize> = list.map_or_else(Vec::new, |list| {
+        let is_it = |(_, one): &(usize, &Bytes)| *one == element;
+        let all = list.elements.range(0..list.elements.len());
+        let places = |(place, _)| place;
+        match rank > 0 {
+            true => {
+                let found = all.take(looks_max).filter(is_it).map(places);
+                found.skip(passed).take(wanted).collect()
+            }
+            false => {
+                let found = all.rev().take(looks_max).filter(is_it).map(places);
+                found.skip(passed).take(wanted).collect()
+            }
+        }
+    });
+    let mut found = found.into_iter().map(Reply::length);
+    Ok(match count {
+        None => found.next().unwrap_or(Reply::Nil),
+        Some(_) => Reply::Array(found.collect()),
+    })
+}
+
+pub(crate) const COMMANDS: &[Spec] = commands! { List:
+    "LPUSH" -3 [WRITE DENYOOM FAST BATCH HANDOVER] key(W) => lpush, "Adds elements at the head";
+    "RPUSH" -3 [WRITE DENYOOM FAST BATCH HANDOVER] key(W) => rpush, "Adds elements at the tail";
+    "LPUSHX" -3 [WRITE DENYOOM FAST BATCH HANDOVER] key(W) => lpushx,
+        "Adds elements at the head of an existing list";
+    "RPUSHX" -3 [WRITE DENYOOM FAST BATCH HANDOVER] key(W) => rpushx,
+        "Adds elements at the tail of an existing list";
+    "LPOP" -2 [WRITE FAST BATCH] key(RW) => lpop, "Pops elements from the head";
+    "RPOP" -2 [WRITE FAST BATCH] key(RW) => rpop, "Pops elements from the tail";
+    "BLPOP" -3 [WRITE BLOCKING] range(1, -2, 1, RW, RW) => blpop,
+        "Pops the head of the first non-empty list, or blocks";
+    "BRPOP" -3 [WRITE BLOCKING] range(1, -2, 1, RW, RW) => brpop,
+        "Pops the tail of the first non-empty list, or blocks";
+    "LMPOP" -4 [WRITE] counted(1, RW) => lmpop, "Pops elements from the first non-empty list";
+    "BLMPOP" -5 [WRITE BLOCKING] counted(2, RW) => blmpop,
+        "Pops elements from the first non-empty list, or blocks";
+    "RPOPLPUSH" 3 [WRITE DENYOOM] two(RW, W) => rpoplpush,
+        "Moves the tail of a list to the head of another";
+    "LMOVE" 5 [WRITE DENYOOM] two(RW, W) => lmove, "Moves an element between lists";
+    "BRPOPLPUSH" 4 [WRITE DENYOOM BLOCKING] two(RW, W) => brpoplpush,
+        "Moves the tail of a list to the head of another, or blocks";
+    "BLMOVE" 6 [WRITE DENYOOM BLOCKING] two(RW, W) => blmove,
+        "Moves an element between lists, or blocks";
+    "LLEN" 2 [READONLY FAST] key(META) => llen, "Counts the elements";
+    "LINDEX" 3 [READONLY] key(R) => lindex, "Returns the element at an index";
+    "LRANGE" 4 [READONLY] key(R) => lrange, "Returns a range of elements";
+    "LSET" 4 [WRITE DENYOOM] key(W) => lset, "Replaces the element at an index";
+    "LREM" 4 [WRITE] key(W) => lrem, "Removes elements by value";
+    "LTRIM" 4 [WRITE BATCH] key(W) => ltrim, "Removes the elements outside a range";
+    "LINSERT" 5 [WRITE DENYOOM] key(W) => linsert, "Inserts an element next to another";
+    "LPOS" -3 [READONLY] key(R) => lpos, "Finds the indexes of a value";
+};

@@ -1,0 +1,11 @@
+//! The data types. Each module has a type's encoding in records, the functions of its commands, and
+//! below these their rows of the command table.
+
+pub(crate) mod geo;
+pub(crate) mod hash;
+pub(crate) mod keys;
+pub(crate) mod list;
+pub(crate) mod set;
+pub(crate) mod sort;
+pub(crate) mod stream;
+pub(crate) mod zset;

@@ -1,0 +1,323 @@
+//! Sets: members, each once.
+//!
+//! ```text
+//! member | member ...        each a part; in pages they are fields without values
+//! ```
+
+use bytes::Bytes;
+use indexmap::IndexSet;
+use mds_protocol::strings::{Reply, integer};
+
+use crate::btree::pages::{Desk, Opened};
+use crate::call::{Call, Draw, Outcome, SYNTAX_ERROR, Scan, count_of, flag};
+use crate::fields::Fields;
+use crate::spec::{Spec, commands};
+use crate::types::keys::NUMBERS_MAX;
+use crate::value::{Data, Form, within_data};
+use crate::{Change, Refusal};
+
+/// What is at a key of this type.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Set {
+    members: Fields,
+}
+
+impl Form for Set {
+    within_data!(Set members);
+
+    fn decode(opened: Opened) -> Option<Set> {
+        let members = Fields::decode(opened, false)?;
+        Some(Set { members })
+    }
+
+    fn encode(&mut self, desk: &mut Desk<'_>) -> Bytes {
+        self.members.encode(desk, false)
+    }
+
+    fn detach(&mut self) {
+        self.members.detach();
+    }
+}
+
+impl Set {
+    pub(crate) fn of(members: impl IntoIterator<Item = Bytes>) -> Set {
+        let members = members.into_iter().map(|member| (member, Bytes::new()));
+        Set {
+            members: members.collect(),
+        }
+    }
+
+    fn add(&mut self, member: Bytes) -> bool {
+        // What is there needs no change.
+        !self.members.contains(&member) && self.members.set(member, Bytes::new())
+    }
+
+    fn remove(&mut self, member: &[u8]) -> bool {
+        self.members.remove(member)
+    }
+
+    pub(crate) fn members(&self) -> impl Iterator<Item = &Bytes> {
+        self.members.names()
+    }
+
+    /// How many members there are; if they are few, the longest of them, and whether all are whole
+    /// numbers.
+    pub(crate) fn extent(&self) -> (usize, usize, bool) {
+        let some = || self.members().take(NUMBERS_MAX + 1);
+        let longest = some().map(Bytes::len).max();
+        let are_numbers = some().all(|member| integer(member).is_some());
+        (self.members.len(), longest.unwrap_or(0), are_numbers)
+    }
+}
+
+fn members(set: impl IntoIterator<Item = Bytes>) -> Reply {
+    Reply::Set(set.into_iter().map(Reply::Bulk).collect())
+}
+
+fn sadd(call: &mut Call<'_>) -> Outcome {
+    let members = call.rest(2);
+    let set = call.fill::<Set>(1)?;
+    let added = members.iter().filter(|member| set.add((*member).clone()));
+    let added = added.count();
+    call.changed_by(added, "sadd")
+}
+
+fn srem(call: &mut Call<'_>) -> Outcome {
+    let members = call.rest(2);
+    let mut removed = 0;
+    if let Some(set) = call.edit::<Set>(1)? {
+        removed = members.iter().filter(|member| set.remove(member)).count();
+    }
+    call.changed_by(removed, "srem")
+}
+
+fn sismember(call: &mut Call<'_>) -> Outcome {
+    let member = call.word(2);
+    let set = call.see::<Set>(1)?;
+    flag(set.is_some_and(|set| set.members.contains(member)))
+}
+
+fn smismember(call: &mut Call<'_>) -> Outcome {
+    let members = call.rest(2);
+    let set = call.see::<Set>(1)?;
+    let is_there = |member| set.is_some_and(|set| set.members.contains(member));
+    let replies = members.iter().map(|member| i64::from(is_there(member)));
+    Ok(Reply::Array(replies.map(Reply::Integer).collect()))
+}
+
+fn scard(call: &mut Call<'_>) -> Outcome {
+    let set = call.see::<Set>(1)?;
+    count_of(set.map_or(0, |set| set.members.len()))
+}
+
+fn smembers(call: &mut Call<'_>) -> Outcome {
+    let set = call.see::<Set>(1)?;
+    Ok(members(set.iter().flat_map(|set| set.members().cloned())))
+}
+
+fn spop(call: &mut Call<'_>) -> Outcome {
+    if call.len() > 3 {
+        return Err(SYNTAX_ERROR.into());
+    }
+    let count = match call.len() {
+        2 => 1,
+        _ => call.count(2)?,
+    };
+    let mut random = call.scene.random().split();
+    let mut taken = Vec::new();
+    if let Some(set) = call.edit::<Set>(1)? {
+        let places = Draw::Different(count).places(set.members.len(), &mut random);
+        let drawn = places.iter().filter_map(|place| set.members.at(*place));
+        taken = drawn.map(|(member, _)| member.clone()).collect();
+        if taken.len() == set.members.len() {
+            *set = Set::default();
+        } else {
+            for member in &taken {
+                set.remove(member);
+            }
+        }
+    }
+    if !taken.is_empty() {
+        call.changed(1, "spop");
+    }
+    Ok(match call.len() {
+        2 => taken.pop().map_or(Reply::Nil, Reply::Bulk),
+        _ => members(taken),
+    })
+}
+
+fn srandmember(call: &mut Call<'_>) -> Outcome {
+    if call.len() > 3 {
+        return Err(SYNTAX_ERROR.into());
+    }
+    let draw = Draw::parse(call)?;
+    let words = call.len();
+    let mut random = call.scene.random().split();
+    let set = call.see::<Set>(1)?;
+    let places = draw.places(set.map_or(0, |set| set.members.len()), &mut random);
+    let drawn = places.into_iter();
+    let drawn = drawn.filter_map(|place| Some(set?.members.at(place)?.0.clone()));
+    let mut drawn = drawn.map(Reply::Bulk);
+    Ok(match words {
+        2 => drawn.next().unwrap_or(Reply::Nil),
+        _ => Reply::Array(drawn.collect()),
+    })
+}
+
+fn smove(call: &mut Call<'_>) -> Outcome {
+    let member = call.word(3);
+    if call.see::<Set>(1)?.is_none() {
+        return flag(false);
+    }
+    call.see::<Set>(2)?;
+    if call.word(1) == call.word(2) {
+        return sismember_of(call, member);
+    }
+    let source = call.edit::<Set>(1)?;
+    if !source.is_some_and(|set| set.remove(member)) {
+        return flag(false);
+    }
+    call.changed(1, "srem");
+    if call.fill::<Set>(2)?.add(member.clone()) {
+        call.changed(2, "sadd");
+    }
+    flag(true)
+}
+
+fn sismember_of(call: &mut Call<'_>, member: &[u8]) -> Outcome {
+    let set = call.see::<Set>(1)?;
+    flag(set.is_some_and(|set| set.members.contains(member)))
+}
+
+/// How sets become one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Operation {
+    Intersection,
+    Union,
+    Difference,
+}
+
+fn combined(
+    call: &mut Call<'_>,
+    operation: Operation,
+    keys: &[Bytes],
+) -> Result<IndexSet<Bytes>, Refusal> {
+    let (first, others) = keys.split_first().ok_or(SYNTAX_ERROR)?;
+    let first = call.scene.see::<Set>(first)?;
+    let mut result: IndexSet<Bytes> = first
+        .iter()
+        .flat_map(|set| set.members())
+        .cloned()
+        .collect();
+    let mut subtracted = IndexSet::new();
+    for key in others {
+        let other = call.scene.see::<Set>(key)?;
+        let holds = |member: &Bytes| other.is_some_and(|other| other.members.contains(member));
+        match operation {
+            Operation::Union => {
+                let members = other.iter().flat_map(|other| other.members());
+                result.extend(members.cloned());
+            }
+            Operation::Intersection => result.retain(holds),
+            // Go through the smaller of the two: there may be thousands of small sets.
+            Operation::Difference => match other {
+                Some(other) if other.members.len() < result.len() => {
+                    subtracted.extend(other.members().cloned());
+                }
+                Some(_) => result.retain(|member| !holds(member)),
+                None => {}
+            },
+        }
+    }
+    if !subtracted.is_empty() {
+        result.retain(|member| !subtracted.contains(member));
+    }
+    Ok(result)
+}
+
+fn show(call: &mut Call<'_>, operation: Operation) -> Outcome {
+    let result = combined(call, operation, call.rest(1))?;
+    Ok(members(result))
+}
+
+fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Outcome {
+    let result = combined(call, operation, call.rest(2))?;
+    let count = result.len();
+    call.scene.put(call.word(1), Set::of(result));
+    call.notify_stored(call.word(1), Change::Set, event);
+    count_of(count)
+}
+
+fn sinter(call: &mut Call<'_>) -> Outcome {
+    show(call, Operation::Intersection)
+}
+
+fn sunion(call: &mut Call<'_>) -> Outcome {
+    show(call, Operation::Union)
+}
+
+fn sdiff(call: &mut Call<'_>) -> Outcome {
+    show(call, Operation::Difference)
+}
+
+fn sinterstore(call: &mut Call<'_>) -> Outcome {
+    store(call, Operation::Intersection, "sinterstore")
+}
+
+fn sunionstore(call: &mut Call<'_>) -> Outcome {
+    store(call, Operation::Union, "sunionstore")
+}
+
+fn sdiffstore(call: &mut Call<'_>) -> Outcome {
+    store(call, Operation::Difference, "sdiffstore")
+}
+
+/// The option `LIMIT` behind counted keys: zero is none.
+pub(crate) fn limit(call: &Call<'_>, next: usize) -> Result<usize, Refusal> {
+    let mut limit = usize::MAX;
+    for index in (next..call.len()).step_by(2) {
+        if index + 1 == call.len() || !call.is(index, "LIMIT") {
+            return Err(SYNTAX_ERROR.into());
+        }
+        limit = match call.count(index + 1) {
+            Ok(0) => usize::MAX,
+            Ok(limit) => limit,
+            Err(_) => return Err("ERR LIMIT can't be negative".into()),
+        };
+    }
+    Ok(limit)
+}
+
+fn sintercard(call: &mut Call<'_>) -> Outcome {
+    let (keys, next) = call.counted_keys(1)?;
+    let limit = limit(call, next)?;
+    let result = combined(call, Operation::Intersection, keys)?;
+    count_of(result.len().min(limit))
+}
+
+fn sscan(call: &mut Call<'_>) -> Outcome {
+    let scan = Scan::parse(call)?;
+    let set = call.see::<Set>(1)?;
+    let (found, next) = set.map_or_else(Default::default, |set| scan.of(&set.members));
+    Scan::reply(found.into_iter().map(|(member, _)| member.clone()), next)
+}
+
+pub(crate) const COMMANDS: &[Spec] = commands! { Set:
+    "SADD" -3 [WRITE DENYOOM FAST BATCH] key(W) => sadd, "Adds members";
+    "SREM" -3 [WRITE FAST BATCH] key(W) => srem, "Removes members";
+    "SISMEMBER" 3 [READONLY FAST] key(META) => sismember, "Tests whether a member exists";
+    "SMISMEMBER" -3 [READONLY FAST] key(R) => smismember, "Tests which members exist";
+    "SCARD" 2 [READONLY FAST] key(META) => scard, "Counts the members";
+    "SMEMBERS" 2 [READONLY] key(R) => smembers, "Returns all members";
+    "SPOP" -2 [WRITE FAST] key(RW) => spop, "Pops random members";
+    "SRANDMEMBER" -2 [READONLY] key(R) => srandmember, "Returns random members";
+    "SMOVE" 4 [WRITE FAST] two(RW, W) => smove, "Moves a member between sets";
+    "SINTER" -2 [READONLY] all(R, R) => sinter, "Returns the intersection of sets";
+    "SUNION" -2 [READONLY] all(R, R) => sunion, "Returns the union of sets";
+    "SDIFF" -2 [READONLY] all(R, R) => sdiff, "Returns the difference of sets";
+    "SINTERSTORE" -3 [WRITE DENYOOM] all(W, R) => sinterstore, "Stores the intersection of sets";
+    "SUNIONSTORE" -3 [WRITE DENYOOM] all(W, R) => sunionstore, "Stores the union of sets";
+    "SDIFFSTORE" -3 [WRITE DENYOOM] all(W, R) => sdiffstore, "Stores the difference of sets";
+    "SINTERCARD" -3 [READONLY] counted(1, R) => sintercard, "Counts the intersection of sets";
+    "SSCAN" -3 [READONLY] key(R) => sscan, "Iterates over the members";
+};

@@ -1,0 +1,313 @@
+//! `SORT`: the elements of a list, a set or a sorted set, by numbers or by texts. These may be the
+//! elements themselves or what is at other keys, whose names follow from the elements; and what is
+//! at such keys may be the answer too.
+//!
+//! Which keys these are is known only here, so whoever runs the command begins anew with them.
+
+use std::cmp::Ordering;
+
+use bytes::Bytes;
+use mds_protocol::database::{LIBRARIES, database_of};
+use mds_protocol::strings::{Reply, parse_double};
+use mds_types::Collection;
+use mds_types::limits::KEY_BYTES_MAX;
+use mds_types::slot::slot_of;
+
+use crate::call::{Call, Outcome, SYNTAX_ERROR, count_of};
+use crate::options::SORT;
+use crate::spec::{Spec, commands};
+use crate::types::hash::Hash;
+use crate::types::list::List;
+use crate::types::set::Set;
+use crate::types::zset::SortedSet;
+use crate::value::Data;
+use crate::{Change, Flags, Refusal, Scene, WRONG_TYPE, lookup};
+
+impl Hash {
+    fn value_of(&self, field: &[u8]) -> Option<Bytes> {
+        self.fields.get(field)
+    }
+}
+
+/// Keys that are asked for at once, at most; whoever runs the command judges how many it may use.
+const ASKED_MAX: usize = 8_192;
+
+/// The name of a key, or of a field in one, with a star in the place of the element.
+#[derive(Clone, Copy)]
+struct Pattern<'a> {
+    before: &'a [u8],
+    behind: &'a [u8],
+    field: Option<&'a [u8]>,
+}
+
+impl<'a> Pattern<'a> {
+    /// None: it has no star.
+    fn parse(text: &'a [u8]) -> Option<Pattern<'a>> {
+        let star = text.iter().position(|byte| *byte == b'*')?;
+        let (before, behind) = (&text[..star], &text[star + 1..]);
+        let arrow = behind.windows(2).position(|two| two == b"->");
+        let arrow = arrow.filter(|arrow| arrow + 2 < behind.len());
+        Some(Pattern {
+            before,
+            behind: &behind[..arrow.unwrap_or(behind.len())],
+            field: arrow.map(|arrow| &behind[arrow + 2..]),
+        })
+    }
+
+    /// Whether all keys that it can name are in the slot of this one.
+    fn is_beside(self, key: &[u8]) -> bool {
+        let open = self.before.iter().position(|byte| *byte == b'{');
+        let tag = open.map(|open| &self.before[open + 1..]);
+        let length = tag.and_then(|tag| tag.iter().position(|byte| *byte == b'}'));
+        length.is_some_and(|length| length > 0) && slot_of(self.before) == slot_of(key)
+    }
+
+    /// What it stands for.
+    fn value(self, scene: &mut Scene, element: &[u8]) -> Option<Bytes> {
+        let key = Bytes::from([self.before, element, self.behind].concat());
+        let can_be = (1..=KEY_BYTES_MAX).contains(&key.len());
+        // Access control does not see these keys, and internal names need rights of their own.
+        let is_internal = key == LIBRARIES || database_of(&key).is_some();
+        if !can_be || is_internal || scene.missing().len() >= ASKED_MAX {
+            return None;
+        }
+        match self.field {
+            // Where something else is, there is no such field.
+            Some(field) => scene.see::<Hash>(&key).ok()??.value_of(field),
+            None => match &scene.value(&key)?.data {
+                Data::String(bytes) => Some(bytes.clone()),
+                _ => None,
+            },
+        }
+    }
+}
+
+/// What is shown of each element.
+#[derive(Clone, Copy)]
+enum Shown<'a> {
+    Element,
+    Value(Pattern<'a>),
+    /// A name without a star stands for nothing.
+    Nothing,
+}
+
+/// What a command asks for.
+#[derive(Default)]
+struct Options<'a> {
+    is_descending: bool,
+    is_alphabetic: bool,
+    /// Elements that are passed over, and how many follow at most.
+    limit: Option<(i64, i64)>,
+    by: Option<&'a Bytes>,
+    shown: Vec<Shown<'a>>,
+    target: Option<&'a Bytes>,
+}
+
+impl<'a> Options<'a> {
+    fn parse(call: &Call<'a>, may_store: bool) -> Result<Options<'a>, Refusal> {
+        let mut options = Options::default();
+        for at in SORT.options(call.words) {
+            let more = call.len() - 1 - at;
+            if call.is(at, "ASC") || call.is(at, "DESC") {
+                options.is_descending = call.is(at, "DESC");
+            } else if call.is(at, "ALPHA") {
+                options.is_alphabetic = true;
+            } else if call.is(at, "LIMIT") && more > 1 {
+                options.limit = Some((call.integer(at + 1)?, call.integer(at + 2)?));
+            } else if call.is(at, "STORE") && more > 0 && may_store {
+                options.target = Some(call.word(at + 1));
+            } else if call.is(at, "BY") && more > 0 {
+                options.by = Some(call.word(at + 1));
+            } else if call.is(at, "GET") && more > 0 {
+                options.shown.push(match &call.word(at + 1)[..] {
+                    b"#" => Shown::Element,
+                    text => Pattern::parse(text).map_or(Shown::Nothing, Shown::Value),
+                });
+            } else {
+                return Err(SYNTAX_ERROR.into());
+            }
+        }
+        Ok(options)
+    }
+
+    /// Puts elements in order; their own one, if they are sorted by what is the same for all.
+    fn sort(
+        &self,
+        scene: &mut Scene,
+        elements: &mut Vec<Bytes>,
+        collection: Option<Collection>,
+    ) -> Result<(), Refusal> {
+        let directed = |order: Ordering| match self.is_descending {
+            true => order.reverse(),
+            false => order,
+        };
+        let by = self.by.map(|by| Pattern::parse(by));
+        if let Some(None) = by {
+            match collection {
+                // Nothing is to depend on the order in which members came.
+                Some(Collection::Set) => elements.sort_by(|one, other| directed(one.cmp(other))),
+                _ if self.is_descending => elements.reverse(),
+                _ => {}
+            }
+            return Ok(());
+        }
+        let mut value = |element: &Bytes| match by.flatten() {
+            Some(by) => by.value(scene, element),
+            None => Some(element.clone()),
+        };
+        if self.is_alphabetic {
+            let texts = elements.drain(..).map(|element| (value(&element), element));
+            let mut texts: Vec<_> = texts.collect();
+            texts.sort_by(|(one, _), (other, _)| directed(one.cmp(other)));
+            elements.extend(texts.into_iter().map(|(_, element)| element));
+            return Ok(());
+        }
+        let numbers = elements.drain(..).map(|element| {
+            let value = value(&element);
+            let number = value.map_or(Some(0.0), |value| number_of(&value));
+            let number = number.ok_or("ERR One or more scores can't be converted into double")?;
+            Ok((number, element))
+        });
+        let mut numbers = numbers.collect::<Result<Vec<(f64, Bytes)>, Refusal>>()?;
+        numbers.sort_by(|(number, element), (other_number, other)| {
+            let numbers = number.partial_cmp(other_number).unwrap_or(Ordering::Equal);
+            directed(numbers.then_with(|| element.cmp(other)))
+        });
+        elements.extend(numbers.into_iter().map(|(_, element)| element));
+        Ok(())
+    }
+
+    /// Leaves the elements that `LIMIT` asks for.
+    fn cut(&self, elements: &mut Vec<Bytes>) {
+        let Some((first, count)) = self.limit else {
+            return;
+        };
+        let first = usize::try_from(first).unwrap_or(0).min(elements.len());
+        elements.drain(..first);
+        elements.truncate(usize::try_from(count).unwrap_or(usize::MAX));
+    }
+}
+
+/// Reads a number as C does: nothing at all is a zero.
+fn number_of(text: &[u8]) -> Option<f64> {
+    match text {
+        [] => Some(0.0),
+        text => parse_double(text.trim_ascii_start()),
+    }
+}
+
+fn elements_at(call: &mut Call<'_>, collection: Option<Collection>) -> Result<Vec<Bytes>, Refusal> {
+    Ok(match collection {
+        Some(Collection::List) => {
+            let list = call.see::<List>(1)?.cloned();
+            list.map_or_else(Vec::new, List::into_elements)
+        }
+        Some(Collection::Set) => {
+            let set = call.see::<Set>(1)?;
+            set.iter().flat_map(|set| set.members()).cloned().collect()
+        }
+        Some(Collection::SortedSet) => {
+            let set = call.see::<SortedSet>(1)?.cloned();
+            let members = set.map_or_else(Vec::new, SortedSet::into_members);
+            members.into_iter().map(|(member, _)| member).collect()
+        }
+        _ => return Err(WRONG_TYPE.into()),
+    })
+}
+
+fn run(call: &mut Call<'_>, may_store: bool) -> Outcome {
+    let options = Options::parse(call, may_store)?;
+    let there = call.scene.value(call.word(1));
+    let there = there.map(|value| value.data.collection());
+    let mut elements = match there {
+        Some(collection) => elements_at(call, collection)?,
+        None => Vec::new(),
+    };
+    let asked = call.scene.missing().len();
+    options.sort(call.scene, &mut elements, there.flatten())?;
+    if call.scene.missing().len() > asked {
+        // The order is not known before they are here, and so neither is what else is needed.
+        return Ok(Reply::Nil);
+    }
+    options.cut(&mut elements);
+    let replies = elements.into_iter().flat_map(|element| {
+        let value = |shown: &Shown<'_>| match shown {
+            Shown::Element => Some(element.clone()),
+            Shown::Value(pattern) => pattern.value(call.scene, &element),
+            Shown::Nothing => None,
+        };
+        match options.shown.is_empty() {
+            true => vec![Some(element)],
+            false => options.shown.iter().map(value).collect(),
+        }
+    });
+    let replies: Vec<Option<Bytes>> = replies.collect();
+    let Some(target) = options.target else {
+        let replies = replies.into_iter();
+        let replies = replies.map(|value| value.map_or(Reply::Nil, Reply::Bulk));
+        return Ok(Reply::Array(replies.collect()));
+    };
+    let count = replies.len();
+    let elements = replies.into_iter().map(Option::unwrap_or_default);
+    call.scene.rebuild(target, "RPUSH", elements.collect())?;
+    call.notify_stored(target, Change::List, "sortstore");
+    count_of(count)
+}
+
+/// Whether the `BY` or `GET` options of a `SORT` may read keys that it does not name.
+pub fn sorts_by_pattern(words: &[Bytes]) -> bool {
+    let mut by = SORT.operands_of(words, &["BY"]);
+    let mut get = SORT.operands_of(words, &["GET"]);
+    by.any(|at| Pattern::parse(&words[at]).is_some()) || get.any(|at| words[at] != "#")
+}
+
+/// What a client of a Redis Cluster hears whose `SORT` may find keys of other slots.
+///
+/// # Errors
+/// The option that is refused. Other commands never are.
+pub fn check_sorted_slots(words: &[Bytes]) -> Result<(), Refusal> {
+    let Some(spec) = lookup(words).filter(|spec| spec.has(Flags::KEY_PATTERNS)) else {
+        return Ok(());
+    };
+    let mut scene = Scene::default();
+    let call = Call::new(&mut scene, spec, words);
+    // What else is wrong the command says itself.
+    let Ok(options) = Options::parse(&call, true) else {
+        return Ok(());
+    };
+    let is_elsewhere = |pattern: &Pattern<'_>| !pattern.is_beside(call.word(1));
+    let by = options.by.and_then(|by| Pattern::parse(by));
+    let mut shown = options.shown.iter().filter_map(|shown| match shown {
+        Shown::Value(pattern) => Some(pattern),
+        Shown::Element | Shown::Nothing => None,
+    });
+    let option = if by.as_ref().is_some_and(is_elsewhere) {
+        "BY"
+    } else if shown.any(is_elsewhere) {
+        "GET"
+    } else {
+        return Ok(());
+    };
+    Err(format!(
+        "ERR {option} option of SORT denied in cluster mode when keys formed by the pattern may be \
+        in different slots."
+    )
+    .into())
+}
+
+fn sort(call: &mut Call<'_>) -> Outcome {
+    run(call, true)
+}
+
+fn sort_ro(call: &mut Call<'_>) -> Outcome {
+    run(call, false)
+}
+
+pub(crate) const COMMANDS: &[Spec] = commands! { Generic:
+    "SORT" -2 [WRITE DENYOOM KEY_PATTERNS] stored(&SORT) => sort,
+        "Sorts a list, set or sorted set, and returns or stores the result",
+        categories: &[Acl::SET, Acl::SORTED_SET, Acl::LIST, Acl::DANGEROUS];
+    "SORT_RO" -2 [READONLY MOVABLEKEYS KEY_PATTERNS] key(R) => sort_ro,
+        "Sorts a list, set or sorted set",
+        categories: &[Acl::SET, Acl::SORTED_SET, Acl::LIST, Acl::DANGEROUS];
+};

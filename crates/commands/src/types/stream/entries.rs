@@ -1,0 +1,469 @@
+//! Commands on the entries of a stream.
+
+use bytes::Bytes;
+use mds_protocol::strings::{Reply, integer};
+
+use super::{Id, Stream, entry_reply};
+use crate::call::{Call, NOT_AN_INTEGER, Outcome, SYNTAX_ERROR, count_of};
+use crate::options::XREAD;
+use crate::spec::{Spec, commands};
+use crate::{Flags, Refusal};
+
+/// Entries that are removed together where the length need not be exact.
+const BLOCK: usize = 100;
+
+/// Entries that are removed at once then, at most, unless the command says otherwise.
+const LIMIT: usize = 100 * BLOCK;
+
+const INVALID_ID: &str = "ERR Invalid stream ID specified as stream command argument";
+
+/// What is to stay of a stream.
+#[derive(Clone, Copy)]
+enum Keep {
+    Newest(usize),
+    From(Id),
+}
+
+/// How a stream is cut.
+struct Trim {
+    keep: Keep,
+    /// For those that need not be exact: how many are removed, at most.
+    limit: Option<usize>,
+}
+
+/// What stands before the id of `XADD`, and behind the key of `XTRIM`.
+struct Options {
+    trim: Option<Trim>,
+    makes_no_stream: bool,
+    /// Where the words go on.
+    at: usize,
+}
+
+/// An id that is no more than that.
+pub(super) fn id(word: &[u8]) -> Result<Id, Refusal> {
+    Id::parse(word, 0).ok_or(INVALID_ID.into())
+}
+
+/// An end of a range: an id, `-`, `+`, or one behind `(`, which is not in it.
+pub(super) fn bound(word: &[u8], is_end: bool) -> Result<Id, Refusal> {
+    let missing = if is_end { u64::MAX } else { 0 };
+    let parse = |word: &[u8]| Id::parse(word, missing).ok_or(INVALID_ID);
+    match word {
+        b"-" => Ok(Id::ZERO),
+        b"+" => Ok(Id::MAX),
+        [b'(', rest @ ..] if !rest.is_empty() => match is_end {
+            true => parse(rest)?
+                .previous()
+                .ok_or("ERR invalid end ID for the interval".into()),
+            false => parse(rest)?
+                .next()
+                .ok_or("ERR invalid start ID for the interval".into()),
+        },
+        word => Ok(parse(word)?),
+    }
+}
+
+fn options(call: &Call<'_>, is_add: bool) -> Result<Options, Refusal> {
+    let (mut keep, mut limit, mut is_rough, mut makes_no_stream) = (None, None, false, false);
+    let mut at = 2;
+    while at < call.len() {
+        let more = call.len() - 1 - at;
+        let is_length = call.is(at, "MAXLEN");
+        if is_add && call.is(at, "*") {
+            break;
+        } else if more > 0 && (is_length || call.is(at, "MINID")) {
+            if keep.is_some() {
+                return Err(
+                    "ERR syntax error, MAXLEN and MINID options at the same time are not \
+                    compatible"
+                        .into(),
+                );
+            }
+            is_rough = more >= 2 && call.is(at + 1, "~");
+            if is_rough || more >= 2 && call.is(at + 1, "=") {
+                at += 1;
+            }
+            keep = Some(match is_length {
+                true => Keep::Newest(
+                    usize::try_from(call.integer(at + 1)?)
+                        .map_err(|_| "ERR The MAXLEN argument must be >= 0.")?,
+                ),
+                false => Keep::From(id(call.word(at + 1))?),
+            });
+            at += 2;
+        } else if more > 0 && call.is(at, "LIMIT") {
+            let number = usize::try_from(call.integer(at + 1)?);
+            limit = Some(number.map_err(|_| "ERR The LIMIT argument must be >= 0.")?);
+            at += 2;
+        } else if is_add && call.is(at, "NOMKSTREAM") {
+            makes_no_stream = true;
+            at += 1;
+        } else if is_add {
+            break;
+        } else {
+            return Err(SYNTAX_ERROR.into());
+        }
+    }
+    let trim = match (keep, limit) {
+        (None, Some(_)) if is_add || limit != Some(0) => {
+            return Err(
+                "ERR syntax error, LIMIT cannot be used without specifying a trimming \
+                strategy"
+                    .into(),
+            );
+        }
+        (None, _) if !is_add => {
+            return Err("ERR syntax error, XTRIM must be called with a trimming strategy".into());
+        }
+        (None, _) => None,
+        (Some(_), Some(_)) if !is_rough => {
+            return Err(
+                "ERR syntax error, LIMIT cannot be used without the special ~ option".into(),
+            );
+        }
+        (Some(keep), limit) => Some(Trim {
+            keep,
+            limit: is_rough.then(|| match limit {
+                Some(0) => usize::MAX,
+                limit => limit.unwrap_or(LIMIT),
+            }),
+        }),
+    };
+    Ok(Options {
+        trim,
+        makes_no_stream,
+        at,
+    })
+}
+
+impl Stream {
+    /// Removes the oldest entries; says how many.
+    fn trim(&mut self, trim: &Trim) -> usize {
+        let surplus = match trim.keep {
+            Keep::Newest(length) => self.entries.len().saturating_sub(length),
+            Keep::From(id) => self.entries.count_before(&id.mark()),
+        };
+        let removed = match trim.limit {
+            Some(limit) if surplus == self.entries.len() && surplus <= limit => surplus,
+            Some(limit) => surplus.min(limit) / BLOCK * BLOCK,
+            None => surplus,
+        };
+        self.entries.cut(0..removed);
+        removed
+    }
+
+    /// The id of a new entry: what the word says, or what follows from the time.
+    fn next_id(&self, word: &[u8], now_ms: u64) -> Result<Id, Refusal> {
+        const TOO_SMALL: &str =
+            "ERR The ID specified in XADD is equal or smaller than the target stream top item";
+        let next = self.last.next();
+        let next = next
+            .ok_or("ERR The stream has exhausted the last possible ID, unable to add more items")?;
+        if word == b"*" {
+            let now = Id { ms: now_ms, seq: 0 };
+            return Ok(if now_ms > self.last.ms { now } else { next });
+        }
+        if let Some(ms) = word.strip_suffix(b"-*") {
+            let wanted = id(ms)?;
+            let next = match wanted.ms == self.last.ms {
+                true if next.ms != wanted.ms => return Err(TOO_SMALL.into()),
+                true => next,
+                false => wanted,
+            };
+            return match next > self.last {
+                true => Ok(next),
+                false => Err(TOO_SMALL.into()),
+            };
+        }
+        let wanted = id(word)?;
+        match wanted > self.last {
+            true => Ok(wanted),
+            false => Err(TOO_SMALL.into()),
+        }
+    }
+}
+
+fn xadd(call: &mut Call<'_>) -> Outcome {
+    let options = options(call, true)?;
+    let word = call.word(options.at);
+    let is_whole = word != "*" && !word.ends_with(b"-*");
+    if options.at < call.len() && word != "*" {
+        let of_time = word.strip_suffix(b"-*").unwrap_or(word);
+        id(of_time)?;
+    }
+    let fields = call.rest(options.at + 1);
+    if fields.len() < 2 || fields.len() % 2 == 1 {
+        return Err(call.wrong_number());
+    }
+    if is_whole && id(word)? == Id::ZERO {
+        return Err("ERR The ID specified in XADD must be greater than 0-0".into());
+    }
+    if options.makes_no_stream && call.see::<Stream>(1)?.is_none() {
+        return Ok(Reply::Nil);
+    }
+    let now_ms = call.scene.now_ms();
+    let stream = call.fill::<Stream>(1)?;
+    let id = stream.next_id(word, now_ms)?;
+    stream.insert(id, fields.to_vec());
+    (stream.last, stream.is_made) = (id, true);
+    stream.added += 1;
+    let is_trimmed = options.trim.is_some_and(|trim| stream.trim(&trim) > 0);
+    call.changed(1, "xadd");
+    if is_trimmed {
+        call.changed(1, "xtrim");
+    }
+    Ok(id.reply())
+}
+
+fn xtrim(call: &mut Call<'_>) -> Outcome {
+    let options = options(call, false)?;
+    let (Some(stream), Some(trim)) = (call.edit::<Stream>(1)?, &options.trim) else {
+        return count_of(0);
+    };
+    let removed = stream.trim(trim);
+    call.changed_by(removed, "xtrim")
+}
+
+fn xlen(call: &mut Call<'_>) -> Outcome {
+    let stream = call.see::<Stream>(1)?;
+    count_of(stream.map_or(0, |stream| stream.entries.len()))
+}
+
+fn range(call: &mut Call<'_>, is_reversed: bool) -> Outcome {
+    let (first, last) = if is_reversed { (3, 2) } else { (2, 3) };
+    let (first, last) = (
+        bound(call.word(first), false)?,
+        bound(call.word(last), true)?,
+    );
+    let mut count = usize::MAX;
+    for at in (4..call.len()).step_by(2) {
+        if !call.is(at, "COUNT") || at + 1 == call.len() {
+            return Err(SYNTAX_ERROR.into());
+        }
+        count = usize::try_from(call.integer(at + 1)?).unwrap_or(0);
+    }
+    let Some(stream) = call.see::<Stream>(1)? else {
+        return Ok(Reply::Array(Vec::new()));
+    };
+    if count == 0 {
+        return Ok(Reply::NilArray);
+    }
+    if first > last {
+        return Ok(Reply::Array(Vec::new()));
+    }
+    let entries = stream.between(first, last);
+    let reply = |(id, fields): &(Id, Vec<Bytes>)| entry_reply(*id, fields);
+    Ok(Reply::Array(match is_reversed {
+        true => entries.rev().take(count).map(reply).collect(),
+        false => entries.take(count).map(reply).collect(),
+    }))
+}
+
+fn xrange(call: &mut Call<'_>) -> Outcome {
+    range(call, false)
+}
+
+fn xrevrange(call: &mut Call<'_>) -> Outcome {
+    range(call, true)
+}
+
+fn xdel(call: &mut Call<'_>) -> Outcome {
+    let ids = call.rest(2).iter().map(|word| id(word));
+    let ids = ids.collect::<Result<Vec<Id>, Refusal>>();
+    if call.see::<Stream>(1)?.is_none() {
+        return count_of(0);
+    }
+    let ids = ids?;
+    let Some(stream) = call.edit::<Stream>(1)? else {
+        return count_of(0);
+    };
+    let mut removed = 0;
+    for id in ids {
+        if stream.remove(id) {
+            stream.greatest_deleted = id.max(stream.greatest_deleted);
+            removed += 1;
+        }
+    }
+    call.changed_by(removed, "xdel")
+}
+
+fn xsetid(call: &mut Call<'_>) -> Outcome {
+    let last = id(call.word(2))?;
+    let (mut added, mut deleted) = (None, None);
+    let mut at = 3;
+    while at < call.len() {
+        let has_more = at + 1 < call.len();
+        if has_more && call.is(at, "ENTRIESADDED") {
+            let number = u64::try_from(call.integer(at + 1)?);
+            added = Some(number.map_err(|_| "ERR entries_added must be positive")?);
+        } else if has_more && call.is(at, "MAXDELETEDID") {
+            let greatest = id(call.word(at + 1))?;
+            if last < greatest {
+                return Err(
+                    "ERR The ID specified in XSETID is smaller than the provided \
+                    max_deleted_entry_id"
+                        .into(),
+                );
+            }
+            deleted = Some(greatest);
+        } else {
+            return Err(SYNTAX_ERROR.into());
+        }
+        at += 2;
+    }
+    let stream = call.edit::<Stream>(1)?.ok_or("ERR no such key")?;
+    if last < stream.greatest_deleted {
+        return Err(
+            "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id".into(),
+        );
+    }
+    if let Some((newest, _)) = stream.entries.last() {
+        if last < *newest {
+            return Err(
+                "ERR The ID specified in XSETID is smaller than the target stream top item".into(),
+            );
+        }
+        if added.is_some_and(|added| added < stream.entries.len() as u64) {
+            return Err(
+                "ERR The entries_added specified in XSETID is smaller than the target \
+                stream length"
+                    .into(),
+            );
+        }
+    }
+    stream.last = last;
+    stream.added = added.unwrap_or(stream.added);
+    stream.greatest_deleted = deleted
+        .filter(|id| *id != Id::ZERO)
+        .unwrap_or(stream.greatest_deleted);
+    call.changed(1, "xsetid");
+    Ok(Reply::Ok)
+}
+
+/// What `XREAD` and `XREADGROUP` are asked.
+pub(super) struct Reading<'a> {
+    pub(super) count: usize,
+    pub(super) group: Option<(&'a Bytes, &'a Bytes)>,
+    pub(super) needs_no_ack: bool,
+    pub(super) keys: &'a [Bytes],
+    pub(super) ids: &'a [Bytes],
+}
+
+pub(super) fn reading<'a>(call: &Call<'a>) -> Result<Reading<'a>, Refusal> {
+    let of_group = call.spec.has(Flags::WRITE);
+    let mut reading = Reading {
+        count: usize::MAX,
+        group: None,
+        needs_no_ack: false,
+        keys: &[],
+        ids: &[],
+    };
+    for at in XREAD.options(call.words) {
+        let more = call.len() - 1 - at;
+        if more > 0 && call.is(at, "BLOCK") {
+            let timeout_ms = integer(call.word(at + 1));
+            let timeout_ms = timeout_ms.ok_or("ERR timeout is not an integer or out of range")?;
+            if timeout_ms < 0 {
+                return Err("ERR timeout is negative".into());
+            }
+        } else if more > 0 && call.is(at, "COUNT") {
+            let count = integer(call.word(at + 1)).ok_or(NOT_AN_INTEGER)?;
+            let count = usize::try_from(count).ok().filter(|count| *count > 0);
+            reading.count = count.unwrap_or(usize::MAX);
+        } else if more > 0 && call.is(at, "STREAMS") {
+            let rest = call.rest(at + 1);
+            if rest.len() % 2 == 1 {
+                let (name, sign) = if of_group {
+                    ("xreadgroup", '>')
+                } else {
+                    ("xread", '$')
+                };
+                return Err(format!(
+                    "ERR Unbalanced '{name}' list of streams: for each stream key an ID or \
+                    '{sign}' must be specified."
+                )
+                .into());
+            }
+            (reading.keys, reading.ids) = rest.split_at(rest.len() / 2);
+        } else if more >= 2 && call.is(at, "GROUP") {
+            if !of_group {
+                return Err(
+                    "ERR The GROUP option is only supported by XREADGROUP. You called \
+                    XREAD instead."
+                        .into(),
+                );
+            }
+            reading.group = Some((call.word(at + 1), call.word(at + 2)));
+        } else if call.is(at, "NOACK") {
+            if !of_group {
+                return Err(
+                    "ERR The NOACK option is only supported by XREADGROUP. You called \
+                    XREAD instead."
+                        .into(),
+                );
+            }
+            reading.needs_no_ack = true;
+        } else {
+            return Err(SYNTAX_ERROR.into());
+        }
+    }
+    if reading.keys.is_empty() {
+        return Err(SYNTAX_ERROR.into());
+    }
+    if of_group && reading.group.is_none() {
+        return Err("ERR Missing GROUP option for XREADGROUP".into());
+    }
+    Ok(reading)
+}
+
+/// What was read of each key; nothing, if there was nothing at all.
+pub(super) fn read_reply(read: Vec<(Reply, Reply)>) -> Reply {
+    match read.is_empty() {
+        true => Reply::NilArray,
+        false => Reply::ByKey(read),
+    }
+}
+
+fn xread(call: &mut Call<'_>) -> Outcome {
+    let reading = reading(call)?;
+    let mut after = Vec::with_capacity(reading.keys.len());
+    for (key, word) in reading.keys.iter().zip(reading.ids) {
+        let stream = call.scene.see::<Stream>(key)?;
+        after.push(match &word[..] {
+            b"$" => stream.map_or(Id::ZERO, |stream| stream.last),
+            b">" => {
+                return Err(
+                    "ERR The > ID can be specified only when calling XREADGROUP using the \
+                    GROUP <group> <consumer> option."
+                        .into(),
+                );
+            }
+            word => id(word)?,
+        });
+    }
+    let mut read = Vec::new();
+    for (key, after) in reading.keys.iter().zip(after) {
+        let Some(stream) = call.scene.see::<Stream>(key)? else {
+            continue;
+        };
+        let entries = stream.behind(after).take(reading.count);
+        let entries: Vec<Reply> = entries
+            .map(|(id, fields)| entry_reply(*id, fields))
+            .collect();
+        if !entries.is_empty() {
+            read.push((Reply::Bulk(key.clone()), Reply::Array(entries)));
+        }
+    }
+    Ok(read_reply(read))
+}
+
+pub(crate) const COMMANDS: &[Spec] = commands! { Stream:
+    "XADD" -5 [WRITE DENYOOM FAST BATCH HANDOVER] key(W) => xadd, "Appends an entry";
+    "XTRIM" -4 [WRITE] key(W) => xtrim, "Removes the oldest entries";
+    "XLEN" 2 [READONLY FAST] key(META) => xlen, "Counts the entries";
+    "XRANGE" -4 [READONLY] key(R) => xrange, "Returns the entries between two IDs";
+    "XREVRANGE" -4 [READONLY] key(R) => xrevrange, "Returns a range of entries, newest first";
+    "XDEL" -3 [WRITE FAST] key(W) => xdel, "Deletes entries";
+    "XSETID" -3 [WRITE DENYOOM FAST] key(W) => xsetid, "Sets the last ID";
+    "XREAD" -4 [READONLY BLOCKING] STREAMS => xread, "Returns the entries after an ID, or blocks";
+};

@@ -1,0 +1,625 @@
+//! Groups of consumers: each entry goes to one of them, until it is acknowledged.
+
+use bytes::Bytes;
+use mds_protocol::strings::{Reply, integer};
+
+use super::entries::{bound, id, read_reply, reading};
+use super::{Consumer, Group, Id, Pending, Stream, entry_reply};
+use crate::Refusal;
+use crate::call::{Call, NOT_AN_INTEGER, Outcome, SYNTAX_ERROR, count_of, flag};
+use crate::spec::{Spec, commands};
+
+/// Entries that `XAUTOCLAIM` takes, unless it says how many.
+const CLAIMED: usize = 100;
+
+/// The most that may be asked for. Redis names no other reason beyond it.
+const CLAIMED_MAX: usize = i64::MAX as usize / 16;
+
+/// Entries that it looks at for each that it may take.
+const LOOKED_AT: usize = 10;
+
+/// That a consumer has asked in vain is stored no more often than this.
+const SEEN_GRAIN_MS: u64 = 1_000;
+
+/// The only keyspace event of the commands that deliver and claim entries.
+const NEW_CONSUMER: &str = "xgroup-createconsumer";
+
+const NEEDS_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE \
+    you may want to use the MKSTREAM option to create an empty stream automatically.";
+
+fn no_group(key: &Bytes, group: &Bytes) -> Refusal {
+    format!(
+        "NOGROUP No such key '{}' or consumer group '{}'",
+        String::from_utf8_lossy(key),
+        String::from_utf8_lossy(group)
+    )
+    .into()
+}
+
+impl Group {
+    /// A consumer asks, and may get nothing. Whether that alone is to be stored.
+    fn greet(&mut self, name: &Bytes, now_ms: u64) -> bool {
+        let known = self.consumers.get(name);
+        let is_news = known.is_none_or(|it| now_ms.saturating_sub(it.seen_ms) >= SEEN_GRAIN_MS);
+        if is_news {
+            self.see(name, now_ms);
+        }
+        is_news
+    }
+
+    /// The consumer is there, and was just heard of.
+    fn see(&mut self, name: &Bytes, now_ms: u64) -> &mut Consumer {
+        let consumer = self.consumers.entry(name.clone()).or_default();
+        consumer.seen_ms = now_ms;
+        consumer
+    }
+}
+
+/// An id, or `$` for the last one.
+fn position(call: &mut Call<'_>, index: usize) -> Result<Option<Id>, Refusal> {
+    match call.word(index) {
+        word if word == "$" => Ok(None),
+        word => Ok(Some(id(word)?)),
+    }
+}
+
+fn entries_read(call: &Call<'_>, index: usize) -> Result<Option<u64>, Refusal> {
+    match call.integer(index)? {
+        -1 => Ok(None),
+        number => match u64::try_from(number) {
+            Ok(number) => Ok(Some(number)),
+            Err(_) => Err("ERR value for ENTRIESREAD must be positive or -1".into()),
+        },
+    }
+}
+
+fn xgroup(call: &mut Call<'_>) -> Outcome {
+    let subcommand = String::from_utf8_lossy(call.word(1)).to_ascii_uppercase();
+    if subcommand == "HELP" {
+        return Ok(call.spec.help());
+    }
+    let (key, name) = (call.word(2), call.word(3));
+    let (mut makes_stream, mut read) = (false, None);
+    if let "CREATE" | "SETID" = &subcommand[..] {
+        let mut at = 5;
+        while at < call.len() {
+            if subcommand == "CREATE" && call.is(at, "MKSTREAM") {
+                makes_stream = true;
+                at += 1;
+            } else if call.is(at, "ENTRIESREAD") && at + 1 < call.len() {
+                read = entries_read(call, at + 1)?;
+                at += 2;
+            } else {
+                return Err(call.spec.wrong_options(call.word(1)));
+            }
+        }
+    }
+    let stream = call.see::<Stream>(2)?;
+    match stream {
+        None if !makes_stream => return Err(NEEDS_KEY.into()),
+        Some(stream)
+            if !matches!(&subcommand[..], "CREATE" | "DESTROY")
+                && !stream.groups.contains_key(name) =>
+        {
+            return Err(format!(
+                "NOGROUP No such consumer group '{}' for key name '{}'",
+                String::from_utf8_lossy(name),
+                String::from_utf8_lossy(key)
+            )
+            .into());
+        }
+        _ => {}
+    }
+    let now_ms = call.scene.now_ms();
+    let consumer = call.word(4).clone();
+    let (reply, event) = match &subcommand[..] {
+        "CREATE" => {
+            let last = position(call, 4)?;
+            let stream = call.fill::<Stream>(2)?;
+            stream.is_made = true;
+            if stream.groups.contains_key(name) {
+                return Err("BUSYGROUP Consumer Group name already exists".into());
+            }
+            let group = Group {
+                last: last.unwrap_or(stream.last),
+                read,
+                ..Group::default()
+            };
+            stream.groups.insert(name.clone(), group);
+            (Reply::Ok, "xgroup-create")
+        }
+        "SETID" => {
+            let last = match &call.word(4)[..] {
+                b"-" => Some(Id::ZERO),
+                b"+" => Some(Id::MAX),
+                _ => position(call, 4)?,
+            };
+            let stream = call.edit::<Stream>(2)?.ok_or(NEEDS_KEY)?;
+            let last = last.unwrap_or(stream.last);
+            if let Some(group) = stream.groups.get_mut(name) {
+                (group.last, group.read) = (last, read);
+            }
+            (Reply::Ok, "xgroup-setid")
+        }
+        "DESTROY" => {
+            let stream = call.edit::<Stream>(2)?.ok_or(NEEDS_KEY)?;
+            if stream.groups.remove(name).is_none() {
+                return flag(false);
+            }
+            (Reply::Integer(1), "xgroup-destroy")
+        }
+        "CREATECONSUMER" => {
+            let stream = call.edit::<Stream>(2)?.ok_or(NEEDS_KEY)?;
+            let group = stream.groups.get_mut(name);
+            let group = group.filter(|group| !group.consumers.contains_key(&consumer));
+            let Some(group) = group else {
+                return flag(false);
+            };
+            group.see(&consumer, now_ms);
+            (Reply::Integer(1), NEW_CONSUMER)
+        }
+        _ => {
+            let stream = call.edit::<Stream>(2)?.ok_or(NEEDS_KEY)?;
+            let group = stream.groups.get_mut(name);
+            let group = group.filter(|group| group.consumers.contains_key(&consumer));
+            let Some(group) = group else {
+                return flag(false);
+            };
+            group.consumers.remove(&consumer);
+            let pending = group.pending.remove_all_of(&consumer);
+            (Reply::length(pending), "xgroup-delconsumer")
+        }
+    };
+    call.changed(2, event);
+    Ok(reply)
+}
+
+/// Gives a consumer what its group has not delivered yet.
+fn deliver(
+    stream: &mut Stream,
+    (name, consumer): (&Bytes, &Bytes),
+    count: usize,
+    needs_no_ack: bool,
+    now_ms: u64,
+) -> Vec<Reply> {
+    let last = stream.groups.get(name).map_or(Id::MAX, |group| group.last);
+    let entries = stream.behind(last).take(count);
+    let entries: Vec<(Id, Vec<Bytes>)> = entries.cloned().collect();
+    if entries.is_empty() {
+        return Vec::new();
+    }
+    let Some(mut group) = stream.groups.remove(name) else {
+        return Vec::new();
+    };
+    group.see(consumer, now_ms).active_ms = Some(now_ms);
+    let mut replies = Vec::with_capacity(entries.len());
+    for (id, fields) in entries {
+        group.read = match group.read {
+            Some(read) if group.last >= stream.first() && !stream.has_gaps_behind(group.last) => {
+                Some(read + 1)
+            }
+            read if stream.added == 0 => read,
+            _ => stream.count_to(id),
+        };
+        group.last = id;
+        if !needs_no_ack {
+            group.pending.put(Pending {
+                id,
+                consumer: consumer.clone(),
+                delivered_ms: now_ms,
+                deliveries: 1,
+            });
+        }
+        replies.push(entry_reply(id, &fields));
+    }
+    stream.groups.insert(name.clone(), group);
+    replies
+}
+
+/// Gives a consumer again what it has not acknowledged.
+fn deliver_again(
+    stream: &mut Stream,
+    (name, consumer): (&Bytes, &Bytes),
+    after: Id,
+    count: usize,
+    now_ms: u64,
+) -> Vec<Reply> {
+    let Some(mut group) = stream.groups.remove(name) else {
+        return Vec::new();
+    };
+    group.see(consumer, now_ms);
+    let own = after
+        .next()
+        .into_iter()
+        .flat_map(|first| group.pending.since(first, Some(consumer)));
+    let own: Vec<Pending> = own.take(count).collect();
+    let mut replies = Vec::new();
+    for mut pending in own {
+        let id = pending.id;
+        replies.push(match stream.fields_of(id) {
+            Some(fields) => {
+                pending.delivered_ms = now_ms;
+                pending.deliveries += 1;
+                group.pending.put(pending);
+                entry_reply(id, &fields)
+            }
+            None => Reply::Array(vec![id.reply(), Reply::NilArray]),
+        });
+    }
+    stream.groups.insert(name.clone(), group);
+    replies
+}
+
+fn xreadgroup(call: &mut Call<'_>) -> Outcome {
+    let reading = reading(call)?;
+    let Some((group, consumer)) = reading.group else {
+        return Err(SYNTAX_ERROR.into());
+    };
+    let mut after = Vec::with_capacity(reading.keys.len());
+    for (key, word) in reading.keys.iter().zip(reading.ids) {
+        let stream = call.scene.see::<Stream>(key)?;
+        if !stream.is_some_and(|stream| stream.groups.contains_key(group)) {
+            return Err(format!(
+                "NOGROUP No such key '{}' or consumer group '{}' in XREADGROUP with GROUP option",
+                String::from_utf8_lossy(key),
+                String::from_utf8_lossy(group)
+            )
+            .into());
+        }
+        after.push(match &word[..] {
+            b">" => None,
+            b"$" => {
+                return Err(
+                    "ERR The $ ID is meaningless in the context of XREADGROUP: you want \
+                    to read the history of this consumer by specifying a proper ID, or use the > \
+                    ID to get new messages. The $ ID would just return an empty result set."
+                        .into(),
+                );
+            }
+            word => Some(id(word)?),
+        });
+    }
+    let now_ms = call.scene.now_ms();
+    let mut read = Vec::new();
+    for (key, after) in reading.keys.iter().zip(after) {
+        let Some(stream) = call.scene.edit::<Stream>(key)? else {
+            continue;
+        };
+        let Some(its) = stream.groups.get_mut(group) else {
+            continue;
+        };
+        let is_new = !its.consumers.contains_key(consumer);
+        let is_news = its.greet(consumer, now_ms);
+        let (who, count) = ((group, consumer), reading.count);
+        let replies = match after {
+            None => deliver(stream, who, count, reading.needs_no_ack, now_ms),
+            Some(after) => deliver_again(stream, who, after, count, now_ms),
+        };
+        let is_read = after.is_some() || !replies.is_empty();
+        if is_new {
+            call.changed_key(key, NEW_CONSUMER);
+        } else if is_read || is_news {
+            call.scene.changed(key);
+        }
+        if is_read {
+            read.push((Reply::Bulk(key.clone()), Reply::Array(replies)));
+        }
+    }
+    Ok(read_reply(read))
+}
+
+fn xack(call: &mut Call<'_>) -> Outcome {
+    let is_there = |stream: &Stream, name: &Bytes| stream.groups.contains_key(name);
+    let name = call.word(2);
+    if !call
+        .see::<Stream>(1)?
+        .is_some_and(|stream| is_there(stream, name))
+    {
+        return count_of(0);
+    }
+    let ids = call.rest(3).iter().map(|word| id(word));
+    let ids = ids.collect::<Result<Vec<Id>, Refusal>>()?;
+    let stream = call.edit::<Stream>(1)?;
+    let Some(group) = stream.and_then(|stream| stream.groups.get_mut(name)) else {
+        return count_of(0);
+    };
+    let acked = ids.iter().filter(|id| group.pending.remove(**id));
+    let acked = acked.count();
+    if acked > 0 {
+        call.scene.changed(call.word(1));
+    }
+    count_of(acked)
+}
+
+fn xpending(call: &mut Call<'_>) -> Outcome {
+    let (key, name) = (call.word(1), call.word(2));
+    if call.len() != 3 && !(6..=9).contains(&call.len()) {
+        return Err(SYNTAX_ERROR.into());
+    }
+    let (mut idle_ms, mut at) = (0, 3);
+    let mut wanted = None;
+    if call.len() >= 6 {
+        if call.is(3, "IDLE") {
+            idle_ms = u64::try_from(call.integer(4)?).unwrap_or(0);
+            if call.len() < 8 {
+                return Err(SYNTAX_ERROR.into());
+            }
+            at = 5;
+        }
+        let count = usize::try_from(call.integer(at + 2)?).unwrap_or(0);
+        let (first, last) = (
+            bound(call.word(at), false)?,
+            bound(call.word(at + 1), true)?,
+        );
+        wanted = Some((first, last, count));
+    }
+    let consumer = call.rest(at + 3).first();
+    let now_ms = call.scene.now_ms();
+    let stream = call.see::<Stream>(1)?;
+    let group = stream.and_then(|stream| stream.groups.get(name));
+    let group = group.ok_or_else(|| no_group(key, name))?;
+    let Some((first, last, count)) = wanted else {
+        let Some((first, last)) = group.pending.ends() else {
+            return Ok(Reply::Array(vec![
+                Reply::Integer(0),
+                Reply::Nil,
+                Reply::Nil,
+                Reply::NilArray,
+            ]));
+        };
+        let counts = group
+            .consumers
+            .keys()
+            .map(|name| (name, group.pending.count_of(name)));
+        let counts = counts
+            .filter(|(_, count)| *count > 0)
+            .map(|(consumer, count)| {
+                let count = Reply::Bulk(count.to_string().into());
+                Reply::Array(vec![Reply::Bulk(consumer.clone()), count])
+            });
+        return Ok(Reply::Array(vec![
+            Reply::length(group.pending.len()),
+            first.reply(),
+            last.reply(),
+            Reply::Array(counts.collect()),
+        ]));
+    };
+    let pending = group
+        .pending
+        .since(first, consumer.map(|name| &name[..]))
+        .take_while(|pending| pending.id <= last)
+        .filter(|pending| now_ms.saturating_sub(pending.delivered_ms) >= idle_ms);
+    let pending = pending.take(count).map(|pending| {
+        Reply::Array(vec![
+            pending.id.reply(),
+            Reply::Bulk(pending.consumer.clone()),
+            Reply::Integer(now_ms.saturating_sub(pending.delivered_ms) as i64),
+            Reply::Integer(pending.deliveries as i64),
+        ])
+    });
+    Ok(Reply::Array(pending.collect()))
+}
+
+/// The group that a claim is about, out of its stream for as long as that is looked into.
+fn group_of(call: &mut Call<'_>) -> Result<Group, Refusal> {
+    let (key, name) = (call.word(1), call.word(2));
+    let stream = call.see::<Stream>(1)?;
+    let group = stream.and_then(|stream| stream.groups.get(name));
+    group.cloned().ok_or_else(|| no_group(key, name))
+}
+
+/// Stores the group that a claim has changed.
+fn put_back(call: &mut Call<'_>, group: Group) -> Result<(), Refusal> {
+    let (key, name, consumers) = (call.word(1), call.word(2), group.consumers.len());
+    let stream = call.edit::<Stream>(1)?;
+    match stream.and_then(|stream| stream.groups.insert(name.clone(), group)) {
+        Some(old) if old.consumers.len() < consumers => call.changed_key(key, NEW_CONSUMER),
+        _ => call.scene.changed(key),
+    }
+    Ok(())
+}
+
+/// What a claim makes of what it takes.
+struct Claim {
+    consumer: Bytes,
+    delivered_ms: u64,
+    deliveries: Option<u64>,
+    /// Only the ids are wanted: that is no delivery.
+    is_quiet: bool,
+}
+
+impl Claim {
+    fn take(&self, mut pending: Pending) -> Pending {
+        pending.consumer = self.consumer.clone();
+        pending.delivered_ms = self.delivered_ms;
+        match self.deliveries {
+            Some(deliveries) => pending.deliveries = deliveries,
+            None if !self.is_quiet => pending.deliveries += 1,
+            None => {}
+        }
+        pending
+    }
+
+    fn reply(&self, id: Id, fields: &[Bytes]) -> Reply {
+        match self.is_quiet {
+            true => id.reply(),
+            false => entry_reply(id, fields),
+        }
+    }
+}
+
+fn least_idle_ms(call: &Call<'_>, name: &str) -> Result<u64, Refusal> {
+    let idle_ms = integer(call.word(4));
+    let idle_ms =
+        idle_ms.ok_or_else(|| format!("ERR Invalid min-idle-time argument for {name}"))?;
+    Ok(u64::try_from(idle_ms).unwrap_or(0))
+}
+
+fn xclaim(call: &mut Call<'_>) -> Outcome {
+    let mut group = group_of(call)?;
+    let idle_ms = least_idle_ms(call, "XCLAIM")?;
+    let words = call.rest(5).iter();
+    let ids: Vec<Id> = words.map_while(|word| Id::parse(word, 0)).collect();
+    let now_ms = call.scene.now_ms();
+    let mut claim = Claim {
+        consumer: call.word(3).clone(),
+        delivered_ms: now_ms,
+        deliveries: None,
+        is_quiet: false,
+    };
+    let (mut is_forced, mut last) = (false, Id::ZERO);
+    let mut at = 5 + ids.len();
+    let number = |at: usize, name: &str| {
+        let number = integer(call.word(at));
+        number.ok_or_else(|| format!("ERR Invalid {name} option argument for XCLAIM"))
+    };
+    while at < call.len() {
+        let has_more = at + 1 < call.len();
+        if call.is(at, "FORCE") {
+            is_forced = true;
+        } else if call.is(at, "JUSTID") {
+            claim.is_quiet = true;
+        } else if has_more && call.is(at, "IDLE") {
+            let idle_ms = u64::try_from(number(at + 1, "IDLE")?).unwrap_or(0);
+            claim.delivered_ms = now_ms.saturating_sub(idle_ms);
+            at += 1;
+        } else if has_more && call.is(at, "TIME") {
+            let time_ms = u64::try_from(number(at + 1, "TIME")?).unwrap_or(now_ms);
+            claim.delivered_ms = time_ms.min(now_ms);
+            at += 1;
+        } else if has_more && call.is(at, "RETRYCOUNT") {
+            claim.deliveries = u64::try_from(number(at + 1, "RETRYCOUNT")?).ok();
+            at += 1;
+        } else if has_more && call.is(at, "LASTID") {
+            last = id(call.word(at + 1))?;
+            at += 1;
+        } else {
+            let option = String::from_utf8_lossy(call.word(at));
+            return Err(format!("ERR Unrecognized XCLAIM option '{option}'").into());
+        }
+        at += 1;
+    }
+    let mut is_changed = group.greet(&claim.consumer, now_ms) || last > group.last;
+    group.last = group.last.max(last);
+    let mut replies = Vec::new();
+    let stream = call.edit::<Stream>(1)?.ok_or(NOT_AN_INTEGER)?;
+    for id in ids {
+        let Some(fields) = stream.fields_of(id) else {
+            // What is gone needs nobody's acknowledgement.
+            is_changed |= group.pending.remove(id);
+            continue;
+        };
+        let known = group.pending.get(id);
+        let is_due = |pending: &Pending| now_ms.saturating_sub(pending.delivered_ms) >= idle_ms;
+        if !known.as_ref().map_or(is_forced, is_due) {
+            continue;
+        }
+        group.see(&claim.consumer, now_ms).active_ms = Some(now_ms);
+        let pending = known.unwrap_or_else(|| Pending {
+            id,
+            consumer: claim.consumer.clone(),
+            delivered_ms: now_ms,
+            deliveries: 0,
+        });
+        group.pending.put(claim.take(pending));
+        is_changed = true;
+        replies.push(claim.reply(id, &fields));
+    }
+    if is_changed {
+        put_back(call, group)?;
+    }
+    Ok(Reply::Array(replies))
+}
+
+fn xautoclaim(call: &mut Call<'_>) -> Outcome {
+    let idle_ms = least_idle_ms(call, "XAUTOCLAIM")?;
+    let first = bound(call.word(5), false)?;
+    let now_ms = call.scene.now_ms();
+    let mut claim = Claim {
+        consumer: call.word(3).clone(),
+        delivered_ms: now_ms,
+        deliveries: None,
+        is_quiet: false,
+    };
+    let mut count = CLAIMED;
+    let mut at = 6;
+    while at < call.len() {
+        if call.is(at, "COUNT") && at + 1 < call.len() {
+            let number = call.count(at + 1).ok();
+            let number = number.filter(|count| (1..=CLAIMED_MAX).contains(count));
+            count = number.ok_or("ERR COUNT must be > 0")?;
+            at += 2;
+        } else if call.is(at, "JUSTID") {
+            claim.is_quiet = true;
+            at += 1;
+        } else {
+            return Err(SYNTAX_ERROR.into());
+        }
+    }
+    let mut group = group_of(call)?;
+    let is_news = group.greet(&claim.consumer, now_ms);
+    let looked_at = count.saturating_mul(LOOKED_AT);
+    let candidates = group
+        .pending
+        .since(first, None)
+        .take(looked_at.saturating_add(1));
+    let mut candidates = candidates.collect::<Vec<Pending>>().into_iter();
+    let (mut replies, mut gone) = (Vec::new(), Vec::new());
+    let mut left = looked_at;
+    let stream = call.edit::<Stream>(1)?.ok_or(NOT_AN_INTEGER)?;
+    let next = loop {
+        let Some(pending) = candidates.next() else {
+            break Id::ZERO;
+        };
+        let id = pending.id;
+        if left == 0 || count == 0 {
+            break id;
+        }
+        left -= 1;
+        let Some(fields) = stream.fields_of(id) else {
+            group.pending.remove(id);
+            gone.push(id.reply());
+            count -= 1;
+            continue;
+        };
+        if now_ms.saturating_sub(pending.delivered_ms) < idle_ms {
+            continue;
+        }
+        group.pending.put(claim.take(pending));
+        group.see(&claim.consumer, now_ms).active_ms = Some(now_ms);
+        replies.push(claim.reply(id, &fields));
+        count -= 1;
+    };
+    if is_news || !replies.is_empty() || !gone.is_empty() {
+        put_back(call, group)?;
+    }
+    Ok(Reply::Array(vec![
+        next.reply(),
+        Reply::Array(replies),
+        Reply::Array(gone),
+    ]))
+}
+
+pub(crate) const COMMANDS: &[Spec] = commands! { Stream:
+    "XGROUP" -2 [] NO_KEYS => xgroup, "Manages consumer groups", subcommands: XGROUP;
+    "XREADGROUP" -7 [WRITE BLOCKING] STREAMS => xreadgroup,
+        "Delivers entries to a consumer of a group, or blocks";
+    "XACK" -4 [WRITE FAST] key(W) => xack, "Acknowledges entries";
+    "XPENDING" -3 [READONLY] key(R) => xpending, "Lists the unacknowledged entries";
+    "XCLAIM" -6 [WRITE FAST] key(W) => xclaim, "Gives pending entries to another consumer";
+    "XAUTOCLAIM" -6 [WRITE FAST] key(W) => xautoclaim,
+        "Finds idle pending entries and gives them to another consumer";
+};
+
+const XGROUP: &[Spec] = commands! { Stream:
+    "XGROUP|CREATE" -5 [WRITE DENYOOM] second(W), "Creates a group",
+        syntax: "<key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <n>]";
+    "XGROUP|CREATECONSUMER" 5 [WRITE DENYOOM] second(W), "Creates a consumer",
+        syntax: "<key> <group> <consumer>";
+    "XGROUP|DELCONSUMER" 5 [WRITE] second(W), "Deletes a consumer and its pending entries",
+        syntax: "<key> <group> <consumer>";
+    "XGROUP|DESTROY" 4 [WRITE] second(W), "Deletes a group", syntax: "<key> <group>";
+    "XGROUP|SETID" -5 [WRITE] second(W), "Sets the last delivered ID of a group",
+        syntax: "<key> <group> <id|$> [ENTRIESREAD <n>]";
+    "XGROUP|HELP" 2 [ANYTIME] NO_KEYS, "Lists the subcommands";
+};

@@ -1,0 +1,187 @@
+//! `XINFO`: what there is to know of a stream.
+
+use bytes::Bytes;
+use mds_protocol::strings::Reply;
+
+use super::{Group, Id, Stream, entry_reply};
+use crate::call::{Call, Outcome};
+use crate::spec::{Spec, commands};
+
+/// Entries that `XINFO STREAM FULL` shows, unless it says how many.
+const SHOWN: usize = 10;
+
+fn named(pairs: Vec<(&'static str, Reply)>) -> Reply {
+    let pairs = pairs.into_iter();
+    Reply::Map(
+        pairs
+            .map(|(name, reply)| (Reply::text(name), reply))
+            .collect(),
+    )
+}
+
+fn number(number: u64) -> Reply {
+    Reply::Integer(number as i64)
+}
+
+fn or_nil(known: Option<u64>) -> Reply {
+    known.map_or(Reply::Nil, number)
+}
+
+fn entry(entry: Option<&(Id, Vec<Bytes>)>) -> Reply {
+    entry.map_or(Reply::Nil, |(id, fields)| entry_reply(*id, fields))
+}
+
+/// What both forms of `XINFO STREAM` begin with.
+fn head(stream: &Stream) -> Vec<(&'static str, Reply)> {
+    // Redis says here how its tree is built; there is none.
+    let nodes = u64::from(!stream.entries.is_empty());
+    vec![
+        ("length", Reply::length(stream.entries.len())),
+        ("radix-tree-keys", number(nodes)),
+        ("radix-tree-nodes", number(nodes + 1)),
+        ("last-generated-id", stream.last.reply()),
+        ("max-deleted-entry-id", stream.greatest_deleted.reply()),
+        ("entries-added", number(stream.added)),
+        ("recorded-first-entry-id", stream.first().reply()),
+    ]
+}
+
+fn whole_group(stream: &Stream, (name, group): (&Bytes, &Group), count: usize) -> Reply {
+    let pending = group
+        .pending
+        .since(Id::ZERO, None)
+        .take(count)
+        .map(|pending| {
+            Reply::Array(vec![
+                pending.id.reply(),
+                Reply::Bulk(pending.consumer.clone()),
+                number(pending.delivered_ms),
+                number(pending.deliveries),
+            ])
+        });
+    let consumers = group.consumers.iter().map(|(name, consumer)| {
+        let own = group
+            .pending
+            .since(Id::ZERO, Some(name))
+            .take(count)
+            .map(|pending| {
+                Reply::Array(vec![
+                    pending.id.reply(),
+                    number(pending.delivered_ms),
+                    number(pending.deliveries),
+                ])
+            });
+        let active_ms = consumer.active_ms.map_or(-1, |ms| ms as i64);
+        named(vec![
+            ("name", Reply::Bulk(name.clone())),
+            ("seen-time", number(consumer.seen_ms)),
+            ("active-time", Reply::Integer(active_ms)),
+            ("pel-count", Reply::length(group.pending.count_of(name))),
+            ("pending", Reply::Array(own.collect())),
+        ])
+    });
+    named(vec![
+        ("name", Reply::Bulk(name.clone())),
+        ("last-delivered-id", group.last.reply()),
+        ("entries-read", or_nil(group.read)),
+        ("lag", stream.lag(group).map_or(Reply::Nil, Reply::Integer)),
+        ("pel-count", Reply::length(group.pending.len())),
+        ("pending", Reply::Array(pending.collect())),
+        ("consumers", Reply::Array(consumers.collect())),
+    ])
+}
+
+fn stream_info(call: &mut Call<'_>) -> Outcome {
+    // Before the options, as Redis does.
+    call.see::<Stream>(2)?.ok_or("ERR no such key")?;
+    let full = match call.len() {
+        3 => None,
+        4 if call.is(3, "FULL") => Some(SHOWN),
+        6 if call.is(3, "FULL") && call.is(4, "COUNT") => {
+            let count = usize::try_from(call.integer(5)?).unwrap_or(SHOWN);
+            Some(if count == 0 { usize::MAX } else { count })
+        }
+        _ => return Err(call.spec.wrong_options(call.word(1))),
+    };
+    let stream = call.see::<Stream>(2)?.ok_or("ERR no such key")?;
+    let mut told = head(stream);
+    match full {
+        None => told.extend([
+            ("groups", Reply::length(stream.groups.len())),
+            ("first-entry", entry(stream.entries.first())),
+            ("last-entry", entry(stream.entries.last())),
+        ]),
+        Some(count) => {
+            let entries = stream.entries.iter().take(count);
+            let entries = entries.map(|(id, fields)| entry_reply(*id, fields));
+            let groups = stream.groups.iter();
+            let groups = groups.map(|group| whole_group(stream, group, count));
+            told.extend([
+                ("entries", Reply::Array(entries.collect())),
+                ("groups", Reply::Array(groups.collect())),
+            ]);
+        }
+    }
+    Ok(named(told))
+}
+
+fn groups_info(call: &mut Call<'_>) -> Outcome {
+    let stream = call.see::<Stream>(2)?.ok_or("ERR no such key")?;
+    let groups = stream.groups.iter().map(|(name, group)| {
+        named(vec![
+            ("name", Reply::Bulk(name.clone())),
+            ("consumers", Reply::length(group.consumers.len())),
+            ("pending", Reply::length(group.pending.len())),
+            ("last-delivered-id", group.last.reply()),
+            ("entries-read", or_nil(group.read)),
+            ("lag", stream.lag(group).map_or(Reply::Nil, Reply::Integer)),
+        ])
+    });
+    Ok(Reply::Array(groups.collect()))
+}
+
+fn consumers_info(call: &mut Call<'_>) -> Outcome {
+    let (key, name) = (call.word(2), call.word(3));
+    let now_ms = call.scene.now_ms();
+    let stream = call.see::<Stream>(2)?.ok_or("ERR no such key")?;
+    let group = stream.groups.get(name).ok_or_else(|| {
+        format!(
+            "NOGROUP No such consumer group '{}' for key name '{}'",
+            String::from_utf8_lossy(name),
+            String::from_utf8_lossy(key)
+        )
+    })?;
+    let since = |ms: u64| now_ms.saturating_sub(ms) as i64;
+    let consumers = group.consumers.iter().map(|(name, consumer)| {
+        let inactive_ms = consumer.active_ms.map_or(-1, since);
+        named(vec![
+            ("name", Reply::Bulk(name.clone())),
+            ("pending", Reply::length(group.pending.count_of(name))),
+            ("idle", Reply::Integer(since(consumer.seen_ms))),
+            ("inactive", Reply::Integer(inactive_ms)),
+        ])
+    });
+    Ok(Reply::Array(consumers.collect()))
+}
+
+fn xinfo(call: &mut Call<'_>) -> Outcome {
+    match &call.word(1).to_ascii_lowercase()[..] {
+        b"stream" => stream_info(call),
+        b"groups" => groups_info(call),
+        b"consumers" => consumers_info(call),
+        _ => Ok(call.spec.help()),
+    }
+}
+
+pub(crate) const COMMANDS: &[Spec] = commands! { Stream:
+    "XINFO" -2 [] NO_KEYS => xinfo, "Describes a stream", subcommands: XINFO;
+};
+
+const XINFO: &[Spec] = commands! { Stream:
+    "XINFO|CONSUMERS" 4 [READONLY] second(R), "Lists the consumers of a group",
+        syntax: "<key> <group>";
+    "XINFO|GROUPS" 3 [READONLY] second(R), "Lists the groups", syntax: "<key>";
+    "XINFO|STREAM" -3 [READONLY] second(R), "Describes the stream",
+        syntax: "<key> [FULL [COUNT <count>]]";
+    "XINFO|HELP" 2 [ANYTIME] NO_KEYS, "Lists the subcommands";
+};

@@ -1,0 +1,214 @@
+//! Sorted sets made of others. Sets take part too, with a score of one for each member.
+
+use bytes::Bytes;
+use indexmap::{IndexMap, IndexSet};
+
+use super::{SortedSet, number_or, shown};
+use crate::call::{Call, Outcome, SYNTAX_ERROR, count_of};
+use crate::spec::{Spec, commands};
+use crate::types::set::{Set, limit};
+use crate::value::Form;
+use crate::{Change, Refusal};
+
+/// What becomes of members.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Operation {
+    Union,
+    Intersection,
+    Difference,
+    /// Of the intersection, no more than is asked for.
+    Count,
+}
+
+/// What becomes of scores.
+#[derive(Clone, Copy)]
+enum Aggregate {
+    Sum,
+    Least,
+    Greatest,
+}
+
+impl Aggregate {
+    fn of(self, one: f64, other: f64) -> f64 {
+        match self {
+            Aggregate::Sum => {
+                let sum = one + other;
+                // Infinity and its opposite are nothing together.
+                if sum.is_nan() { 0.0 } else { sum }
+            }
+            Aggregate::Least => one.min(other),
+            Aggregate::Greatest => one.max(other),
+        }
+    }
+}
+
+/// The members and scores of one key.
+fn scores(call: &mut Call<'_>, key: &Bytes) -> Result<Vec<(Bytes, f64)>, Refusal> {
+    let collection = call
+        .scene
+        .value(key)
+        .and_then(|value| value.data.collection());
+    if collection == Some(Set::COLLECTION) {
+        let set = call.scene.see::<Set>(key)?;
+        let members = set.iter().flat_map(|set| set.members());
+        return Ok(members.map(|member| (member.clone(), 1.0)).collect());
+    }
+    let set = call.scene.see::<SortedSet>(key)?;
+    let entries = set.iter().flat_map(|set| set.entries());
+    Ok(entries
+        .map(|(score, member)| (member.clone(), *score))
+        .collect())
+}
+
+/// A command's keys and options, and what comes of them: the words from `at` on, the number of
+/// keys first.
+fn combined(
+    call: &mut Call<'_>,
+    operation: Operation,
+    at: usize,
+) -> Result<(SortedSet, bool), Refusal> {
+    let count = call.integer(at)?;
+    if count < 1 {
+        let name = call.name();
+        return Err(format!("ERR at least 1 input key is needed for '{name}' command").into());
+    }
+    let count = usize::try_from(count).unwrap_or(usize::MAX);
+    let keys = call.rest(at + 1).get(..count).ok_or(SYNTAX_ERROR)?;
+    // Redis looks at the keys before it reads the options.
+    let sets = keys.iter().map(|key| scores(call, key));
+    let sets: Vec<Vec<(Bytes, f64)>> = sets.collect::<Result<_, _>>()?;
+    let (mut weights, mut aggregate) = (vec![1.0; count], Aggregate::Sum);
+    let (mut with_scores, mut index) = (false, at + 1 + count);
+    if operation == Operation::Count {
+        let limit = limit(call, index)?;
+        return Ok((intersection(sets, limit), false));
+    }
+    let is_stored = at == 2;
+    while index < call.len() {
+        let is_weighted = operation != Operation::Difference;
+        if call.is(index, "WEIGHTS") && is_weighted && index + count < call.len() {
+            for (place, weight) in weights.iter_mut().enumerate() {
+                let why = "ERR weight value is not a float";
+                *weight = number_or(call, index + 1 + place, why)?;
+            }
+            index += 1 + count;
+        } else if call.is(index, "AGGREGATE") && is_weighted && index + 1 < call.len() {
+            aggregate = if call.is(index + 1, "SUM") {
+                Aggregate::Sum
+            } else if call.is(index + 1, "MIN") {
+                Aggregate::Least
+            } else if call.is(index + 1, "MAX") {
+                Aggregate::Greatest
+            } else {
+                return Err(SYNTAX_ERROR.into());
+            };
+            index += 2;
+        } else if call.is(index, "WITHSCORES") && !is_stored {
+            with_scores = true;
+            index += 1;
+        } else {
+            return Err(SYNTAX_ERROR.into());
+        }
+    }
+    // By member: the score, and in how many sets it was so far.
+    let mut result: IndexMap<Bytes, (f64, usize)> = IndexMap::new();
+    let mut sets: Vec<_> = sets.into_iter().zip(weights).collect();
+    if operation != Operation::Difference {
+        // As Redis does: the last digits of a sum depend on its order.
+        sets.sort_by_key(|(set, _)| set.len());
+    }
+    for (place, (set, weight)) in sets.into_iter().enumerate() {
+        for (member, score) in set {
+            let product = score * weight;
+            let is_first_or_union = place == 0 || operation == Operation::Union;
+            let score = if product.is_nan() && is_first_or_union {
+                0.0
+            } else {
+                product
+            };
+            match (operation, result.get_mut(&member)) {
+                (Operation::Difference, Some(_)) => drop(result.swap_remove(&member)),
+                (_, Some((sum, sets))) => (*sum, *sets) = (aggregate.of(*sum, score), *sets + 1),
+                (Operation::Union, None) => drop(result.insert(member, (score, 1))),
+                (_, None) if place == 0 => drop(result.insert(member, (score, 1))),
+                (_, None) => {}
+            }
+        }
+    }
+    let is_in = |sets: usize| operation != Operation::Intersection || sets == count;
+    let entries = result.into_iter().filter(|(_, (_, sets))| is_in(*sets));
+    let entries = entries.map(|(member, (score, _))| (score, member));
+    Ok((SortedSet::of(entries.collect()), with_scores))
+}
+
+/// Members that are in all sets, `limit` at most; their scores do not matter.
+fn intersection(sets: Vec<Vec<(Bytes, f64)>>, limit: usize) -> SortedSet {
+    let mut sets = sets.into_iter();
+    let mut common = sets.next().unwrap_or_default();
+    for set in sets {
+        let members: IndexSet<Bytes> = set.into_iter().map(|(member, _)| member).collect();
+        common.retain(|(member, _)| members.contains(member));
+    }
+    common.truncate(limit);
+    SortedSet::of(
+        common
+            .into_iter()
+            .map(|(member, _)| (0.0, member))
+            .collect(),
+    )
+}
+
+fn show(call: &mut Call<'_>, operation: Operation) -> Outcome {
+    let (result, with_scores) = combined(call, operation, 1)?;
+    Ok(shown(result.entries().cloned(), with_scores))
+}
+
+fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Outcome {
+    let (result, _) = combined(call, operation, 2)?;
+    let count = result.entries.len();
+    call.scene.put(call.word(1), result);
+    call.notify_stored(call.word(1), Change::SortedSet, event);
+    count_of(count)
+}
+
+fn zunion(call: &mut Call<'_>) -> Outcome {
+    show(call, Operation::Union)
+}
+
+fn zinter(call: &mut Call<'_>) -> Outcome {
+    show(call, Operation::Intersection)
+}
+
+fn zdiff(call: &mut Call<'_>) -> Outcome {
+    show(call, Operation::Difference)
+}
+
+fn zunionstore(call: &mut Call<'_>) -> Outcome {
+    store(call, Operation::Union, "zunionstore")
+}
+
+fn zinterstore(call: &mut Call<'_>) -> Outcome {
+    store(call, Operation::Intersection, "zinterstore")
+}
+
+fn zdiffstore(call: &mut Call<'_>) -> Outcome {
+    store(call, Operation::Difference, "zdiffstore")
+}
+
+fn zintercard(call: &mut Call<'_>) -> Outcome {
+    let (result, _) = combined(call, Operation::Count, 1)?;
+    count_of(result.entries.len())
+}
+
+pub(crate) const COMMANDS: &[Spec] = commands! { SortedSet:
+    "ZUNION" -3 [READONLY] counted(1, R) => zunion, "Returns the union of sorted sets";
+    "ZINTER" -3 [READONLY] counted(1, R) => zinter, "Returns the intersection of sorted sets";
+    "ZDIFF" -3 [READONLY] counted(1, R) => zdiff, "Returns the difference of sorted sets";
+    "ZUNIONSTORE" -4 [WRITE DENYOOM] INTO_COUNTED => zunionstore, "Stores the union of sorted sets";
+    "ZINTERSTORE" -4 [WRITE DENYOOM] INTO_COUNTED => zinterstore,
+        "Stores the intersection of sorted sets";
+    "ZDIFFSTORE" -4 [WRITE DENYOOM] INTO_COUNTED => zdiffstore,
+        "Stores the difference of sorted sets";
+    "ZINTERCARD" -3 [READONLY] counted(1, R) => zintercard,
+        "Counts the intersection of sorted sets";
+};

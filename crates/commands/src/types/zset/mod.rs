@@ -1,0 +1,752 @@
+//! Sorted sets: members with scores, in the order of these and then of the members' bytes.
+//!
+//! ```text
+//! score 8 | member | score 8 | member ...        members are parts; the order is that of the set
+//! ```
+//!
+//! In pages there are two trees: that one, and one of fields, by which members are found: their
+//! values are the scores.
+
+pub(crate) mod combine;
+pub(crate) mod range;
+
+use std::cmp::Ordering;
+use std::collections::HashMap;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use mds_protocol::strings::{Reply, double_text, parse_double};
+
+use crate::Refusal;
+use crate::btree::pages::{Desk, Opened, paged, whole};
+use crate::btree::{Entry, Spot, Tree, cmp_numbered};
+use crate::call::{Call, Draw, Outcome, SYNTAX_ERROR, Scan, count_of};
+use crate::fields::Field;
+use crate::part::{measure_part, part_bytes, put_part, read_part, take_part};
+use crate::spec::{Spec, commands};
+use crate::types::keys::PACKED_MAX;
+use crate::value::{Data, Form, within_data};
+
+/// Members are looked for one by one until so many have been passed by; then by an index.
+const PASSED_MAX: usize = 512;
+
+/// A member and its score.
+pub(crate) type Scored = (f64, Bytes);
+
+/// What is at a key of this type.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SortedSet {
+    pub(crate) entries: Tree<Scored>,
+    index: Index,
+}
+
+/// The scores by member.
+#[derive(Clone, Debug)]
+enum Index {
+    /// There is none yet: so many entries were passed by.
+    None(usize),
+    /// Made once there were many members to look for.
+    Map(HashMap<Bytes, f64>),
+    /// Stored beside the entries.
+    Tree(Tree<Field>),
+}
+
+impl Default for Index {
+    fn default() -> Index {
+        Index::None(0)
+    }
+}
+
+/// Bytes that are in the order of scores.
+pub(crate) fn mark_of_score(score: f64) -> u64 {
+    // There are two zeros.
+    let bits = if score == 0.0 { 0 } else { score.to_bits() };
+    match bits >> 63 {
+        0 => bits | 1 << 63,
+        _ => !bits,
+    }
+}
+
+fn mark_of(score: f64, member: &[u8]) -> Bytes {
+    let mut mark = BytesMut::with_capacity(8 + member.len());
+    mark.put_u64(mark_of_score(score));
+    mark.put_slice(member);
+    mark.freeze()
+}
+
+impl Entry for Scored {
+    const IS_SCATTERED: bool = true;
+
+    fn put(&self, out: &mut BytesMut) {
+        out.put_f64_le(self.0);
+        put_part(out, &self.1);
+    }
+
+    fn take(bytes: &mut Bytes) -> Option<Scored> {
+        let score = bytes.try_get_f64_le().ok();
+        let score = score.filter(|score| !score.is_nan())?;
+        Some((score, take_part(bytes)?))
+    }
+
+    #[inline(always)]
+    fn measure(bytes: &[u8]) -> Option<(usize, usize)> {
+        let (taken, length) = measure_part(bytes.get(size_of::<f64>()..)?)?;
+        Some((
+            size_of::<f64>() + taken,
+            size_of::<f64>() + part_bytes(length),
+        ))
+    }
+
+    fn bytes(&self) -> usize {
+        size_of::<f64>() + part_bytes(self.1.len())
+    }
+
+    fn mark(&self) -> Bytes {
+        mark_of(self.0, &self.1)
+    }
+
+    fn cmp_written(mut bytes: &[u8], mark: &[u8]) -> Option<Ordering> {
+        let score = mark_of_score(bytes.try_get_f64_le().ok()?);
+        Some(cmp_numbered(score, read_part(&mut bytes)?, mark))
+    }
+
+    fn cmp_mark(&self, mark: &[u8]) -> Ordering {
+        cmp_numbered(mark_of_score(self.0), &self.1, mark)
+    }
+}
+
+fn field(score: f64, member: &Bytes) -> Field {
+    Field {
+        name: member.clone(),
+        value: Bytes::copy_from_slice(&score.to_le_bytes()),
+    }
+}
+
+fn score_in(field: &Field) -> f64 {
+    let mut value = &field.value[..];
+    value.try_get_f64_le().unwrap_or_default()
+}
+
+impl Form for SortedSet {
+    within_data!(SortedSet entries);
+
+    fn decode(mut opened: Opened) -> Option<SortedSet> {
+        if !opened.homes.is_empty() {
+            let index = Tree::take_top_as_part(&mut opened)?;
+            let entries = Tree::take_top(opened.homes.pop()?, opened.bytes, opened.shelf)?;
+            return Some(SortedSet {
+                entries,
+                index: Index::Tree(index),
+            });
+        }
+        let entries: Tree<Scored> = Tree::take_whole(opened.bytes)?;
+        let is_sorted = entries
+            .iter()
+            .map(|(score, member)| (mark_of_score(*score), member))
+            .is_sorted_by(|one, next| one < next);
+        is_sorted.then(|| SortedSet {
+            entries,
+            ..SortedSet::default()
+        })
+    }
+
+    fn encode(&mut self, desk: &mut Desk<'_>) -> Bytes {
+        if self.entries.pack(desk) {
+            // What the other tree holds is dead with it.
+            self.index = Index::default();
+            let mut out = whole(self.entries.bytes());
+            self.entries.put_whole(&mut out);
+            return out.freeze();
+        }
+        if !matches!(self.index, Index::Tree(_)) {
+            let fields = self
+                .entries
+                .iter()
+                .map(|(score, member)| field(*score, member));
+            let mut fields: Vec<Field> = fields.collect();
+            fields.sort_by_cached_key(Entry::mark);
+            self.index = Index::Tree(Tree::of(fields));
+        }
+        let Index::Tree(index) = &mut self.index else {
+            return Bytes::new();
+        };
+        index.pack_in_pages(desk);
+        let homes: Vec<_> = self
+            .entries
+            .home()
+            .into_iter()
+            .chain(index.home())
+            .collect();
+        let mut out = paged(&homes);
+        index.put_top_as_part(&mut out);
+        self.entries.put_top(&mut out);
+        out.freeze()
+    }
+
+    fn detach(&mut self) {
+        self.entries.detach();
+        self.index = Index::default();
+    }
+}
+
+impl SortedSet {
+    /// Of members that are each there once, in any order.
+    pub(crate) fn of(mut entries: Vec<Scored>) -> SortedSet {
+        entries.sort_unstable_by(|(score, member), (other_score, other)| {
+            let scores = mark_of_score(*score).cmp(&mark_of_score(*other_score));
+            scores.then_with(|| member.cmp(other))
+        });
+        SortedSet {
+            entries: Tree::of(entries),
+            ..SortedSet::default()
+        }
+    }
+
+    /// The score of a member. Whoever looks for many makes an index.
+    fn score(&mut self, member: &[u8]) -> Option<f64> {
+        if let Index::None(passed) = &mut self.index {
+            *passed += self.entries.len();
+            if *passed > PASSED_MAX + 4 * self.entries.len() {
+                let entries = self.entries.iter();
+                let index = entries.map(|(score, member)| (member.clone(), *score));
+                self.index = Index::Map(index.collect());
+            }
+        }
+        self.score_of(member)
+    }
+
+    pub(crate) fn score_of(&self, member: &[u8]) -> Option<f64> {
+        match &self.index {
+            Index::None(_) => {
+                let found = self.entries.iter().find(|(_, other)| other == member);
+                found.map(|(score, _)| *score)
+            }
+            Index::Map(index) => index.get(member).copied(),
+            Index::Tree(index) => {
+                let (_, found) = index.find(&Field::mark_of(member))?;
+                Some(score_in(&found))
+            }
+        }
+    }
+
+    /// The score of a member that may get another, and where it belongs in a stored index.
+    fn seek(&mut self, member: &[u8]) -> (Option<f64>, Option<Spot<Field>>) {
+        let Index::Tree(index) = &self.index else {
+            return (self.score(member), None);
+        };
+        let spot = index.seek(&Field::mark_of(member));
+        (spot.entry.as_ref().map(score_in), Some(spot))
+    }
+
+    /// Puts a member in its place that was just sought; `old` is its score now.
+    fn set(&mut self, member: &Bytes, old: Option<f64>, spot: Option<Spot<Field>>, score: f64) {
+        if let Some(old) = old {
+            self.remove_entry(member, old);
+        }
+        self.entries.put((score, member.clone()));
+        match &mut self.index {
+            Index::None(_) => {}
+            Index::Map(index) => drop(index.insert(member.clone(), score)),
+            Index::Tree(index) => {
+                drop(spot.and_then(|spot| index.put_at(spot, field(score, member))))
+            }
+        }
+    }
+
+    fn remove_entry(&mut self, member: &[u8], score: f64) {
+        self.entries.take_out(&mark_of(score, member));
+    }
+
+    fn remove(&mut self, member: &[u8], score: f64) {
+        self.remove_entry(member, score);
+        self.forget(member);
+    }
+
+    /// Removes a member from the index.
+    fn forget(&mut self, member: &[u8]) {
+        match &mut self.index {
+            Index::None(_) => {}
+            Index::Map(index) => drop(index.remove(member)),
+            Index::Tree(index) => drop(index.take_out(&Field::mark_of(member))),
+        }
+    }
+
+    /// Takes entries out, by their places.
+    fn take(&mut self, places: std::ops::Range<usize>) -> Vec<Scored> {
+        let taken = self.entries.range(places.clone());
+        let taken: Vec<Scored> = taken.map(|(_, entry)| entry.clone()).collect();
+        self.entries.cut(places);
+        if self.entries.is_empty() {
+            self.index = Index::default();
+        }
+        for (_, member) in &taken {
+            self.forget(member);
+        }
+        taken
+    }
+
+    /// Removes entries, by their places. Where fewer stay than go, these get a new index.
+    fn cut(&mut self, places: std::ops::Range<usize>) {
+        if places.len() > self.entries.len() / 2 {
+            self.entries.cut(places);
+            self.index = Index::default();
+        } else {
+            self.take(places);
+        }
+    }
+
+    pub(crate) fn entries(&self) -> impl DoubleEndedIterator<Item = &Scored> {
+        self.entries.iter()
+    }
+
+    pub(crate) fn into_members(self) -> Vec<(Bytes, f64)> {
+        let entries = self.entries.iter();
+        entries
+            .map(|(score, member)| (member.clone(), *score))
+            .collect()
+    }
+
+    /// How many members there are, and the longest of them, if they are few.
+    pub(crate) fn extent(&self) -> (usize, usize) {
+        let some = self.entries.iter().take(PACKED_MAX + 1);
+        let longest = some.map(|(_, member)| member.len()).max();
+        (self.entries.len(), longest.unwrap_or(0))
+    }
+}
+
+fn pair((score, member): Scored) -> (Reply, Reply) {
+    (Reply::Bulk(member), Reply::double(score))
+}
+
+/// Members, with their scores if these are wanted.
+fn shown(entries: impl Iterator<Item = Scored>, with_scores: bool) -> Reply {
+    match with_scores {
+        true => Reply::Pairs(entries.map(pair).collect()),
+        false => Reply::Array(entries.map(|(_, member)| Reply::Bulk(member)).collect()),
+    }
+}
+
+/// The options of `ZADD`.
+#[derive(Clone, Copy, Debug, Default)]
+struct Conditions {
+    only_new: bool,
+    only_old: bool,
+    greater: bool,
+    less: bool,
+    counts_changed: bool,
+    increases: bool,
+}
+
+impl Conditions {
+    /// The options, and where the scores begin.
+    fn parse(mut self, call: &Call<'_>) -> (Conditions, usize) {
+        let conditions = &mut self;
+        let mut index = 2;
+        while index < call.len() {
+            let option = if call.is(index, "NX") {
+                &mut conditions.only_new
+            } else if call.is(index, "XX") {
+                &mut conditions.only_old
+            } else if call.is(index, "GT") {
+                &mut conditions.greater
+            } else if call.is(index, "LT") {
+                &mut conditions.less
+            } else if call.is(index, "CH") {
+                &mut conditions.counts_changed
+            } else if call.is(index, "INCR") {
+                &mut conditions.increases
+            } else {
+                break;
+            };
+            *option = true;
+            index += 1;
+        }
+        (self, index)
+    }
+
+    fn check(self, words: usize) -> Result<(), &'static str> {
+        let Conditions {
+            only_new,
+            only_old,
+            greater,
+            less,
+            ..
+        } = self;
+        if words == 0 || !words.is_multiple_of(2) {
+            Err(SYNTAX_ERROR)
+        } else if only_new && only_old {
+            Err("ERR XX and NX options at the same time are not compatible")
+        } else if greater && less || only_new && (greater || less) {
+            Err("ERR GT, LT, and/or NX options at the same time are not compatible")
+        } else if self.increases && words > 2 {
+            Err("ERR INCR option supports a single increment-element pair")
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Whether a member with this score may get another.
+    fn allow(self, old: Option<f64>, new: f64) -> bool {
+        match old {
+            None => !self.only_old,
+            Some(old) => {
+                let is_kept = self.greater && new <= old || self.less && new >= old;
+                !self.only_new && !is_kept
+            }
+        }
+    }
+}
+
+fn add(call: &mut Call<'_>, conditions: Conditions, at: usize) -> Outcome {
+    let words = call.rest(at);
+    conditions.check(words.len())?;
+    let scores = (at..call.len()).step_by(2).map(|index| call.float(index));
+    let scores: Vec<f64> = scores.collect::<Result<_, _>>()?;
+    if conditions.only_old && call.see::<SortedSet>(1)?.is_none() {
+        return match conditions.increases {
+            true => Ok(Reply::Nil),
+            false => count_of(0),
+        };
+    }
+    let set = call.fill::<SortedSet>(1)?;
+    let (mut added, mut updated, mut latest) = (0, 0, None);
+    for (score, pair) in scores.into_iter().zip(words.chunks_exact(2)) {
+        let member = &pair[1];
+        let (old, spot) = set.seek(member);
+        let new = match (conditions.increases, old) {
+            (true, Some(old)) => old + score,
+            _ => score,
+        };
+        if new.is_nan() {
+            return Err("ERR resulting score is not a number (NaN)".into());
+        }
+        if !conditions.allow(old, new) {
+            continue;
+        }
+        latest = Some(new);
+        if old != Some(new) {
+            set.set(member, old, spot, new);
+            added += usize::from(old.is_none());
+            updated += usize::from(old.is_some());
+        }
+    }
+    if added + updated > 0 {
+        call.changed(
+            1,
+            if conditions.increases {
+                "zincr"
+            } else {
+                "zadd"
+            },
+        );
+    }
+    match conditions {
+        Conditions {
+            increases: true, ..
+        } => Ok(latest.map_or(Reply::Nil, Reply::double)),
+        Conditions {
+            counts_changed: true,
+            ..
+        } => count_of(added + updated),
+        _ => count_of(added),
+    }
+}
+
+pub(crate) fn zadd(call: &mut Call<'_>) -> Outcome {
+    let (conditions, at) = Conditions::default().parse(call);
+    add(call, conditions, at)
+}
+
+fn zincrby(call: &mut Call<'_>) -> Outcome {
+    let conditions = Conditions {
+        increases: true,
+        ..Conditions::default()
+    };
+    // It takes the options of `ZADD` too.
+    let (conditions, at) = conditions.parse(call);
+    add(call, conditions, at)
+}
+
+fn zrem(call: &mut Call<'_>) -> Outcome {
+    let members = call.rest(2);
+    let mut removed = 0;
+    if let Some(set) = call.edit::<SortedSet>(1)? {
+        for member in members {
+            if let Some(score) = set.score(member) {
+                set.remove(member, score);
+                removed += 1;
+            }
+        }
+    }
+    call.changed_by(removed, "zrem")
+}
+
+fn zscore(call: &mut Call<'_>) -> Outcome {
+    let member = call.word(2);
+    let set = call.see::<SortedSet>(1)?;
+    let score = set.and_then(|set| set.score_of(member));
+    Ok(score.map_or(Reply::Nil, Reply::double))
+}
+
+fn zmscore(call: &mut Call<'_>) -> Outcome {
+    let members = call.rest(2);
+    let Some(set) = call.edit::<SortedSet>(1)? else {
+        return Ok(Reply::Array(vec![Reply::Nil; members.len()]));
+    };
+    let scores = members.iter().map(|member| set.score(member));
+    let replies = scores.map(|score| score.map_or(Reply::Nil, Reply::double));
+    Ok(Reply::Array(replies.collect()))
+}
+
+fn zcard(call: &mut Call<'_>) -> Outcome {
+    let set = call.see::<SortedSet>(1)?;
+    count_of(set.map_or(0, |set| set.entries.len()))
+}
+
+fn rank(call: &mut Call<'_>, is_reverse: bool) -> Outcome {
+    if call.len() > 4 {
+        return Err(call.wrong_number());
+    }
+    let with_score = call.len() == 4 && call.is(3, "WITHSCORE");
+    if call.len() > 3 && !with_score {
+        return Err(SYNTAX_ERROR.into());
+    }
+    let member = call.word(2);
+    let found = call.see::<SortedSet>(1)?.and_then(|set| {
+        let score = set.score_of(member)?;
+        let (place, _) = set.entries.find(&mark_of(score, member))?;
+        let rank = match is_reverse {
+            true => set.entries.len() - 1 - place,
+            false => place,
+        };
+        Some((Reply::length(rank), score))
+    });
+    Ok(match (found, with_score) {
+        (None, false) => Reply::Nil,
+        (None, true) => Reply::NilArray,
+        (Some((rank, _)), false) => rank,
+        (Some((rank, score)), true) => Reply::Array(vec![rank, Reply::double(score)]),
+    })
+}
+
+fn zrank(call: &mut Call<'_>) -> Outcome {
+    rank(call, false)
+}
+
+fn zrevrank(call: &mut Call<'_>) -> Outcome {
+    rank(call, true)
+}
+
+/// An end of a sorted set.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum End {
+    Least,
+    Greatest,
+}
+
+/// Takes members off an end; none if there is no set.
+fn take(
+    call: &mut Call<'_>,
+    key: &Bytes,
+    end: End,
+    count: usize,
+) -> Result<Option<Vec<Scored>>, Refusal> {
+    let Some(set) = call.scene.edit::<SortedSet>(key)? else {
+        return Ok(None);
+    };
+    let length = set.entries.len();
+    let count = count.min(length);
+    let taken = match end {
+        End::Least => set.take(0..count),
+        End::Greatest => {
+            let mut taken = set.take(length - count..length);
+            taken.reverse();
+            taken
+        }
+    };
+    if !taken.is_empty() {
+        call.changed_key(
+            key,
+            if end == End::Least {
+                "zpopmin"
+            } else {
+                "zpopmax"
+            },
+        );
+    }
+    Ok(Some(taken))
+}
+
+fn pop(call: &mut Call<'_>, end: End) -> Outcome {
+    if call.len() > 3 {
+        return Err(SYNTAX_ERROR.into());
+    }
+    let count = match call.len() {
+        2 => 1,
+        _ => call.count(2)?,
+    };
+    let taken = take(call, call.word(1), end, count)?.unwrap_or_default();
+    Ok(match call.len() {
+        // One is not within a list of its own.
+        2 => {
+            let both = taken.into_iter().map(pair);
+            Reply::Array(both.flat_map(|(member, score)| [member, score]).collect())
+        }
+        _ => Reply::Pairs(taken.into_iter().map(pair).collect()),
+    })
+}
+
+fn zpopmin(call: &mut Call<'_>) -> Outcome {
+    pop(call, End::Least)
+}
+
+fn zpopmax(call: &mut Call<'_>) -> Outcome {
+    pop(call, End::Greatest)
+}
+
+fn pop_now(call: &mut Call<'_>, end: End) -> Outcome {
+    crate::types::keys::check_timeout(call, call.len() - 1)?;
+    for key in &call.rest(1)[..call.len() - 2] {
+        let taken = take(call, key, end, 1)?.and_then(|mut taken| taken.pop());
+        if let Some((score, member)) = taken {
+            return Ok(Reply::Array(vec![
+                Reply::Bulk(key.clone()),
+                Reply::Bulk(member),
+                Reply::double(score),
+            ]));
+        }
+    }
+    Ok(Reply::NilArray)
+}
+
+fn bzpopmin(call: &mut Call<'_>) -> Outcome {
+    pop_now(call, End::Least)
+}
+
+fn bzpopmax(call: &mut Call<'_>) -> Outcome {
+    pop_now(call, End::Greatest)
+}
+
+fn pop_several(call: &mut Call<'_>, at: usize) -> Outcome {
+    let (keys, next) = call.counted_keys(at)?;
+    let end = if call.is(next, "MIN") {
+        End::Least
+    } else if call.is(next, "MAX") {
+        End::Greatest
+    } else {
+        return Err(SYNTAX_ERROR.into());
+    };
+    let count = call.count_to_pop(next + 1)?;
+    // What stands before the number of keys is a timeout.
+    if at > 1 {
+        crate::types::keys::check_timeout(call, 1)?;
+    }
+    for key in keys {
+        if let Some(taken) = take(call, key, end, count)? {
+            let pairs = taken.into_iter().map(pair);
+            let pairs = pairs.map(|(member, score)| Reply::Array(vec![member, score]));
+            let pairs = Reply::Array(pairs.collect());
+            return Ok(Reply::Array(vec![Reply::Bulk(key.clone()), pairs]));
+        }
+    }
+    Ok(Reply::NilArray)
+}
+
+fn zmpop(call: &mut Call<'_>) -> Outcome {
+    pop_several(call, 1)
+}
+
+fn bzmpop(call: &mut Call<'_>) -> Outcome {
+    pop_several(call, 2)
+}
+
+fn zrandmember(call: &mut Call<'_>) -> Outcome {
+    let draw = Draw::parse(call)?;
+    let with_scores = call.len() == 4 && call.is(3, "WITHSCORES");
+    if call.len() > 3 && !with_scores {
+        return Err(SYNTAX_ERROR.into());
+    }
+    let words = call.len();
+    let mut random = call.scene.random().split();
+    let set = call.see::<SortedSet>(1)?;
+    let places = draw.places(set.map_or(0, |set| set.entries.len()), &mut random);
+    let drawn = places
+        .into_iter()
+        .filter_map(|place| set?.entries.get(place).cloned());
+    let mut drawn = drawn.peekable();
+    Ok(match words {
+        2 => drawn
+            .next()
+            .map_or(Reply::Nil, |(_, member)| Reply::Bulk(member)),
+        _ => shown(drawn, with_scores),
+    })
+}
+
+fn zscan(call: &mut Call<'_>) -> Outcome {
+    let scan = Scan::parse(call)?;
+    let set = call.see::<SortedSet>(1)?;
+    let (found, next) = set.map_or_else(Default::default, |set| scan.of_scored(set));
+    // Scores are strings here, in RESP 3 too.
+    let both = found.into_iter().flat_map(|(score, member)| {
+        let text = double_text(score);
+        [member, Bytes::from(text)]
+    });
+    Scan::reply(both, next)
+}
+
+impl Scan<'_> {
+    /// The members that are found, and the next cursor.
+    fn of_scored(&self, set: &SortedSet) -> (Vec<Scored>, u64) {
+        if let Index::Tree(index) = &set.index {
+            let (fields, next) = self.of_tree(index);
+            let scored = fields
+                .into_iter()
+                .map(|field| (score_in(field), field.name.clone()));
+            return (scored.collect(), next);
+        }
+        let found = set.entries.iter().filter(|(_, member)| self.takes(member));
+        (found.cloned().collect(), 0)
+    }
+}
+
+/// A bound on scores or their like, as text; `(` before it leaves itself out.
+fn bound_of(text: &[u8]) -> Option<(f64, bool)> {
+    let (text, is_open) = match text {
+        [b'(', rest @ ..] => (rest, true),
+        _ => (text, false),
+    };
+    // For Redis, no digits at all are a zero here.
+    let bound = if text.is_empty() {
+        Some(0.0)
+    } else {
+        parse_double(text)
+    };
+    Some((bound?, is_open))
+}
+
+/// Reads a weight or the like.
+fn number_or(call: &Call<'_>, index: usize, why: &'static str) -> Result<f64, Refusal> {
+    call.float(index).map_err(|_| why.into())
+}
+
+pub(crate) const COMMANDS: &[Spec] = commands! { SortedSet:
+    "ZADD" -4 [WRITE DENYOOM FAST BATCH HANDOVER] key(W) => zadd,
+        "Adds members or sets their scores";
+    "ZINCRBY" 4 [WRITE DENYOOM FAST BATCH] key(RW) => zincrby, "Adds to a member's score";
+    "ZREM" -3 [WRITE FAST BATCH] key(W) => zrem, "Removes members";
+    "ZSCORE" 3 [READONLY FAST] key(R) => zscore, "Returns a member's score";
+    "ZMSCORE" -3 [READONLY FAST] key(R) => zmscore, "Returns the scores of members";
+    "ZCARD" 2 [READONLY FAST] key(META) => zcard, "Counts the members";
+    "ZRANK" -3 [READONLY FAST] key(R) => zrank, "Returns a member's rank";
+    "ZREVRANK" -3 [READONLY FAST] key(R) => zrevrank, "Returns a member's rank from the top";
+    "ZPOPMIN" -2 [WRITE FAST] key(RW) => zpopmin, "Pops the lowest members";
+    "ZPOPMAX" -2 [WRITE FAST] key(RW) => zpopmax, "Pops the highest members";
+    "BZPOPMIN" -3 [WRITE BLOCKING FAST] range(1, -2, 1, RW, RW) => bzpopmin,
+        "Pops the lowest member, or blocks";
+    "BZPOPMAX" -3 [WRITE BLOCKING FAST] range(1, -2, 1, RW, RW) => bzpopmax,
+        "Pops the highest member, or blocks";
+    "ZMPOP" -4 [WRITE] counted(1, RW) => zmpop, "Pops members from the first non-empty sorted set";
+    "BZMPOP" -5 [WRITE BLOCKING] counted(2, RW) => bzmpop,
+        "Pops members from the first non-empty sorted set, or blocks";
+    "ZRANDMEMBER" -2 [READONLY] key(R) => zrandmember, "Returns random members";
+    "ZSCAN" -3 [READONLY] key(R) => zscan, "Iterates over the members";
+};

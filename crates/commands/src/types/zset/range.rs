@@ -1,0 +1,367 @@
+//! Parts of sorted sets: by rank, by score, and by the members' bytes where all scores are equal.
+
+use std::ops::Range as Places;
+
+use bytes::Bytes;
+
+use super::{SortedSet, bound_of, mark_of, mark_of_score, shown};
+use crate::call::{Call, Outcome, SYNTAX_ERROR, count_of, places_between};
+use crate::spec::{Spec, commands};
+use crate::{Change, Refusal};
+
+/// An end of a part of the members, by their bytes.
+#[derive(Clone, Debug)]
+enum Bytewise {
+    First,
+    Last,
+    From(Bytes),
+    /// Itself left out.
+    Behind(Bytes),
+}
+
+impl Bytewise {
+    fn parse(text: &Bytes) -> Option<Bytewise> {
+        match &text[..] {
+            b"-" => Some(Bytewise::First),
+            b"+" => Some(Bytewise::Last),
+            [b'[', ..] => Some(Bytewise::From(text.slice(1..))),
+            [b'(', ..] => Some(Bytewise::Behind(text.slice(1..))),
+            _ => None,
+        }
+    }
+
+    /// Whether a member lies before a part that begins here.
+    fn is_after(&self, member: &[u8]) -> bool {
+        match self {
+            Bytewise::First => false,
+            Bytewise::Last => true,
+            Bytewise::From(bound) => member < &bound[..],
+            Bytewise::Behind(bound) => member <= &bound[..],
+        }
+    }
+
+    /// Whether a member lies within a part that ends here.
+    fn is_end_for(&self, member: &[u8]) -> bool {
+        match self {
+            Bytewise::First => false,
+            Bytewise::Last => true,
+            Bytewise::From(bound) => member <= &bound[..],
+            Bytewise::Behind(bound) => member < &bound[..],
+        }
+    }
+}
+
+impl Bytewise {
+    /// How many members lie before a part that begins here, if all have this score.
+    fn count_before(&self, set: &SortedSet, score: f64) -> usize {
+        match self {
+            Bytewise::First => 0,
+            Bytewise::Last => set.entries.len(),
+            Bytewise::From(bound) => set.entries.count_before(&mark_of(score, bound)),
+            Bytewise::Behind(bound) => {
+                let next = [&bound[..], &[0]].concat();
+                set.entries.count_before(&mark_of(score, &next))
+            }
+        }
+    }
+
+    /// How many members there are up to the end of a part that ends here.
+    fn count_to(&self, set: &SortedSet, score: f64) -> usize {
+        match self {
+            Bytewise::First => 0,
+            Bytewise::Last => set.entries.len(),
+            // What is an end for a part is a beginning for what follows, the other way round.
+            Bytewise::From(bound) => Bytewise::Behind(bound.clone()).count_before(set, score),
+            Bytewise::Behind(bound) => Bytewise::From(bound.clone()).count_before(set, score),
+        }
+    }
+}
+
+/// A part of a sorted set. Ranks may count from its end.
+#[derive(Clone, Debug)]
+enum Part {
+    Ranks(i64, i64),
+    Scores((f64, bool), (f64, bool)),
+    Members(Bytewise, Bytewise),
+}
+
+/// How the bounds of a part are meant.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum By {
+    Rank,
+    Score,
+    Member,
+}
+
+impl Part {
+    fn parse(call: &Call<'_>, by: By, (first, last): (usize, usize)) -> Result<Part, Refusal> {
+        Ok(match by {
+            By::Rank => Part::Ranks(call.integer(first)?, call.integer(last)?),
+            By::Score => {
+                let bounds = bound_of(call.word(first)).zip(bound_of(call.word(last)));
+                let (first, last) = bounds.ok_or("ERR min or max is not a float")?;
+                Part::Scores(first, last)
+            }
+            By::Member => {
+                let first = Bytewise::parse(call.word(first));
+                let bounds = first.zip(Bytewise::parse(call.word(last)));
+                let (first, last) = bounds.ok_or("ERR min or max not valid string range item")?;
+                Part::Members(first, last)
+            }
+        })
+    }
+
+    /// The places of its members.
+    fn places(&self, set: &SortedSet, is_reverse: bool) -> Places<usize> {
+        let length = set.entries.len();
+        let places = match self {
+            Part::Ranks(first, last) => {
+                let places = places_between(*first, *last, length);
+                match is_reverse {
+                    true => length - places.end..length - places.start,
+                    false => places,
+                }
+            }
+            Part::Scores((first, is_first_open), (last, is_last_open)) => {
+                // Behind the members with a score lie those with the next one.
+                let before = |score: f64, is_behind: bool| {
+                    let mark = mark_of_score(score).saturating_add(u64::from(is_behind));
+                    set.entries.count_before(&mark.to_be_bytes())
+                };
+                before(*first, *is_first_open)..before(*last, !is_last_open)
+            }
+            Part::Members(first, last) => {
+                let ends = set.entries.first().zip(set.entries.last());
+                let Some(((score, least), (other, greatest))) = ends else {
+                    return 0..0;
+                };
+                if first.is_after(greatest) || !last.is_end_for(least) {
+                    return 0..0;
+                }
+                if score == other {
+                    let end = last.count_to(set, *score);
+                    return first.count_before(set, *score).min(end)..end;
+                }
+                // Where scores differ the members are in no order. Then Redis takes what follows on
+                // the first that fits.
+                let mut members = set.entries.range(0..length);
+                let start = members.find(|(_, (_, member))| !first.is_after(member));
+                let start = start.map_or(length, |(place, _)| place);
+                let rest = set.entries.range(start..length);
+                let count = rest
+                    .take_while(|(_, (_, member))| last.is_end_for(member))
+                    .count();
+                start..start + count
+            }
+        };
+        places.start.min(places.end)..places.end
+    }
+}
+
+/// What `LIMIT` leaves: so many are passed over, and so many follow at most.
+#[derive(Clone, Copy)]
+struct Limit {
+    offset: i64,
+    count: i64,
+}
+
+impl Limit {
+    /// Redis takes a count of -1 for no limit at all.
+    fn counts(self) -> bool {
+        self.count != -1
+    }
+}
+
+const NO_LIMIT: Limit = Limit {
+    offset: 0,
+    count: -1,
+};
+
+fn select(
+    call: &mut Call<'_>,
+    key: &Bytes,
+    part: &Part,
+    (is_reverse, limit): (bool, Limit),
+) -> Result<Vec<super::Scored>, Refusal> {
+    let Some(set) = call.scene.see::<SortedSet>(key)? else {
+        return Ok(Vec::new());
+    };
+    let Ok(offset) = usize::try_from(limit.offset) else {
+        return Ok(Vec::new());
+    };
+    let count = usize::try_from(limit.count).unwrap_or(usize::MAX);
+    let found = set.entries.range(part.places(set, is_reverse));
+    let found = found.map(|(_, entry)| entry);
+    Ok(match is_reverse {
+        true => found.rev().skip(offset).take(count).cloned().collect(),
+        false => found.skip(offset).take(count).cloned().collect(),
+    })
+}
+
+fn check_options(by: By, is_limited: bool, with_scores: bool) -> Result<(), Refusal> {
+    if is_limited && by == By::Rank {
+        return Err(
+            "ERR syntax error, LIMIT is only supported in combination with either BYSCORE \
+                    or BYLEX"
+                .into(),
+        );
+    }
+    if with_scores && by == By::Member {
+        return Err("ERR syntax error, WITHSCORES not supported in combination with BYLEX".into());
+    }
+    Ok(())
+}
+
+/// The commands that are named after what they go by.
+fn named(call: &mut Call<'_>, by: By, is_reverse: bool) -> Outcome {
+    let (mut with_scores, mut limit, mut index) = (false, None, 4);
+    while index < call.len() {
+        if call.is(index, "WITHSCORES") {
+            with_scores = true;
+            index += 1;
+        } else if call.is(index, "LIMIT") && index + 2 < call.len() {
+            let (offset, count) = (call.integer(index + 1)?, call.integer(index + 2)?);
+            limit = Some(Limit { offset, count });
+            index += 3;
+        } else {
+            return Err(SYNTAX_ERROR.into());
+        }
+    }
+    check_options(by, limit.is_some_and(Limit::counts), with_scores)?;
+    let bounds = match is_reverse && by != By::Rank {
+        true => (3, 2),
+        false => (2, 3),
+    };
+    let part = Part::parse(call, by, bounds)?;
+    let found = select(
+        call,
+        call.word(1),
+        &part,
+        (is_reverse, limit.unwrap_or(NO_LIMIT)),
+    )?;
+    Ok(shown(found.into_iter(), with_scores))
+}
+
+fn zrevrange(call: &mut Call<'_>) -> Outcome {
+    named(call, By::Rank, true)
+}
+
+fn zrangebyscore(call: &mut Call<'_>) -> Outcome {
+    named(call, By::Score, false)
+}
+
+fn zrevrangebyscore(call: &mut Call<'_>) -> Outcome {
+    named(call, By::Score, true)
+}
+
+fn zrangebylex(call: &mut Call<'_>) -> Outcome {
+    named(call, By::Member, false)
+}
+
+fn zrevrangebylex(call: &mut Call<'_>) -> Outcome {
+    named(call, By::Member, true)
+}
+
+/// `ZRANGE` and `ZRANGESTORE`: the key is in place `key`, the bounds follow.
+fn range(
+    call: &mut Call<'_>,
+    key: usize,
+    may_show_scores: bool,
+) -> Result<(Vec<super::Scored>, bool), Refusal> {
+    let (mut by, mut is_reverse, mut with_scores) = (None, false, false);
+    let (mut limit, mut index) = (None, key + 3);
+    while index < call.len() {
+        if call.is(index, "BYSCORE") && by.is_none() {
+            by = Some(By::Score);
+        } else if call.is(index, "BYLEX") && by.is_none() {
+            by = Some(By::Member);
+        } else if call.is(index, "REV") && !is_reverse {
+            is_reverse = true;
+        } else if call.is(index, "WITHSCORES") && may_show_scores {
+            with_scores = true;
+        } else if call.is(index, "LIMIT") && index + 2 < call.len() {
+            let (offset, count) = (call.integer(index + 1)?, call.integer(index + 2)?);
+            limit = Some(Limit { offset, count });
+            index += 2;
+        } else {
+            return Err(SYNTAX_ERROR.into());
+        }
+        index += 1;
+    }
+    let by = by.unwrap_or(By::Rank);
+    check_options(by, limit.is_some_and(Limit::counts), with_scores)?;
+    let bounds = match is_reverse && by != By::Rank {
+        true => (key + 2, key + 1),
+        false => (key + 1, key + 2),
+    };
+    let part = Part::parse(call, by, bounds)?;
+    let how = (is_reverse, limit.unwrap_or(NO_LIMIT));
+    let found = select(call, call.word(key), &part, how)?;
+    Ok((found, with_scores))
+}
+
+fn zrange(call: &mut Call<'_>) -> Outcome {
+    let (found, with_scores) = range(call, 1, true)?;
+    Ok(shown(found.into_iter(), with_scores))
+}
+
+fn zrangestore(call: &mut Call<'_>) -> Outcome {
+    let (found, _) = range(call, 2, false)?;
+    let count = found.len();
+    call.scene.put(call.word(1), SortedSet::of(found));
+    call.notify_stored(call.word(1), Change::SortedSet, "zrangestore");
+    count_of(count)
+}
+
+fn count(call: &mut Call<'_>, by: By) -> Outcome {
+    let part = Part::parse(call, by, (2, 3))?;
+    let set = call.see::<SortedSet>(1)?;
+    count_of(set.map_or(0, |set| part.places(set, false).len()))
+}
+
+fn zcount(call: &mut Call<'_>) -> Outcome {
+    count(call, By::Score)
+}
+
+fn zlexcount(call: &mut Call<'_>) -> Outcome {
+    count(call, By::Member)
+}
+
+fn remove(call: &mut Call<'_>, by: By, event: &'static str) -> Outcome {
+    let part = Part::parse(call, by, (2, 3))?;
+    let mut removed = 0;
+    if let Some(set) = call.edit::<SortedSet>(1)? {
+        let places = part.places(set, false);
+        removed = places.len();
+        set.cut(places);
+    }
+    call.changed_by(removed, event)
+}
+
+fn zremrangebyrank(call: &mut Call<'_>) -> Outcome {
+    remove(call, By::Rank, "zremrangebyrank")
+}
+
+fn zremrangebyscore(call: &mut Call<'_>) -> Outcome {
+    remove(call, By::Score, "zremrangebyscore")
+}
+
+fn zremrangebylex(call: &mut Call<'_>) -> Outcome {
+    remove(call, By::Member, "zremrangebylex")
+}
+
+pub(crate) const COMMANDS: &[Spec] = commands! { SortedSet:
+    "ZRANGE" -4 [READONLY] key(R) => zrange, "Returns a range by rank, score or name";
+    "ZRANGESTORE" -5 [WRITE DENYOOM] two(W, R) => zrangestore, "Stores a range of members";
+    "ZREVRANGE" -4 [READONLY] key(R) => zrevrange, "Returns a range by rank, descending";
+    "ZRANGEBYSCORE" -4 [READONLY] key(R) => zrangebyscore, "Returns a range by score";
+    "ZREVRANGEBYSCORE" -4 [READONLY] key(R) => zrevrangebyscore,
+        "Returns a range by score, descending";
+    "ZRANGEBYLEX" -4 [READONLY] key(R) => zrangebylex, "Returns a range by name";
+    "ZREVRANGEBYLEX" -4 [READONLY] key(R) => zrevrangebylex, "Returns a range by name, descending";
+    "ZCOUNT" 4 [READONLY FAST] key(R) => zcount, "Counts a range by score";
+    "ZLEXCOUNT" 4 [READONLY FAST] key(R) => zlexcount, "Counts a range by name";
+    "ZREMRANGEBYRANK" 4 [WRITE] key(W) => zremrangebyrank, "Removes a range by rank";
+    "ZREMRANGEBYSCORE" 4 [WRITE] key(W) => zremrangebyscore, "Removes a range by score";
+    "ZREMRANGEBYLEX" 4 [WRITE] key(W) => zremrangebylex, "Removes a range by name";
+};
