@@ -32,8 +32,8 @@ use mds_storage::Disk;
 use mds_storage::datadir;
 use mds_storage::hints::HintStore;
 use mds_storage::store::{
-    Ask, Asked, Ledger, Merged, PartitionLedger, PartitionState, Purpose, Store, StoreError,
-    WipeProgress,
+    Ledger, Merged, PartitionLedger, PartitionState, Prepare, PrepareReply, Purpose, Store,
+    StoreError, WipeProgress,
 };
 use mds_types::{ClusterId, Epoch, EpochFloors, Hlc, PartitionId, Record};
 
@@ -105,7 +105,7 @@ struct ToMerge<'a> {
     merges: &'a [(Purpose, Record)],
     /// For those of votes on several keys, which come last.
     joint_tickets: Vec<Ticket>,
-    joints: &'a [(Ask, usize)],
+    joints: &'a [(Prepare, usize)],
 }
 
 /// Waits until the flusher has made room; false when it took too long.
@@ -167,7 +167,7 @@ impl StoreIo {
             }
         }
         if let Some(nothing_above) = group.votes_above.take()
-            && let Err(error) = self.store.begin_votes(nothing_above)
+            && let Err(error) = self.store.enable_acceptor(nothing_above)
         {
             // The next start knows less of what was here; this one knows all.
             tracing::warn!(%error, "the log does not say yet that there are votes");
@@ -184,7 +184,7 @@ impl StoreIo {
             merges.extend(records);
             (ticket, (ask, count))
         });
-        let (joint_tickets, joints): (Vec<Ticket>, Vec<(Ask, usize)>) = joints.unzip();
+        let (joint_tickets, joints): (Vec<Ticket>, Vec<(Prepare, usize)>) = joints.unzip();
         let to_merge = ToMerge {
             tickets,
             merges: &merges,
@@ -194,13 +194,13 @@ impl StoreIo {
         self.merge(to_merge, &mut done);
         self.end_votes(std::mem::take(&mut group.ended_since));
         if std::mem::take(&mut group.asks_for_left_over) {
-            let mut left = self.store.tied();
-            left.extend(self.store.promises_in_the_way());
+            let mut left = self.store.intents();
+            left.extend(self.store.oldest_promises());
             done.left_over = Some(left);
         }
         // The merges have made the promises durable as well, if there were any.
         if !asked.is_empty() {
-            match self.store.confirm() {
+            match self.store.sync_promises() {
                 Ok(()) => done.asked = asked,
                 Err(error) => done.failed = Some(error.to_string()),
             }
@@ -318,14 +318,14 @@ impl StoreIo {
     /// Answers votes. Nobody may hear of it before the promises are durable.
     fn ask(
         &mut self,
-        asks: Vec<(Ticket, Ask)>,
+        asks: Vec<(Ticket, Prepare)>,
         done: &mut StoreDone,
-    ) -> Vec<(Ticket, Option<Asked>)> {
+    ) -> Vec<(Ticket, Option<PrepareReply>)> {
         if asks.is_empty() {
             return Vec::new();
         }
-        let (tickets, asks): (Vec<Ticket>, Vec<Ask>) = asks.into_iter().unzip();
-        let answers = match self.store.ask(&asks) {
+        let (tickets, asks): (Vec<Ticket>, Vec<Prepare>) = asks.into_iter().unzip();
+        let answers = match self.store.prepare(&asks) {
             Ok(answers) => answers.into_iter().map(Some).collect(),
             Err(error) => {
                 if !is_passing(&error) {
@@ -345,14 +345,14 @@ impl StoreIo {
         match self.store.reader().get(&record.key) {
             Ok(Some(newer)) if newer.version > record.version => {
                 let (key, version) = (&record.key, record.version);
-                let is_clients = matches!(purpose, Purpose::Write | Purpose::Vote { .. });
+                let is_clients = matches!(purpose, Purpose::Write | Purpose::Accept { .. });
                 // It was here before something newer came.
-                if is_clients && self.store.has_votes() && self.store.was_brought(key, version) {
+                if is_clients && self.store.is_acceptor() && self.store.was_repaired(key, version) {
                     return MergeResult::Durable;
                 }
                 MergeResult::Newer {
                     top: newer.version.hlc,
-                    never: self.store.has_votes() && self.store.never_had(key, version),
+                    never: self.store.is_acceptor() && self.store.never_had(key, version),
                 }
             }
             // The same version with another content: it is there, or as good.
@@ -364,8 +364,8 @@ impl StoreIo {
     fn end_votes(&mut self, votes: Vec<EndedVote>) {
         for vote in votes {
             match (vote.is_decided, vote.keys.first()) {
-                (true, Some(first)) => self.store.release(first, vote.ballot),
-                _ => self.store.give_back(&vote.keys, vote.ballot),
+                (true, Some(first)) => self.store.commit_intent(first, vote.ballot),
+                _ => self.store.abort(&vote.keys, vote.ballot),
             }
         }
     }
@@ -436,7 +436,7 @@ impl StoreIo {
                 };
                 done.rebuilt += merges.iter().zip(merged).filter(is_rebuilt).count() as u64;
                 let is_kept_out = |((purpose, _), merged): &(&(Purpose, Record), &Merged)| {
-                    let is_clients = matches!(purpose, Purpose::Write | Purpose::Vote { .. });
+                    let is_clients = matches!(purpose, Purpose::Write | Purpose::Accept { .. });
                     **merged == Merged::Promised && !is_clients
                 };
                 let kept_out = merges.iter().zip(merged).filter(is_kept_out);

@@ -12,7 +12,7 @@ use mds_protocol::merkle::Tree;
 use mds_protocol::verification;
 use mds_storage::pace::Pace;
 use mds_storage::store::{
-    Ask, Leaves, PartitionLedger, PartitionState, RangeOf, Scrub, ScrubStep, StoreError,
+    Leaves, PartitionLedger, PartitionState, Prepare, RangeOf, Scrub, ScrubStep, StoreError,
     StoreReader,
 };
 use mds_storage::{IndexRow, RowRange};
@@ -231,7 +231,7 @@ pub struct StreamPage {
     /// [`StoreReader::superseded_rows`]).
     pub superseded: Vec<(Epoch, IndexRow)>,
     /// The records are all that is here of this vote's keys, which is not known to be decided.
-    pub undecided: Option<Ask>,
+    pub undecided: Option<Prepare>,
     /// The last key that was looked at, if it is not that of the last record.
     pub up_to: Option<Bytes>,
 }

@@ -23,8 +23,8 @@ use mds_storage::pace::Unpaced;
 use mds_storage::store::{Store, StoreOptions, StoreReader};
 use mds_storage::{Disk, FaultyDisk};
 use mds_types::{
-    ClusterConfig, ClusterId, Epoch, Hlc, IncarnationId, MemberInfo, NodeId, Ring, Rings, Topology,
-    TopologyMember, TopologyVersion,
+    ClusterConfig, ClusterId, Epoch, FeatureLevel, Hlc, IncarnationId, MemberInfo, NodeId, Ring,
+    Rings, Topology, TopologyMember, TopologyVersion,
 };
 
 const NODES: u64 = 3;
@@ -104,7 +104,9 @@ impl Driver for Outputs {
         self.is_any = true;
         for (_, result) in answers {
             match result.unwrap() {
-                Outcome::Written { .. } | Outcome::Read { value: Some(_), .. } => self.answers += 1,
+                Outcome::Written { .. }
+                | Outcome::Updated { .. }
+                | Outcome::Read { value: Some(_), .. } => self.answers += 1,
                 other => panic!("{other:?}"),
             }
         }
@@ -120,7 +122,7 @@ impl Driver for Outputs {
     fn close(&mut self, _: LinkId) {}
 }
 
-fn view_of(me: NodeId) -> Arc<ClusterView> {
+fn view_of(me: NodeId, level: FeatureLevel) -> Arc<ClusterView> {
     let config = ClusterConfig {
         partition_count: PARTITIONS,
         ..ClusterConfig::default()
@@ -139,6 +141,7 @@ fn view_of(me: NodeId) -> Arc<ClusterView> {
     view.cluster = ClusterId(1);
     view.config = Some(config.clone());
     view.epoch = Epoch(1);
+    view.level = level;
     view.topology = topology.clone();
     view.rings = Arc::new(Rings {
         version: TopologyVersion(1),
@@ -172,7 +175,7 @@ fn store_of(node: u64) -> StoreIo {
 }
 
 impl Trio {
-    fn new() -> Trio {
+    fn new(level: FeatureLevel) -> Trio {
         let now = MachineTime {
             mono_ns: 1_000_000_000,
             wall_us: 1_800_000_000_000_000,
@@ -180,7 +183,7 @@ impl Trio {
         let stores: Vec<_> = (1..=NODES).map(store_of).collect();
         let mut cores = Vec::new();
         for (node, store) in (1..=NODES).zip(&stores) {
-            let mut core = Core::new(CoreConfig::default(), view_of(NodeId(node)), Hlc(0));
+            let mut core = Core::new(CoreConfig::default(), view_of(NodeId(node), level), Hlc(0));
             core.on_store_open(store.ledger(), Vec::new());
             cores.push(core);
         }
@@ -308,6 +311,15 @@ impl Trio {
         })
     }
 
+    fn incr(&mut self, at_once: u64, prefix: &str) -> f64 {
+        self.allocations_a_request(at_once, &RequestOptions::default(), |key| {
+            let key = Bytes::from([prefix.as_bytes(), &key].concat());
+            let words = [Bytes::from_static(b"INCR"), key.clone()].into();
+            let keys = vec![key];
+            Op::Update { keys, words }
+        })
+    }
+
     fn get(&mut self, at_once: u64, read_quorum: u8) -> f64 {
         let options = RequestOptions {
             read_quorum: Some(read_quorum),
@@ -319,11 +331,29 @@ impl Trio {
 
 #[test]
 fn requests_allocate_within_their_budgets() {
-    let mut trio = Trio::new();
+    let mut trio = Trio::new(FeatureLevel::default());
     // Tables and buffers grow to what they need.
     trio.set(64);
     trio.get(64, 2);
+    let mut paxos = Trio::new(FeatureLevel::VOTES);
+    for node in 0..paxos.cores.len() {
+        paxos.counted(node, Core::on_timer);
+    }
+    paxos.run();
+    // A round backs off while its node's clock mark is not durable. A plain write waits for it.
+    let (key, options) = (Bytes::from_static(b"key"), RequestOptions::default());
+    for node in 0..paxos.cores.len() {
+        let (op, options) = (Op::Delete { key: key.clone() }, options.clone());
+        let tag = Tag { front: 0, id: 0 };
+        paxos.counted(node, |core, now| {
+            core.submit(now, Request { op, options }, tag)
+        });
+        paxos.run();
+    }
+    paxos.incr(64, "a");
     let measured = [
+        ("INCR with a prepare", paxos.incr(1, "b"), 55.0),
+        ("INCR on the fast path", paxos.incr(1, "b"), 43.5),
         ("SET, one at a time", trio.set(1), 10.25),
         ("SET, 64 at once", trio.set(64), 3.75),
         ("GET of two, one at a time", trio.get(1, 2), 6.25),

@@ -23,8 +23,8 @@
 //!    after a greater one still leaves its row, by a frame of its own.
 //! 6. What the ledger has promised is kept at the door: nothing a watermark has passed is merged,
 //!    nothing a client writes comes into a closed epoch (see [`Merged`] and the `judge` module).
-//! 7. Below a promise to a vote nothing comes in, whatever way it comes (see the `vote` module).
-//!    What a vote on several keys has stored is there whole, or not at all (see `ties`).
+//! 7. No record below a Paxos promise is stored, however it arrives, and the result of a round on
+//!    several keys is stored atomically (see the `acceptor` module).
 //! 8. After a failed write or sync nobody knows what is on disk: the store is *poisoned*, it
 //!    answers nothing more. A full disk, or another shortage, is refused gracefully
 //!    ([`StoreError::shortage`]) as long as the part that was appended can be cut off again.
@@ -33,22 +33,19 @@
 //! What it does not do: decide when an epoch is closed, settled or collected, or when a partition
 //! is wiped. It carries that out, and remembers it.
 
+mod acceptor;
 mod chores;
 mod collect;
 mod flush;
 mod index_loss;
 mod judge;
 mod options;
-mod past;
-mod promises;
 mod reader;
 mod recover;
 mod replaced;
 mod scan;
 mod scrub;
 mod shared;
-mod ties;
-mod vote;
 mod watermarks;
 mod wipe;
 
@@ -60,12 +57,12 @@ use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::planted;
 use mds_types::{Body, Epoch, Record, Version};
 
+use self::acceptor::history::{self, History};
+use self::acceptor::intents::{self, Intent, Intents};
+use self::acceptor::promises::{self, Promise, Promises};
 use self::judge::{Accepted, Joint, Judged, What};
-use self::past::Past;
-use self::promises::{Promise, Promises};
 use self::replaced::Replaced;
 use self::shared::{Counter, Shared};
-use self::ties::{Tie, Ties};
 use crate::disk::Disk;
 use crate::engine::Engine;
 use crate::epoch_index::EpochIndex;
@@ -77,6 +74,8 @@ use crate::log::{
 use crate::row::{self, IndexRow, Rank};
 use crate::table::{Entry, Table};
 
+pub use self::acceptor::promises::PROMISES_MAX;
+pub use self::acceptor::{Held, Prepare, PrepareReply, Undecided};
 pub use self::collect::{Collected, Dead};
 pub use self::flush::Flusher;
 pub use self::options::{
@@ -84,11 +83,9 @@ pub use self::options::{
     LOG_RESERVE_BYTES, RUN_BYTES_MAX, RUN_FILES_MAX, SEARCH_ROWS_MAX, SEGMENT_BYTES_MAX,
     StoreOptions, WIPE_KEYS_MAX,
 };
-pub use self::promises::PROMISES_MAX;
 pub use self::reader::{Lookup, StoreReader};
 pub use self::scrub::{RangeOf, Scrub, ScrubFinding, ScrubOptions, ScrubStep, SettledRange};
 pub use self::shared::StoreStats;
-pub use self::vote::{Ask, Asked, Held, Undecided};
 pub use self::watermarks::{SettleOutcome, Settlement};
 pub use self::wipe::WipeProgress;
 pub use crate::epoch_index::Leaves;
@@ -100,8 +97,8 @@ pub use crate::ledger::{Ledger, PartitionLedger, PartitionState};
 pub enum Purpose {
     /// A client's write, now.
     Write,
-    /// What a vote has come to, under its ballot.
-    Vote {
+    /// The result of a Paxos round, with its ballot as the version.
+    Accept {
         /// What it was computed from; nothing, if it only overwrites.
         base: Option<Version>,
     },
@@ -184,7 +181,7 @@ pub struct Store {
     promises: Promises,
     /// Ties that are over, and of which the log does not say so yet.
     released: Vec<(Bytes, Version)>,
-    past: Past,
+    history: History,
     /// No version outside the active table is greater, if that is known.
     older_max: Option<Version>,
     /// When [`Store::tick`] last found the log synced or synced it, nanoseconds.
@@ -221,7 +218,7 @@ impl Store {
     }
 
     /// [`Store::merge_for`], the last records of which are what votes on several keys have come to:
-    /// those of each `Ask`, so many, come in all together, or none does. So does what another
+    /// those of each `Prepare`, so many, come in all together, or none does. So does what another
     /// replica has of a vote that is not known to be decided ([`Purpose::Sync`]); of that, what is
     /// newer here stays.
     ///
@@ -230,7 +227,7 @@ impl Store {
     pub fn merge_joint(
         &mut self,
         merges: &[(Purpose, Record)],
-        joints: &[(Ask, usize)],
+        joints: &[(Prepare, usize)],
     ) -> Result<Vec<Merged>, StoreError> {
         let count: usize = joints.iter().map(|(_, count)| count).sum();
         let mut start = merges.len().saturating_sub(count);
@@ -247,7 +244,7 @@ impl Store {
                 is_barred: is_barred == Some(true),
                 is_unreadable: is_barred.is_none(),
                 is_copied,
-                tie: Arc::new(Tie::of(ask)),
+                intent: Arc::new(Intent::of(ask)),
                 places,
             });
         }
@@ -259,7 +256,7 @@ impl Store {
     /// of its keys to others. What is only a copy was not computed from what it leaves out.
     fn is_barred(
         &self,
-        ask: &Ask,
+        ask: &Prepare,
         records: &[(Purpose, Record)],
         is_copied: bool,
     ) -> Result<bool, StoreError> {
@@ -267,10 +264,13 @@ impl Store {
         let mut seen = BTreeSet::new();
         let mut is_wider = |key: &Bytes| {
             let tables = self.shared.tables.read();
-            let tie = tables.ties.get(key).filter(|tie| seen.insert(tie.ballot));
-            tie.is_some_and(|tie| {
+            let intent = tables
+                .intents
+                .get(key)
+                .filter(|intent| seen.insert(intent.ballot));
+            intent.is_some_and(|intent| {
                 let is_within = |key: &Bytes| ask.keys.binary_search(key).is_ok();
-                tie.ballot > ask.ballot || !tie.keys.iter().all(is_within)
+                intent.ballot > ask.ballot || !intent.keys.iter().all(is_within)
             })
         };
         let written: HashSet<&Bytes> = records.iter().map(|(_, record)| &record.key).collect();
@@ -306,8 +306,8 @@ impl Store {
         self.check_limits(merges.clone())?;
         let mut judged = self.judge(merges.clone(), joints)?;
         if !judged.accepted.is_empty() {
-            let ties = judged.joints.iter().map(|joint| joint.tie.frame_bytes());
-            if self.make_room(bytes_of(&judged.accepted) + ties.sum::<usize>())? {
+            let intents = judged.joints.iter().map(|joint| joint.intent.frame_bytes());
+            if self.make_room(bytes_of(&judged.accepted) + intents.sum::<usize>())? {
                 // What was in the active table is in an older one now, and that makes a difference.
                 judged = self.judge(merges.clone(), joints)?;
             }
@@ -330,8 +330,8 @@ impl Store {
         judge::judge(
             &self.shared,
             &self.promises,
-            self.has_votes(),
-            self.older_max.or(self.past.greatest()),
+            self.is_acceptor(),
+            self.older_max.or(self.history.greatest()),
             merges,
             joints,
         )
@@ -397,8 +397,8 @@ impl Store {
         accepted: &[Accepted<'_>],
         joints: &[Joint],
     ) -> Result<(), StoreError> {
-        let ties = joints.iter().map(|joint| joint.tie.frame_bytes());
-        let bytes = bytes_of(accepted) + ties.sum::<usize>() + self.released_bytes();
+        let intents = joints.iter().map(|joint| joint.intent.frame_bytes());
+        let bytes = bytes_of(accepted) + intents.sum::<usize>() + self.released_bytes();
         let mut encoder = self.log.encoder(bytes);
         self.put_released(&mut encoder);
         let mut places = Vec::with_capacity(accepted.len());
@@ -409,7 +409,7 @@ impl Store {
             if let Some(joint) = tied.next_if(|joint| joint.places.start == index)
                 && !planted!(TieForgotten)
             {
-                let put = |out: &mut _| ties::put(&joint.tie, joint.places.len(), out);
+                let put = |out: &mut _| intents::put(&joint.intent, joint.places.len(), out);
                 let pushed = encoder.push_with(TIE_FRAME, put);
                 let what = "the keys are too long";
                 pushed.map_err(|_| StoreError::Limit { index, what })?;
@@ -451,15 +451,15 @@ impl Store {
             tables.index.apply(record.epoch, partition, accepted.index);
         }
         for joint in joints.iter().filter(is_new) {
-            tables.ties.tie(&joint.tie);
+            tables.intents.insert(&joint.intent);
             planted!(TieEndsAtStore => {
-                tables.ties.release(&joint.tie.keys[0], joint.tie.ballot, |_| true)
+                tables.intents.release(&joint.intent.keys[0], joint.intent.ballot, |_| true)
             });
         }
         drop(tables);
-        for tie in joints.iter().filter(is_new).map(|joint| &joint.tie) {
-            let (ballot, epoch) = (tie.ballot, tie.epoch);
-            for key in &tie.keys {
+        for intent in joints.iter().filter(is_new).map(|joint| &joint.intent) {
+            let (ballot, epoch) = (intent.ballot, intent.epoch);
+            for key in &intent.keys {
                 self.promises.give(key.clone(), Promise { ballot, epoch });
             }
         }
@@ -523,16 +523,16 @@ impl Store {
     /// Appends what a vote has to know of older segments: all promises in force, and how far the
     /// past goes.
     fn put_promises(&self, encoder: &mut FrameEncoder) {
-        if let Some(greatest) = self.past.greatest() {
-            let _ = encoder.push_with(PAST_FRAME, |out| past::put(greatest, out));
+        if let Some(greatest) = self.history.greatest() {
+            let _ = encoder.push_with(PAST_FRAME, |out| history::put(greatest, out));
         }
         for (key, promise) in self.promises.iter() {
             let put = |out: &mut _| promises::put(key, promise, out);
             // Its key was short enough when it was given.
             let _ = encoder.push_with(PROMISE_FRAME, put);
         }
-        for tie in self.shared.tables.read().ties.iter() {
-            let _ = encoder.push_with(TIE_FRAME, |out| ties::put(tie, 0, out));
+        for intent in self.shared.tables.read().intents.iter() {
+            let _ = encoder.push_with(TIE_FRAME, |out| intents::put(intent, 0, out));
         }
     }
 
@@ -578,7 +578,7 @@ impl Store {
             .reserving(self.shared.options.reserve_bytes());
         self.cut_pending = false;
         self.released.clear();
-        self.older_max = self.past.greatest();
+        self.older_max = self.history.greatest();
         let empty = self.shared.new_table(id);
         let mut tables = self.shared.tables.write();
         let full = std::mem::replace(&mut tables.active, empty);
@@ -686,7 +686,7 @@ struct Tables {
     /// The hashes of the rows that are in tables and run files.
     index: EpochIndex,
     /// Keys that are tied together.
-    ties: Ties,
+    intents: Intents,
 }
 
 impl Tables {

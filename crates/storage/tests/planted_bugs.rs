@@ -9,7 +9,7 @@ use bytes::Bytes;
 use mds_storage::disk::FaultyDisk;
 use mds_storage::engine::MemoryEngine;
 use mds_storage::store::{
-    Ask, Asked, FsyncPolicy, Merged, Purpose, Settlement, Store, StoreOptions,
+    FsyncPolicy, Merged, Prepare, PrepareReply, Purpose, Settlement, Store, StoreOptions,
 };
 use mds_types::mutation::{Mutation, assert_noticed, switch};
 use mds_types::{Body, Epoch, Hlc, NodeId, PartitionId, Record, Version};
@@ -82,7 +82,7 @@ fn older_than_promised() -> Merged {
     };
     let mut store = open();
     let value = record(1, Body::Value(Bytes::from_static(b"value")));
-    let ask = Ask {
+    let ask = Prepare {
         keys: vec![value.key.clone()],
         ballot: Version {
             hlc: Hlc(150),
@@ -91,8 +91,8 @@ fn older_than_promised() -> Merged {
         epoch: Epoch(1),
         wants_lineage: false,
     };
-    store.ask(&[ask]).unwrap();
-    store.confirm().unwrap();
+    store.prepare(&[ask]).unwrap();
+    store.sync_promises().unwrap();
     drop(store);
     disk.crash();
     open().merge(&[value]).unwrap()[0]
@@ -115,12 +115,12 @@ fn claims_it_never_had(is_built_upon: bool) -> bool {
     let (disk, engine) = (FaultyDisk::new(1), MemoryEngine::new());
     let options = StoreOptions::default();
     let mut store = Store::open(Arc::new(disk), Arc::new(engine), options).unwrap();
-    store.begin_votes(Hlc(50)).unwrap();
+    store.enable_acceptor(Hlc(50)).unwrap();
     let of = |epoch| record(epoch, Body::Value(Bytes::from_static(b"value")));
     let (lost, next) = (of(2), of(3));
     let base = Some(lost.version);
     let kept = match is_built_upon {
-        true => vec![(Purpose::Vote { base }, next)],
+        true => vec![(Purpose::Accept { base }, next)],
         false => vec![(Purpose::Hint, lost.clone()), (Purpose::Write, next)],
     };
     for one in kept {
@@ -144,7 +144,7 @@ fn a_past_that_is_forgotten_makes_a_write_dead_that_was_seen() {
 }
 
 /// A vote on two keys, which has stored both.
-fn pair(hlc: u64) -> (Vec<(Purpose, Record)>, (Ask, usize)) {
+fn pair(hlc: u64) -> (Vec<(Purpose, Record)>, (Prepare, usize)) {
     let version = Version {
         hlc: Hlc(hlc),
         node: NodeId(1),
@@ -157,8 +157,8 @@ fn pair(hlc: u64) -> (Vec<(Purpose, Record)>, (Ask, usize)) {
         expires_at_ms: None,
         body: Body::Value(Bytes::from(vec![b'v'; 700])),
     });
-    let records = records.map(|record| (Purpose::Vote { base: None }, record));
-    let ask = Ask {
+    let records = records.map(|record| (Purpose::Accept { base: None }, record));
+    let ask = Prepare {
         keys: keys.to_vec(),
         ballot: version,
         epoch: Epoch(1),
@@ -224,11 +224,11 @@ fn older_than_decided() -> Merged {
     let options = StoreOptions::default();
     let mut store = Store::open(Arc::new(disk), Arc::new(engine), options).unwrap();
     let (_, (decided, _)) = pair(110);
-    store.ask(std::slice::from_ref(&decided)).unwrap();
-    store.release(&decided.keys[0], decided.ballot);
+    store.prepare(std::slice::from_ref(&decided)).unwrap();
+    store.commit_intent(&decided.keys[0], decided.ballot);
     let mut late = record(1, Body::Value(Bytes::from_static(b"late")));
     late.key = decided.keys[0].clone();
-    let purpose = Purpose::Vote { base: None };
+    let purpose = Purpose::Accept { base: None };
     store.merge_for(&[(purpose, late)]).unwrap()[0]
 }
 
@@ -270,7 +270,7 @@ fn no_vote_comes_between_a_result_and_its_successor() {
         let (disk, engine) = (Arc::new(FaultyDisk::new(1)), Arc::new(MemoryEngine::new()));
         let mut store = Store::open(disk, engine, StoreOptions::default()).unwrap();
         let result = record(1, Body::Value(Bytes::from_static(b"value")));
-        let ask = Ask {
+        let ask = Prepare {
             keys: vec![result.key.clone()],
             ballot: Version {
                 node: NodeId(2),
@@ -280,9 +280,12 @@ fn no_vote_comes_between_a_result_and_its_successor() {
             wants_lineage: false,
         };
         store
-            .merge_for(&[(Purpose::Vote { base: None }, result)])
+            .merge_for(&[(Purpose::Accept { base: None }, result)])
             .unwrap();
-        usize::from(matches!(store.ask(&[ask]).unwrap()[0], Asked::Holds { .. }))
+        usize::from(matches!(
+            store.prepare(&[ask]).unwrap()[0],
+            PrepareReply::Promise { .. }
+        ))
     });
 }
 
@@ -292,14 +295,14 @@ fn giving_back_a_tie_leaves_the_one_that_it_replaced() {
     assert_noticed(Mutation::ReplacedTieErased, || {
         let (disk, engine) = (Arc::new(FaultyDisk::new(1)), Arc::new(MemoryEngine::new()));
         let mut store = Store::open(disk, engine, StoreOptions::default()).unwrap();
-        let ask = |hlc| Ask {
+        let ask = |hlc| Prepare {
             keys: vec!["x".into(), "y".into()],
             ballot: record(hlc, Body::Tombstone).version,
             epoch: Epoch(1),
             wants_lineage: false,
         };
-        store.ask(&[ask(1), ask(2)]).unwrap();
-        store.give_back(&ask(2).keys, ask(2).ballot);
+        store.prepare(&[ask(1), ask(2)]).unwrap();
+        store.abort(&ask(2).keys, ask(2).ballot);
         usize::from(!store.reader().is_tied(b"x"))
     });
 }

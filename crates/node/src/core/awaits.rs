@@ -21,9 +21,7 @@ use bytes::Bytes;
 use mds_protocol::strings::Reply;
 use mds_types::{Body, Collection, Record, Version};
 
-use super::lately::Lately;
-use super::update::{Deed, Errand};
-use super::vote::Caller;
+use super::paxos::{Caller, LossyCache, Operation, Submission, check_keys};
 use super::{Core, Pending};
 use crate::api::{Now, Outcome, RequestError, Tag};
 
@@ -38,7 +36,7 @@ const CAME_NS: u64 = 200_000_000;
 
 /// One that waits.
 pub(super) struct AwaitOp {
-    errand: Errand,
+    submission: Submission,
     /// Whoever came earlier has a smaller one.
     turn: u64,
 }
@@ -50,14 +48,14 @@ pub(super) struct Awaits {
     waiting: usize,
     next_turn: u64,
     /// What the votes of other nodes have left at keys.
-    came: Lately<Version>,
+    came: LossyCache<Version>,
 }
 
 impl Core {
     /// Begins to wait.
     ///
     /// # Errors
-    /// As [`Core::begin_update`].
+    /// When it is refused at once.
     pub(super) fn begin_await(
         &mut self,
         now: Now,
@@ -66,40 +64,41 @@ impl Core {
         timeout_ms: u32,
         tag: Tag,
     ) -> Result<(), RequestError> {
-        let keys = self.check_keys_of_vote(keys)?;
+        let keys = check_keys(keys, self.view.level)?;
         self.coordinating()?;
-        let deadline_ns = now.mono_ns + self.timeout_ns(Some(timeout_ms));
-        let errand = Errand::of_client(now, tag, keys, Deed::Await(seen), deadline_ns);
-        self.hand_over(now, errand);
+        let deadline_ns = now.mono_ns + self.config.timeout_ns(Some(timeout_ms));
+        let submission = Submission::of_client(now, tag, keys, Operation::Block(seen), deadline_ns);
+        self.with_proposer(now, |proposer, cx| proposer.route(cx, submission));
         Ok(())
     }
 
     /// Has somebody wait, unless something has come already.
-    pub(super) fn wait_for_result(&mut self, now: Now, errand: Errand) {
-        let Deed::Await(seen) = errand.deed else {
+    pub(super) fn wait_for_result(&mut self, now: Now, submission: Submission) {
+        let Operation::Block(seen) = submission.operation else {
             return;
         };
-        self.homes.keep_here(now, &errand.keys);
-        let mut keys = errand.keys.iter();
+        self.proposer.pin(now, &submission.keys);
+        let mut keys = submission.keys.iter();
         let has_come = |key: &Bytes| {
-            self.results.has_since(key, seen) || self.awaits.came.of(now, key) > Some(seen)
+            self.proposer.has_committed_since(key, seen)
+                || self.awaits.came.get(now, key) > Some(seen)
         };
         if self.is_draining || keys.any(has_come) {
-            return self.tell(now, &errand);
+            return self.tell(now, submission.caller);
         }
         if self.awaits.waiting >= WAITING_MAX {
             let error = RequestError::Overloaded("too many clients wait for keys");
-            return self.answer_motion(now, errand.caller, Err(error));
+            return self.reply(now, submission.caller, Err(error));
         }
         self.make_room(now);
         self.awaits.waiting += 1;
         self.awaits.next_turn += 1;
         let (turn, deadline_ns, keys) = (
             self.awaits.next_turn,
-            errand.deadline_ns,
-            errand.keys.clone(),
+            submission.deadline_ns,
+            submission.keys.clone(),
         );
-        let op = AwaitOp { errand, turn };
+        let op = AwaitOp { submission, turn };
         let id = self.pending.insert(Pending::Await(Box::new(op)));
         self.deadlines.insert(deadline_ns, id);
         let places = keys.into_iter().map(|key| ((key, turn), id));
@@ -131,7 +130,7 @@ impl Core {
         };
         self.awaits
             .came
-            .note(&record.key, record.version, now.mono_ns + CAME_NS);
+            .insert(&record.key, record.version, now.mono_ns + CAME_NS);
         self.wake_first(now, &record.key, most);
     }
 
@@ -155,10 +154,10 @@ impl Core {
             return;
         };
         self.awaits.waiting -= 1;
-        for key in &op.errand.keys {
+        for key in &op.submission.keys {
             self.awaits.by_key.remove(&(key.clone(), op.turn));
         }
-        self.tell(now, &op.errand);
+        self.tell(now, op.submission.caller);
     }
 
     /// This node takes no new work: whoever waits has to ask another one.
@@ -170,14 +169,14 @@ impl Core {
     }
 
     /// Its client may look again. How long it has waited is no latency.
-    pub(super) fn tell(&mut self, now: Now, errand: &Errand) {
+    pub(super) fn tell(&mut self, now: Now, caller: Caller) {
         let (reply, version) = (Reply::Ok, Version::default());
-        match errand.caller {
+        match caller {
             Caller::Client { tag, .. } => {
                 self.done
                     .push((tag, Ok(Outcome::Updated { reply, version })));
             }
-            caller => self.answer_motion(now, caller, Ok((reply, version))),
+            caller => self.reply(now, caller, Ok((reply, version))),
         }
     }
 }

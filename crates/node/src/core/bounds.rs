@@ -24,8 +24,7 @@ use mds_script::Command;
 use mds_types::{Record, Version};
 
 use super::exchange::{ReplicaPage, ReplicaRequest};
-use super::update::Errand;
-use super::vote::Caller;
+use super::paxos::Caller;
 use super::{Core, Pending};
 use crate::api::Now;
 use stock::Stock;
@@ -228,15 +227,12 @@ impl Core {
             cache.votes += 1;
             chosen.sort_unstable();
             let keys = chosen.iter().map(|(key, _)| key.clone()).collect();
-            let errand = Errand::of_node(Caller::Bound(database), keys, now.mono_ns + PATIENCE_NS);
-            let keys = chosen
-                .iter()
-                .map(|(key, version)| (client_key(key), *version));
-            self.enqueue(
-                now,
-                errand,
-                Some(Command::Eviction(Eviction(keys.collect()))),
-            );
+            let versions = chosen.iter().map(|(key, it)| (client_key(key), *it));
+            let command = Command::Eviction(Eviction(versions.collect()));
+            let (caller, deadline_ns) = (Caller::Eviction(database), now.mono_ns + PATIENCE_NS);
+            self.with_proposer(now, |it, cx| {
+                it.submit(cx, caller, keys, command, deadline_ns)
+            });
         }
     }
 

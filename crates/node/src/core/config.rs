@@ -42,6 +42,13 @@ pub struct CoreConfig {
     pub confirms_all_drafts: bool,
 }
 
+impl CoreConfig {
+    /// The time of a request: `timeout_ms` if its client has chosen one, else the default.
+    pub(super) fn timeout_ns(&self, timeout_ms: Option<u32>) -> u64 {
+        u64::from(timeout_ms.unwrap_or(self.request_timeout_ms).max(1)) * 1_000_000
+    }
+}
+
 impl Default for CoreConfig {
     fn default() -> Self {
         CoreConfig {

@@ -88,7 +88,7 @@ impl Core {
             driver.read(self, now, questions);
             self.settle(now);
         }
-        for run in std::mem::take(&mut self.long_runs) {
+        for run in std::mem::take(&mut self.proposer.evaluator.long_runs) {
             driver.run(self, now, run);
         }
         let mut answers = std::mem::take(&mut self.done);
@@ -131,7 +131,7 @@ impl Core {
             || !self.local_replies.is_empty()
             || !self.store.reads.is_empty()
             || !self.done.is_empty()
-            || !self.long_runs.is_empty()
+            || !self.proposer.evaluator.long_runs.is_empty()
             || self.gc.can_continue()
             || self.turns.is_next_due()
     }

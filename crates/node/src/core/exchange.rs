@@ -15,8 +15,8 @@ use super::{Core, Direction, LinkId};
 use crate::api::Now;
 use crate::store_io::ReplyTo;
 use crate::wire::{
-    AlsoHeld, AlsoStored, Ask, AskReply, Descent, Get, GetReply, Message, Purpose, Put, PutReply,
-    Scan, ScanReply, Status, Store, Trace, TraceReply,
+    Accept, AcceptedRecord, Ballot, BallotAction, Descent, Get, GetReply, Message, Promise,
+    PromisedKey, Purpose, Put, PutReply, Scan, ScanReply, Status, Trace, TraceReply,
 };
 
 /// A request to a replica, from a peer or from this node's own coordinator.
@@ -29,16 +29,16 @@ pub(crate) enum ReplicaRequest {
     Get {
         key: Bytes,
     },
-    /// A vote asks for a promise, or says what has become of it. The keys are sorted.
-    Ask {
+    /// A Paxos prepare, commit or abort. The keys are sorted.
+    Ballot {
         keys: Vec<Bytes>,
         ballot: Version,
         epoch: Epoch,
-        word: VoteWord,
+        action: BallotAction,
     },
-    /// A vote's result: each record with what that was computed from. `keys` are those of the vote,
-    /// if it is on several.
-    Store {
+    /// A Paxos accept: each record with the version that it was computed from. `keys` are those of
+    /// the round, if it has several.
+    Accept {
         keys: Vec<Bytes>,
         records: Vec<(Option<Version>, Record)>,
     },
@@ -54,44 +54,31 @@ pub(crate) enum ReplicaRequest {
     },
 }
 
-/// What a vote has to say to replicas beside its result.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum VoteWord {
-    /// Take nothing below the ballot.
-    Promise,
-    /// Promise that, and say what led to what is there.
-    PromiseAndTell,
-    /// It has stored nothing, and needs its promise no more.
-    Over,
-    /// It is decided: the keys are tied no more.
-    Decided,
-}
-
-/// What a replica has at the keys of a vote, having promised.
+/// What an acceptor returns with its promise.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Promises {
     /// In the order of the keys.
     pub(super) held: Vec<Promised>,
-    /// An earlier vote on several of them was not known to be decided.
-    pub(super) were_tied: bool,
+    /// Some of the keys had a write intent of an earlier round.
+    pub(super) had_intent: bool,
 }
 
-/// Why a replica has promised nothing.
+/// Why an acceptor has not promised.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) struct AskRefusal {
+pub(crate) struct Rejection {
     pub(super) status: Status,
     /// Nothing below this stamp comes in.
     pub(super) top: Hlc,
-    /// The keys are tied to these, which have to be voted on with them.
-    pub(super) tied_to: Vec<Bytes>,
+    /// The other keys of a write intent, which the round has to include.
+    pub(super) intent_keys: Vec<Bytes>,
 }
 
-impl AskRefusal {
-    pub(super) fn new(status: Status, top: Hlc) -> AskRefusal {
-        AskRefusal {
+impl Rejection {
+    pub(super) fn new(status: Status, top: Hlc) -> Rejection {
+        Rejection {
             status,
             top,
-            tied_to: Vec::new(),
+            intent_keys: Vec::new(),
         }
     }
 }
@@ -121,6 +108,88 @@ impl ReplicaRequest {
             },
         }
     }
+
+    /// The message that carries it. Those of Paxos have no timeout, and are not traced.
+    pub(super) fn to_wire(
+        &self,
+        id: u64,
+        TopologyVersion(topology): TopologyVersion,
+        timeout_ms: u32,
+        is_traced: bool,
+    ) -> Message {
+        let scan = |partition: &PartitionId, after: Option<&Bytes>, limit| {
+            Message::Scan(Scan {
+                id,
+                topology,
+                timeout_ms,
+                partition: u32::from(partition.0),
+                after: after.cloned(),
+                limit,
+            })
+        };
+        match self {
+            ReplicaRequest::Put { record, purpose } => Message::Put(Put {
+                id,
+                topology,
+                timeout_ms,
+                purpose: *purpose as i32,
+                record: encode(record),
+                is_traced,
+            }),
+            ReplicaRequest::Get { key } => Message::Get(Get {
+                id,
+                topology,
+                timeout_ms,
+                key: key.clone(),
+                is_traced,
+            }),
+            ReplicaRequest::Page {
+                partition,
+                after,
+                limit,
+            } => scan(partition, after.as_ref(), *limit),
+            ReplicaRequest::Count { partition, prefix } => scan(partition, Some(prefix), 0),
+            ReplicaRequest::Ballot {
+                keys,
+                ballot,
+                epoch,
+                action,
+            } => Message::Ballot(Ballot {
+                id,
+                topology,
+                key: keys.first().cloned().unwrap_or_default(),
+                others: keys.iter().skip(1).cloned().collect(),
+                hlc: ballot.hlc.0,
+                node: ballot.node.0,
+                epoch: epoch.0,
+                is_abort: *action == BallotAction::Abort,
+                is_commit: *action == BallotAction::Commit,
+                wants_lineage: matches!(
+                    action,
+                    BallotAction::Prepare {
+                        wants_lineage: true
+                    }
+                ),
+            }),
+            ReplicaRequest::Accept { keys, records } => {
+                let mut records = records.iter().map(|(base, record)| AcceptedRecord {
+                    record: encode(record),
+                    base_hlc: base.unwrap_or_default().hlc.0,
+                    base_node: base.unwrap_or_default().node.0,
+                });
+                let first = records.next().unwrap_or_default();
+                Message::Accept(Accept {
+                    id,
+                    topology,
+                    record: first.record,
+                    base_hlc: first.base_hlc,
+                    base_node: first.base_node,
+                    keys: keys.clone(),
+                    others: records.collect(),
+                })
+            }
+        }
+    }
 }
 
 /// A replica's answer.
@@ -133,8 +202,8 @@ pub(crate) enum ReplicaReply {
     /// To a put: a vote on the key keeps it out, and everything below this stamp. Whether the
     /// record was certainly never there.
     Outvoted(Hlc, bool),
-    /// To a vote.
-    Asked(Result<Promises, AskRefusal>),
+    /// To a prepare.
+    Promise(Result<Promises, Rejection>),
     Get(Status, Reading),
     Page(Status, ReplicaPage),
     Count(Status, Census),
@@ -192,58 +261,8 @@ impl Core {
             self.local_requests.push_back((id, request));
             return true;
         }
-        let topology = self.rings.version().0;
         let timeout_ms = (deadline_ns.saturating_sub(now.mono_ns) / 1_000_000) as u32;
-        let scan = |partition: PartitionId, after, limit| {
-            Message::Scan(Scan {
-                id,
-                topology,
-                timeout_ms,
-                partition: u32::from(partition.0),
-                after,
-                limit,
-            })
-        };
-        let message = match request {
-            ReplicaRequest::Put { record, purpose } => {
-                return self.send_put(to, id, &mut Encoded::new(&record), purpose, timeout_ms);
-            }
-            ReplicaRequest::Get { key } => Message::Get(Get {
-                id,
-                topology,
-                timeout_ms,
-                key,
-                is_traced,
-            }),
-            ReplicaRequest::Page {
-                partition,
-                after,
-                limit,
-            } => scan(partition, after, limit),
-            ReplicaRequest::Count { partition, prefix } => scan(partition, Some(prefix), 0),
-            ReplicaRequest::Ask {
-                mut keys,
-                ballot,
-                epoch,
-                word,
-            } => Message::Ask(Ask {
-                id,
-                topology,
-                others: keys.split_off(1.min(keys.len())),
-                key: keys.pop().unwrap_or_default(),
-                hlc: ballot.hlc.0,
-                node: ballot.node.0,
-                epoch: epoch.0,
-                is_over: word == VoteWord::Over,
-                is_decided: word == VoteWord::Decided,
-                wants_lineage: word == VoteWord::PromiseAndTell,
-            }),
-            ReplicaRequest::Store { keys, records } => {
-                let (bases, records): (Vec<_>, Vec<Record>) = records.into_iter().unzip();
-                let mut encoded: Vec<Encoded<'_>> = records.iter().map(Encoded::new).collect();
-                return self.send_result(to, id, &keys, &mut encoded, &bases);
-            }
-        };
+        let message = request.to_wire(id, self.rings.version(), timeout_ms, is_traced);
         self.links.send(to, &message).is_ok()
     }
 
@@ -277,48 +296,6 @@ impl Core {
             is_traced,
         };
         self.links.send(to, &Message::Put(put)).is_ok()
-    }
-
-    /// Hands a vote's result to a replica: records, and what each was computed from. `keys` are all
-    /// that the vote is on. False if it could not be handed over: nothing was sent.
-    pub(super) fn send_result(
-        &mut self,
-        to: NodeId,
-        id: u64,
-        keys: &[Bytes],
-        records: &mut [Encoded<'_>],
-        bases: &[Option<Version>],
-    ) -> bool {
-        let keys = if keys.len() > 1 { keys } else { &[] };
-        if to == self.view.me {
-            let records = records.iter().map(|record| record.record.clone());
-            let request = ReplicaRequest::Store {
-                keys: keys.to_vec(),
-                records: bases.iter().copied().zip(records).collect(),
-            };
-            self.local_requests.push_back((id, request));
-            return true;
-        }
-        let mut parts = records.iter_mut().zip(bases).map(|(record, base)| {
-            let base = base.unwrap_or_default();
-            AlsoStored {
-                record: record.bytes(),
-                base_hlc: base.hlc.0,
-                base_node: base.node.0,
-            }
-        });
-        let first = parts.next().unwrap_or_default();
-        let others = parts.collect();
-        let store = Store {
-            id,
-            topology: self.rings.version().0,
-            record: first.record,
-            base_hlc: first.base_hlc,
-            base_node: first.base_node,
-            keys: keys.to_vec(),
-            others,
-        };
-        self.links.send(to, &Message::Store(store)).is_ok()
     }
 
     /// Takes a message that came on an accepted link: a peer's request.
@@ -359,47 +336,48 @@ impl Core {
                 let version = TopologyVersion(scan.topology);
                 self.serve(now, reply_to, scan.id, version, request);
             }
-            Message::Ask(ask) => {
-                let mut keys = vec![ask.key];
-                keys.extend(ask.others);
-                let request = ReplicaRequest::Ask {
+            Message::Ballot(request) => {
+                let action = request.action();
+                let mut keys = vec![request.key];
+                keys.extend(request.others);
+                let ballot = ReplicaRequest::Ballot {
                     keys,
-                    ballot: version_of(ask.hlc, ask.node),
-                    epoch: Epoch(ask.epoch),
-                    word: match (ask.is_over, ask.is_decided, ask.wants_lineage) {
-                        (true, _, _) => VoteWord::Over,
-                        (_, true, _) => VoteWord::Decided,
-                        (_, _, true) => VoteWord::PromiseAndTell,
-                        _ => VoteWord::Promise,
-                    },
+                    ballot: version_of(request.hlc, request.node),
+                    epoch: Epoch(request.epoch),
+                    action,
                 };
-                let version = TopologyVersion(ask.topology);
-                self.serve(now, reply_to, ask.id, version, request);
+                let version = TopologyVersion(request.topology);
+                self.serve(now, reply_to, request.id, version, ballot);
             }
-            Message::Store(store) => {
-                let version = TopologyVersion(store.topology);
-                let first = AlsoStored {
-                    record: store.record,
-                    base_hlc: store.base_hlc,
-                    base_node: store.base_node,
+            Message::Accept(accept) => {
+                let version = TopologyVersion(accept.topology);
+                let first = AcceptedRecord {
+                    record: accept.record,
+                    base_hlc: accept.base_hlc,
+                    base_node: accept.base_node,
                 };
-                let records = [first].into_iter().chain(store.others).map(|part| {
+                let records = [first].into_iter().chain(accept.others).map(|part| {
                     let base = base_of(part.base_hlc, part.base_node);
                     Record::decode(part.record).map(|record| (base, record))
                 });
                 match records.collect() {
                     Ok(records) => {
-                        let keys = store.keys;
-                        let request = ReplicaRequest::Store { keys, records };
-                        self.serve(now, reply_to, store.id, version, request);
+                        let keys = accept.keys;
+                        let request = ReplicaRequest::Accept { keys, records };
+                        self.serve(now, reply_to, accept.id, version, request);
                     }
                     Err(_) => {
-                        self.answer(reply_to, store.id, ReplicaReply::Put(Status::Malformed));
+                        self.answer(reply_to, accept.id, ReplicaReply::Put(Status::Malformed));
                     }
                 }
             }
-            Message::Update(update) => self.on_update(now, link, update),
-            Message::DraftKept(kept) => self.on_draft_kept(now, link, &kept),
+            Message::Forward(request) => {
+                self.make_room(now);
+                self.with_proposer(now, |proposer, cx| proposer.on_forward(cx, link, request));
+            }
+            Message::ProvisionalAck(ack) => {
+                self.with_proposer(now, |it, cx| it.on_provisional_ack(cx, link, &ack));
+            }
             Message::Publish(message) => self.on_publish(message),
             Message::Telling(telling) => self.on_telling(telling),
             Message::News(news) => {
@@ -483,16 +461,20 @@ impl Core {
             Message::Description(said) => {
                 return self.on_survey_answer(said.id, peer, SurveyAnswer::Description(said));
             }
-            Message::UpdateReply(reply) => return self.on_update_reply(now, peer, reply),
-            Message::Draft(draft) => return self.on_draft(peer, draft),
-            Message::Yours(yours) => return self.on_yours(&yours),
-            Message::AskReply(reply) => {
-                let first = AlsoHeld {
+            Message::ForwardReply(reply) => {
+                return self.with_proposer(now, |it, cx| it.on_forward_reply(cx, peer, reply));
+            }
+            Message::Provisional(reply) => {
+                return self.with_proposer(now, |it, cx| it.on_provisional(cx, peer, reply));
+            }
+            Message::Affinity(affinity) => return self.proposer.on_affinity(&affinity.key),
+            Message::Promise(reply) => {
+                let first = PromisedKey {
                     record: reply.record,
                     base_hlc: reply.base_hlc,
                     base_node: reply.base_node,
-                    blur_hlc: reply.blur_hlc,
-                    blur_node: reply.blur_node,
+                    horizon_hlc: reply.horizon_hlc,
+                    horizon_node: reply.horizon_node,
                     settled: reply.settled,
                     lineage: reply.lineage,
                 };
@@ -506,7 +488,7 @@ impl Core {
                             None
                         },
                         base: base_of(held.base_hlc, held.base_node),
-                        blur: version_of(held.blur_hlc, held.blur_node),
+                        horizon: version_of(held.horizon_hlc, held.horizon_node),
                         settled: Epoch(held.settled),
                         lineage: held.lineage.iter().map(descent_of).collect(),
                     })
@@ -514,16 +496,16 @@ impl Core {
                 let asked = match (status_of(reply.status), held.collect()) {
                     (Status::Ok, Some(held)) => Ok(Promises {
                         held,
-                        were_tied: reply.were_tied,
+                        had_intent: reply.had_intent,
                     }),
-                    (Status::Ok, None) => Err(AskRefusal::new(Status::StorageFailed, Hlc(0))),
-                    (status, _) => Err(AskRefusal {
+                    (Status::Ok, None) => Err(Rejection::new(Status::StorageFailed, Hlc(0))),
+                    (status, _) => Err(Rejection {
                         status,
                         top: Hlc(reply.top),
-                        tied_to: reply.tied_to,
+                        intent_keys: reply.intent_keys,
                     }),
                 };
-                (reply.id, ReplicaReply::Asked(asked))
+                (reply.id, ReplicaReply::Promise(asked))
             }
             Message::GetReply(reply) => {
                 let reading = Reading {
@@ -580,7 +562,7 @@ fn base_of(hlc: u64, node: u64) -> Option<Version> {
     Some(version_of(hlc, node)).filter(|base| *base != Version::default())
 }
 
-fn version_of(hlc: u64, node: u64) -> Version {
+pub(super) fn version_of(hlc: u64, node: u64) -> Version {
     Version {
         hlc: Hlc(hlc),
         node: NodeId(node),
@@ -641,42 +623,42 @@ fn to_wire(id: u64, reply: ReplicaReply) -> Message {
             never,
             moments: None,
         }),
-        ReplicaReply::Asked(Ok(promises)) => {
+        ReplicaReply::Promise(Ok(promises)) => {
             let mut held = promises.held.iter().map(|promised| {
                 let base = promised.base.unwrap_or_default();
-                AlsoHeld {
+                PromisedKey {
                     record: promised.record.as_ref().map(encode),
                     base_hlc: base.hlc.0,
                     base_node: base.node.0,
-                    blur_hlc: promised.blur.hlc.0,
-                    blur_node: promised.blur.node.0,
+                    horizon_hlc: promised.horizon.hlc.0,
+                    horizon_node: promised.horizon.node.0,
                     settled: promised.settled.0,
                     lineage: promised.lineage.iter().map(told).collect(),
                 }
             });
             let first = held.next().unwrap_or_default();
-            Message::AskReply(AskReply {
+            Message::Promise(Promise {
                 id,
                 status: Status::Ok as i32,
                 top: 0,
                 record: first.record,
                 base_hlc: first.base_hlc,
                 base_node: first.base_node,
-                blur_hlc: first.blur_hlc,
-                blur_node: first.blur_node,
+                horizon_hlc: first.horizon_hlc,
+                horizon_node: first.horizon_node,
                 settled: first.settled,
                 lineage: first.lineage,
                 others: held.collect(),
-                were_tied: promises.were_tied,
-                tied_to: Vec::new(),
+                had_intent: promises.had_intent,
+                intent_keys: Vec::new(),
             })
         }
-        ReplicaReply::Asked(Err(refusal)) => Message::AskReply(AskReply {
+        ReplicaReply::Promise(Err(refusal)) => Message::Promise(Promise {
             id,
             status: refusal.status as i32,
             top: refusal.top.0,
-            tied_to: refusal.tied_to,
-            ..AskReply::default()
+            intent_keys: refusal.intent_keys,
+            ..Promise::default()
         }),
         ReplicaReply::Get(status, reading) => Message::GetReply(GetReply {
             id,

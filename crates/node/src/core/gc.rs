@@ -15,7 +15,7 @@
 //! 1. Only votes delete, and each checks under its own ballot that its target is garbage. A
 //!    candidate that is stale or wrong costs a vote and nothing else.
 //! 2. A key is deleted only if it has expired on the slowest known clock of the cluster, and all
-//!    of its replicas hold the expired record (see `vote/unanimity.rs`).
+//!    of its replicas hold the expired record (see `paxos/evaluate/expiry.rs`).
 //! 3. A page is deleted only if its tree's owner does not name the tree
 //!    ([`Sweep`](mds_commands::Sweep)), or if it is listed as [`Litter`].
 //! 4. No candidate is lost: it is in the index, in a job, or a scan of its partition is scheduled.
@@ -38,8 +38,7 @@ use mds_types::slot::slot_of;
 use mds_types::{FeatureLevel, PartitionId, Version};
 
 use super::Core;
-use super::update::Errand;
-use super::vote::Caller;
+use super::paxos::{Caller, is_evictable};
 use crate::api::{Now, Op, Tag};
 use crate::store_io::{
     Candidate, GarbageAnswer, GarbageQuery, Orphans, ReadAnswer, ReadQuery, ReplyTo, Ticket,
@@ -287,7 +286,7 @@ impl Core {
             return 0;
         }
         // The other half is for clients.
-        let pending = (self.config.pending_max / 2).saturating_sub(self.pending.len());
+        let pending = (self.config.pending_max / 2).saturating_sub(self.operations());
         pending.min(self.config.gc.votes_max.saturating_sub(self.gc.jobs.len()))
     }
 
@@ -322,7 +321,7 @@ impl Core {
             let partition = self.partition_of(&key);
             if !self.is_collector_of(partition) {
                 self.gc.scans.missed(partition, now.mono_ns);
-            } else if !self.reaches_all_replicas(partition) && !self.may_evict(&key) {
+            } else if !self.reaches_all_replicas(partition) && !is_evictable(&self.view, &key) {
                 self.gc.scans.await_replicas(partition);
             } else {
                 room -= usize::from(is_new_vote);
@@ -471,9 +470,10 @@ impl Core {
             },
             next,
         });
-        let deadline_ns = now.mono_ns + self.timeout_ns(None).max(VOTE_TIMEOUT_NS_MIN);
-        let errand = Errand::of_node(Caller::Collector(id), keys, deadline_ns);
-        self.enqueue(now, errand, Some(command));
+        let deadline_ns = now.mono_ns + self.config.timeout_ns(None).max(VOTE_TIMEOUT_NS_MIN);
+        self.with_proposer(now, |it, cx| {
+            it.submit(cx, Caller::Gc(id), keys, command, deadline_ns)
+        });
     }
 
     /// The vote of a job has ended: with the number of records deleted, unless it failed.

@@ -15,7 +15,8 @@ use mds_types::planted;
 use mds_types::{NodeId, Record};
 
 use super::exchange::ReplicaRequest;
-use super::{Core, Pending};
+use super::outbox::Outbox;
+use super::{Core, CoreStats, Pending};
 use crate::api::Now;
 use crate::wire::{Purpose, Status};
 
@@ -93,20 +94,20 @@ impl Hinting {
     }
 }
 
+/// Keeps a write for a replica that missed it, if there is room.
+pub(super) fn keep_hint(store: &mut Outbox, stats: &mut CoreStats, node: NodeId, record: &Record) {
+    let bytes = record.encoded_len();
+    if store.hint_bytes_unanswered() + bytes > HINT_BACKLOG_BYTES_MAX {
+        stats.hints_dropped += 1;
+        return;
+    }
+    store.keep_hint(node, record.clone());
+}
+
 impl Core {
     /// How many hints wait here for whom.
     pub fn hints_pending(&self) -> Vec<(NodeId, u64)> {
         self.hinting.pending()
-    }
-
-    /// Keeps a write for a replica that missed it, if there is room.
-    pub(super) fn keep_hint(&mut self, node: NodeId, record: &Record) {
-        let bytes = record.encoded_len();
-        if self.store.hint_bytes_unanswered() + bytes > HINT_BACKLOG_BYTES_MAX {
-            self.stats.hints_dropped += 1;
-            return;
-        }
-        self.store.keep_hint(node, record.clone());
     }
 
     /// Asks the store for hints of every target that can be reached and has some.

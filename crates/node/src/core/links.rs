@@ -21,7 +21,7 @@ use mds_types::NodeId;
 
 use super::pulse::TICK_NS;
 use crate::api::Now;
-use crate::wire::{self, AskReply, GetReply, Message, Ping, ScanReply, Status};
+use crate::wire::{self, GetReply, Message, Ping, Promise, ScanReply, Status};
 
 /// Names one connection for as long as it lives; never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -253,10 +253,10 @@ impl Links {
                 status: Status::Overloaded as i32,
                 ..ScanReply::default()
             }),
-            Message::AskReply(reply) => Message::AskReply(AskReply {
+            Message::Promise(reply) => Message::Promise(Promise {
                 id: reply.id,
                 status: Status::Overloaded as i32,
-                ..AskReply::default()
+                ..Promise::default()
             }),
             short => short.clone(),
         };

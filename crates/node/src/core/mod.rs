@@ -15,8 +15,8 @@
 //!   wait for theirs;
 //! - [`write`] and [`read`]: the coordinator. It stamps, sends to all replicas or asks R of them,
 //!   counts, hedges, repairs, and answers; [`scan`] does the same for pages of a partition;
-//! - [`update`]: commands that read before they write, and [`vote`], which makes them atomic;
-//!   [`queue`]: what waits for votes; [`results`]: what the latest ones have stored;
+//! - [`paxos`]: the proposer, which makes commands that read before they write atomic;
+//!   [`consensus`] connects it to the other parts;
 //! - [`replica`]: the replica's side; [`exchange`]: what is asked of replicas, here through a
 //!   queue, elsewhere over the wire;
 //! - [`anti_entropy`]: compares closed epochs with the other replicas, repairs, copies partitions;
@@ -37,8 +37,8 @@
 //! **Invariants**
 //!
 //! 1. Only members of a key's replica set, by the agreed topology, count for its quorums.
-//! 2. A write is stamped once. It is stamped anew only by a vote, once a majority has proved that
-//!    its first version is dead.
+//! 2. A write is stamped once. Only a Paxos round stamps it again, after a majority has proved that
+//!    its first version is lost.
 //! 3. An error that says "nothing was done" is only given when no replica can have done anything.
 //! 4. All that is queued is bounded; beyond a bound, requests are refused, not delayed.
 //! 5. Given the same inputs, the core produces the same outputs: no clock, no randomness, no
@@ -49,24 +49,22 @@ mod awaits;
 mod bounds;
 mod condition;
 mod config;
+mod consensus;
 mod driver;
 mod exchange;
 mod gc;
 mod hinting;
-mod homes;
-mod lately;
 mod links;
 mod news;
 mod notices;
 mod outbox;
+mod paxos;
 mod publish;
 mod pulse;
-mod queue;
 mod read;
 mod readiness;
 mod replica;
 mod requests;
-mod results;
 mod rings;
 mod scan;
 mod slab;
@@ -78,8 +76,6 @@ mod tests;
 mod timekeeping;
 mod trace;
 mod turns;
-mod update;
-mod vote;
 mod write;
 
 use std::collections::VecDeque;
@@ -87,11 +83,10 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use mds_cluster::{ClusterView, Standing};
-use mds_commands::PageCache;
 use mds_protocol::placement::Placement;
 use mds_storage::store::Ledger;
 use mds_types::slot::partition_of;
-use mds_types::{Epoch, Hlc, HlcClock, NodeId, PartitionId, planted};
+use mds_types::{Epoch, FeatureLevel, Hlc, HlcClock, NodeId, PartitionId, planted};
 
 pub use anti_entropy::{Copying, RingReport, ScrubStats, SyncReport, SyncStats};
 pub use condition::{Condition, Trouble, Unserved};
@@ -100,10 +95,10 @@ pub use driver::{Driver, Due};
 pub use hinting::HINT_BACKLOG_BYTES_MAX;
 pub use links::{Direction, LINK_BACKLOG_BYTES_MAX, LinkId};
 pub use outbox::STORE_BACKLOG_MAX;
+pub use paxos::{LongRun, LongRunDone};
 pub use stats::{CoreStats, LATENCY_BUCKETS, LatencyHistogram, Outcomes};
 pub use survey::Inquiry;
 pub use turns::{LARGE_VALUE_BYTES, TURN_WAIT_MS_MAX};
-pub use vote::{LongRun, LongRunDone};
 
 use crate::api::{MachineTime, Now, Outcome, Request, RequestError, Submit, Tag};
 use crate::store_io::{LedgerOrder, ReadAnswer, ReadQuery, StoreDone, Ticket};
@@ -114,14 +109,13 @@ use bounds::Bounds;
 use exchange::{ReplicaReply, ReplicaRequest};
 use gc::{Collector, DelayedReplies};
 use hinting::Hinting;
-use homes::Homes;
 use links::Links;
 use news::Courier;
 use notices::Notices;
 use outbox::Outbox;
+use paxos::Proposer;
 use pulse::Pulse;
 use readiness::Readiness;
-use results::Results;
 use rings::{Replicas, RingMap};
 use slab::{Deadlines, Slab};
 use space::Disks;
@@ -129,8 +123,6 @@ use survey::SurveyAnswer;
 use timekeeping::Timekeeping;
 use trace::Traces;
 use turns::Turns;
-use update::Updates;
-use vote::Rivals;
 use write::{RequestIds, Unstamped};
 
 #[cfg(test)]
@@ -139,18 +131,12 @@ use tests::trio;
 /// An epoch this far behind the present one is closed: no client's write of it is taken any more.
 pub const CLOSED_BEHIND: u64 = 2;
 
-/// Pages of long collections that are kept for votes and reads: a million and a half fields of 40
-/// bytes. Others are read from this node's replica.
-const PAGE_CACHE_BYTES_MAX: usize = 96 * 1024 * 1024;
-
-/// An operation in flight at its coordinator. Those of anti-entropy are its own.
+/// An operation in flight at its coordinator. Anti-entropy and the proposer keep their own.
 enum Pending {
     Write(write::WriteOp),
     Read(read::ReadOp),
     Scan(scan::ScanOp),
     HintDelivery(hinting::Delivery),
-    Update(Box<update::UpdateOp>),
-    Vote(Box<vote::VoteOp>),
     Await(Box<awaits::AwaitOp>),
     /// A page of the walk through this database, which has a bound.
     Stocktaking(u8),
@@ -185,14 +171,8 @@ pub struct Core {
     /// Writes that wait for a durable clock mark, or for the clock to be compared.
     awaiting_mark: Vec<(Unstamped, u64)>,
     request_ids: RequestIds,
-    updates: Updates,
+    proposer: Proposer,
     awaits: Awaits,
-    homes: Homes,
-    results: Results,
-    pages: PageCache,
-    /// For another thread, at the end of the turn.
-    long_runs: Vec<LongRun>,
-    rivals: Rivals,
     notices: Notices,
     courier: Courier,
     bounds: Bounds,
@@ -239,13 +219,8 @@ impl Core {
             turns: Turns::default(),
             awaiting_mark: Vec::new(),
             request_ids: RequestIds::default(),
-            updates: Updates::default(),
+            proposer: Proposer::default(),
             awaits: Awaits::default(),
-            homes: Homes::default(),
-            results: Results::default(),
-            pages: PageCache::new(PAGE_CACHE_BYTES_MAX),
-            long_runs: Vec::new(),
-            rivals: Rivals::default(),
             notices,
             courier: Courier::default(),
             bounds: Bounds::default(),
@@ -419,11 +394,12 @@ impl Core {
         self.store.on_done(&done);
         let (sync, mut desk) = self.anti_entropy(now);
         sync.on_store_done(&mut desk, &mut done);
-        self.on_kept_out(now, std::mem::take(&mut done.kept_out));
+        let cleanup = &mut self.proposer.cleanup;
+        cleanup.on_blocked(now, std::mem::take(&mut done.kept_out));
         if let Some(left_over) = done.left_over.take() {
-            self.updates.on_left_over(now, left_over);
+            cleanup.on_unfinished(now, left_over);
         }
-        self.on_asked(std::mem::take(&mut done.asked));
+        self.on_prepared(std::mem::take(&mut done.asked));
         self.on_merged(done.merges);
         self.note_candidates(now, done.candidates);
         self.stats.hints_stored += done.hints_stored;
@@ -457,6 +433,7 @@ impl Core {
         while let Some(id) = self.deadlines.pop_due(now.mono_ns) {
             self.on_deadline(now, id);
         }
+        self.with_proposer(now, Proposer::on_timer);
         self.refuse_unstamped(now, now.mono_ns);
         self.refuse_late_turns(now);
         if self
@@ -477,7 +454,12 @@ impl Core {
             self.stats.clock_ahead_us = self.time.ahead_us(now);
             self.retry_unstamped(now);
             self.tick_hints(now);
-            self.tick_votes(now);
+            if self.view.level >= FeatureLevel::VOTES && self.is_store_open {
+                if self.is_draining {
+                    self.end_awaits(now);
+                }
+                self.with_proposer(now, Proposer::tick);
+            }
             self.collect_garbage(now);
             self.tick_notices(now);
             self.tick_news(now);
@@ -558,6 +540,7 @@ impl Core {
         let due = [
             self.hedges.next_ns(),
             self.deadlines.next_ns(),
+            self.proposer.next_deadline_ns(),
             mark,
             late,
             sync,
@@ -595,7 +578,7 @@ impl Core {
     /// Counters and gauges.
     pub fn stats(&self) -> CoreStats {
         CoreStats {
-            pending: (self.pending.len() + self.sync.in_flight()) as u64,
+            pending: (self.operations() + self.sync.in_flight()) as u64,
             pending_bytes: self.pending_bytes as u64,
             store_backlog: self.store.merges_unanswered() as u64,
             hints_pending: self.hinting.pending_total(),
@@ -678,6 +661,9 @@ impl Core {
 
     /// An answer of a replica to one of this node's operations.
     fn on_reply(&mut self, now: Now, from: NodeId, id: u64, reply: ReplicaReply) {
+        if paxos::is_proposer_id(id) {
+            return self.with_proposer(now, |proposer, cx| proposer.on_reply(cx, from, id, reply));
+        }
         if self.traces.has(id) {
             self.trace_reply(id, from, &reply);
         }
@@ -687,21 +673,6 @@ impl Core {
             }
             (Some(Pending::Write(_)), ReplicaReply::Outvoted(top, never)) => {
                 self.on_write_outvoted(now, id, from, top, never);
-            }
-            (
-                Some(Pending::Vote(_)),
-                ReplicaReply::Outvoted(top, never) | ReplicaReply::Newer(top, never),
-            ) => {
-                self.on_result_reply(now, id, from, Status::Outvoted, Some((top, never)));
-            }
-            (Some(Pending::Vote(_)), ReplicaReply::Put(status)) => {
-                self.on_result_reply(now, id, from, status, None);
-            }
-            (Some(Pending::Vote(_)), ReplicaReply::Asked(answer)) => {
-                self.on_asked_reply(now, id, from, answer);
-            }
-            (Some(Pending::Vote(_)), ReplicaReply::Get(_, reading)) if from == self.view.me => {
-                self.on_fetched(now, id, reading.record);
             }
             (Some(Pending::Read(_)), ReplicaReply::Newer(..)) => {
                 self.on_repair_outrun(now, id, from);
@@ -744,7 +715,9 @@ impl Core {
 
     /// A peer cannot be asked any more: everything that waits for it moves on at once.
     fn on_peer_lost(&mut self, now: Now, peer: NodeId) {
-        for id in self.pending.ids() {
+        let ids = self.pending.ids();
+        self.with_proposer(now, |proposer, cx| proposer.on_peer_lost(cx, peer));
+        for id in ids {
             match self.pending.get_mut(id) {
                 Some(Pending::Write(op)) => {
                     if let Some(index) = op.replicas.index_of(peer) {
@@ -764,15 +737,8 @@ impl Core {
                 Some(Pending::HintDelivery(op)) if op.target == peer => {
                     self.on_delivery_failed(now, id);
                 }
-                Some(Pending::Update(op)) if op.target == peer => self.on_update_orphaned(now, id),
-                Some(Pending::Vote(_)) => self.on_voter_lost(now, id, peer),
                 Some(Pending::Survey(_)) => self.on_survey_answer(id, peer, SurveyAnswer::Lost),
-                Some(
-                    Pending::HintDelivery(_)
-                    | Pending::Update(_)
-                    | Pending::Await(_)
-                    | Pending::Stocktaking(_),
-                )
+                Some(Pending::HintDelivery(_) | Pending::Await(_) | Pending::Stocktaking(_))
                 | None => {}
             }
         }
@@ -786,8 +752,6 @@ impl Core {
             Some(Pending::Read(_)) => self.on_read_deadline(now, id),
             Some(Pending::Scan(_)) => self.on_scan_deadline(now, id),
             Some(Pending::HintDelivery(_)) => self.on_delivery_failed(now, id),
-            Some(Pending::Update(_)) => self.on_update_lost(now, id),
-            Some(Pending::Vote(_)) => self.on_vote_deadline(now, id),
             Some(Pending::Await(_)) => self.end_await(now, id),
             Some(Pending::Stocktaking(_)) => self.on_stock(now, id, None),
             Some(Pending::Survey(_)) => self.end_survey(id),

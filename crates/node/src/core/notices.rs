@@ -183,7 +183,7 @@ impl Core {
             let Some(key) = due.or_else(|| self.notices.found.pop_first()) else {
                 return;
             };
-            self.vote_on_what_is_there(now, key);
+            self.with_proposer(now, |proposer, cx| proposer.repair(cx, key));
         }
     }
 }

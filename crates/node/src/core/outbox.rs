@@ -8,7 +8,7 @@
 //! [`HINT_BACKLOG_BYTES_MAX`]: super::HINT_BACKLOG_BYTES_MAX
 
 use bytes::Bytes;
-use mds_storage::store::{Ask, Purpose};
+use mds_storage::store::{Prepare, Purpose};
 use mds_types::{NodeId, Record, Version};
 
 use crate::store_io::{EndedVote, LedgerOrder, ReadQuery, StoreBatch, StoreDone, Ticket};
@@ -39,8 +39,8 @@ impl Outbox {
         self.batch.push(ticket, purpose, record);
     }
 
-    /// Has a vote answered; the ticket says who hears what.
-    pub(super) fn vote(&mut self, ticket: Ticket, ask: Ask) {
+    /// Has a Paxos prepare answered; the ticket says who hears what.
+    pub(super) fn prepare(&mut self, ticket: Ticket, ask: Prepare) {
         self.merges_unanswered += 1;
         self.batch.asks.push((ticket, ask));
     }
@@ -49,7 +49,7 @@ impl Outbox {
     pub(super) fn merge_joint(
         &mut self,
         ticket: Ticket,
-        ask: Ask,
+        ask: Prepare,
         records: Vec<(Purpose, Record)>,
     ) {
         self.merges_unanswered += 1;

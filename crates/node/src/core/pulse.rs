@@ -76,7 +76,7 @@ impl Core {
 
     /// Whether nothing is under way here that ticks carry on.
     fn is_at_rest(&self, now_ns: u64) -> bool {
-        self.pending.len() == 0
+        self.operations() == 0
             && self.store.is_at_rest()
             && self.awaiting_mark.is_empty()
             && self.turns.waiting_count() == 0

@@ -22,8 +22,9 @@ use mds_types::planted;
 use mds_types::{ClusterConfig, FeatureLevel, NodeId, Record, TopologyVersion, Version};
 
 use super::exchange::{Encoded, Reading, ReplicaRequest};
+use super::paxos::backoff_ns_max;
 use super::requests::OpKind;
-use super::vote::longest_pause_ns;
+use super::requests::check_key;
 use super::write::unavailable;
 use super::{Core, Pending, Replicas};
 use crate::api::{Now, Outcome, RequestError, RequestOptions, Tag};
@@ -102,7 +103,7 @@ impl Core {
         tag: Tag,
         deadline_ns: u64,
     ) -> Result<(), RequestError> {
-        self.check_key(key)?;
+        check_key(key)?;
         self.coordinating()?;
         let config = self.rings.config();
         let write_quorum = options.write_quorum.unwrap_or(config.write_quorum);
@@ -252,13 +253,10 @@ impl Core {
 
     /// A read has waited long enough: ask somebody else too.
     pub(super) fn on_hedge_due(&mut self, now: Now, id: u64) {
-        match self.pending.get_mut(id) {
-            Some(Pending::Vote(_)) => return self.on_rested(now, id),
-            Some(Pending::Read(op)) if op.outvoted_by.is_some() => {
-                let first = op.outvoted_by.take().unwrap_or_default();
-                return self.read_again(now, id, first);
-            }
-            _ => {}
+        if let Some(Pending::Read(op)) = self.pending.get_mut(id)
+            && let Some(first) = op.outvoted_by.take()
+        {
+            return self.read_again(now, id, first);
         }
         let is_waiting = match self.pending.get_mut(id) {
             Some(Pending::Read(op)) => op.repairing.is_none(),
@@ -339,12 +337,12 @@ impl Core {
             // The vote stores something newer within a moment, or proves that nobody may see this.
             if op.outvoted_by.is_none() {
                 op.outvoted_by = Some(index);
-                let pause_ns = longest_pause_ns(op.times_read.min(VOTE_PAUSES_GROWING).into());
+                let pause_ns = backoff_ns_max(op.times_read.min(VOTE_PAUSES_GROWING).into());
                 self.hedges.insert(now.mono_ns + pause_ns, id);
                 if op.note_kept_out(now) >= KEPT_OUT_NS_MAX {
                     op.kept_out = None;
                     let key = op.key.clone();
-                    self.vote_on_what_is_there(now, key);
+                    self.with_proposer(now, |proposer, cx| proposer.repair(cx, key));
                 }
             }
             return;
@@ -512,10 +510,10 @@ impl Core {
             (op.repairing, op.outvoted_by) = (Some(hoped), Some(first));
             let pauses = op.times_read.min(VOTE_PAUSES_GROWING);
             let (is_stuck, key) = (pauses >= TIED_PAUSES_MAX, op.key.clone());
-            let pause_ns = longest_pause_ns(pauses.into());
+            let pause_ns = backoff_ns_max(pauses.into());
             self.hedges.insert(now.mono_ns + pause_ns, id);
             if is_stuck {
-                self.vote_on_what_is_there(now, key);
+                self.with_proposer(now, |proposer, cx| proposer.repair(cx, key));
             }
             return;
         }

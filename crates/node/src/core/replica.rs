@@ -15,19 +15,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use mds_protocol::quorum::Promised;
-use mds_storage::store::{Ask, Asked, Held, Ledger, PartitionState};
+use mds_storage::store::{Held, Ledger, PartitionState, Prepare, PrepareReply};
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::planted;
 use mds_types::{Census, FeatureLevel, Hlc, PartitionId, Record, RingUse, TopologyVersion};
 
 use super::Core;
-use super::exchange::{
-    AskRefusal, Promises, Reading, ReplicaPage, ReplicaReply, ReplicaRequest, VoteWord,
-};
+use super::exchange::{Promises, Reading, Rejection, ReplicaPage, ReplicaReply, ReplicaRequest};
 use crate::api::Now;
 use crate::store_io::{MergeResult, ReadAnswer, ReadQuery, ReplyTo, Ticket};
 use crate::sync_io::SyncAnswer;
-use crate::wire::{Purpose, Status};
+use crate::wire::{BallotAction, Purpose, Status};
 
 /// Records of one page of a scan, at most.
 pub(crate) const PAGE_RECORDS_MAX: u32 = 4096;
@@ -47,19 +45,19 @@ impl Core {
             let reply = match request {
                 // The other replicas may store it, so this node's latest result is not the newest.
                 ReplicaRequest::Put { record, .. } => {
-                    self.results.forget(&record.key);
+                    self.proposer.observe_write(&record.key);
                     ReplicaReply::Put(status)
                 }
-                ReplicaRequest::Store { records, .. } => {
+                ReplicaRequest::Accept { records, .. } => {
                     if reply_to != ReplyTo::Me {
                         records
                             .iter()
-                            .for_each(|(_, it)| self.results.forget(&it.key));
+                            .for_each(|(_, it)| self.proposer.observe_write(&it.key));
                     }
                     ReplicaReply::Put(status)
                 }
-                ReplicaRequest::Ask { .. } => {
-                    ReplicaReply::Asked(Err(AskRefusal::new(status, Hlc(0))))
+                ReplicaRequest::Ballot { .. } => {
+                    ReplicaReply::Promise(Err(Rejection::new(status, Hlc(0))))
                 }
                 ReplicaRequest::Get { .. } => ReplicaReply::Get(status, Reading::default()),
                 ReplicaRequest::Page { .. } => ReplicaReply::Page(status, ReplicaPage::default()),
@@ -69,7 +67,7 @@ impl Core {
         }
         let bytes = match &request {
             ReplicaRequest::Put { record, .. } => record.encoded_len(),
-            ReplicaRequest::Store { records, .. } => {
+            ReplicaRequest::Accept { records, .. } => {
                 let bytes = records.iter().map(|(_, record)| record.encoded_len());
                 bytes.sum()
             }
@@ -83,14 +81,14 @@ impl Core {
         let query = match request {
             ReplicaRequest::Put { record, purpose } => {
                 self.stats.replica_puts += 1;
-                self.results.forget(&record.key);
+                self.proposer.observe_write(&record.key);
                 self.note_end(&record);
                 self.bounds.note_write(&record, now);
                 self.wake_all(now, &record.key);
                 self.store.merge(ticket, purpose_of(purpose), record);
                 return;
             }
-            ReplicaRequest::Store { keys, records } => {
+            ReplicaRequest::Accept { keys, records } => {
                 self.stats.replica_puts += 1;
                 for (_, record) in &records {
                     self.note_end(record);
@@ -98,8 +96,7 @@ impl Core {
                 }
                 if !matches!(reply_to, ReplyTo::Me) {
                     for (_, record) in &records {
-                        self.results.forget(&record.key);
-                        self.updates.overwrite(&record.key);
+                        self.proposer.observe_foreign_accept(record);
                         self.wake_for_other(now, record);
                     }
                 }
@@ -107,50 +104,53 @@ impl Core {
                     .first()
                     .map(|(_, first)| (first.version, first.epoch));
                 let Some((ballot, epoch)) = vote else { return };
-                self.rivals
-                    .end(now, records.iter().map(|(_, record)| &record.key), ballot);
-                let purpose = |base| mds_storage::store::Purpose::Vote { base };
+                self.proposer.contention.note_end(
+                    now,
+                    records.iter().map(|(_, record)| &record.key),
+                    ballot,
+                );
+                let purpose = |base| mds_storage::store::Purpose::Accept { base };
                 let records = records.into_iter();
                 let mut records = records.map(|(base, record)| (purpose(base), record));
                 if !keys.is_empty() {
-                    self.updates.note_vote(now, &keys);
-                    let ask = Ask {
+                    self.proposer.cleanup.note_round(now, &keys);
+                    let prepare = Prepare {
                         keys,
                         ballot,
                         epoch,
                         wants_lineage: false,
                     };
                     let records = records.collect();
-                    return self.store.merge_joint(ticket, ask, records);
+                    return self.store.merge_joint(ticket, prepare, records);
                 }
                 if let Some((purpose, record)) = records.next() {
                     self.store.merge(ticket, purpose, record);
                 }
                 return;
             }
-            ReplicaRequest::Ask {
+            ReplicaRequest::Ballot {
                 keys,
                 ballot,
                 epoch,
-                word,
+                action,
             } => {
-                if matches!(word, VoteWord::Over | VoteWord::Decided) {
-                    self.rivals.end(now, &keys, ballot);
-                    let is_decided = word == VoteWord::Decided;
-                    return self.store.end_vote(keys, ballot, is_decided);
-                }
+                let BallotAction::Prepare { wants_lineage } = action else {
+                    self.proposer.contention.note_end(now, &keys, ballot);
+                    return self
+                        .store
+                        .end_vote(keys, ballot, action == BallotAction::Commit);
+                };
                 self.stats.replica_gets += 1;
-                self.updates.note_vote(now, &keys);
-                self.rivals.begin(now, &keys, ballot);
-                self.note_joint(now, &keys, ballot);
+                self.proposer
+                    .observe_prepare(now, &keys, ballot, self.view.me);
                 keys.iter().for_each(|key| self.bounds.note_read(key, now));
-                let ask = Ask {
+                let prepare = Prepare {
                     keys,
                     ballot,
                     epoch,
-                    wants_lineage: word == VoteWord::PromiseAndTell,
+                    wants_lineage,
                 };
-                self.store.vote(ticket, ask);
+                self.store.prepare(ticket, prepare);
                 return;
             }
             ReplicaRequest::Get { key } => {
@@ -193,7 +193,7 @@ impl Core {
             ReplicaRequest::Put { record, .. } => self.partition_of(&record.key),
             ReplicaRequest::Get { key } if !is_key(key) => return Err(Status::Malformed),
             ReplicaRequest::Get { key } => self.partition_of(key),
-            ReplicaRequest::Ask { keys, .. } => {
+            ReplicaRequest::Ballot { keys, .. } => {
                 let partition = self.partition_of(keys.first().ok_or(Status::Malformed)?);
                 let is_right = |key: &Bytes| is_key(key) && self.partition_of(key) == partition;
                 if !keys.iter().all(is_right) || !keys.is_sorted() {
@@ -201,7 +201,7 @@ impl Core {
                 }
                 partition
             }
-            ReplicaRequest::Store { keys, records } => {
+            ReplicaRequest::Accept { keys, records } => {
                 let (_, first) = records.first().ok_or(Status::Malformed)?;
                 let partition = self.partition_of(&first.key);
                 // All of them belong to the vote, and there are no others.
@@ -246,7 +246,7 @@ impl Core {
         if self.is_rebuilding(partition) && !is_new {
             return Err(Status::NotServing);
         }
-        if let ReplicaRequest::Ask { ballot, .. } = request
+        if let ReplicaRequest::Ballot { ballot, .. } = request
             && self
                 .clock
                 .observe(self.time.stamping_us(now), ballot.hlc)
@@ -257,7 +257,7 @@ impl Core {
         }
         let records: Vec<&Record> = match request {
             ReplicaRequest::Put { record, .. } => return self.may_take(now, record),
-            ReplicaRequest::Store { records, .. } => {
+            ReplicaRequest::Accept { records, .. } => {
                 records.iter().map(|(_, record)| record).collect()
             }
             _ => Vec::new(),
@@ -330,33 +330,37 @@ impl Core {
         }
     }
 
-    /// Takes what the store has answered to votes.
-    pub(super) fn on_asked(&mut self, asked: Vec<(Ticket, Option<Asked>)>) {
+    /// Takes what the store has answered to prepares.
+    pub(super) fn on_prepared(&mut self, asked: Vec<(Ticket, Option<PrepareReply>)>) {
         for (ticket, answer) in asked {
             let answer = match answer {
-                Some(Asked::Holds { held, were_tied }) => {
+                Some(PrepareReply::Promise { held, had_intent }) => {
                     let promised = |held: Held| Promised {
                         record: held.record,
                         base: held.base,
-                        blur: held.blur,
+                        horizon: held.horizon,
                         settled: held.settled,
                         lineage: held.lineage,
                     };
                     Ok(Promises {
                         held: held.into_iter().map(promised).collect(),
-                        were_tied,
+                        had_intent,
                     })
                 }
-                Some(Asked::TooLarge) => Err(AskRefusal::new(Status::Malformed, Hlc(0))),
-                Some(Asked::Tied(tied_to)) => Err(AskRefusal {
-                    tied_to,
-                    ..AskRefusal::new(Status::Outvoted, Hlc(0))
+                Some(PrepareReply::TooLarge) => Err(Rejection::new(Status::Malformed, Hlc(0))),
+                Some(PrepareReply::Intent(intent_keys)) => Err(Rejection {
+                    intent_keys,
+                    ..Rejection::new(Status::Outvoted, Hlc(0))
                 }),
-                Some(Asked::Refused { top }) => Err(AskRefusal::new(Status::Outvoted, top.hlc)),
-                Some(Asked::EpochClosed) => Err(AskRefusal::new(Status::EpochClosed, Hlc(0))),
-                Some(Asked::NotNow) | None => Err(AskRefusal::new(Status::Overloaded, Hlc(0))),
+                Some(PrepareReply::Refused { top }) => {
+                    Err(Rejection::new(Status::Outvoted, top.hlc))
+                }
+                Some(PrepareReply::EpochClosed) => Err(Rejection::new(Status::EpochClosed, Hlc(0))),
+                Some(PrepareReply::NotNow) | None => {
+                    Err(Rejection::new(Status::Overloaded, Hlc(0)))
+                }
             };
-            self.answer(ticket.reply_to, ticket.id, ReplicaReply::Asked(answer));
+            self.answer(ticket.reply_to, ticket.id, ReplicaReply::Promise(answer));
         }
     }
 

@@ -14,6 +14,7 @@ use mds_types::NodeId;
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::planted;
 
+use super::paxos::check_keys;
 use super::turns::TURN_WAIT_MS_MAX;
 use super::write::Unstamped;
 use super::{Core, Pending};
@@ -32,6 +33,18 @@ pub(super) enum OpKind {
     Delete,
     Update,
     Scan,
+}
+
+/// Refuses a key that is empty or too long.
+pub(super) fn check_key(key: &Bytes) -> Result<(), RequestError> {
+    if key.is_empty() {
+        return Err(RequestError::BadRequest("the key is empty".to_owned()));
+    }
+    if key.len() > KEY_BYTES_MAX {
+        let (what, bytes, limit) = ("key", key.len(), KEY_BYTES_MAX);
+        return Err(RequestError::TooLarge { what, bytes, limit });
+    }
+    Ok(())
 }
 
 impl Submit for Core {
@@ -55,8 +68,8 @@ impl Submit for Core {
             return self.wait_for_turn(now, request, tag);
         }
         let timeout_ns = match (&request.op, request.options.timeout_ms) {
-            (Op::Count { .. }, None) => COUNT_TIMEOUTS * self.timeout_ns(None),
-            (_, timeout_ms) => self.timeout_ns(timeout_ms),
+            (Op::Count { .. }, None) => COUNT_TIMEOUTS * self.config.timeout_ns(None),
+            (_, timeout_ms) => self.config.timeout_ns(timeout_ms),
         };
         self.resubmit(now, request, tag, now.mono_ns + timeout_ns);
     }
@@ -78,7 +91,7 @@ impl Submit for Core {
     }
 
     fn pages(&self) -> Option<&PageCache> {
-        Some(&self.pages)
+        Some(&self.proposer.evaluator.pages)
     }
 
     fn value_bytes_max(&self) -> usize {
@@ -102,19 +115,25 @@ impl Core {
     pub(super) fn resubmit(&mut self, now: Now, request: Request, tag: Tag, deadline_ns: u64) {
         // A replica that is slow to acknowledge must not fill the table with writes that are long
         // answered.
-        while (self.pending.len() > self.config.pending_max / 2
+        while (self.operations() > self.config.pending_max / 2
             || self.pending_bytes > self.config.pending_bytes_max / 2)
             && self.end_oldest_answered_write(now)
         {}
         let refusal = match &request.op {
-            _ if self.pending.len() >= self.config.pending_max => {
+            _ if self.operations() >= self.config.pending_max => {
                 Some(RequestError::Overloaded("too many requests in flight"))
             }
             Op::Put { .. } | Op::Delete { .. } => {
                 return self.begin_write(now, request, tag, deadline_ns);
             }
             Op::Update { keys, words } => {
-                self.begin_update(now, keys, words, tag, deadline_ns).err()
+                let submitted = check_keys(keys, self.view.level).and_then(|keys| {
+                    self.coordinating()?;
+                    self.with_proposer(now, |proposer, cx| {
+                        proposer.submit_for_client(cx, keys, words, tag, deadline_ns)
+                    })
+                });
+                submitted.err()
             }
             Op::Await {
                 keys,
@@ -156,8 +175,7 @@ impl Core {
     /// What follows from a request that was let in is begun in any case. So it waits for fewer late
     /// replicas, if need be.
     pub(super) fn make_room(&mut self, now: Now) {
-        while self.pending.len() >= self.config.pending_max && self.end_oldest_answered_write(now) {
-        }
+        while self.operations() >= self.config.pending_max && self.end_oldest_answered_write(now) {}
     }
 
     /// Has a write wait until it can be done in time, unless too many do.
@@ -167,7 +185,7 @@ impl Core {
             _ => 0,
         };
         let bytes = self.pending_bytes + self.turns.waiting_bytes() + value_bytes;
-        let count = self.pending.len() + self.turns.waiting_count();
+        let count = self.operations() + self.turns.waiting_count();
         let refusal = if let Err(error) = self.coordinating() {
             Some(error)
         } else if bytes > self.config.pending_bytes_max {
@@ -189,7 +207,7 @@ impl Core {
     /// Begins the writes whose turn it is. Their time begins now.
     pub(super) fn take_turns(&mut self, now: Now) {
         while let Some(next) = self.turns.next() {
-            let deadline_ns = now.mono_ns + self.timeout_ns(next.request.options.timeout_ms);
+            let deadline_ns = now.mono_ns + self.config.timeout_ns(next.request.options.timeout_ms);
             self.resubmit(now, next.request, next.tag, deadline_ns);
         }
     }
@@ -210,25 +228,6 @@ impl Core {
         }
     }
 
-    pub(super) fn check_key(&self, key: &Bytes) -> Result<(), RequestError> {
-        if key.is_empty() {
-            return Err(RequestError::BadRequest("the key is empty".to_owned()));
-        }
-        if key.len() > KEY_BYTES_MAX {
-            let (bytes, limit) = (key.len(), KEY_BYTES_MAX);
-            return Err(RequestError::TooLarge {
-                what: "key",
-                bytes,
-                limit,
-            });
-        }
-        Ok(())
-    }
-
-    pub(super) fn timeout_ns(&self, timeout_ms: Option<u32>) -> u64 {
-        u64::from(timeout_ms.unwrap_or(self.config.request_timeout_ms).max(1)) * 1_000_000
-    }
-
     /// Tries again to begin the writes that wait for the clock.
     pub(super) fn retry_unstamped(&mut self, now: Now) {
         if self.time.is_syncing_mark() || self.awaiting_mark.is_empty() {
@@ -237,7 +236,9 @@ impl Core {
         for (write, deadline_ns) in std::mem::take(&mut self.awaiting_mark) {
             match write {
                 Unstamped::Request(request, tag) => self.resubmit(now, request, tag, deadline_ns),
-                Unstamped::Handed(errand) => self.take_up(now, errand),
+                Unstamped::Handed(write) => {
+                    self.with_proposer(now, |it, cx| it.run_here(cx, write))
+                }
             }
         }
     }
@@ -247,7 +248,7 @@ impl Core {
             Unstamped::Request(request, tag) => {
                 self.finish(now, now.mono_ns, &request.op, tag, Err(error));
             }
-            Unstamped::Handed(errand) => self.end_errand(now, &errand, Err(error)),
+            Unstamped::Handed(write) => self.reply(now, write.caller, Err(error)),
         }
     }
 
@@ -331,9 +332,7 @@ impl Core {
     pub fn in_flight(&self) -> usize {
         let is_waited_for = |op: &&Pending| match op {
             Pending::Write(op) => !op.is_answered,
-            Pending::Vote(op) => !op.is_answered(),
             Pending::Read(_) | Pending::Scan(_) => true,
-            Pending::Update(op) => !op.is_await(),
             Pending::HintDelivery(_)
             | Pending::Await(_)
             | Pending::Stocktaking(_)
@@ -342,7 +341,7 @@ impl Core {
         let waiting = self.pending.values().filter(is_waited_for).count();
         let unanswered = self.store.merges_unanswered();
         waiting
-            + self.updates.waiting()
+            + self.proposer.unanswered()
             + self.turns.waiting_count()
             + self.awaiting_mark.len()
             + self.delayed.held()
@@ -365,14 +364,14 @@ impl Core {
                 Err(leaving()),
             );
         }
-        for id in self.pending.ids() {
+        let ids = self.pending.ids();
+        self.with_proposer(now, |proposer, cx| proposer.abandon(cx, &leaving()));
+        for id in ids {
             match self.pending.get_mut(id) {
                 Some(Pending::Write(_)) => self.end_waiting(now, id),
                 Some(Pending::Read(_)) => self.end_read(now, id, Err(leaving())),
                 Some(Pending::Scan(_)) => self.end_scan(now, id, Err(leaving())),
                 Some(Pending::HintDelivery(_)) => self.on_delivery_failed(now, id),
-                Some(Pending::Update(_)) => self.on_update_lost(now, id),
-                Some(Pending::Vote(_)) => self.end_vote(now, id, Err(leaving())),
                 Some(Pending::Await(_)) => self.end_await(now, id),
                 Some(Pending::Stocktaking(_)) => self.on_stock(now, id, None),
                 Some(Pending::Survey(_)) => self.end_survey(id),

@@ -18,9 +18,10 @@ use mds_protocol::quorum::{Needs, ReplicaSet};
 use mds_storage::space::{DiskLevel, DiskSpace};
 use mds_types::{Kind, NodeId, PartitionId};
 
-use super::exchange::{ReplicaRequest, VoteWord};
+use super::exchange::ReplicaRequest;
 use super::{Core, Replicas};
 use crate::api::{Now, RequestError};
+use crate::wire::BallotAction;
 
 /// The levels by their numbers in a pong.
 const LEVELS: [DiskLevel; 4] = [
@@ -69,6 +70,40 @@ impl Disks {
         self.low.retain(|node, _| is_member(node));
     }
 
+    /// The replicas that can be reached and have not come down to this level.
+    fn replicas_above(
+        &self,
+        replicas: &Replicas,
+        is_usable: impl Fn(NodeId) -> bool,
+        level: DiskLevel,
+    ) -> ReplicaSet {
+        let nodes = replicas.nodes().iter().enumerate();
+        let above = nodes.filter(|(_, it)| is_usable(**it) && self.level(**it) < level);
+        above.map(|(index, _)| index).collect()
+    }
+
+    /// Refuses a request whose quorum is met only with replicas that have no space for it.
+    pub(super) fn check(
+        &self,
+        replicas: &Replicas,
+        is_usable: impl Fn(NodeId) -> bool,
+        needs: impl FnOnce() -> Needs,
+        adds_data: bool,
+    ) -> Result<(), RequestError> {
+        let level = match adds_data {
+            true => DiskLevel::Low,
+            false => DiskLevel::Exhausted,
+        };
+        let mut nodes = replicas.nodes().iter();
+        let is_short = self.is_any_low()
+            && nodes.any(|node| is_usable(*node) && self.level(*node) >= level)
+            && !needs().are_met_by(self.replicas_above(replicas, is_usable, level));
+        match is_short {
+            true => Err(RequestError::DiskFull),
+            false => Ok(()),
+        }
+    }
+
     fn set(&mut self, node: NodeId, level: DiskLevel) {
         match level {
             DiskLevel::Ample => self.low.remove(&node),
@@ -88,34 +123,6 @@ impl Core {
         }
     }
 
-    /// The replicas that can be reached and have not come down to this level.
-    fn replicas_above(&self, replicas: &Replicas, level: DiskLevel) -> ReplicaSet {
-        let nodes = replicas.nodes().iter().enumerate();
-        let above = nodes.filter(|(_, it)| self.is_usable(**it) && self.disks.level(**it) < level);
-        above.map(|(index, _)| index).collect()
-    }
-
-    /// Refuses a request whose quorum is met only with replicas that have no space for it.
-    pub(super) fn check_space(
-        &self,
-        replicas: &Replicas,
-        needs: impl FnOnce() -> Needs,
-        adds_data: bool,
-    ) -> Result<(), RequestError> {
-        let level = match adds_data {
-            true => DiskLevel::Low,
-            false => DiskLevel::Exhausted,
-        };
-        let mut nodes = replicas.nodes().iter();
-        let is_short = self.disks.is_any_low()
-            && nodes.any(|node| self.is_usable(*node) && self.disks.level(*node) >= level)
-            && !needs().are_met_by(self.replicas_above(replicas, level));
-        match is_short {
-            true => Err(RequestError::DiskFull),
-            false => Ok(()),
-        }
-    }
-
     /// Whether this replica leaves a request to the others, to save what is left of its reserve.
     pub(super) fn is_left_to_others(
         &self,
@@ -131,18 +138,22 @@ impl Core {
             ReplicaRequest::Put { record, .. } if record.kind() != Kind::Tombstone => {
                 self.rings.write_needs(&replicas, None)
             }
-            ReplicaRequest::Store { records, .. }
+            ReplicaRequest::Accept { records, .. }
                 if records.iter().any(|(_, it)| it.kind() != Kind::Tombstone) =>
             {
                 of_vote()
             }
             // A promise whose result is refused would be left over.
-            ReplicaRequest::Ask {
-                word: VoteWord::Promise | VoteWord::PromiseAndTell,
+            ReplicaRequest::Ballot {
+                action: BallotAction::Prepare { .. },
                 ..
             } => of_vote(),
             _ => return false,
         };
-        needs.are_met_by(self.replicas_above(&replicas, DiskLevel::Low))
+        let is_usable = |node| self.is_usable(node);
+        needs.are_met_by(
+            self.disks
+                .replicas_above(&replicas, is_usable, DiskLevel::Low),
+        )
     }
 }

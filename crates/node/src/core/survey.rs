@@ -12,6 +12,7 @@ use mds_types::{FeatureLevel, NodeId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::exchange::{Reading, ReplicaRequest};
+use super::requests::check_key;
 use super::{Core, LinkId, Pending};
 use crate::api::{Described, Holding, Now, Outcome, RequestError, Survey, Tag};
 use crate::wire::{Describe, Description, Message, Status, Trace, TracedRequest};
@@ -105,7 +106,7 @@ impl Core {
         let mut asked: Vec<NodeId> = others.clone().filter(can_answer).collect();
         let outcome = match survey {
             Survey::Replicas { key } => {
-                self.check_key(key)?;
+                check_key(key)?;
                 if self.view.config.is_none() {
                     self.coordinating()?;
                 }

@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use mds_protocol::quorum::{
-    Outcome as Quorum, ReplicaSet, Shortfall, Tried, WriteQuorum, check_quorum,
+    InDoubt, Outcome as Quorum, ReplicaSet, Shortfall, WriteQuorum, check_quorum,
 };
 use mds_protocol::strings::Reply;
 use mds_types::planted;
@@ -33,10 +33,10 @@ use mds_types::{
 };
 
 use super::exchange::Encoded;
-use super::requests::OpKind;
+use super::hinting::keep_hint;
+use super::paxos::{Attempt, Caller, Operation, Submission, reply_to_peer};
+use super::requests::{OpKind, check_key};
 use super::turns::turn_bytes;
-use super::update::{Deed, Errand};
-use super::vote::{Caller, Sent};
 use super::{CLOSED_BEHIND, Core, Pending, Replicas};
 use crate::api::{Now, Op, Outcome, Request, RequestError, RequestOptions, Stamp, Tag};
 use crate::wire::{Purpose, Status, TracedOp};
@@ -58,7 +58,7 @@ pub(super) enum Unstamped {
     /// As its client has sent it.
     Request(Request, Tag),
     /// As it was handed to this node.
-    Handed(Errand),
+    Handed(Submission),
 }
 
 /// A write in flight.
@@ -97,43 +97,6 @@ pub(super) struct WriteOp {
     turn_bytes: usize,
 }
 
-impl WriteOp {
-    /// What is left of a vote whose result is on enough replicas: whoever has not answered yet gets
-    /// a hint if it does not.
-    pub(super) fn rest_of_vote(
-        record: Record,
-        (replicas, ring): (Replicas, TopologyVersion),
-        quorum: WriteQuorum,
-        now: Now,
-    ) -> WriteOp {
-        let nobody = Caller::Client {
-            tag: Tag { front: 0, id: 0 },
-            started_ns: now.mono_ns,
-        };
-        WriteOp {
-            caller: nobody,
-            record,
-            replicas,
-            quorum,
-            may_be_applied: false,
-            is_answered: true,
-            is_with_vote: false,
-            is_closed: false,
-            is_outrun: false,
-            outvoted: None,
-            unsent: ReplicaSet::EMPTY,
-            outrun_by: ReplicaSet::EMPTY,
-            is_new: true,
-            is_strict: false,
-            asked_w: None,
-            deadline_ns: now.mono_ns,
-            ring,
-            started_ns: now.mono_ns,
-            turn_bytes: 0,
-        }
-    }
-}
-
 /// Writes by the names that clients gave them.
 #[derive(Debug, Default)]
 pub(super) struct RequestIds {
@@ -153,6 +116,13 @@ struct Remembered {
 }
 
 impl RequestIds {
+    /// A Paxos round has written what a client has named.
+    pub(super) fn note_written(&mut self, request_id: u128, version: Version) {
+        if let Some(write) = self.writes.get_mut(&request_id) {
+            write.written = Some(version);
+        }
+    }
+
     fn insert(&mut self, id: u128, write: Remembered) {
         if self.writes.insert(id, write).is_none() {
             self.order.push_back(id);
@@ -177,6 +147,12 @@ pub(super) fn unavailable(short: Shortfall) -> RequestError {
 /// Clocks may differ by so much without a word. A write that finds something stamped later than
 /// this from now is not acknowledged by it, microseconds.
 const CLOCKS_APART_US_MAX: u64 = 1_000_000;
+
+/// Whether a newer record was stamped at about this time, so that it acknowledges the older one.
+pub(super) fn is_concurrent(newer: Hlc, now_us: u64) -> bool {
+    let ahead_us = newer.physical_us().saturating_sub(now_us);
+    ahead_us <= CLOCKS_APART_US_MAX || planted!(WrongClockBelieved)
+}
 
 /// What a client hears whose write met only newer ones, from a clock ahead of this node's.
 const OUTRUN: &str = "a value stamped in the future of this node's clock is stored under this key: \
@@ -237,18 +213,20 @@ impl Core {
             // The expiry was computed here, and the replica that stamps the write cannot check it.
             && (self.time.may_stamp(&self.links) == Ok(true) || planted!(FrontOnMachineClock))
         {
-            let errand = || Errand {
+            let submission = || Submission {
                 caller,
                 keys: vec![key.clone()],
-                deed: Deed::Write {
+                operation: Operation::Write {
                     value: value.cloned(),
                     expires_at_ms,
                 },
                 deadline_ns,
                 write_quorum: options.write_quorum.unwrap_or(0),
-                sent: Vec::new(),
+                attempts: Vec::new(),
             };
-            if self.goes_round(now, replicas, errand, key) {
+            if self.with_proposer(now, |it, cx| {
+                it.intercept_write(cx, key, replicas, submission)
+            }) {
                 return;
             }
         }
@@ -263,7 +241,7 @@ impl Core {
         });
         if let (Ok(_), Some(version)) = (&stamped, written) {
             let reply = Ok((Reply::Ok, version));
-            return self.answer_motion(now, caller, reply);
+            return self.reply(now, caller, reply);
         }
         match stamped {
             Ok((replicas, quorum, Some((stamp, expires_at_ms)))) => {
@@ -320,18 +298,21 @@ impl Core {
     }
 
     /// Sends another node's plain write to the replicas, as this node's own.
-    pub(super) fn pass_on(&mut self, now: Now, errand: Errand) {
+    pub(super) fn pass_on(&mut self, now: Now, submission: Submission) {
         let (
             Some(key),
-            Deed::Write {
+            Operation::Write {
                 value,
                 expires_at_ms,
             },
-        ) = (errand.keys.first().cloned(), errand.deed.clone())
+        ) = (
+            submission.keys.first().cloned(),
+            submission.operation.clone(),
+        )
         else {
-            return self.put_to_vote(now, errand);
+            return self.with_proposer(now, |it, cx| it.run_in_round(cx, submission));
         };
-        let asked_w = Some(errand.write_quorum).filter(|asked| *asked > 0);
+        let asked_w = Some(submission.write_quorum).filter(|asked| *asked > 0);
         let options = RequestOptions {
             write_quorum: asked_w,
             ..RequestOptions::default()
@@ -341,14 +322,16 @@ impl Core {
         let ((replicas, quorum), (version, epoch)) = match stamped {
             Ok((admitted, Some(stamp))) => (admitted, stamp),
             Ok((_, None)) if self.awaiting_mark.len() < AWAITING_MARK_MAX => {
-                let deadline_ns = errand.deadline_ns;
+                let deadline_ns = submission.deadline_ns;
                 return self
                     .awaiting_mark
-                    .push((Unstamped::Handed(errand), deadline_ns));
+                    .push((Unstamped::Handed(submission), deadline_ns));
             }
             // A vote waits for the clock's mark too.
-            Ok((_, None)) => return self.put_to_vote(now, errand),
-            Err(error) => return self.answer_motion(now, errand.caller, Err(error)),
+            Ok((_, None)) => {
+                return self.with_proposer(now, |it, cx| it.run_in_round(cx, submission));
+            }
+            Err(error) => return self.reply(now, submission.caller, Err(error)),
         };
         let record = Record {
             key,
@@ -358,7 +341,7 @@ impl Core {
             body: value.map_or(Body::Tombstone, Body::Value),
         };
         let op = WriteOp {
-            caller: errand.caller,
+            caller: submission.caller,
             record,
             replicas,
             quorum,
@@ -373,19 +356,12 @@ impl Core {
             is_new: true,
             is_strict: self.is_strict(asked_w),
             asked_w,
-            deadline_ns: errand.deadline_ns,
+            deadline_ns: submission.deadline_ns,
             ring: self.rings.version(),
             started_ns: now.mono_ns,
             turn_bytes: 0,
         };
-        self.send_write(now, op, errand.deadline_ns);
-    }
-
-    /// A vote has written what a client has named.
-    pub(super) fn note_written(&mut self, request_id: u128, version: Version) {
-        if let Some(write) = self.request_ids.writes.get_mut(&request_id) {
-            write.written = Some(version);
-        }
+        self.send_write(now, op, submission.deadline_ns);
     }
 
     /// Everything that can refuse a write before it has a stamp.
@@ -396,7 +372,7 @@ impl Core {
         value: Option<&Bytes>,
         options: &RequestOptions,
     ) -> Result<(Replicas, WriteQuorum), RequestError> {
-        self.check_key(key)?;
+        check_key(key)?;
         let value_bytes = value.map_or(0, Bytes::len);
         if value_bytes > self.config.value_bytes_max {
             let (bytes, limit) = (value_bytes, self.config.value_bytes_max);
@@ -436,7 +412,12 @@ impl Core {
             return Err(unavailable(short));
         }
         let needs = || self.rings.write_needs(&replicas, asked);
-        self.check_space(&replicas, needs, value.is_some())?;
+        self.disks.check(
+            &replicas,
+            |node| self.is_usable(node),
+            needs,
+            value.is_some(),
+        )?;
         Ok((replicas, quorum))
     }
 
@@ -633,10 +614,7 @@ impl Core {
         }
         // The next write comes after it, if its stamp is one that may be taken in.
         let _ = self.clock.observe(self.time.stamping_us(now), newer);
-        let ahead_us = newer
-            .physical_us()
-            .saturating_sub(self.time.stamping_us(now));
-        if ahead_us <= CLOCKS_APART_US_MAX || planted!(WrongClockBelieved) {
+        if is_concurrent(newer, self.time.stamping_us(now)) {
             return self.on_write_reply(now, id, from, Status::Ok);
         }
         let Some(Pending::Write(op)) = self.pending.get_mut(id) else {
@@ -669,8 +647,7 @@ impl Core {
         if never {
             *outvoted = outvoted.union(ReplicaSet::from_iter([index]));
         }
-        let key = op.record.key.clone();
-        self.note_race(now, &key);
+        self.proposer.contention.note_race(now, &op.record.key);
         self.on_write_failed(now, id, index, true);
     }
 
@@ -682,24 +659,24 @@ impl Core {
         };
         (op.is_answered, op.is_with_vote) = (true, true);
         let record = &op.record;
-        // From here on the errand counts for the value that both hold.
+        // From here on the submission counts for the value that both hold.
         self.pending_bytes = self.pending_bytes.saturating_sub(record.encoded_len());
-        let tried = Tried {
+        let tried = InDoubt {
             version: record.version,
             epoch: record.epoch,
             never: op.outvoted.unwrap_or_default().union(op.unsent),
         };
         let ring = op.ring;
-        let errand = Errand {
+        let submission = Submission {
             caller: op.caller,
             keys: vec![record.key.clone()],
-            deed: Deed::Write {
+            operation: Operation::Write {
                 value: record.value().cloned(),
                 expires_at_ms: record.expires_at_ms,
             },
             deadline_ns: op.deadline_ns,
             write_quorum: op.asked_w.unwrap_or(0),
-            sent: vec![Sent::write(&record.key, tried, ring)],
+            attempts: vec![Attempt::of_write(&record.key, tried, ring)],
         };
         let timeout_ns = u64::from(self.config.request_timeout_ms) * 1_000_000;
         self.turns.answered(
@@ -709,7 +686,7 @@ impl Core {
             true,
         );
         self.make_room(now);
-        self.hand_over(now, errand);
+        self.with_proposer(now, |proposer, cx| proposer.route(cx, submission));
     }
 
     /// A replica did not do it, or (unless `is_definite`) perhaps did without saying so.
@@ -814,7 +791,7 @@ impl Core {
         let answer = match verdict {
             Some(verdict) if !op.is_answered => {
                 op.is_answered = true;
-                // What is left of a vote has been told by that, and a repetition by the first one.
+                // The first sending of a repeated write has emitted its event.
                 if verdict.is_ok() && op.is_new && self.notices.events().is_any() {
                     written = Some(op.record.clone());
                 }
@@ -837,7 +814,7 @@ impl Core {
                     _ => Version::default(),
                 };
                 let result = verdict.map(|outcome| (Reply::Ok, version_of(outcome)));
-                self.reply_to_update(link, id, result);
+                reply_to_peer(&mut self.links, link, id, result);
             }
             Some((
                 Caller::Writer {
@@ -848,7 +825,7 @@ impl Core {
                 },
                 verdict,
             )) => self.finish_kind(now, started_ns, kind, tag, verdict),
-            Some((Caller::Client { .. } | Caller::Collector(_) | Caller::Bound(_), _)) | None => {}
+            Some((Caller::Client { .. } | Caller::Gc(_) | Caller::Eviction(_), _)) | None => {}
         }
         if let Some(record) = written {
             self.tell_of_write(&record);
@@ -873,7 +850,7 @@ impl Core {
         }
         for index in op.quorum.unacked().without(op.outrun_by).iter() {
             if let Some(node) = op.replicas.node(index) {
-                self.keep_hint(node, &op.record);
+                keep_hint(&mut self.store, &mut self.stats, node, &op.record);
             }
         }
     }
@@ -881,20 +858,15 @@ impl Core {
     /// Makes room by ending the oldest write that its client has heard of: a replica that takes its
     /// time gets a hint instead. False if the oldest operation is still waited for.
     pub(super) fn end_oldest_answered_write(&mut self, now: Now) -> bool {
-        let Some(id) = self.deadlines.front() else {
-            return false;
-        };
-        match self.pending.get_mut(id) {
-            Some(Pending::Write(op)) if op.is_answered => {
+        if let Some(id) = self.deadlines.front() {
+            let is_answered = |op: &Pending| matches!(op, Pending::Write(op) if op.is_answered);
+            if self.pending.get(id).is_none_or(is_answered) {
                 self.deadlines.pop_front();
                 self.end_waiting(now, id);
-                true
-            }
-            Some(_) => false,
-            None => {
-                self.deadlines.pop_front();
-                true
+                return true;
             }
         }
+        let (proposer, mut context) = self.proposer(now);
+        proposer.end_oldest_committed(&mut context)
     }
 }

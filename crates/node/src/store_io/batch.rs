@@ -7,7 +7,7 @@ use bytes::Bytes;
 use mds_storage::Shortage;
 use mds_storage::hints::HintToken;
 use mds_storage::space::DiskSpace;
-use mds_storage::store::{Ask, Asked, Ledger, Purpose};
+use mds_storage::store::{Ledger, Prepare, PrepareReply, Purpose};
 use mds_types::{Epoch, EpochFloors, Hlc, NodeId, PartitionId, Record, Version};
 
 use super::Candidate;
@@ -58,9 +58,9 @@ pub struct StoreBatch {
     /// Records to merge, and why they come.
     pub merges: Vec<Merge>,
     /// Questions of votes, each with who waits for the answer.
-    pub asks: Vec<(Ticket, Ask)>,
+    pub asks: Vec<(Ticket, Prepare)>,
     /// What votes on several keys have come to, each with who waits for the answer.
-    pub joints: Vec<(Ticket, Ask, Vec<Merge>)>,
+    pub joints: Vec<(Ticket, Prepare, Vec<Merge>)>,
     /// Votes that had ended when the batch was begun.
     pub ended: Vec<EndedVote>,
     /// Votes that have ended since: their promises may be in this batch.
@@ -201,7 +201,7 @@ pub struct StoreDone {
     /// One for each ticket.
     pub merges: Vec<(Ticket, MergeResult)>,
     /// One for each question of a vote; none if the store could not answer.
-    pub asked: Vec<(Ticket, Option<Asked>)>,
+    pub asked: Vec<(Ticket, Option<PrepareReply>)>,
     /// Votes that may have been cut short, each with one of its keys: those on several keys that
     /// are not known to be decided, and where promises take much room, those with the oldest.
     pub left_over: Option<Vec<(Version, Bytes)>>,

@@ -43,7 +43,7 @@ fn admits(level: DiskLevel, purpose: Purpose, record: &Record) -> bool {
     let is_tombstone = record.kind() == Kind::Tombstone;
     let is_awaited = matches!(
         purpose,
-        Purpose::Write | Purpose::Vote { .. } | Purpose::Repair
+        Purpose::Write | Purpose::Accept { .. } | Purpose::Repair
     );
     match level {
         DiskLevel::Ample | DiskLevel::Low => true,

@@ -15,7 +15,7 @@
 //! Every request carries its asker's number, echoed in the reply, the topology version it was
 //! routed by, and the time that is left for it.
 //!
-//! A message is a struct in `data`, `sync` or `vote` and a line in the table below; what it
+//! A message is a struct in `data`, `sync` or `paxos` and a line in the table below; what it
 //! means to the core is said in `core::exchange`.
 //!
 //! **Invariant**: whatever bytes arrive, decoding gives messages or a [`WireError`], never a panic,
@@ -23,9 +23,9 @@
 
 mod data;
 mod full_repair;
+mod paxos;
 mod sync;
 mod trace;
-mod vote;
 
 #[cfg(test)]
 mod tests;
@@ -40,17 +40,17 @@ pub use data::{
     PutReply, Scan, ScanReply, Status, Telling,
 };
 pub use full_repair::{RepairReport, RepairReports, Versions, VersionsReply};
+pub use paxos::{
+    Accept, AcceptedRecord, Affinity, Ballot, BallotAction, Descent, Forward, ForwardReply,
+    PlainWrite, Promise, PromisedKey, Provisional, ProvisionalAck, Seen,
+};
+pub(crate) use paxos::{decode_reply, encode_reply};
 pub use sync::{
     EpochRow, Fetch, FetchReply, Hashes, HashesReply, Range, RangeReply, RootItem, RootReply,
     Roots, RootsReply, Row, Rows, RowsReply, Stream, StreamReply, Undecided, Verdict,
 };
 pub(crate) use sync::{hash_bytes, hash_of};
 pub use trace::{Moments, Trace, TraceReply, TracedOp, TracedRecord, TracedReplica, TracedRequest};
-pub use vote::{
-    AlsoHeld, AlsoStored, Ask, AskReply, Descent, Draft, DraftKept, PlainWrite, Seen, Store,
-    Update, UpdateReply, Yours,
-};
-pub(crate) use vote::{decode_reply, encode_reply};
 
 /// Bytes before a frame's kind.
 const FRAME_HEADER_BYTES: usize = 8;
@@ -135,21 +135,21 @@ messages! {
     18 => StreamReply,
     19 => Range,
     20 => RangeReply,
-    21 => Ask,
-    22 => AskReply,
-    23 => Store,
-    24 => Update,
-    25 => UpdateReply,
+    21 => Ballot,
+    22 => Promise,
+    23 => Accept,
+    24 => Forward,
+    25 => ForwardReply,
     26 => Publish,
     27 => Telling,
     28 => Describe,
     29 => Description,
     30 => Trace,
     31 => TraceReply,
-    32 => Draft,
-    33 => Yours,
+    32 => Provisional,
+    33 => Affinity,
     34 => News,
-    35 => DraftKept,
+    35 => ProvisionalAck,
     40 => RepairReports,
     41 => Versions,
     42 => VersionsReply,

@@ -354,55 +354,55 @@ fn one_of_each() -> Vec<Message> {
             rows: vec![row()],
             next: Some(bytes("n")),
         }),
-        Message::Ask(Ask {
+        Message::Ballot(Ballot {
             id: 1,
             topology: 2,
             key: bytes("k"),
             hlc: 3,
             node: 4,
             epoch: 5,
-            is_over: true,
-            is_decided: true,
+            is_abort: true,
+            is_commit: true,
             others: vec![bytes("l")],
             wants_lineage: true,
         }),
-        Message::AskReply(AskReply {
+        Message::Promise(Promise {
             id: 1,
             status: Status::Outvoted as i32,
             top: 2,
             record: Some(bytes("r")),
             base_hlc: 3,
             base_node: 4,
-            blur_hlc: 5,
-            blur_node: 6,
+            horizon_hlc: 5,
+            horizon_node: 6,
             settled: 7,
-            others: vec![AlsoHeld {
+            others: vec![PromisedKey {
                 record: Some(bytes("s")),
                 base_hlc: 1,
                 base_node: 2,
-                blur_hlc: 3,
-                blur_node: 4,
+                horizon_hlc: 3,
+                horizon_node: 4,
                 settled: 5,
                 lineage: vec![descent()],
             }],
-            were_tied: true,
-            tied_to: vec![bytes("t")],
+            had_intent: true,
+            intent_keys: vec![bytes("t")],
             lineage: vec![descent(), descent()],
         }),
-        Message::Store(Store {
+        Message::Accept(Accept {
             id: 1,
             topology: 2,
             record: bytes("r"),
             base_hlc: 3,
             base_node: 4,
             keys: vec![bytes("k"), bytes("l")],
-            others: vec![AlsoStored {
+            others: vec![AcceptedRecord {
                 record: bytes("s"),
                 base_hlc: 1,
                 base_node: 2,
             }],
         }),
-        Message::Update(Update {
+        Message::Forward(Forward {
             id: 1,
             timeout_ms: 2,
             words: vec![bytes("w"), bytes("x")],
@@ -413,28 +413,28 @@ fn one_of_each() -> Vec<Message> {
             tried_epoch: 7,
             tried_never: 8,
             topology: 9,
-            is_pressing: true,
+            is_forced: true,
             keys: vec![bytes("k")],
-            awaits: Some(Seen { hlc: 5, node: 6 }),
+            blocks: Some(Seen { hlc: 5, node: 6 }),
             write: Some(PlainWrite {
                 value: Some(bytes("v")),
                 expires_at_ms: 1,
             }),
-            takes_drafts: true,
-            confirms_drafts: false,
+            wants_provisional: true,
+            acks_provisional: false,
         }),
-        Message::Draft(Draft {
+        Message::Provisional(Provisional {
             id: 1,
             hlc: 2,
             node: 3,
             epoch: 4,
             key: bytes("k"),
             reply: bytes("r"),
-            vote: 0,
-            is_joint: false,
+            round: 0,
+            is_multi_key: false,
         }),
-        Message::DraftKept(DraftKept { id: 1, vote: 2 }),
-        Message::Yours(Yours { key: bytes("k") }),
+        Message::ProvisionalAck(ProvisionalAck { id: 1, round: 2 }),
+        Message::Affinity(Affinity { key: bytes("k") }),
         Message::News(News {
             begins: true,
             listeners: vec![Listeners {
@@ -465,7 +465,7 @@ fn one_of_each() -> Vec<Message> {
             id: 1,
             requests: vec![traced()],
         }),
-        Message::UpdateReply(UpdateReply {
+        Message::ForwardReply(ForwardReply {
             id: 1,
             status: Status::StorageFailed as i32,
             reply: bytes("r"),
@@ -529,15 +529,13 @@ fn an_answer_to_a_client_survives_the_way_and_garbage_is_refused() {
         Reply::Pairs(vec![(Reply::Ok, Reply::Nil)]),
         Reply::ByKey(vec![(Reply::Ok, Reply::Nil)]),
     ]);
-    let mut bytes = BytesMut::new();
-    encode_reply(&reply, &mut bytes);
-    let bytes = bytes.freeze();
-    assert_eq!(decode_reply(&mut bytes.clone()), Some(reply));
+    let bytes = encode_reply(&reply);
+    assert_eq!(decode_reply(bytes.clone()), Some(reply));
     for length in 0..bytes.len() {
-        assert_eq!(decode_reply(&mut bytes.slice(..length)), None);
+        assert_eq!(decode_reply(bytes.slice(..length)), None);
     }
     let endless = Bytes::from([b'*', 1, 0, 0, 0].repeat(100_000));
-    assert_eq!(decode_reply(&mut endless.clone()), None);
+    assert_eq!(decode_reply(endless.clone()), None);
 }
 
 /// Nodes of different builds run in one cluster while it is upgraded: what is released stays as it

@@ -44,10 +44,10 @@
 //! What this does not do: choose replicas, wait, hedge, or know the stage of a change.
 
 mod needs;
+mod prepare;
 mod read;
 #[cfg(test)]
 mod tests;
-mod vote;
 mod write;
 
 use std::fmt;
@@ -56,8 +56,8 @@ use mds_types::limits::REPLICAS_MAX;
 use mds_types::planted;
 
 pub use needs::{Need, Needs, RingSide, Shortfall};
+pub use prepare::{InDoubt, PrepareQuorum, Promised, Resolution};
 pub use read::ReadQuorum;
-pub use vote::{Fate, Promised, Tried, VoteQuorum};
 pub use write::WriteQuorum;
 
 /// Where a quorum stands.

@@ -5,7 +5,7 @@
 
 use bytes::{Buf, Bytes};
 use mds_node::sync_io::RootOf;
-use mds_node::wire::{Ask, Get, Message, Put, Roots, RootsReply, Store, Verdict, decode};
+use mds_node::wire::{Accept, Ballot, Get, Message, Put, Roots, RootsReply, Verdict, decode};
 use mds_types::{Epoch, NodeId, PartitionId, TopologyVersion};
 
 use crate::env::Env;
@@ -38,7 +38,7 @@ impl Heard {
             };
             input = &input[FRAME_HEADER_BYTES + bytes..];
             let is_of_interest = match frame.first() {
-                Some(&(Put::KIND | Store::KIND | Get::KIND | Ask::KIND)) => has_old_rings,
+                Some(&(Put::KIND | Accept::KIND | Get::KIND | Ballot::KIND)) => has_old_rings,
                 Some(&(Roots::KIND | RootsReply::KIND)) => true,
                 _ => false,
             };
@@ -52,8 +52,8 @@ impl Heard {
     fn take(&mut self, frame: Bytes) {
         match decode(frame) {
             Ok(Some(Message::Put(put))) => self.puts.push(TopologyVersion(put.topology)),
-            Ok(Some(Message::Store(store))) => self.puts.push(TopologyVersion(store.topology)),
-            Ok(Some(Message::Ask(ask))) if !ask.is_over => {
+            Ok(Some(Message::Accept(store))) => self.puts.push(TopologyVersion(store.topology)),
+            Ok(Some(Message::Ballot(ask))) if !ask.is_abort => {
                 self.gets.push(TopologyVersion(ask.topology));
             }
             Ok(Some(Message::Get(get))) => self.gets.push(TopologyVersion(get.topology)),

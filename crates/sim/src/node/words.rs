@@ -25,8 +25,8 @@ pub(super) fn say_messages(from: usize, to: usize, input: &BytesMut, env: &mut E
             Ok(Some(Message::ScanReply(reply))) => {
                 format!("scan {}: {}", reply.id, status(reply.status))
             }
-            Ok(Some(Message::Ask(ask))) => {
-                let what = match (ask.is_over, ask.is_decided) {
+            Ok(Some(Message::Ballot(ask))) => {
+                let what = match (ask.is_abort, ask.is_commit) {
                     (true, _) => "is over",
                     (_, true) => "is decided",
                     _ => "asks for promises",
@@ -35,11 +35,11 @@ pub(super) fn say_messages(from: usize, to: usize, input: &BytesMut, env: &mut E
                 let first = ask.key.escape_ascii();
                 format!("vote {} {what}, on {keys} keys from {first} on", ask.id)
             }
-            Ok(Some(Message::AskReply(reply))) => {
-                let (status, tied) = (status(reply.status), reply.tied_to.len());
+            Ok(Some(Message::Promise(reply))) => {
+                let (status, tied) = (status(reply.status), reply.intent_keys.len());
                 format!("vote {}: {status}, tied to {tied} more", reply.id)
             }
-            Ok(Some(Message::Store(store))) => {
+            Ok(Some(Message::Accept(store))) => {
                 let (records, keys) = (1 + store.others.len(), store.keys.len().max(1));
                 format!("vote {} stores {records} of {keys} keys", store.id)
             }

@@ -212,25 +212,25 @@ impl Tape {
                     said.meaning = Meaning::Count(op, Count::Read(said.record.clone()));
                 }
             }
-            Message::Ask(ask) => {
+            Message::Ballot(ask) => {
                 let version = Version {
                     hlc: Hlc(ask.hlc),
                     node: NodeId(ask.node),
                 };
                 let op = (from, ask.id);
-                said.request = match ask.is_over || ask.is_decided {
+                said.request = match ask.is_abort || ask.is_commit {
                     true => self.requests.of(op),
                     false => self.asks_for_promises(op, &ask.key, version),
                 };
                 said.request?;
-                said.what = match (ask.is_over, ask.is_decided) {
+                said.what = match (ask.is_abort, ask.is_commit) {
                     (true, _) => "over",
                     (_, true) => "decided",
                     _ => "promise?",
                 };
                 said.key = Some(ask.key);
             }
-            Message::AskReply(reply) => {
+            Message::Promise(reply) => {
                 let op = (to, reply.id);
                 said.request = self.requests.of(op);
                 said.request?;
@@ -240,19 +240,19 @@ impl Tape {
                     said.meaning = Meaning::Count(op, Count::Promise(said.record.clone()));
                 }
             }
-            Message::Store(store) => {
+            Message::Accept(store) => {
                 let record = Record::decode(store.record).ok()?;
                 said.request = self.stores((from, store.id), &record);
                 said.request?;
                 (said.what, said.record) = ("accept?", Some(record));
             }
-            Message::Update(update) => {
+            Message::Forward(update) => {
                 let key = update.keys.into_iter().find(|key| self.follows(key))?;
                 said.request = self.requests.find((from, update.id), &key, false);
                 said.meaning = Meaning::HandedOver(said.request?);
                 (said.what, said.key) = ("do it", Some(key));
             }
-            Message::UpdateReply(reply) => {
+            Message::ForwardReply(reply) => {
                 said.request = self.requests.of((to, reply.id));
                 said.request?;
                 said.what = word(reply.status, "did it");

@@ -299,7 +299,7 @@ impl Tape {
     fn merged_one(&mut self, at: usize, purpose: Purpose, record: &Record, held: Option<&Record>) {
         let how = match purpose {
             Purpose::Write => "write",
-            Purpose::Vote { .. } => "vote",
+            Purpose::Accept { .. } => "vote",
             Purpose::Hint => "hint",
             Purpose::Repair => "repair",
             Purpose::Sync => "sync",

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use mds_node::store_io::{MergeResult, ReadAnswer, ReplyTo, StoreBatch, StoreDone, Ticket};
-use mds_storage::store::{Asked, Purpose};
+use mds_storage::store::{PrepareReply, Purpose};
 use mds_types::{PartitionId, Record, Version};
 
 use super::event::{What, text};
@@ -275,7 +275,7 @@ impl Tape {
             }
             match purpose {
                 Purpose::Write => self.writes(op, record),
-                Purpose::Vote { .. } => self.stores(op, record),
+                Purpose::Accept { .. } => self.stores(op, record),
                 Purpose::Repair => self.repairs(op, record),
                 _ => None,
             };
@@ -303,7 +303,7 @@ impl Tape {
         }
         for (ticket, asked) in &done.asked {
             if ticket.reply_to == ReplyTo::Me
-                && let Some(Asked::Holds { held, .. }) = asked
+                && let Some(PrepareReply::Promise { held, .. }) = asked
             {
                 let record = held.first().and_then(|held| held.record.clone());
                 self.count((node, ticket.id), node, Count::Promise(record));

@@ -40,8 +40,8 @@ use mds_types::planted;
 use mds_types::slot::partition_of;
 use mds_types::{Epoch, Hlc, Kind, PartitionId, Record, Version};
 
+use super::acceptor::intents::Intent;
 use super::shared::Shared;
-use super::ties::Tie;
 use super::{Merged, PartitionState, Promises, Purpose, RowMerged, StoreError, Tables};
 use crate::cache::Ticket;
 use crate::epoch_index::IndexChange;
@@ -154,7 +154,7 @@ enum InTables {
 /// Records among those of a batch that are all written, or none.
 #[derive(Clone, Debug)]
 pub(super) struct Joint {
-    pub(super) tie: Arc<Tie>,
+    pub(super) intent: Arc<Intent>,
     /// Their places in the batch; once they are judged, among what is written.
     pub(super) places: Range<usize>,
     /// None of them may come in, whatever they are.
@@ -190,7 +190,7 @@ struct Section<'a> {
 pub(super) fn judge<'a>(
     shared: &Shared,
     promises: &Promises,
-    has_votes: bool,
+    is_acceptor: bool,
     engine_max: Option<Version>,
     merges: impl ExactSizeIterator<Item = (Purpose, &'a Record)> + Clone,
     joints: &[Joint],
@@ -203,7 +203,7 @@ pub(super) fn judge<'a>(
     let in_tables: Vec<(InTables, bool)> = {
         let tables = shared.tables.read();
         let find = |(_, record): (Purpose, &Record)| {
-            (tables.find(&record.key), tables.ties.holds(&record.key))
+            (tables.find(&record.key), tables.intents.holds(&record.key))
         };
         merges.clone().map(find).collect()
     };
@@ -249,14 +249,14 @@ pub(super) fn judge<'a>(
         let promised = promises
             .get(&record.key)
             .filter(|promise| !has_passed(ledger.partition(partition).settled, promise.epoch));
-        let is_clients = matches!(purpose, Purpose::Write | Purpose::Vote { .. });
+        let is_clients = matches!(purpose, Purpose::Write | Purpose::Accept { .. });
         let is_kept_out = match &section {
             Some(section) => section.joint.is_barred,
             None => is_tied && is_clients && !planted!(PlainPassesTie),
         };
         let is_barred = is_kept_out
             || promised.is_some_and(|promise| record.version < promise.ballot)
-            || has_votes
+            || is_acceptor
                 && current
                     .iter()
                     .flatten()
@@ -513,7 +513,7 @@ impl<'a> Arriving<'a, '_> {
             Purpose::Sync => entry.settled,
             // A rebuild was dealt with above.
             Purpose::Write
-            | Purpose::Vote { .. }
+            | Purpose::Accept { .. }
             | Purpose::Hint
             | Purpose::Repair
             | Purpose::Rebuild { .. } => entry.no_new_rows(),
@@ -524,7 +524,7 @@ impl<'a> Arriving<'a, '_> {
         }
         let is_clients = matches!(
             self.purpose,
-            Purpose::Write | Purpose::Vote { .. } | Purpose::Hint
+            Purpose::Write | Purpose::Accept { .. } | Purpose::Hint
         );
         let is_sealed =
             is_clients && has_passed(ledger.closed, epoch) && !planted!(ClosedEpochOpen);

@@ -9,7 +9,7 @@ use mds_types::planted;
 use mds_types::{Epoch, Kind, PartitionId, Record, Version};
 
 use super::shared::Shared;
-use super::{Ask, Ledger, StoreError, StoreStats, Tables, Undecided};
+use super::{Ledger, Prepare, StoreError, StoreStats, Tables, Undecided};
 use crate::epoch_index::{Known, Leaves};
 use crate::keys::bucket_of;
 use crate::ledger::has_passed;
@@ -78,7 +78,7 @@ impl StoreReader {
     /// The ballot of that vote.
     pub fn tied_by(&self, key: &[u8]) -> Option<Version> {
         let tables = self.shared.tables.read();
-        tables.ties.get(key).map(|tie| tie.ballot)
+        tables.intents.get(key).map(|intent| intent.ballot)
     }
 
     /// All that is here of the vote on several keys that ties this one to others, as it was at one
@@ -87,20 +87,20 @@ impl StoreReader {
     /// # Errors
     /// As [`StoreReader::get`]; [`StoreError::Undecided`] if the vote has gone on meanwhile.
     pub fn undecided(&self, key: &[u8]) -> Result<Option<Undecided>, StoreError> {
-        let tie_of = || self.shared.tables.read().ties.get(key).cloned();
-        let Some(tie) = tie_of() else {
+        let intent_of = || self.shared.tables.read().intents.get(key).cloned();
+        let Some(intent) = intent_of() else {
             return Ok(None);
         };
         let mut records = Vec::new();
-        for key in &tie.keys {
+        for key in &intent.keys {
             records.extend(self.get(key)?);
         }
         // What a vote stores comes with a tie of its own.
-        let is_as_before = tie_of().is_some_and(|now| Arc::ptr_eq(&now, &tie));
-        let vote = Ask {
-            keys: tie.keys.clone(),
-            ballot: tie.ballot,
-            epoch: tie.epoch,
+        let is_as_before = intent_of().is_some_and(|now| Arc::ptr_eq(&now, &intent));
+        let vote = Prepare {
+            keys: intent.keys.clone(),
+            ballot: intent.ballot,
+            epoch: intent.epoch,
             wants_lineage: false,
         };
         match is_as_before {

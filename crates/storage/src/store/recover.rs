@@ -26,11 +26,11 @@ use mds_types::planted;
 use mds_types::slot::partition_of;
 use mds_types::{DecodeError, Epoch, Record, Version};
 
-use super::past::{self, Past};
-use super::promises::{self, Promise, Promises};
+use super::acceptor::history::{self, History};
+use super::acceptor::intents::{self, Intents};
+use super::acceptor::promises::{self, Promise, Promises};
 use super::replaced::{self, Replaced};
 use super::shared::Shared;
-use super::ties::{self, Ties};
 use super::{Store, StoreError, StoreOptions, Tables};
 use crate::disk::Disk;
 use crate::engine::Engine;
@@ -87,22 +87,22 @@ pub(super) fn open(
         }
     };
     votes.promises.assume_incomplete();
-    votes.ties.assume_incomplete();
+    votes.intents.assume_incomplete();
     let log = log.reserving(options.reserve_bytes());
     let index = index_of(&active, &frozen, &runs, &ledger, &options)?;
     let tables = Tables {
         active,
         frozen,
         index,
-        ties: votes.ties,
+        intents: votes.intents,
     };
     let shared = Shared::new(disk, engine, options, tables, runs, ledger);
-    let past = Past::new(shared.hashing(), votes.greatest, !segments.is_empty());
+    let history = History::new(shared.hashing(), votes.greatest, !segments.is_empty());
     Ok(Store {
         promises: votes.promises,
         released: Vec::new(),
-        older_max: past.greatest(),
-        past,
+        older_max: history.greatest(),
+        history,
         shared: Arc::new(shared),
         log,
         cut_pending: false,
@@ -115,7 +115,7 @@ pub(super) fn open(
 #[derive(Default)]
 struct Votes {
     promises: Promises,
-    ties: Ties,
+    intents: Intents,
     /// The greatest version that was ever here, since there are votes.
     greatest: Option<Version>,
 }
@@ -266,7 +266,7 @@ fn first_of_half(
     let last = frames.iter().rposition(|frame| frame.kind == TIE_FRAME);
     let Some(last) = last else { return Ok(None) };
     let encoded = segment.bytes.slice(frames[last].payload_range());
-    let (_, records) = ties::take(encoded)
+    let (_, records) = intents::take(encoded)
         .map_err(|error| StoreError::record(&segment.path, frames[last].offset, error))?;
     Ok((last + records >= frames.len()).then_some(last))
 }
@@ -313,20 +313,20 @@ fn replay(
                 votes.promises.give(key, promise);
             }
             TIE_FRAME => {
-                let (tie, _) = ties::take(encoded).map_err(unreadable)?;
-                let (ballot, epoch) = (tie.ballot, tie.epoch);
-                for key in &tie.keys {
+                let (intent, _) = intents::take(encoded).map_err(unreadable)?;
+                let (ballot, epoch) = (intent.ballot, intent.epoch);
+                for key in &intent.keys {
                     votes.promises.give(key.clone(), Promise { ballot, epoch });
                 }
-                votes.ties.tie(&Arc::new(tie));
+                votes.intents.insert(&Arc::new(intent));
             }
             RELEASE_FRAME => {
-                let (key, ballot) = ties::take_release(encoded).map_err(unreadable)?;
+                let (key, ballot) = intents::take_release(encoded).map_err(unreadable)?;
                 let is_stored = |key: &[u8]| votes.promises.get(key).is_none();
-                votes.ties.release(&key, ballot, is_stored);
+                votes.intents.release(&key, ballot, is_stored);
             }
             PAST_FRAME => {
-                let greatest = past::take(encoded).map_err(unreadable)?;
+                let greatest = history::take(encoded).map_err(unreadable)?;
                 votes.greatest = votes.greatest.max(Some(greatest));
             }
             kind => {

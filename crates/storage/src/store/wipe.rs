@@ -113,7 +113,7 @@ impl Store {
                 index.clear(partition, Epoch(u64::MAX));
             }
         }
-        self.forget_votes(|partition| emptied.contains(&partition))
+        self.forget_promises(|partition| emptied.contains(&partition))
     }
 
     /// Whether a table still holds something of these partitions, and has to be flushed.

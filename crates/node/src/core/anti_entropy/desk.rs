@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use mds_cluster::ClusterView;
-use mds_storage::store::{Ask, Purpose};
+use mds_storage::store::{Prepare, Purpose};
 use mds_types::planted;
 use mds_types::{HlcClock, NodeId, Record};
 
@@ -118,7 +118,7 @@ impl Desk<'_> {
 
     /// Has merged, whole or not at all, what another replica has of a vote that is not known to be
     /// decided; the operation `id` hears what became of it. False, as for [`Desk::merge`].
-    pub(super) fn merge_undecided(&mut self, id: u64, vote: Ask, records: Vec<Record>) -> bool {
+    pub(super) fn merge_undecided(&mut self, id: u64, vote: Prepare, records: Vec<Record>) -> bool {
         let stamps = records.iter().map(|record| record.version.hlc);
         let newest = stamps.max().unwrap_or_default();
         if self.clock.check(self.stamping_us, newest).is_err() && !planted!(WrongClockBelieved) {
@@ -161,14 +161,13 @@ impl Core {
     /// Whether all requests that were begun under older versions of the rings have ended.
     pub(in crate::core) fn has_drained(&self) -> bool {
         let version = self.rings.version();
-        self.pending.values().all(|op| match op {
-            Pending::Write(op) => op.is_answered || op.ring >= version,
-            Pending::Read(op) => op.ring >= version,
-            Pending::Scan(op) => op.ring >= version,
-            Pending::Vote(op) => op.ring >= version,
-            // The votes are held elsewhere.
-            Pending::HintDelivery(_) | Pending::Update(_) | Pending::Await(_) => true,
-            Pending::Stocktaking(_) | Pending::Survey(_) => true,
-        })
+        self.proposer.has_drained(version)
+            && self.pending.values().all(|op| match op {
+                Pending::Write(op) => op.is_answered || op.ring >= version,
+                Pending::Read(op) => op.ring >= version,
+                Pending::Scan(op) => op.ring >= version,
+                Pending::HintDelivery(_) | Pending::Await(_) => true,
+                Pending::Stocktaking(_) | Pending::Survey(_) => true,
+            })
     }
 }

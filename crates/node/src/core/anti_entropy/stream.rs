@@ -54,7 +54,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use mds_protocol::verification::chain;
 use mds_storage::IndexRow;
-use mds_storage::store::{Ask, BUCKET_COUNT, Leaves, Ledger, PartitionState, Purpose, Settlement};
+use mds_storage::store::{
+    BUCKET_COUNT, Leaves, Ledger, PartitionState, Prepare, Purpose, Settlement,
+};
 use mds_types::{Epoch, NodeId, PartitionId, Record, RingStage, RingUse, Version};
 
 use super::repair::row_of;
@@ -468,7 +470,7 @@ impl AntiEntropy {
         }
         let last = records.last().map(|record| record.key.clone());
         let last = reply.up_to.clone().or(last);
-        let vote = reply.undecided.as_ref().map(|vote| Ask {
+        let vote = reply.undecided.as_ref().map(|vote| Prepare {
             keys: vote.keys.clone(),
             ballot: version(vote.hlc, vote.node),
             epoch: Epoch(vote.epoch),

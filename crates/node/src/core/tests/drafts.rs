@@ -123,7 +123,7 @@ fn in_a_database_nothing_is_popped_for_a_node_that_stands_still() {
     let [first, second, third] = replicas(&mut trio, std::str::from_utf8(&key).unwrap());
     trio.ask_for(first, on_jobs("RPUSH jobs a b")).unwrap();
     trio.submit(third, on_jobs("LPOP jobs"), RequestOptions::default());
-    while !trio.node(first).core.updates.queue.holds(&key) {
+    while !trio.node(first).core.proposer.holds(&key) {
         trio.step();
     }
     trio.lost.insert((id(third), id(first)));
@@ -144,19 +144,17 @@ fn a_late_answer_does_not_have_the_version_of_what_others_wrote_since() {
     let late = trio.submit(third, update("INCR k"), RequestOptions::default());
     let with_draft = (0..STEPS_MAX).find_map(|_| {
         trio.step();
+        let now = trio.time();
         let core = &mut trio.node(third).core;
-        let has_draft = |id: &u64| match core.pending.get(*id) {
-            Some(Pending::Update(op)) => op.drafts.bytes > 0,
-            _ => false,
-        };
-        let id = core.pending.ids().into_iter().find(has_draft)?;
-        core.take_back(id)
+        core.with_proposer(now, Proposer::orphan_forwarded)
     });
     trio.run();
     let next = trio.submit(first, update("INCR k"), RequestOptions::default());
     let next = trio.wait_for(next, "the next count");
     let now = trio.time();
-    trio.node(third).core.take_over(now, *with_draft.unwrap());
+    trio.node(third)
+        .core
+        .with_proposer(now, with_draft.unwrap());
     match (trio.wait_for(late, "the first count"), next) {
         (Ok(Outcome::Updated { reply, version }), Ok(Outcome::Updated { version: next, .. })) => {
             assert_eq!(reply, Reply::Integer(1));

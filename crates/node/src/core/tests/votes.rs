@@ -2,7 +2,7 @@
 
 use mds_protocol::strings::Reply;
 use mds_script::Transaction;
-use mds_storage::store::{Ask, PROMISES_MAX, PartitionState};
+use mds_storage::store::{PROMISES_MAX, PartitionState, Prepare};
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Collection, FeatureLevel, Record};
 
@@ -158,7 +158,7 @@ fn before_all_members_know_votes_there_are_none() {
     let mut trio = Trio::new();
     let error = trio.command(1, "INCR k").unwrap_err();
     assert!(
-        error.to_string().contains("upgrade the older ones"),
+        error.to_string().contains("upgrade the older nodes"),
         "{error}"
     );
 }
@@ -272,9 +272,7 @@ fn of_votes_that_race_only_the_last_answers_with_the_version_that_stays() {
         let wires = [(first, second), (first, third), (second, third)];
         trio.delayed = wires.map(|(from, to)| (id(from), id(to))).into();
         trio.pass_ms(10);
-        trio.node(second)
-            .core
-            .on_yours(&crate::wire::Yours { key: "k".into() });
+        trio.node(second).core.proposer.on_affinity(b"k");
         let fast = trio.submit(second, update("INCR k"), RequestOptions::default());
         let fast = trio.wait_for(fast, "the fast count");
         trio.delayed.remove(&(id(second), id(third)));
@@ -601,7 +599,11 @@ fn a_replica_that_missed_something_holds_no_vote_while_others_do() {
     let before = votes(&mut trio);
     let now = trio.time();
     let missed = KEYS.map(|key| Bytes::from_static(key.as_bytes()));
-    trio.node(third).core.on_kept_out(now, missed.to_vec());
+    trio.node(third)
+        .core
+        .proposer
+        .cleanup
+        .on_blocked(now, missed.to_vec());
     (0..15).for_each(|_| both(&mut trio));
     assert_eq!(votes(&mut trio), before);
     // The other key was written meanwhile.
@@ -718,7 +720,7 @@ fn promises_that_are_in_the_way_are_ended_by_a_vote() {
     trio.frozen.insert(id(first));
     trio.pass_ms(5_000);
     let left = promised(&mut trio, "k")[third as usize - 1].expect("nobody minds");
-    let later = |number: u64| Ask {
+    let later = |number: u64| Prepare {
         keys: vec![Bytes::from(format!("left-{number}"))],
         ballot: Version {
             hlc: Hlc(left.hlc.0 + 1),
@@ -727,27 +729,27 @@ fn promises_that_are_in_the_way_are_ended_by_a_vote() {
         epoch: Epoch(1),
         wants_lineage: false,
     };
-    let many: Vec<Ask> = (0..PROMISES_MAX as u64 / 2).map(later).collect();
+    let many: Vec<Prepare> = (0..PROMISES_MAX as u64 / 2).map(later).collect();
     let store = trio.node(third).io.store();
-    store.ask(&many).unwrap();
-    assert!(!store.promises_in_the_way().is_empty());
+    store.prepare(&many).unwrap();
+    assert!(!store.oldest_promises().is_empty());
     trio.command(third, "INCR other").unwrap();
     trio.pass_ms(3_000);
     assert_eq!(promised(&mut trio, "k")[third as usize - 1], None);
     let store = trio.node(third).io.store();
-    assert!(store.promises_in_the_way().is_empty());
+    assert!(store.oldest_promises().is_empty());
 }
 
 /// Two replicas have promised this much to a vote on `k` of which nothing more is heard.
 fn leave_promises(trio: &mut Trio, nodes: [u64; 2], ballot: Version) {
     for node in nodes {
-        let ask = Ask {
+        let ask = Prepare {
             keys: vec!["k".into()],
             ballot,
             epoch: Epoch(1),
             wants_lineage: false,
         };
-        trio.node(node).io.store().ask(&[ask]).unwrap();
+        trio.node(node).io.store().prepare(&[ask]).unwrap();
     }
 }
 
@@ -804,7 +806,7 @@ fn keys_that_are_too_long_to_be_used_together_stay_free() {
     }
     let refused = trio.ask_for(2, transaction(&KEYS, "STRLEN {t}a;STRLEN {t}b"));
     assert!(
-        matches!(&refused, Err(RequestError::BadRequest(why)) if why.contains("too long")),
+        matches!(&refused, Err(RequestError::BadRequest(why)) if why.contains("too large")),
         "{refused:?}"
     );
     for key in KEYS {

@@ -1,6 +1,6 @@
 use bytes::Bytes;
 use mds_storage::IndexRow;
-use mds_storage::store::{Ask, Purpose};
+use mds_storage::store::{Prepare, Purpose};
 use mds_types::{Body, Epoch, Hlc, NodeId, PartitionId, Record, Version};
 use proptest::prelude::*;
 
@@ -138,7 +138,7 @@ fn an_empty_queue_has_a_group_for_what_is_due_by_itself() {
 
 /// What a vote under this ballot asks on these keys.
 fn asking(ballot: u64, keys: &[&'static str]) -> StoreBatch {
-    let ask = Ask {
+    let ask = Prepare {
         keys: keys.iter().map(|key| Bytes::from(*key)).collect(),
         ballot: ballot_of(ballot),
         epoch: Epoch(1),

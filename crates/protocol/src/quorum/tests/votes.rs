@@ -2,12 +2,12 @@
 
 use mds_types::Descent;
 
-use super::super::vote::{Fate, Promised, Tried};
+use super::super::prepare::{InDoubt, Promised, Resolution};
 use super::*;
 
 /// A vote over three replicas that has these promises: which replica, its newest record, and what
 /// that was computed from.
-fn vote(promises: &[(usize, Option<u64>, Option<u64>)]) -> VoteQuorum {
+fn vote(promises: &[(usize, Option<u64>, Option<u64>)]) -> PrepareQuorum {
     let replicas = ReplicaSet::all(3);
     let needs = Needs {
         current: Need {
@@ -16,14 +16,14 @@ fn vote(promises: &[(usize, Option<u64>, Option<u64>)]) -> VoteQuorum {
         },
         next: Need::NONE,
     };
-    let mut quorum = VoteQuorum::new(needs, 3);
+    let mut quorum = PrepareQuorum::new(needs, 3);
     for &(replica, newest, base) in promises {
         quorum.promise(
             replica,
             Promised {
                 record: newest.map(record),
                 base: base.map(version),
-                blur: version(10),
+                horizon: version(10),
                 settled: Epoch(0),
                 lineage: Vec::new(),
             },
@@ -32,7 +32,7 @@ fn vote(promises: &[(usize, Option<u64>, Option<u64>)]) -> VoteQuorum {
     quorum
 }
 
-fn found(quorum: &VoteQuorum) -> Option<Version> {
+fn found(quorum: &PrepareQuorum) -> Option<Version> {
     quorum.found().map(|found| found.version)
 }
 
@@ -56,25 +56,33 @@ fn what_one_replica_alone_has_is_taken_up_only_if_another_one_is_silent() {
 
 #[test]
 fn a_try_is_dead_only_if_no_majority_can_have_had_it() {
-    let tried = |version_of: u64, never: &[usize]| Tried {
+    let tried = |version_of: u64, never: &[usize]| InDoubt {
         version: version(version_of),
         epoch: Epoch(1),
         never: never.iter().copied().collect(),
     };
     let old = vote(&[(0, Some(12), None), (1, Some(12), None)]);
-    assert_eq!(old.fate(&tried(21, &[])), Fate::Dead, "two never had it");
-    assert_eq!(old.fate(&tried(12, &[])), Fate::Done, "it is there");
+    assert_eq!(
+        old.resolve(&tried(21, &[])),
+        Resolution::Lost,
+        "two never had it"
+    );
+    assert_eq!(
+        old.resolve(&tried(12, &[])),
+        Resolution::Chosen,
+        "it is there"
+    );
     let built_upon = vote(&[(0, Some(31), Some(21)), (1, Some(12), None)]);
-    assert_eq!(built_upon.fate(&tried(21, &[])), Fate::Done);
+    assert_eq!(built_upon.resolve(&tried(21, &[])), Resolution::Chosen);
     // Something newer is on both: each may have had it before.
     let newer = vote(&[(0, Some(31), None), (1, Some(31), None)]);
-    assert_eq!(newer.fate(&tried(21, &[])), Fate::Unknown);
-    assert_eq!(newer.fate(&tried(21, &[0])), Fate::Unknown);
-    assert_eq!(newer.fate(&tried(21, &[0, 1])), Fate::Dead);
+    assert_eq!(newer.resolve(&tried(21, &[])), Resolution::Unknown);
+    assert_eq!(newer.resolve(&tried(21, &[0])), Resolution::Unknown);
+    assert_eq!(newer.resolve(&tried(21, &[0, 1])), Resolution::Lost);
     // It was never sent to the third, which has not answered.
-    assert_eq!(newer.fate(&tried(21, &[0, 2])), Fate::Unknown);
+    assert_eq!(newer.resolve(&tried(21, &[0, 2])), Resolution::Unknown);
     // Up to there nobody knows what was here.
-    assert_eq!(newer.fate(&tried(9, &[0, 1])), Fate::Unknown);
+    assert_eq!(newer.resolve(&tried(9, &[0, 1])), Resolution::Unknown);
 }
 
 #[test]
@@ -84,16 +92,16 @@ fn what_was_found_tells_what_it_goes_back_to_over_many_results() {
         let mut quorum = vote(&[(0, Some(61), Some(51))]);
         let lineage = told.to_vec();
         let (record, base) = (Some(record(61)), Some(version(51)));
-        let (blur, settled) = (version(55), Epoch(0));
+        let (horizon, settled) = (version(55), Epoch(0));
         let promised = Promised {
             record,
             base,
-            blur,
+            horizon,
             settled,
             lineage,
         };
         quorum.promise(1, promised);
-        quorum.fate(&Tried {
+        quorum.resolve(&InDoubt {
             version: version(of),
             epoch: Epoch(1),
             never: ReplicaSet::EMPTY,
@@ -104,28 +112,32 @@ fn what_was_found_tells_what_it_goes_back_to_over_many_results() {
         descent(51, Some(31)),
         descent(61, Some(51)),
     ];
-    assert_eq!(fate(31, &all), Fate::Done);
-    assert_eq!(fate(21, &all), Fate::Done);
-    assert_eq!(fate(41, &all), Fate::Dead, "51 was computed without it");
-    assert_eq!(fate(25, &all), Fate::Dead);
-    assert_eq!(fate(15, &all), Fate::Unknown, "nothing is told of 21");
-    assert_eq!(fate(31, &all[1..]), Fate::Done);
-    assert_eq!(fate(31, &all[2..]), Fate::Unknown);
+    assert_eq!(fate(31, &all), Resolution::Chosen);
+    assert_eq!(fate(21, &all), Resolution::Chosen);
+    assert_eq!(
+        fate(41, &all),
+        Resolution::Lost,
+        "51 was computed without it"
+    );
+    assert_eq!(fate(25, &all), Resolution::Lost);
+    assert_eq!(fate(15, &all), Resolution::Unknown, "nothing is told of 21");
+    assert_eq!(fate(31, &all[1..]), Resolution::Chosen);
+    assert_eq!(fate(31, &all[2..]), Resolution::Unknown);
     let blind = [descent(51, None), descent(61, Some(51))];
     assert_eq!(
         fate(41, &blind),
-        Fate::Unknown,
+        Resolution::Unknown,
         "51 has overwritten it, or not"
     );
     let not_known = [descent(51, Some(51)), descent(61, Some(51))];
-    assert_eq!(fate(41, &not_known), Fate::Unknown);
+    assert_eq!(fate(41, &not_known), Resolution::Unknown);
 }
 
 /// Only one replica ever had the try. A vote that passed over nothing took it up, another one what
 /// that had stored, each on the same replica alone.
 #[test]
 fn a_try_that_may_be_part_of_what_was_found_is_not_dead() {
-    let tried = Tried {
+    let tried = InDoubt {
         version: version(21),
         epoch: Epoch(1),
         never: [1, 2].into_iter().collect(),
@@ -136,16 +148,20 @@ fn a_try_that_may_be_part_of_what_was_found_is_not_dead() {
         (2, Some(12), None),
     ];
     let mut taken_up = vote(&promises);
-    assert_eq!(taken_up.fate(&tried), Fate::Dead, "so is what was found");
-    taken_up.pass_over_nothing();
+    assert_eq!(
+        taken_up.resolve(&tried),
+        Resolution::Lost,
+        "so is what was found"
+    );
+    taken_up.adopt_newest();
     assert_eq!(found(&taken_up), Some(version(41)));
-    assert_eq!(taken_up.fate(&tried), Fate::Unknown);
+    assert_eq!(taken_up.resolve(&tried), Resolution::Unknown);
 }
 
 /// A transaction at 20 has written a flag and a list. Replicas 1 and 2 have refused it.
 #[test]
 fn a_result_on_several_keys_is_dead_only_if_it_is_dead_on_all() {
-    let tried = Tried {
+    let tried = InDoubt {
         version: version(20),
         epoch: Epoch(1),
         never: ReplicaSet::from_iter([1, 2]),
@@ -153,22 +169,28 @@ fn a_result_on_several_keys_is_dead_only_if_it_is_dead_on_all() {
     let key = |records: [(u64, Option<u64>); 3]| {
         let promises = [0, 1, 2].map(|at| (at, Some(records[at].0), records[at].1));
         let mut quorum = vote(&promises);
-        quorum.pass_over_nothing();
+        quorum.adopt_newest();
         quorum
     };
     let old = (12, None);
     // A plain write at 30 hides it at the flag.
     let flag = key([(20, Some(12)), old, (30, None)]);
-    assert_eq!(flag.fate(&tried), Fate::Dead);
+    assert_eq!(flag.resolve(&tried), Resolution::Lost);
     for (list, fate) in [
-        ([(20, Some(12)), old, old], Fate::Done),
+        ([(20, Some(12)), old, old], Resolution::Chosen),
         // Replica 0 does not know what its newer record was computed from.
-        ([(25, Some(25)), old, old], Fate::Unknown),
-        ([old, old, old], Fate::Dead),
+        ([(25, Some(25)), old, old], Resolution::Unknown),
+        ([old, old, old], Resolution::Lost),
     ] {
-        assert_eq!(flag.joint_fate(&[flag.clone(), key(list)], &tried), fate);
+        assert_eq!(
+            flag.resolve_multi_key(&[flag.clone(), key(list)], &tried),
+            fate
+        );
     }
     // No replica has the result at this key, so what is unclear at another key is not of it.
     let (untouched, unclear) = (key([old; 3]), key([(25, Some(25)), old, old]));
-    assert_eq!(untouched.joint_fate(&[unclear], &tried), Fate::Dead);
+    assert_eq!(
+        untouched.resolve_multi_key(&[unclear], &tried),
+        Resolution::Lost
+    );
 }

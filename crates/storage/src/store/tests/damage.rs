@@ -10,7 +10,7 @@ fn damaged() -> (Bench, Store) {
     let mut bench = bench();
     bench.options.cache_bytes_max = 0;
     let mut store = bench.open();
-    store.begin_votes(Hlc(0)).unwrap();
+    store.enable_acceptor(Hlc(0)).unwrap();
     for key in ["a", "b", "c"] {
         merge(&mut store, key, 110);
     }
@@ -19,8 +19,8 @@ fn damaged() -> (Bench, Store) {
     (bench, store)
 }
 
-fn ask_of(keys: &[&'static str], hlc: u64) -> Ask {
-    Ask {
+fn ask_of(keys: &[&'static str], hlc: u64) -> Prepare {
+    Prepare {
         keys: keys.iter().map(|key| Bytes::from(*key)).collect(),
         ballot: record("", hlc, "").version,
         epoch: Epoch(1),
@@ -76,11 +76,15 @@ fn only_the_prepares_that_name_it_are_refused() {
         ask_of(&["a"], 131),
         ask_of(&["b"], 132),
     ];
-    let answers = store.ask(&asks).unwrap();
+    let answers = store.prepare(&asks).unwrap();
     assert!(
         matches!(
             answers[..],
-            [Asked::NotNow, Asked::Holds { .. }, Asked::NotNow]
+            [
+                PrepareReply::NotNow,
+                PrepareReply::Promise { .. },
+                PrepareReply::NotNow
+            ]
         ),
         "{answers:?}"
     );
@@ -90,7 +94,7 @@ fn only_the_prepares_that_name_it_are_refused() {
 #[test]
 fn a_transaction_that_has_read_it_is_refused_whole_and_alone() {
     let (_bench, mut store) = damaged();
-    let vote = Purpose::Vote { base: None };
+    let vote = Purpose::Accept { base: None };
     let merges = [
         (Purpose::Write, record("a", 130, "x")),
         (vote, record("c", 130, "x")),

@@ -11,8 +11,8 @@ fn version(hlc: u64) -> Version {
     }
 }
 
-fn question(keys: &[&str], hlc: u64) -> Ask {
-    Ask {
+fn question(keys: &[&str], hlc: u64) -> Prepare {
+    Prepare {
         keys: keys
             .iter()
             .map(|key| Bytes::copy_from_slice(key.as_bytes()))
@@ -23,19 +23,19 @@ fn question(keys: &[&str], hlc: u64) -> Ask {
     }
 }
 
-fn ask(store: &mut Store, keys: &[&str], hlc: u64) -> Asked {
-    let mut answers = store.ask(&[question(keys, hlc)]).unwrap();
-    store.confirm().unwrap();
+fn ask(store: &mut Store, keys: &[&str], hlc: u64) -> PrepareReply {
+    let mut answers = store.prepare(&[question(keys, hlc)]).unwrap();
+    store.sync_promises().unwrap();
     answers.remove(0)
 }
 
-fn is_promised(asked: &Asked) -> bool {
-    matches!(asked, Asked::Holds { .. })
+fn is_promised(asked: &PrepareReply) -> bool {
+    matches!(asked, PrepareReply::Promise { .. })
 }
 
 /// Stores what a vote on `keys` has come to for some of them.
 fn store_joint(store: &mut Store, keys: &[&str], written: &[&str], hlc: u64) -> Vec<Merged> {
-    let purpose = Purpose::Vote { base: None };
+    let purpose = Purpose::Accept { base: None };
     let records = written
         .iter()
         .map(|key| (purpose, record(key, hlc, "joint")));
@@ -49,33 +49,36 @@ fn tied_keys_take_nothing_but_votes_on_all_of_them() {
     let mut store = Bench::new().open();
     merge(&mut store, "a", 110);
     assert!(is_promised(&ask(&mut store, &["a", "b"], 150)));
-    for purpose in [Purpose::Write, Purpose::Vote { base: None }] {
+    for purpose in [Purpose::Write, Purpose::Accept { base: None }] {
         let later = [(purpose, record("a", 160, "value"))];
         assert_eq!(store.merge_for(&later).unwrap(), [Merged::Promised]);
     }
-    assert_eq!(ask(&mut store, &["b"], 170), Asked::Tied(vec!["a".into()]));
+    assert_eq!(
+        ask(&mut store, &["b"], 170),
+        PrepareReply::Intent(vec!["a".into()])
+    );
     assert_eq!(
         ask(&mut store, &["b", "c"], 170),
-        Asked::Tied(vec!["a".into()])
+        PrepareReply::Intent(vec!["a".into()])
     );
     assert_eq!(
         store_joint(&mut store, &["a", "b"], &["a"], 150),
         [Merged::Applied]
     );
     assert!(store.reader().is_tied(b"a") && store.reader().is_tied(b"b"));
-    assert_eq!(store.tied()[0].1, "a");
+    assert_eq!(store.intents()[0].1, "a");
     // The next vote has both, and is told.
     match ask(&mut store, &["a", "b", "c"], 170) {
-        Asked::Holds { held, were_tied } => {
-            assert!(were_tied);
+        PrepareReply::Promise { held, had_intent } => {
+            assert!(had_intent);
             assert_eq!(held[0].record.as_ref().unwrap().version, version(150));
             assert!(held[1].record.is_none() && held[2].record.is_none());
         }
         other => panic!("{other:?}"),
     }
-    store.release(&"a".into(), version(150));
+    store.commit_intent(&"a".into(), version(150));
     assert!(store.reader().is_tied(b"c"), "that was an earlier vote");
-    store.release(&"a".into(), version(170));
+    store.commit_intent(&"a".into(), version(170));
     assert!(!store.reader().is_tied(b"a"));
     // What is older than the promise may still be on its way.
     let late = [(Purpose::Write, record("b", 165, "value"))];
@@ -102,7 +105,7 @@ fn what_a_vote_has_stored_comes_in_whole_or_not_at_all() {
     assert_eq!(wide, [Merged::Applied; 2]);
 
     // With others in one batch, before them and among themselves.
-    let purpose = Purpose::Vote { base: None };
+    let purpose = Purpose::Accept { base: None };
     let merges = [
         (Purpose::Write, record("e", 250, "plain")),
         (purpose, record("e", 240, "joint")),
@@ -147,7 +150,7 @@ fn no_crash_leaves_half_of_a_pair_or_a_loose_end() {
                     latest = hlc;
                 }
                 6 => {
-                    store.release(&"a".into(), version(latest));
+                    store.commit_intent(&"a".into(), version(latest));
                     tied = None;
                 }
                 7 => {
@@ -253,12 +256,12 @@ fn with_a_partition_go_the_promises_for_its_keys() {
 }
 
 fn give_back(store: &mut Store, keys: &[&str], hlc: u64) {
-    store.give_back(&question(keys, hlc).keys, version(hlc));
+    store.abort(&question(keys, hlc).keys, version(hlc));
 }
 
 /// Whether a vote on one key would go on without hearing of an undecided one.
 fn is_untied(store: &mut Store, key: &str) -> bool {
-    !matches!(ask(store, &[key], 190), Asked::Tied(_))
+    !matches!(ask(store, &[key], 190), PrepareReply::Intent(_))
 }
 
 /// The second vote had its majority elsewhere, so it knows nothing of the first. If the first is
@@ -272,18 +275,18 @@ fn a_replaced_tie_is_in_force_again_when_its_replacement_ends() {
         assert!(is_promised(&ask(&mut store, &second, 160)));
         if is_decided {
             store_joint(&mut store, &second, &["z"], 160);
-            store.release(&"x".into(), version(160));
+            store.commit_intent(&"x".into(), version(160));
             give_back(&mut store, &first, 160);
         } else {
             give_back(&mut store, &second, 160);
         }
-        assert_eq!(store.tied(), [(version(150), "x".into())]);
+        assert_eq!(store.intents(), [(version(150), "x".into())]);
         assert!(!is_untied(&mut store, "y") && is_untied(&mut store, "z"));
         assert_eq!(
             store_joint(&mut store, &first, &["y"], 150),
             [Merged::Applied]
         );
-        store.release(&"x".into(), version(150));
+        store.commit_intent(&"x".into(), version(150));
         assert!(is_untied(&mut store, "y"));
     }
 }
@@ -319,7 +322,7 @@ fn giving_back_never_ends_another_votes_promise_or_tie() {
         // A vote that stores all keys ends whatever is left.
         assert!(is_promised(&ask(&mut store, keys, 180)));
         store_joint(&mut store, keys, keys, 180);
-        store.release(&"x".into(), version(180));
-        assert_eq!((store.tied(), store.promised(b"x")), (vec![], None));
+        store.commit_intent(&"x".into(), version(180));
+        assert_eq!((store.intents(), store.promised(b"x")), (vec![], None));
     }
 }

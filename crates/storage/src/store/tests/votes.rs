@@ -13,28 +13,28 @@ fn version(hlc: u64) -> Version {
     }
 }
 
-fn ask(store: &mut Store, key: &str, hlc: u64) -> Asked {
-    let ask = Ask {
+fn ask(store: &mut Store, key: &str, hlc: u64) -> PrepareReply {
+    let ask = Prepare {
         keys: vec![Bytes::copy_from_slice(key.as_bytes())],
         ballot: version(hlc),
         epoch: Epoch(hlc / 100),
         wants_lineage: false,
     };
-    let mut answers = match store.ask(std::slice::from_ref(&ask)) {
+    let mut answers = match store.prepare(std::slice::from_ref(&ask)) {
         Err(StoreError::Behind { .. }) => {
             store.flusher().flush_oldest().unwrap();
-            store.ask(&[ask]).unwrap()
+            store.prepare(&[ask]).unwrap()
         }
         answers => answers.unwrap(),
     };
-    store.confirm().unwrap();
+    store.sync_promises().unwrap();
     assert_eq!(answers.len(), 1);
     answers.remove(0)
 }
 
-fn held(answer: Asked) -> Held {
+fn held(answer: PrepareReply) -> Held {
     match answer {
-        Asked::Holds { mut held, .. } => held.remove(0),
+        PrepareReply::Promise { mut held, .. } => held.remove(0),
         other => panic!("{other:?}"),
     }
 }
@@ -48,7 +48,7 @@ fn merge_as(store: &mut Store, purpose: Purpose, hlc: u64) -> Merged {
 
 const WAYS: [Purpose; 5] = [
     Purpose::Write,
-    Purpose::Vote { base: None },
+    Purpose::Accept { base: None },
     Purpose::Hint,
     Purpose::Repair,
     Purpose::Sync,
@@ -69,7 +69,7 @@ fn nothing_passes_a_promise_until_what_it_was_given_for_is_there() {
         assert_eq!(merge_as(&mut store, way, 105), Merged::Superseded);
         assert_eq!(
             ask(&mut store, KEY, 140),
-            Asked::Refused { top: version(150) }
+            PrepareReply::Refused { top: version(150) }
         );
         assert_eq!(
             ask(&mut store, "another", 140),
@@ -80,7 +80,7 @@ fn nothing_passes_a_promise_until_what_it_was_given_for_is_there() {
         assert_eq!(merge_as(&mut store, way, 151), Merged::Applied);
         assert_eq!(
             ask(&mut store, KEY, 151),
-            Asked::Refused { top: version(151) }
+            PrepareReply::Refused { top: version(151) }
         );
     }
 }
@@ -89,18 +89,18 @@ fn nothing_passes_a_promise_until_what_it_was_given_for_is_there() {
 fn a_promise_that_is_given_back_or_settled_is_over() {
     let mut store = Bench::new().open();
     held(ask(&mut store, KEY, 150));
-    store.give_back(&[KEY.into()], version(149));
+    store.abort(&[KEY.into()], version(149));
     assert_eq!(merge_as(&mut store, Purpose::Write, 149), Merged::Promised);
     // What the one before it was given for may still come, so nothing may come before that.
     held(ask(&mut store, KEY, 160));
-    store.give_back(&[KEY.into()], version(160));
+    store.abort(&[KEY.into()], version(160));
     assert_eq!(merge_as(&mut store, Purpose::Write, 149), Merged::Promised);
-    store.give_back(&[KEY.into()], version(150));
+    store.abort(&[KEY.into()], version(150));
     assert_eq!(merge_as(&mut store, Purpose::Write, 149), Merged::Applied);
 
     held(ask(&mut store, KEY, 199));
     store.close_epochs(Epoch(1)).unwrap();
-    assert_eq!(ask(&mut store, KEY, 199), Asked::EpochClosed);
+    assert_eq!(ask(&mut store, KEY, 199), PrepareReply::EpochClosed);
     for partition in (0..4).map(PartitionId) {
         let (epoch, chain) = (Epoch(1), 7);
         let settlement = Settlement {
@@ -122,15 +122,15 @@ fn a_promise_that_is_given_back_or_settled_is_over() {
 fn what_was_here_and_what_it_came_of_is_known_or_said_to_be_unknown() {
     let bench = Bench::new();
     let mut store = bench.open();
-    store.begin_votes(Hlc(100)).unwrap();
+    store.enable_acceptor(Hlc(100)).unwrap();
     merge_as(&mut store, Purpose::Write, 110);
-    let computed = Purpose::Vote {
+    let computed = Purpose::Accept {
         base: Some(version(110)),
     };
     merge_as(&mut store, computed, 120);
     let now = held(ask(&mut store, KEY, 130));
     assert_eq!(now.base, Some(version(110)));
-    assert!(now.blur < version(110));
+    assert!(now.horizon < version(110));
     assert_eq!(
         merge_as(&mut store, Purpose::Write, 115),
         Merged::Superseded
@@ -151,7 +151,7 @@ fn what_was_here_and_what_it_came_of_is_known_or_said_to_be_unknown() {
         !store.never_had(KEY.as_bytes(), version(145)),
         "a start does not know what was superseded"
     );
-    assert!(store.has_votes(), "the log says so");
+    assert!(store.is_acceptor(), "the log says so");
     assert!(store.never_had(KEY.as_bytes(), version(155)));
     assert_eq!(
         held(ask(&mut store, KEY, 170)).base,
@@ -172,7 +172,7 @@ fn the_place_behind_a_record_is_kept_for_the_vote_that_goes_on_from_it() {
         ..record(KEY, hlc, "value")
     };
     assert_eq!(store.merge(&[by(110, 5)]).unwrap(), [Merged::Applied]);
-    store.begin_votes(Hlc(0)).unwrap();
+    store.enable_acceptor(Hlc(0)).unwrap();
     drop(store);
     let mut store = bench.open();
     for (way, node) in WAYS.into_iter().zip(6..) {
@@ -182,16 +182,16 @@ fn the_place_behind_a_record_is_kept_for_the_vote_that_goes_on_from_it() {
     }
     let top = version(110).hlc;
     assert_eq!(store.barrier(KEY.as_bytes()).hlc, top);
-    let ask = Ask {
+    let ask = Prepare {
         keys: vec![Bytes::from_static(KEY.as_bytes())],
         ballot: by(110, 6).version,
         epoch: Epoch(1),
         wants_lineage: false,
     };
-    let refused = Asked::Refused {
+    let refused = PrepareReply::Refused {
         top: by(110, 5).version,
     };
-    assert_eq!(store.ask(&[ask]).unwrap(), [refused]);
+    assert_eq!(store.prepare(&[ask]).unwrap(), [refused]);
     assert_eq!(store.merge(&[by(111, 5)]).unwrap(), [Merged::Applied]);
     assert_eq!(store.merge(&[by(113, 1)]).unwrap(), [Merged::Applied]);
 }
@@ -204,8 +204,8 @@ fn promises_alone_do_not_make_the_log_grow_and_have_a_limit() {
     let mut last = 0;
     for number in 0..2_000 {
         last = 100 + number % 5;
-        if let Asked::Refused { .. } = ask(&mut store, KEY, last) {
-            store.give_back(&[KEY.into()], version(104));
+        if let PrepareReply::Refused { .. } = ask(&mut store, KEY, last) {
+            store.abort(&[KEY.into()], version(104));
         }
     }
     assert!(store.log.len() <= 4_096, "{} bytes", store.log.len());
@@ -216,13 +216,13 @@ fn promises_alone_do_not_make_the_log_grow_and_have_a_limit() {
     assert_eq!(store.promised(KEY.as_bytes()), promised, "{last}");
 
     let mut given = 0;
-    while let Asked::Holds { .. } = ask(&mut store, &format!("key {given}"), 150) {
+    while let PrepareReply::Promise { .. } = ask(&mut store, &format!("key {given}"), 150) {
         given += 1;
         assert!(given < 4_096);
     }
     assert!(given >= 5);
-    assert_eq!(ask(&mut store, "one more", 150), Asked::NotNow);
-    let in_the_way = store.promises_in_the_way();
+    assert_eq!(ask(&mut store, "one more", 150), PrepareReply::NotNow);
+    let in_the_way = store.oldest_promises();
     assert_eq!(in_the_way[0], (version(104), KEY.into()), "the oldest");
     assert!(in_the_way.len() > given / 2);
     merge(&mut store, "key 0", 150);
@@ -246,7 +246,7 @@ fn no_order_of_events_makes_it_forget_a_promise() {
             let (key, hlc) = (keys[index], 1_000 + step + rng.below(60));
             match rng.below(20) {
                 0..=6 => {
-                    if let Asked::Holds { .. } = ask(&mut store, key, hlc) {
+                    if let PrepareReply::Promise { .. } = ask(&mut store, key, hlc) {
                         floors[index] = floors[index].max(hlc);
                     }
                 }

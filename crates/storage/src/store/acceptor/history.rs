@@ -1,34 +1,33 @@
-//! What the store still knows of versions that are current no more.
+//! The history of keys: what the acceptor still knows about versions that are no longer current.
 //!
-//! A vote has to find out whether an earlier try of its own has ever taken effect. So a replica
-//! says of a version that it refuses whether that was ever here, and of its record what that was
-//! computed from. Exact knowledge is kept for a bounded number of keys, and for none that sees only
-//! plain writes; of all else it is said up to where nothing is certain (the *blur*), which is the
-//! careful answer.
+//! A proposer has to find out whether one of its earlier attempts ever took effect. So an acceptor
+//! says whether it ever had a version that it rejects, and what its record was computed from. It
+//! keeps exact history for a bounded number of keys, and for none that sees only plain writes. For
+//! the rest it gives the conservative answer: a *horizon*, up to which nothing is certain.
 //!
 //! **Invariants**
 //!
-//! 1. Of a version above the blur of its key it is certain whether it was ever here.
-//! 2. What is forgotten raises the blur of all keys.
-//! 3. After a start nothing is certain up to the greatest version that was ever here. The log says
-//!    which that is, since there are votes; before that the caller names a stamp above it.
+//! 1. For a version above the horizon of its key, it is certain whether it was ever here.
+//! 2. Forgetting a key raises the horizon of all keys.
+//! 3. After a start, the horizon is the greatest version that was ever here. Once the acceptor is
+//!    enabled the WAL records that version. Before that, the caller names a timestamp above it.
 
 use std::collections::{HashMap, VecDeque};
 
 use bytes::{Buf, BufMut, Bytes};
 use mds_types::{DecodeError, Descent, Hlc, NodeId, Version, planted};
 
-use super::Purpose;
+use crate::store::Purpose;
 use crate::table::KeyHashing;
 
-/// Keys of which the past is known exactly, at most.
+/// The most keys whose history is known exactly.
 const KEYS_MAX: usize = 4_096;
 
-/// What led to the latest result of a key, at most, before the last [`Descent`].
+/// The most ancestors that are kept for a key, besides the last [`Descent`].
 const LINEAGE_MAX: usize = 32;
 
-/// Versions of a key that came by a side channel and are remembered.
-const BROUGHT_MAX: usize = 4;
+/// How many versions from hints and read repairs are remembered for a key.
+const REPAIRED_MAX: usize = 4;
 
 /// Marks the first format of the greatest version in the log.
 const FORMAT_1: u8 = 1;
@@ -39,29 +38,29 @@ const EVERYTHING: Version = Version {
     node: NodeId(u64::MAX),
 };
 
-/// Of one key.
+/// The history of one key.
 #[derive(Clone, Debug, Default)]
 struct Known {
     /// The latest record that is known to be computed from another, or may be.
     latest: Descent,
-    /// What led to that, the oldest first.
+    /// Its ancestors, the oldest first.
     before: VecDeque<Descent>,
-    /// The latest versions that came by a side channel; the others are zero.
-    brought: [Version; BROUGHT_MAX],
-    blur: Version,
+    /// The latest versions from hints and read repairs. Unused entries are zero.
+    repaired: [Version; REPAIRED_MAX],
+    horizon: Version,
 }
 
 impl Known {
-    /// The least stamp up to which nothing is certain once this is forgotten.
+    /// The horizon that is needed once this key is forgotten.
     fn greatest(&self) -> Version {
-        let brought = self.brought.iter().copied();
-        brought
-            .chain([self.latest.last, self.blur])
+        let repaired = self.repaired.iter().copied();
+        repaired
+            .chain([self.latest.last, self.horizon])
             .max()
             .unwrap_or_default()
     }
 
-    /// A record has come in that was computed from `base`, in the place of `replaced`.
+    /// A record that was computed from `base` has replaced `replaced`.
     fn descend(&mut self, version: Version, base: Option<Version>, replaced: Option<Version>) {
         if self.latest.extend(version, base) {
             return;
@@ -78,68 +77,72 @@ impl Known {
         self.before.push_back(before);
     }
 
-    fn bring(&mut self, version: Version) {
-        // The least makes room: what it was is then uncertain.
-        let least = self.brought.iter_mut().min();
+    fn note_repair(&mut self, version: Version) {
+        // The oldest entry makes room, and the horizon rises to it.
+        let least = self.repaired.iter_mut().min();
         if let Some(least) = least {
-            self.blur = self.blur.max(*least);
+            self.horizon = self.horizon.max(*least);
             *least = version;
         }
     }
 }
 
-/// See the module's chapter.
+/// The history of all keys. See the module documentation.
 #[derive(Debug)]
-pub(super) struct Past {
+pub(in crate::store) struct History {
     known: HashMap<Bytes, Known, KeyHashing>,
     /// The keys, in the order in which they came.
     order: VecDeque<Bytes>,
-    /// Of all keys.
-    blur: Version,
+    /// The horizon of all keys.
+    horizon: Version,
     /// The greatest version that was ever here, if that is known.
     greatest: Option<Version>,
-    is_asked: bool,
+    is_enabled: bool,
 }
 
-impl Past {
-    /// Of a store that has just been opened. `greatest`: the greatest version that was ever here,
-    /// if that is known; `is_asked`: there were votes before.
-    pub(super) fn new(hashing: KeyHashing, greatest: Option<Version>, is_asked: bool) -> Past {
-        Past {
+impl History {
+    /// For a store that has just been opened. `greatest`: the greatest version that was ever here,
+    /// if that is known. `is_enabled`: the store was an acceptor before.
+    pub(in crate::store) fn new(
+        hashing: KeyHashing,
+        greatest: Option<Version>,
+        is_enabled: bool,
+    ) -> History {
+        History {
             known: HashMap::with_hasher(hashing),
             order: VecDeque::new(),
-            blur: greatest.filter(|_| is_asked).unwrap_or(EVERYTHING),
+            horizon: greatest.filter(|_| is_enabled).unwrap_or(EVERYTHING),
             greatest,
-            is_asked: is_asked && greatest.is_some(),
+            is_enabled: is_enabled && greatest.is_some(),
         }
     }
 
-    /// There are votes from now on. Everything that was ever here lies at or below this stamp.
-    /// False if that was known.
-    pub(super) fn begin(&mut self, nothing_above: Hlc) -> bool {
-        if self.is_asked {
+    /// Enables the acceptor. No version that was ever here is above this timestamp. False if it was
+    /// enabled already.
+    pub(in crate::store) fn begin(&mut self, nothing_above: Hlc) -> bool {
+        if self.is_enabled {
             return false;
         }
         let above = Version {
             hlc: nothing_above,
             node: NodeId(u64::MAX),
         };
-        self.is_asked = true;
-        self.blur = *self.greatest.get_or_insert(above);
+        self.is_enabled = true;
+        self.horizon = *self.greatest.get_or_insert(above);
         true
     }
 
     /// The greatest version that was ever here, as the log is to have it.
-    pub(super) fn greatest(&self) -> Option<Version> {
-        self.greatest.filter(|_| self.is_asked)
+    pub(in crate::store) fn greatest(&self) -> Option<Version> {
+        self.greatest.filter(|_| self.is_enabled)
     }
 
-    pub(super) fn is_asked(&self) -> bool {
-        self.is_asked
+    pub(in crate::store) fn is_enabled(&self) -> bool {
+        self.is_enabled
     }
 
-    /// A record has come in, in the place of `replaced`.
-    pub(super) fn keep(
+    /// A record was stored, and has replaced `replaced`.
+    pub(in crate::store) fn keep(
         &mut self,
         purpose: Purpose,
         key: &Bytes,
@@ -149,25 +152,25 @@ impl Past {
         if let Some(greatest) = &mut self.greatest {
             *greatest = version.max(*greatest);
         }
-        if !self.is_asked {
+        if !self.is_enabled {
             return;
         }
         match purpose {
             Purpose::Write => {}
             // A copied partition would push all else out.
-            Purpose::Sync | Purpose::Rebuild { .. } => self.blur = self.blur.max(version),
+            Purpose::Sync | Purpose::Rebuild { .. } => self.horizon = self.horizon.max(version),
             Purpose::Hint | Purpose::Repair if planted!(SideForgotten) => {}
             Purpose::Hint | Purpose::Repair => {
                 let known = self.known(key);
-                known.bring(version);
-                // Whoever passed it on did not say what it was computed from.
-                known.blur = known.blur.max(version);
+                known.note_repair(version);
+                // Its sender did not say what it was computed from.
+                known.horizon = known.horizon.max(version);
                 known.descend(version, Some(version), replaced);
             }
-            Purpose::Vote { base } => {
+            Purpose::Accept { base } => {
                 let known = self.known(key);
                 if base != replaced && !planted!(BuiltUponForgotten) {
-                    known.blur = known.blur.max(base.unwrap_or_default());
+                    known.horizon = known.horizon.max(base.unwrap_or_default());
                 }
                 known.descend(version, base, replaced);
             }
@@ -175,32 +178,32 @@ impl Past {
     }
 
     /// What the present record of a key was computed from: itself, if that is not known.
-    pub(super) fn base_of(&self, key: &[u8], record: Version) -> Option<Version> {
+    pub(in crate::store) fn base_of(&self, key: &[u8], record: Version) -> Option<Version> {
         planted!(BuiltUponForgotten => return None);
         match self.known.get(key) {
             Some(known) if known.latest.last == record => known.latest.base_of(record),
-            _ if record <= self.blur => Some(record),
+            _ if record <= self.horizon => Some(record),
             _ => None,
         }
     }
 
-    /// What led to the latest result of a key, as far as it is known.
-    pub(super) fn lineage_of(&self, key: &[u8]) -> Vec<Descent> {
+    /// The known ancestors of the latest result of a key.
+    pub(in crate::store) fn lineage_of(&self, key: &[u8]) -> Vec<Descent> {
         let known = self.known.get(key);
         let descents = |known: &Known| known.before.iter().copied().chain([known.latest]).collect();
         known.map(descents).unwrap_or_default()
     }
 
-    /// Up to where it is not certain which versions of a key were here.
-    pub(super) fn blur_of(&self, key: &[u8]) -> Version {
+    /// Up to this version it is not certain which versions of a key were here.
+    pub(in crate::store) fn horizon_of(&self, key: &[u8]) -> Version {
         let known = self.known.get(key);
-        known.map_or(self.blur, |known| known.blur.max(self.blur))
+        known.map_or(self.horizon, |known| known.horizon.max(self.horizon))
     }
 
-    /// Whether a version that is not current came by a side channel.
-    pub(super) fn was_brought(&self, key: &[u8], version: Version) -> bool {
+    /// Whether an old version came from a hint or a read repair.
+    pub(in crate::store) fn was_repaired(&self, key: &[u8], version: Version) -> bool {
         let known = self.known.get(key);
-        known.is_some_and(|known| known.brought.contains(&version))
+        known.is_some_and(|known| known.repaired.contains(&version))
     }
 
     fn known(&mut self, key: &Bytes) -> &mut Known {
@@ -209,9 +212,9 @@ impl Past {
                 && let Some(oldest) = self.order.pop_front()
                 && let Some(forgotten) = self.known.remove(&oldest)
             {
-                self.blur = self.blur.max(forgotten.greatest());
+                self.horizon = self.horizon.max(forgotten.greatest());
             }
-            // What is kept for long must not hold on to what it came in.
+            // The key must not keep its whole input buffer alive.
             let key = Bytes::copy_from_slice(key);
             self.order.push_back(key.clone());
             return self.known.entry(key).or_default();
@@ -225,17 +228,17 @@ impl Past {
 /// ```text
 /// format 1 | hlc 8 | node 8
 /// ```
-pub(super) fn put(greatest: Version, out: &mut impl BufMut) {
+pub(in crate::store) fn put(greatest: Version, out: &mut impl BufMut) {
     out.put_u8(FORMAT_1);
     out.put_u64_le(greatest.hlc.0);
     out.put_u64_le(greatest.node.0);
 }
 
 /// Bytes of the log for it, without the frame.
-pub(super) const ENCODED_BYTES: usize = 1 + 8 + 8;
+pub(in crate::store) const ENCODED_BYTES: usize = 1 + 8 + 8;
 
 /// Reads what [`put`] wrote, or says what is wrong.
-pub(super) fn take(mut bytes: Bytes) -> Result<Version, DecodeError> {
+pub(in crate::store) fn take(mut bytes: Bytes) -> Result<Version, DecodeError> {
     match bytes.first() {
         None => return Err(DecodeError::Truncated("greatest version")),
         Some(&FORMAT_1) => {}
@@ -268,47 +271,51 @@ mod tests {
 
     #[test]
     fn what_is_forgotten_is_uncertain_from_then_on() {
-        let mut past = Past::new(KeyHashing(7), None, false);
-        past.keep(Purpose::Repair, &key(0), version(5), None);
-        assert_eq!(past.blur_of(&key(0)), EVERYTHING, "there are no votes yet");
-        assert!(past.begin(Hlc(10)));
-        past.keep(Purpose::Repair, &key(0), version(20), None);
-        assert!(past.was_brought(&key(0), version(20)));
-        assert_eq!(past.blur_of(&key(0)), version(20));
+        let mut history = History::new(KeyHashing(7), None, false);
+        history.keep(Purpose::Repair, &key(0), version(5), None);
+        assert_eq!(
+            history.horizon_of(&key(0)),
+            EVERYTHING,
+            "the acceptor is not enabled yet"
+        );
+        assert!(history.begin(Hlc(10)));
+        history.keep(Purpose::Repair, &key(0), version(20), None);
+        assert!(history.was_repaired(&key(0), version(20)));
+        assert_eq!(history.horizon_of(&key(0)), version(20));
         assert!(
-            past.blur_of(&key(1)) < version(11),
+            history.horizon_of(&key(1)) < version(11),
             "others are not concerned"
         );
         for number in 1..=KEYS_MAX {
-            past.keep(
-                Purpose::Vote { base: None },
+            history.keep(
+                Purpose::Accept { base: None },
                 &key(number),
                 version(15),
                 None,
             );
         }
-        assert!(!past.was_brought(&key(0), version(20)));
-        assert!(past.blur_of(&key(0)) >= version(20));
-        assert_eq!(past.known.len(), KEYS_MAX);
+        assert!(!history.was_repaired(&key(0), version(20)));
+        assert!(history.horizon_of(&key(0)) >= version(20));
+        assert_eq!(history.known.len(), KEYS_MAX);
     }
 
     #[test]
     fn a_start_that_knows_what_was_here_is_certain_of_all_above() {
-        let mut past = Past::new(KeyHashing(7), Some(Version::default()), false);
-        past.keep(Purpose::Write, &key(0), version(5), None);
-        past.begin(Hlc(1_000));
-        assert_eq!(past.blur_of(&key(0)), version(5));
-        past.keep(Purpose::Write, &key(1), version(8), None);
-        past.keep(Purpose::Write, &key(0), version(7), Some(version(5)));
-        assert_eq!(past.greatest(), Some(version(8)));
+        let mut history = History::new(KeyHashing(7), Some(Version::default()), false);
+        history.keep(Purpose::Write, &key(0), version(5), None);
+        history.begin(Hlc(1_000));
+        assert_eq!(history.horizon_of(&key(0)), version(5));
+        history.keep(Purpose::Write, &key(1), version(8), None);
+        history.keep(Purpose::Write, &key(0), version(7), Some(version(5)));
+        assert_eq!(history.greatest(), Some(version(8)));
 
         let mut bytes = Vec::new();
         put(version(8), &mut bytes);
         assert_eq!(bytes.len(), ENCODED_BYTES);
         let greatest = take(bytes.clone().into()).unwrap();
-        let mut past = Past::new(KeyHashing(7), Some(greatest), true);
-        assert!(!past.begin(Hlc(1_000)));
-        assert_eq!(past.blur_of(&key(0)), version(8));
+        let mut history = History::new(KeyHashing(7), Some(greatest), true);
+        assert!(!history.begin(Hlc(1_000)));
+        assert_eq!(history.horizon_of(&key(0)), version(8));
 
         assert!(take(bytes[..9].to_vec().into()).is_err());
         bytes[0] = 2;
@@ -317,25 +324,25 @@ mod tests {
 
     #[test]
     fn a_record_names_what_it_was_computed_from_or_itself() {
-        let mut past = Past::new(KeyHashing(7), None, false);
-        past.begin(Hlc(10));
+        let mut history = History::new(KeyHashing(7), None, false);
+        history.begin(Hlc(10));
         let base = Some(version(20));
-        past.keep(Purpose::Vote { base }, &key(0), version(30), base);
-        assert_eq!(past.base_of(&key(0), version(30)), base);
-        assert!(past.blur_of(&key(0)) < version(20), "it was here");
+        history.keep(Purpose::Accept { base }, &key(0), version(30), base);
+        assert_eq!(history.base_of(&key(0), version(30)), base);
+        assert!(history.horizon_of(&key(0)) < version(20), "it was here");
         // Computed from something that was never here: that has taken effect all the same.
         let base = Some(version(40));
-        past.keep(
-            Purpose::Vote { base },
+        history.keep(
+            Purpose::Accept { base },
             &key(0),
             version(50),
             Some(version(30)),
         );
-        assert_eq!(past.blur_of(&key(0)), version(40));
-        past.keep(Purpose::Write, &key(0), version(60), Some(version(50)));
-        assert_eq!(past.base_of(&key(0), version(60)), None);
+        assert_eq!(history.horizon_of(&key(0)), version(40));
+        history.keep(Purpose::Write, &key(0), version(60), Some(version(50)));
+        assert_eq!(history.base_of(&key(0), version(60)), None);
         assert_eq!(
-            past.base_of(&key(0), version(9)),
+            history.base_of(&key(0), version(9)),
             Some(version(9)),
             "of an earlier start"
         );
@@ -343,15 +350,15 @@ mod tests {
 
     #[test]
     fn what_led_to_a_result_is_told_back_to_the_last_plain_write() {
-        let mut past = Past::new(KeyHashing(7), None, false);
-        past.begin(Hlc(1));
+        let mut history = History::new(KeyHashing(7), None, false);
+        history.begin(Hlc(1));
         let mut replaced = None;
         let mut keep = |purpose, hlc| {
-            past.keep(purpose, &key(0), version(hlc), replaced);
+            history.keep(purpose, &key(0), version(hlc), replaced);
             replaced = Some(version(hlc));
-            past.lineage_of(&key(0))
+            history.lineage_of(&key(0))
         };
-        let upon = |base| Purpose::Vote {
+        let upon = |base| Purpose::Accept {
             base: Some(version(base)),
         };
         let descent = |result, base| Descent::new(version(result), Some(version(base)));

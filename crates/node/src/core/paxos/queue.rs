@@ -1,34 +1,34 @@
-//! Which commands wait for which votes.
+//! The queue of commands that wait for rounds.
 //!
-//! This node holds one vote on a key at a time. What comes meanwhile waits in the key's line, and
-//! goes into the next one together. A command on several keys takes each of them as it becomes
-//! free, in the order in which such commands came, and begins when it has all.
+//! A node runs one round on a key at a time. Commands that arrive meanwhile wait in the key's line,
+//! and form the batch of the next round. A command on several keys takes each of them as it becomes
+//! free, in the order in which such commands arrived, and starts when it has all.
 //!
 //! **Invariants**
 //!
-//! 1. A key is held by one vote, or by one command that waits for others of its keys.
-//! 2. Nobody waits for ever: of two commands on several keys the earlier one is first in every line
-//!    that both are in; and commands on one key, and those on several, take turns.
+//! 1. A key is held by one round, or by one command that waits for its other keys.
+//! 2. No command waits forever. Of two commands on several keys, the earlier one is first in every
+//!    line that has both. Commands on one key and commands on several take turns.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use bytes::Bytes;
 
-/// Commands on several keys that are looked at for each key of a vote, whether they can join it.
+/// For each key of a round, the most commands on several keys that are checked for joining it.
 const JOINING_MAX: usize = 256;
 
-/// What waits for a key that is held.
+/// The commands that wait for a held key.
 #[derive(Debug)]
 struct Line<T> {
     /// Commands on this key alone.
     singles: Vec<T>,
     /// Commands on several keys, by their numbers.
     several: VecDeque<u64>,
-    /// The vote that holds it is on several keys.
-    is_joint: bool,
+    /// The round that holds it is on several keys.
+    is_multi_key: bool,
 }
 
-/// A command on several keys that has not all of them.
+/// A command on several keys that does not hold all of them yet.
 #[derive(Debug)]
 struct Waiting<T> {
     command: T,
@@ -37,7 +37,7 @@ struct Waiting<T> {
     left: usize,
 }
 
-/// See the module's chapter. Nobody goes through the lines, so that their order does not matter.
+/// Nothing iterates over the lines, so their order does not matter.
 #[derive(Debug)]
 pub(super) struct Queue<T> {
     lines: HashMap<Bytes, Line<T>>,
@@ -46,10 +46,10 @@ pub(super) struct Queue<T> {
     waiting: usize,
 }
 
-/// A vote that is to be held now. Its keys are held until [`Queue::leave`].
+/// A round that can start. Its keys are held until [`Queue::leave`].
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Start<T> {
-    /// Sorted, each once.
+    /// Sorted, without duplicates.
     pub(super) keys: Vec<Bytes>,
     pub(super) commands: Vec<T>,
 }
@@ -66,11 +66,11 @@ impl<T> Default for Queue<T> {
 }
 
 impl<T> Line<T> {
-    fn new(is_joint: bool) -> Line<T> {
+    fn new(is_multi_key: bool) -> Line<T> {
         Line {
             singles: Vec::new(),
             several: VecDeque::new(),
-            is_joint,
+            is_multi_key,
         }
     }
 }
@@ -86,7 +86,7 @@ impl<T> Queue<T> {
         self.lines.contains_key(key)
     }
 
-    /// Holds a key for a vote without commands. False: another one holds it.
+    /// Holds a key for a round without commands. False: another one holds it.
     pub(super) fn hold(&mut self, key: &Bytes) -> bool {
         let is_free = !self.holds(key);
         if is_free {
@@ -95,7 +95,7 @@ impl<T> Queue<T> {
         is_free
     }
 
-    /// Takes a command on these keys, which are sorted; says whether its vote begins now.
+    /// Adds a command on these sorted keys. Returns its round if that can start now.
     pub(super) fn enter(&mut self, keys: &[Bytes], command: T) -> Option<Start<T>> {
         if let [key] = keys {
             if let Some(line) = self.lines.get_mut(key) {
@@ -131,23 +131,23 @@ impl<T> Queue<T> {
         self.begin(self.next)
     }
 
-    /// A vote has ended, and its keys are free. Returns the votes that begin now.
+    /// A round has ended, and its keys are free. Returns the rounds that begin now.
     pub(super) fn leave(&mut self, keys: Vec<Bytes>) -> Vec<Start<T>> {
         let mut starts = Vec::new();
         for key in keys {
             let Some(line) = self.lines.get_mut(&key) else {
                 continue;
             };
-            let are_singles_next = line.several.is_empty() || line.is_joint;
+            let are_singles_next = line.several.is_empty() || line.is_multi_key;
             if are_singles_next && !line.singles.is_empty() {
-                line.is_joint = false;
+                line.is_multi_key = false;
                 let commands = std::mem::take(&mut line.singles);
                 self.waiting -= commands.len();
                 let keys = vec![key];
                 starts.push(Start { keys, commands });
                 continue;
             }
-            line.is_joint = true;
+            line.is_multi_key = true;
             let Some(number) = line.several.pop_front() else {
                 self.lines.remove(&key);
                 continue;
@@ -160,8 +160,8 @@ impl<T> Queue<T> {
         starts
     }
 
-    /// Begins the vote of a command on several keys if it has all, with others that need no more
-    /// keys than all of them have.
+    /// Starts the round of a command on several keys if it holds all of them. Other commands join
+    /// if they wait for none but these.
     fn begin(&mut self, number: u64) -> Option<Start<T>> {
         if self.several.get(&number)?.left > 0 {
             return None;
@@ -239,7 +239,7 @@ mod tests {
         assert_eq!(queue.enter(&keys("ab"), 5), None);
         assert_eq!(queue.enter(&keys("bc"), 6), None);
         assert_eq!(queue.waiting(), 5);
-        // After a vote on one key it is the turn of those on several; 6 has c, and joins.
+        // After a round on one key it is the turn of those on several; 6 has c, and joins.
         assert_eq!(queue.leave(keys("a")), [start("abc", &[4, 5, 6])]);
         assert_eq!(queue.enter(&keys("c"), 7), None);
         assert_eq!(
@@ -276,7 +276,7 @@ mod tests {
                 for key in running.iter().flat_map(|start| &start.keys) {
                     assert!(
                         held.insert(key.clone()),
-                        "seed {seed}: two votes on {key:?}"
+                        "seed {seed}: two rounds on {key:?}"
                     );
                 }
             }

@@ -1,14 +1,17 @@
-//! What nodes say to each other about votes on keys. Only where all members know it.
+//! The messages of Paxos, and of forwarding requests to a proposer. A node sends them only at a
+//! feature level at which all members know them.
 
 use std::borrow::Cow;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mds_protocol::strings::Reply;
 
-/// Promise to take nothing below this ballot for the key, and say what you have.
+use super::Status;
+
+/// A prepare, a commit or an abort for a ballot: see [`Ballot::action`].
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Ask {
-    /// The asker's number.
+pub struct Ballot {
+    /// The id of the request.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// Topology version it was routed by.
@@ -17,33 +20,58 @@ pub struct Ask {
     /// The first key.
     #[prost(bytes = "bytes", tag = "3")]
     pub key: Bytes,
-    /// The ballot's stamp.
+    /// The ballot's timestamp.
     #[prost(uint64, tag = "4")]
     pub hlc: u64,
     /// The ballot's node.
     #[prost(uint64, tag = "5")]
     pub node: u64,
-    /// The epoch of what the vote will store.
+    /// The epoch of the round's result.
     #[prost(uint64, tag = "6")]
     pub epoch: u64,
-    /// The vote is over and has stored nothing: the promise is needed no more. Not answered.
+    /// It is an abort.
     #[prost(bool, tag = "7")]
-    pub is_over: bool,
-    /// The vote is decided: its keys are tied no more. Not answered.
+    pub is_abort: bool,
+    /// It is a commit.
     #[prost(bool, tag = "8")]
-    pub is_decided: bool,
-    /// The other keys, if it is on several.
+    pub is_commit: bool,
+    /// The other keys, if the round has several.
     #[prost(bytes = "bytes", repeated, tag = "9")]
     pub others: Vec<Bytes>,
-    /// Say what led to what you have, too.
+    /// The promise should include the ancestors of the records.
     #[prost(bool, tag = "10")]
     pub wants_lineage: bool,
 }
 
-/// Results of votes, each computed from the one right before it.
+/// The three meanings of a [`Ballot`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum BallotAction {
+    /// The first phase of a round: promise the ballot, and return the newest records.
+    Prepare {
+        /// The promise should include the ancestors of the records.
+        wants_lineage: bool,
+    },
+    /// The result is chosen, which ends its write intent. It has no answer.
+    Commit,
+    /// The round writes nothing at these keys, which ends their promises. It has no answer.
+    Abort,
+}
+
+impl Ballot {
+    /// What its flags mean.
+    pub fn action(&self) -> BallotAction {
+        match (self.is_abort, self.is_commit, self.wants_lineage) {
+            (true, _, _) => BallotAction::Abort,
+            (_, true, _) => BallotAction::Commit,
+            (_, _, wants_lineage) => BallotAction::Prepare { wants_lineage },
+        }
+    }
+}
+
+/// A chain of results, each computed from the one directly before it.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Descent {
-    /// The stamp of the last one.
+    /// The timestamp of the last one.
     #[prost(uint64, tag = "1")]
     pub hlc: u64,
     /// The node of all.
@@ -52,7 +80,7 @@ pub struct Descent {
     /// How many came before it.
     #[prost(uint64, tag = "3")]
     pub before: u64,
-    /// The stamp of what the first one was computed from; zero if it only overwrote.
+    /// The timestamp of what the first one was computed from; zero if it only overwrote.
     #[prost(uint64, tag = "4")]
     pub base_hlc: u64,
     /// The node of what the first one was computed from.
@@ -60,80 +88,80 @@ pub struct Descent {
     pub base_node: u64,
 }
 
-/// What a replica has at one of the other keys of a vote: as in [`AskReply`].
+/// What an acceptor has at one of the other keys of a round. The fields are as in [`Promise`].
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct AlsoHeld {
+pub struct PromisedKey {
     /// The newest record; absent if this replica has none.
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub record: Option<Bytes>,
-    /// The stamp of what that was computed from; zero if it only overwrote.
+    /// The timestamp of what that was computed from; zero if it only overwrote.
     #[prost(uint64, tag = "2")]
     pub base_hlc: u64,
     /// The node of what the record was computed from.
     #[prost(uint64, tag = "3")]
     pub base_node: u64,
-    /// Up to this version the replica does not know what it ever had: its stamp.
+    /// Up to this version the replica does not know what it ever had: its timestamp.
     #[prost(uint64, tag = "4")]
-    pub blur_hlc: u64,
+    pub horizon_hlc: u64,
     /// The node of that version.
     #[prost(uint64, tag = "5")]
-    pub blur_node: u64,
+    pub horizon_node: u64,
     /// The watermark of the key's partition.
     #[prost(uint64, tag = "6")]
     pub settled: u64,
-    /// What led to the record, if that was asked for.
+    /// The ancestors of the record, if the prepare asked for them.
     #[prost(message, repeated, tag = "7")]
     pub lineage: Vec<Descent>,
 }
 
-/// Answer to [`Ask`].
+/// The answer to a prepare: a promise, or a rejection.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct AskReply {
-    /// The asker's number.
+pub struct Promise {
+    /// The id of the request.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// A [`Status`](super::Status): `Ok` is the promise, `Outvoted` a greater one.
+    /// A [`Status`]: `Ok` for a promise, `Outvoted` if the acceptor has a greater ballot or record.
     #[prost(int32, tag = "2")]
     pub status: i32,
-    /// If it is refused: nothing below this stamp comes in.
+    /// In a rejection: the acceptor stores nothing below this timestamp.
     #[prost(uint64, tag = "3")]
     pub top: u64,
     /// The newest record; absent if this replica has none.
     #[prost(bytes = "bytes", optional, tag = "4")]
     pub record: Option<Bytes>,
-    /// The stamp of what that was computed from; zero if it only overwrote.
+    /// The timestamp of what that was computed from; zero if it only overwrote.
     #[prost(uint64, tag = "5")]
     pub base_hlc: u64,
     /// The node of what the record was computed from.
     #[prost(uint64, tag = "6")]
     pub base_node: u64,
-    /// Up to this version the replica does not know what it ever had: its stamp.
+    /// Up to this version the replica does not know what it ever had: its timestamp.
     #[prost(uint64, tag = "7")]
-    pub blur_hlc: u64,
+    pub horizon_hlc: u64,
     /// The node of that version.
     #[prost(uint64, tag = "8")]
-    pub blur_node: u64,
+    pub horizon_node: u64,
     /// The watermark of the key's partition.
     #[prost(uint64, tag = "9")]
     pub settled: u64,
     /// What this replica has at the other keys, in their order.
     #[prost(message, repeated, tag = "10")]
-    pub others: Vec<AlsoHeld>,
-    /// A vote on several of the keys was not known to be decided here.
+    pub others: Vec<PromisedKey>,
+    /// Some of the keys had a write intent of an earlier round.
     #[prost(bool, tag = "11")]
-    pub were_tied: bool,
-    /// If it is refused for that: these have to be voted on too.
+    pub had_intent: bool,
+    /// In a rejection: the other keys of a write intent, which the round has to include.
     #[prost(bytes = "bytes", repeated, tag = "12")]
-    pub tied_to: Vec<Bytes>,
-    /// What led to the first key's record, if that was asked for.
+    pub intent_keys: Vec<Bytes>,
+    /// The ancestors of the first key's record, if the prepare asked for them.
     #[prost(message, repeated, tag = "13")]
     pub lineage: Vec<Descent>,
 }
 
-/// Store what a vote has come to. Answered by a `PutReply`.
+/// The second phase of a round: store this result. The answer is a `PutReply`.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Store {
-    /// The asker's number.
+pub struct Accept {
+    /// The id of the request.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// Topology version it was routed by.
@@ -142,27 +170,27 @@ pub struct Store {
     /// The record, in its binary form.
     #[prost(bytes = "bytes", tag = "3")]
     pub record: Bytes,
-    /// The stamp of what it was computed from; zero if it only overwrites.
+    /// The timestamp of what it was computed from; zero if it only overwrites.
     #[prost(uint64, tag = "4")]
     pub base_hlc: u64,
     /// The node of what it was computed from.
     #[prost(uint64, tag = "5")]
     pub base_node: u64,
-    /// All keys of the vote, if it is on several. Their records are stored together or not at all.
+    /// All keys of the round, if it has several. Its records are stored atomically.
     #[prost(bytes = "bytes", repeated, tag = "6")]
     pub keys: Vec<Bytes>,
     /// The other records.
     #[prost(message, repeated, tag = "7")]
-    pub others: Vec<AlsoStored>,
+    pub others: Vec<AcceptedRecord>,
 }
 
-/// Another record of a [`Store`].
+/// Another record of an [`Accept`].
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct AlsoStored {
+pub struct AcceptedRecord {
     /// The record, in its binary form.
     #[prost(bytes = "bytes", tag = "1")]
     pub record: Bytes,
-    /// The stamp of what it was computed from; zero if it only overwrites.
+    /// The timestamp of what it was computed from; zero if it only overwrites.
     #[prost(uint64, tag = "2")]
     pub base_hlc: u64,
     /// The node of what it was computed from.
@@ -184,7 +212,7 @@ pub struct PlainWrite {
 /// A version.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Seen {
-    /// Its stamp.
+    /// Its timestamp.
     #[prost(uint64, tag = "1")]
     pub hlc: u64,
     /// Its node.
@@ -192,26 +220,25 @@ pub struct Seen {
     pub node: u64,
 }
 
-/// Put a command to the vote on its key, or pass a plain write on to the replicas: you are the
-/// first of these.
+/// A request for the distinguished proposer of its keys: a command, a plain write, or a wait.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Update {
-    /// The asker's number.
+pub struct Forward {
+    /// The id of the request.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// Milliseconds left for it.
     #[prost(uint32, tag = "2")]
     pub timeout_ms: u32,
-    /// The client's words, unless it is a plain write.
+    /// The command and its arguments, unless it is a plain write.
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub words: Vec<Bytes>,
     /// The replicas that have to store it, if that is more than the cluster asks for.
     #[prost(uint32, tag = "4")]
     pub write_quorum: u32,
-    /// The greatest stamp that the asker knows: what is written comes later.
+    /// The greatest timestamp that the sender knows. The result gets a greater one.
     #[prost(uint64, tag = "5")]
     pub clock: u64,
-    /// If it is a write that too many replicas have refused: its stamp.
+    /// For a plain write that too many replicas have rejected: its timestamp.
     #[prost(uint64, tag = "6")]
     pub tried_hlc: u64,
     /// The node of that version.
@@ -220,42 +247,41 @@ pub struct Update {
     /// The epoch of that version.
     #[prost(uint64, tag = "8")]
     pub tried_epoch: u64,
-    /// The replicas that certainly did not get it from the asker, a bit for each, by their places
-    /// in the rings.
+    /// The replicas that certainly did not get it from the sender: one bit for each, by ring index.
     #[prost(uint32, tag = "9")]
     pub tried_never: u32,
     /// The version of those rings.
     #[prost(uint64, tag = "10")]
     pub topology: u64,
-    /// Take it even if you cannot reach a replica that is alive.
+    /// The receiver has to take it even if it cannot reach a live replica.
     #[prost(bool, tag = "11")]
-    pub is_pressing: bool,
-    /// The keys as the cluster knows them, sorted, each once.
+    pub is_forced: bool,
+    /// The keys with the prefix of their database, sorted and without duplicates.
     #[prost(bytes = "bytes", repeated, tag = "12")]
     pub keys: Vec<Bytes>,
     /// A plain write in the place of a command.
     #[prost(message, optional, tag = "13")]
     pub write: Option<PlainWrite>,
-    /// No command: answer when something has come to one of the keys since this version, or when
-    /// the time is over.
+    /// In the place of a command: answer when one of the keys has a value newer than this version,
+    /// or at the timeout.
     #[prost(message, optional, tag = "14")]
-    pub awaits: Option<Seen>,
-    /// Say what it will come to, in a [`Draft`], before that is stored.
+    pub blocks: Option<Seen>,
+    /// The sender wants a [`Provisional`] before the accept phase.
     #[prost(bool, tag = "15")]
-    pub takes_drafts: bool,
-    /// Store nothing for it before its draft is confirmed, by [`DraftKept`].
+    pub wants_provisional: bool,
+    /// The accept phase has to wait for a [`ProvisionalAck`].
     #[prost(bool, tag = "16")]
-    pub confirms_drafts: bool,
+    pub acks_provisional: bool,
 }
 
-/// What an [`Update`] has come to if the result takes effect that is about to be stored: should its
-/// sender be gone then, others can tell.
+/// A provisional reply: the reply to a [`Forward`] if the result that is about to be proposed is
+/// chosen. With it the receiver can find out the outcome if the proposer fails.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Draft {
-    /// The asker's number.
+pub struct Provisional {
+    /// The id of the request.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// The result's stamp.
+    /// The result's timestamp.
     #[prost(uint64, tag = "2")]
     pub hlc: u64,
     /// The node of the result's version.
@@ -267,50 +293,50 @@ pub struct Draft {
     /// One of the keys that it is stored at.
     #[prost(bytes = "bytes", tag = "5")]
     pub key: Bytes,
-    /// What the client hears then.
+    /// The reply, if the result is chosen.
     #[prost(bytes = "bytes", tag = "6")]
     pub reply: Bytes,
-    /// The sender's number for this try of the vote, if that waits for [`DraftKept`].
+    /// The id of this try of the round, if it waits for a [`ProvisionalAck`].
     #[prost(uint64, tag = "7")]
-    pub vote: u64,
+    pub round: u64,
     /// The result writes other keys too. Older nodes neither send nor read this.
     #[prost(bool, tag = "8")]
-    pub is_joint: bool,
+    pub is_multi_key: bool,
 }
 
-/// The asker has a [`Draft`], and has not taken its command back: the result may be stored.
+/// The sender keeps a [`Provisional`], and has not withdrawn its command. The result may be
+/// proposed.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct DraftKept {
-    /// The asker's number.
+pub struct ProvisionalAck {
+    /// The id of the request.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// As the draft says.
+    /// As in the provisional reply.
     #[prost(uint64, tag = "2")]
-    pub vote: u64,
+    pub round: u64,
 }
 
-/// All commands of this key come from you: hold the votes on it yourself.
+/// All commands on this key come from the receiver, which should run their rounds itself.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Yours {
+pub struct Affinity {
     /// The key.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
 }
 
-/// Answer to [`Update`].
+/// Answer to [`Forward`].
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct UpdateReply {
-    /// The asker's number.
+pub struct ForwardReply {
+    /// The id of the request.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// A [`Status`](super::Status): `Ok` if it was carried out, `StorageFailed` if nobody knows,
-    /// else nothing was done.
+    /// A [`Status`]: `Ok` if it was done, or [`ForwardReply::UNKNOWN`]. Otherwise nothing was done.
     #[prost(int32, tag = "2")]
     pub status: i32,
-    /// What the client hears.
+    /// The reply for the client.
     #[prost(bytes = "bytes", tag = "3")]
     pub reply: Bytes,
-    /// The version that the key has now: its stamp.
+    /// The version that the key has now: its timestamp.
     #[prost(uint64, tag = "4")]
     pub hlc: u64,
     /// The node of the version that the key has now.
@@ -330,11 +356,22 @@ pub struct UpdateReply {
     pub is_disk_full: bool,
 }
 
-/// Answers within answers, at most.
+impl ForwardReply {
+    /// The status of a request that may or may not have taken effect.
+    pub const UNKNOWN: Status = Status::StorageFailed;
+}
+
+/// The deepest nesting of replies.
 const DEPTH_MAX: usize = 16;
 
-/// The binary form of what a client hears: a letter, then what belongs to it.
-pub(crate) fn encode_reply(reply: &Reply, out: &mut BytesMut) {
+/// The binary form of a reply: a letter for its type, then its content.
+pub(crate) fn encode_reply(reply: &Reply) -> Bytes {
+    let mut out = BytesMut::new();
+    put_reply(reply, &mut out);
+    out.freeze()
+}
+
+fn put_reply(reply: &Reply, out: &mut BytesMut) {
     let put_bytes = |out: &mut BytesMut, letter, bytes: &[u8]| {
         out.put_u8(letter);
         out.put_u32_le(bytes.len() as u32);
@@ -343,14 +380,14 @@ pub(crate) fn encode_reply(reply: &Reply, out: &mut BytesMut) {
     let put_all = |out: &mut BytesMut, letter, replies: &[Reply]| {
         out.put_u8(letter);
         out.put_u32_le(replies.len() as u32);
-        replies.iter().for_each(|reply| encode_reply(reply, out));
+        replies.iter().for_each(|reply| put_reply(reply, out));
     };
     let put_pairs = |out: &mut BytesMut, letter, pairs: &[(Reply, Reply)]| {
         out.put_u8(letter);
         out.put_u32_le(pairs.len() as u32);
         for (one, other) in pairs {
-            encode_reply(one, out);
-            encode_reply(other, out);
+            put_reply(one, out);
+            put_reply(other, out);
         }
     };
     match reply {
@@ -378,8 +415,8 @@ pub(crate) fn encode_reply(reply: &Reply, out: &mut BytesMut) {
 }
 
 /// Reads what [`encode_reply`] wrote.
-pub(crate) fn decode_reply(bytes: &mut Bytes) -> Option<Reply> {
-    decode_within(bytes, DEPTH_MAX)
+pub(crate) fn decode_reply(mut bytes: Bytes) -> Option<Reply> {
+    decode_within(&mut bytes, DEPTH_MAX)
 }
 
 fn decode_within(bytes: &mut Bytes, depth: usize) -> Option<Reply> {

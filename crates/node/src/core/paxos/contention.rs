@@ -1,0 +1,128 @@
+//! Contention between proposers: backoff, and taking turns.
+//!
+//! Two proposers on one key preempt each other. If one of them never pauses, or is closer to the
+//! acceptors, it may win every time, and the clients of the other one time out. But a proposer is
+//! usually an acceptor of the key too, so it sees the other's rounds start and end. It lets one of
+//! them end before it starts its own.
+//!
+//! **Invariants**
+//!
+//! 1. Only fairness depends on this module. A round is safe whatever it meets.
+//! 2. Before each try, a round waits for one round of another node and not for the one after it.
+//!    The proposers take turns, and none waits forever.
+//! 3. A round never waits for an unreachable node, and never longer than [`YIELD_NS_MAX`].
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use mds_types::Version;
+use mds_types::random::SplitMix64;
+
+use super::round::Round;
+use super::{Context, LossyCache, Proposer};
+use crate::api::Now;
+
+/// The first backoff of a preempted round. It doubles with each try.
+const BACKOFF_NS_MIN: u64 = 500_000;
+
+const BACKOFF_NS_MAX: u64 = 50_000_000;
+
+/// The longest wait for the round of another node.
+const YIELD_NS_MAX: u64 = 50_000_000;
+
+/// How long all writes of a key go through its distinguished proposer after a race.
+const CONTENDED_NS: u64 = 1_000_000_000;
+
+/// The most contended keys that are remembered. Writes of other keys race again.
+const CONTENDED_MAX: usize = 4_096;
+
+/// The upper limit of the next backoff, after so many earlier ones.
+pub(in crate::core) fn backoff_ns_max(backoffs: u32) -> u64 {
+    (BACKOFF_NS_MIN << backoffs.min(16)).min(BACKOFF_NS_MAX)
+}
+
+#[derive(Default)]
+pub(in crate::core) struct Contention {
+    /// The ballots of rounds that this node's acceptor has seen start, and not end.
+    running: LossyCache<Version>,
+    /// Keys with a recent race, and until when they count as contended.
+    contended: HashMap<Bytes, u64>,
+}
+
+impl Contention {
+    pub(super) fn note_prepare(&mut self, now: Now, keys: &[Bytes], ballot: Version) {
+        for key in keys {
+            if Some(ballot) > self.running.get(now, key) {
+                self.running.insert(key, ballot, now.mono_ns + YIELD_NS_MAX);
+            }
+        }
+    }
+
+    /// An accept, commit or abort has arrived at this node's acceptor.
+    pub(in crate::core) fn note_end<'a>(
+        &mut self,
+        now: Now,
+        keys: impl IntoIterator<Item = &'a Bytes>,
+        ballot: Version,
+    ) {
+        for key in keys {
+            if self.running.get(now, key).is_some_and(|it| ballot >= it) {
+                self.running.insert(key, ballot, 0);
+            }
+        }
+    }
+
+    /// Writes or rounds have raced for a key.
+    pub(in crate::core) fn note_race(&mut self, now: Now, key: &Bytes) {
+        if self.contended.len() < CONTENDED_MAX || self.contended.contains_key(key) {
+            let until_ns = now.mono_ns + CONTENDED_NS;
+            self.contended.insert(Bytes::copy_from_slice(key), until_ns);
+        }
+    }
+
+    pub(super) fn is_contended(&self, now: Now, key: &[u8]) -> bool {
+        let until_ns = self.contended.get(key);
+        until_ns.is_some_and(|until_ns| *until_ns > now.mono_ns)
+    }
+
+    pub(super) fn forget_old_races(&mut self, now: Now) {
+        self.contended.retain(|_, until_ns| *until_ns > now.mono_ns);
+    }
+}
+
+impl Proposer {
+    /// Makes a round wait while one of another node is running on its keys. False: it may start.
+    pub(super) fn yield_to_rival(&mut self, cx: &Context<'_>, round: &mut Round) -> bool {
+        let running = &self.contention.running;
+        let ballots = round.keys.iter().filter_map(|key| running.get(cx.now, key));
+        let Some(rival) = ballots.filter(|ballot| ballot.node != cx.view.me).max() else {
+            return false;
+        };
+        if *round.yielded_to.get_or_insert(rival) != rival || !cx.is_usable(rival.node) {
+            return false;
+        }
+        let at_ns = cx.now.mono_ns + BACKOFF_NS_MIN;
+        self.table.wakeups.insert(at_ns, round.id);
+        true
+    }
+
+    /// Too few acceptors have promised or accepted, perhaps because of another proposer. The next
+    /// requests for the key go to its distinguished proposer.
+    pub(super) fn on_preempted(&mut self, cx: &Context<'_>, round: &mut Round) {
+        if let [key] = &round.keys[..] {
+            self.contention.note_race(cx.now, key);
+        }
+        self.back_off(cx, round);
+    }
+
+    /// Ends the current try. The next one starts after a pause.
+    pub(super) fn back_off(&mut self, cx: &Context<'_>, round: &mut Round) {
+        round.backoffs += 1;
+        // Every node draws its own pause each time, so that two rounds do not keep colliding.
+        let seed = cx.view.me.0 ^ cx.now.mono_ns ^ cx.stats.votes;
+        let jitter_ns = SplitMix64::new(seed).below(backoff_ns_max(round.backoffs));
+        self.end_try(round);
+        let at_ns = cx.now.mono_ns + BACKOFF_NS_MIN + jitter_ns;
+        self.table.wakeups.insert(at_ns, round.id);
+    }
+}

@@ -1,0 +1,169 @@
+//! The boundary of the proposer: what it may use of the node, and what it returns.
+//!
+//! The proposer reads the rings and the cluster view, draws ballots from the clock, and sends
+//! messages to acceptors. It never calls the rest of the core. Replies and committed changes leave
+//! as [`Output`] values, so no client of the proposer can re-enter it in the middle of a round.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use mds_cluster::ClusterView;
+use mds_protocol::quorum::{Needs, ReplicaSet};
+use mds_types::slot::partition_of;
+use mds_types::{Epoch, Hlc, HlcClock, HlcError, NodeId, PartitionId, Version};
+
+use super::evaluate::{Events, Published};
+use super::{Caller, Completion, Submission};
+use crate::api::{Now, RequestError};
+use crate::core::exchange::ReplicaRequest;
+use crate::core::links::Links;
+use crate::core::outbox::Outbox;
+use crate::core::rings::{Replicas, RingMap};
+use crate::core::space::Disks;
+use crate::core::timekeeping::Timekeeping;
+use crate::core::{CoreConfig, CoreStats};
+
+/// A result or a request of the proposer. The core handles them in order after each call.
+pub(in crate::core) enum Output {
+    /// A submission from this node has ended.
+    Reply(Caller, Completion),
+    /// A round has committed a value at this key.
+    Changed(Bytes),
+    /// A round has added entries to this stream, or deleted it.
+    StreamChanged(Bytes),
+    /// A committed command publishes a message or a keyspace event.
+    Publish(Published),
+    /// This node holds the blocked client until one of its keys changes.
+    Block(Submission),
+    /// A blocked client should run its command again.
+    Unblock(Caller),
+    /// This node coordinates the plain write, without a round.
+    Write(Submission),
+    /// The replicas disagree about expired keys of this partition, so the keys were not deleted.
+    ExpiryDisputed(PartitionId),
+    /// An acceptor has closed this epoch.
+    EpochClosed(NodeId, Epoch),
+}
+
+/// The parts of the core that the proposer borrows for one event.
+pub(in crate::core) struct Context<'a> {
+    pub now: Now,
+    pub view: &'a ClusterView,
+    pub rings: &'a RingMap,
+    pub config: &'a CoreConfig,
+    pub disks: &'a Disks,
+    /// Whether this node serves as a replica.
+    pub is_serving: bool,
+    /// The keyspace events that commands emit.
+    pub events: Events,
+    pub time: &'a mut Timekeeping,
+    pub clock: &'a mut HlcClock,
+    pub links: &'a mut Links,
+    pub store: &'a mut Outbox,
+    /// Requests for this node's own replica.
+    pub local_requests: &'a mut VecDeque<(u64, ReplicaRequest)>,
+    /// Operations in flight outside the proposer. Both count against one limit.
+    pub other_operations: usize,
+    /// Bytes in flight on the whole node.
+    pub pending_bytes: &'a mut usize,
+    pub stats: &'a mut CoreStats,
+}
+
+impl Context<'_> {
+    /// Whether a replica can be asked now.
+    pub(super) fn is_usable(&self, node: NodeId) -> bool {
+        match node == self.view.me {
+            true => self.is_serving,
+            false => self.links.is_usable(node),
+        }
+    }
+
+    /// Whether this node reaches every one of these replicas that the failure detector calls alive.
+    pub(super) fn reaches_live(&self, replicas: &Replicas) -> bool {
+        let mut nodes = replicas.nodes().iter();
+        nodes.all(|node| self.is_usable(*node) || !self.view.is_alive(*node))
+    }
+
+    pub(super) fn partition_of(&self, key: &[u8]) -> PartitionId {
+        partition_of(key, self.rings.partition_count())
+    }
+
+    /// The replicas of a key in every ring that is written to.
+    pub(super) fn acceptors(&self, key: &[u8]) -> Replicas {
+        self.rings.write_replicas(self.partition_of(key))
+    }
+
+    /// The replicas that may be the distinguished proposer of a key, in order of preference.
+    pub(super) fn proposers(&self, key: &[u8]) -> Replicas {
+        let reads = self.rings.stage().reads();
+        self.rings.replicas(self.partition_of(key), reads)
+    }
+
+    /// A new ballot above `above`, and its epoch. `None` while the clock's mark is not durable.
+    pub(super) fn new_ballot(
+        &mut self,
+        above: Hlc,
+    ) -> Result<Option<(Version, Epoch)>, RequestError> {
+        let (now, mark) = (self.now, &mut self.store.batch.mark);
+        let drawn = self
+            .time
+            .draw_stamp(now, above, self.clock, self.view, self.links, mark);
+        drawn.inspect_err(|_| self.stats.clock_skew_refusals += 1)
+    }
+
+    /// Advances the clock to a timestamp of another node, unless that is too far in the future.
+    pub(super) fn observe(&mut self, stamp: Hlc) -> Result<(), HlcError> {
+        self.clock.observe(self.time.stamping_us(self.now), stamp)
+    }
+
+    /// Refuses a result whose quorum is met only with replicas that have no space for it.
+    pub(super) fn check_space(
+        &self,
+        replicas: &Replicas,
+        needs: impl FnOnce() -> Needs,
+        adds_data: bool,
+    ) -> Result<(), RequestError> {
+        let is_usable = |node| self.is_usable(node);
+        self.disks.check(replicas, is_usable, needs, adds_data)
+    }
+
+    /// Whether so many more bytes may be in flight.
+    pub(super) fn has_room_for(&self, bytes: usize) -> bool {
+        *self.pending_bytes + bytes <= self.config.pending_bytes_max
+    }
+
+    /// These bytes are no longer in flight.
+    pub(super) fn release(&mut self, bytes: usize) {
+        *self.pending_bytes = self.pending_bytes.saturating_sub(bytes);
+    }
+
+    /// Sends a request to all acceptors. Returns those that it was certainly not sent to.
+    pub(super) fn broadcast(
+        &mut self,
+        id: u64,
+        acceptors: &Replicas,
+        request: ReplicaRequest,
+    ) -> ReplicaSet {
+        let topology = self.rings.version();
+        let (mut unsent, mut message, mut is_local) = (ReplicaSet::EMPTY, None, false);
+        for (index, &node) in acceptors.nodes().iter().enumerate() {
+            let is_sent = if !self.is_usable(node) {
+                false
+            } else if node == self.view.me {
+                is_local = true;
+                true
+            } else {
+                let message =
+                    message.get_or_insert_with(|| request.to_wire(id, topology, 0, false));
+                self.links.send(node, message).is_ok()
+            };
+            if !is_sent {
+                unsent = unsent.union(ReplicaSet::from_iter([index]));
+            }
+        }
+        if is_local {
+            self.local_requests.push_back((id, request));
+        }
+        unsent
+    }
+}

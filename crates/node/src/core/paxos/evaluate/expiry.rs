@@ -1,0 +1,64 @@
+//! An expired key is deleted only if all of its replicas hold the expired record.
+//!
+//! A majority is not enough: a newer value may have been acknowledged by one replica alone (`w=1`),
+//! and the tombstone would replace it. Databases with a memory limit are exempt, because any of
+//! their keys may be evicted.
+
+use mds_cluster::ClusterView;
+use mds_protocol::database::{client_key, database_of};
+use mds_protocol::quorum::Outcome;
+
+use super::{Command, Context, Queued, Round};
+use crate::core::paxos::round::Phase;
+use crate::core::paxos::{Output, Proposer};
+
+/// Commands of clients may be queued behind the round, so it waits for the last replica only for
+/// this fraction of their timeout.
+const TIMEOUT_PARTS: u64 = 4;
+
+/// Whether an expired key may be deleted without all of its replicas.
+pub(in crate::core) fn is_evictable(view: &ClusterView, key: &[u8]) -> bool {
+    database_of(key).is_some_and(|database| view.bounds.contains_key(&database))
+}
+
+impl Proposer {
+    /// Removes the keys that not all replicas agree on from a round's [`Command::Expiry`]. False
+    /// if the round has to wait for more promises.
+    pub(in crate::core::paxos) fn confirm_expiries(
+        &mut self,
+        cx: &Context<'_>,
+        round: &mut Round,
+    ) -> bool {
+        let is_expiry = |queued: &Queued| matches!(queued.command, Some(Command::Expiry(_)));
+        let Phase::Preparing(preparing) = &round.phase else {
+            return true;
+        };
+        let quorum = &preparing.quorums[0];
+        if !round.commands.iter().any(is_expiry)
+            || is_evictable(cx.view, &round.keys[0])
+            || quorum.outcome() != Outcome::Met
+        {
+            return true;
+        }
+        let until_ns = preparing.wait_until_ns + cx.config.timeout_ns(None) / TIMEOUT_PARTS;
+        if !quorum.outstanding().is_empty() && cx.now.mono_ns < until_ns {
+            self.table.wakeups.insert(until_ns, round.id);
+            return false;
+        }
+        let keys = round.keys.iter().zip(&preparing.quorums);
+        let disputed = keys.filter(|(_, quorum)| !quorum.is_unanimous());
+        let disputed: Vec<_> = disputed.map(|(key, _)| client_key(key)).collect();
+        if disputed.is_empty() {
+            return true;
+        }
+        let partition = cx.partition_of(&round.keys[0]);
+        self.outputs.push(Output::ExpiryDisputed(partition));
+        round.dry_run = None;
+        for queued in &mut round.commands {
+            if let Some(Command::Expiry(expiry)) = &mut queued.command {
+                expiry.keys.retain(|it| disputed.binary_search(it).is_err());
+            }
+        }
+        true
+    }
+}

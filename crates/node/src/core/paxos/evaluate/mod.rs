@@ -1,0 +1,440 @@
+//! Evaluation: running the commands of a round on the records at its keys.
+//!
+//! This is the only part of the proposer that knows Redis: its commands, its databases and the
+//! pages of long collections. To the rest, [`Command`] and [`Reply`] are opaque values.
+//!
+//! Commands see the time of the proposer. So one clock decides about all updates of a key, as long
+//! as one node proposes them.
+//!
+//! **Invariants**
+//!
+//! 1. A run has no side effects, and may be repeated or discarded.
+//! 2. A run answers the first commands of its batch, at least one. The others get another round.
+
+mod dry_run;
+mod expiry;
+mod worker;
+
+use bytes::Bytes;
+use mds_commands::{Found, Growth, PageCache, Scene, Sizes, Stored, entries_added, is_in_pages};
+use mds_protocol::database::{client_key, database_of, key_in};
+use mds_script::Allowance;
+use mds_types::slot::slot_of;
+use mds_types::{Body, FeatureLevel, Record, Version, planted};
+
+use super::decide::Decision;
+use super::recover::Earlier;
+use super::round::Round;
+use super::submission::{KEYS_MAX, Queued, too_many_keys};
+use super::{Context, Operation};
+use crate::api::RequestError;
+
+pub(super) use dry_run::DryRun;
+pub(in crate::core) use expiry::is_evictable;
+pub(super) use mds_commands::{Events, Published};
+pub(super) use mds_protocol::strings::Reply;
+pub(super) use mds_script::Command;
+pub use worker::{LongRun, LongRunDone};
+
+/// The size of the page cache: about 1.5 million fields of 40 bytes. Other pages are read from this
+/// node's replica.
+const PAGE_CACHE_BYTES_MAX: usize = 96 * 1024 * 1024;
+
+/// The most pages that one run reads from the cache, without its round including them.
+const LENT_PAGES_MAX: usize = 16 * 1024;
+
+/// A run that reads more takes tens of milliseconds, and moves to a worker thread.
+const LENT_HERE_MAX: usize = 2 * 1024;
+
+/// The most pages in one round: a promise has to fit into one frame.
+const PAGES_MAX: usize = 3_000;
+
+const TOO_MANY_PAGES: &str =
+    "the command reads or changes too much of a long collection at once: do it in smaller steps";
+
+const DAMAGED: &str = "the value at this key is damaged: one of its pages has the wrong content";
+
+/// The state that evaluation keeps between rounds.
+pub(in crate::core) struct Evaluator {
+    /// Pages of long collections. Front-ends read from it too.
+    pub pages: PageCache,
+    /// Runs for a worker thread. They leave at the end of the turn.
+    pub long_runs: Vec<LongRun>,
+}
+
+impl Default for Evaluator {
+    fn default() -> Evaluator {
+        Evaluator {
+            pages: PageCache::new(PAGE_CACHE_BYTES_MAX),
+            long_runs: Vec::new(),
+        }
+    }
+}
+
+/// The new content of a key.
+pub(super) struct Change {
+    /// An index into the keys of the round.
+    pub(super) key: usize,
+    pub(super) body: Body,
+    pub(super) expires_at_ms: Option<u64>,
+    /// The version that it was computed from. `None` if it only overwrites.
+    pub(super) base: Option<Version>,
+}
+
+/// The changes and replies of a batch.
+pub(super) struct Evaluation {
+    pub(super) changes: Vec<Change>,
+    pub(super) replies: Replies,
+}
+
+/// What a round hands out when its result is chosen.
+#[derive(Clone, Default)]
+pub(super) struct Replies {
+    /// One for each command that was run. `None` if its outcome is unknown.
+    pub(super) each: Vec<Option<Reply>>,
+    /// The values of the commands before this index have been overwritten, by a later command or
+    /// by another round. Their clients get a lower version than the round's.
+    pub(super) latest: usize,
+    pub(super) messages: Vec<Published>,
+    /// Streams that have new entries, or were deleted.
+    pub(super) streams: Vec<Bytes>,
+}
+
+/// The time, limits, random seed and settings of a run.
+#[derive(Clone, Copy)]
+struct Limits {
+    wall_ms: u64,
+    value_bytes_max: usize,
+    seed: u64,
+    sizes: Sizes,
+    level: FeatureLevel,
+    events: Events,
+    growth: Growth,
+}
+
+/// Commands, with all of their inputs.
+struct Run<'a> {
+    /// New B-trees are named after it.
+    name: Version,
+    keys: &'a [Bytes],
+    /// The record at each key.
+    found: &'a [Option<&'a Record>],
+    commands: &'a [Queued],
+    /// One for each command, or empty if none has an earlier attempt.
+    earlier: &'a [Earlier],
+    limits: Limits,
+    pages: &'a PageCache,
+    lent_pages_max: usize,
+}
+
+/// The result of a run. Its keys include the prefix of their database.
+#[derive(Clone)]
+pub(super) struct Ran {
+    stored: Vec<(Bytes, Stored)>,
+    replies: Replies,
+    /// No command has read the previous values.
+    is_blind: bool,
+    /// Keys and pages that the run has used, and that are not in the round.
+    missing: Vec<Bytes>,
+    /// The missing pages whose content it needs.
+    pages_wanted: Vec<Bytes>,
+    pages_lent: usize,
+    /// A page does not match the link to it.
+    is_torn: bool,
+    /// The result contains [`Run::name`].
+    names_trees: bool,
+}
+
+pub(super) fn parse(words: &[Bytes]) -> Result<Command, RequestError> {
+    let unknown = || Err("this command cannot run in a Paxos round".to_owned());
+    let command = Command::parse(words).unwrap_or_else(unknown);
+    command.map_err(RequestError::BadRequest)
+}
+
+/// Whether a key is a page of a long collection.
+pub(super) fn is_page(key: &Bytes) -> bool {
+    mds_commands::is_page(&client_key(key))
+}
+
+/// Whether a record is the root of a long collection.
+pub(super) fn has_pages(record: &Record) -> bool {
+    is_in_pages(&record.body)
+}
+
+impl Limits {
+    fn of(cx: &Context<'_>, round: &Round) -> Limits {
+        let mut sizes = cx.config.collections;
+        if cx.view.level < FeatureLevel::LATE_CHANGES {
+            sizes.late_bytes_max = 0;
+        }
+        let is_short_of_space = cx.disks.is_any_low() && {
+            let acceptors = cx.acceptors(&round.keys[0]);
+            let needs = || cx.rings.result_needs(&acceptors, round.write_quorum());
+            cx.check_space(&acceptors, needs, true).is_err()
+        };
+        Limits {
+            wall_ms: cx.now.wall_ms(),
+            value_bytes_max: cx.config.value_bytes_max,
+            seed: cx.view.me.0 ^ cx.now.mono_ns ^ cx.stats.votes.rotate_left(32),
+            sizes,
+            level: cx.view.level,
+            events: cx.events,
+            growth: match is_short_of_space {
+                true => Growth::Refused,
+                false => Growth::Allowed,
+            },
+        }
+    }
+}
+
+impl Run<'_> {
+    /// Runs the commands in order, with one allowance for the first and one for each of the others.
+    /// `None` if the first one needs more.
+    fn within(&self, first: Allowance, others: Allowance) -> Option<Ran> {
+        let mut scene = self.scene();
+        let mut replies = Replies::default();
+        let mut is_blind = true;
+        for (index, queued) in self.commands.iter().enumerate() {
+            let (changes, submission) = (scene.changes(), &queued.submission);
+            let reply = match (
+                self.earlier.get(index),
+                &submission.operation,
+                &queued.command,
+            ) {
+                (
+                    Some(Earlier::Chosen {
+                        reply,
+                        is_superseded,
+                    }),
+                    ..,
+                ) => {
+                    if *is_superseded || changes > 0 {
+                        replies.latest = index + 1;
+                    }
+                    Some(reply.clone())
+                }
+                (Some(Earlier::Unknown), ..) | (_, Operation::Recover, _) => None,
+                (_, Operation::Command(words), Some(command)) => {
+                    let mut allowance = if index == 0 { first } else { others };
+                    let reply = command.run_within(words, &mut scene, &mut allowance);
+                    match reply {
+                        Some(_) => is_blind &= command.is_blind(),
+                        None if index == 0 => return None,
+                        None => break,
+                    }
+                    reply
+                }
+                (_, operation, _) => {
+                    scene.write_plainly(&client_key(&submission.keys[0]), written_by(operation));
+                    Some(Reply::Ok)
+                }
+            };
+            replies.each.push(reply);
+            if scene.changes() == changes {
+                continue;
+            }
+            replies.latest = index;
+            // The remaining commands get their own round, and so their own version.
+            if queued.command.as_ref().is_some_and(Command::is_versioned) {
+                break;
+            }
+        }
+        scene.settle();
+        replies.messages = scene.take_messages();
+        let database = database_of(&self.keys[0]);
+        let inner = |key: &Bytes| database.map_or_else(|| key.clone(), |it| key_in(it, key));
+        let stored = |(index, (key, stored)): (usize, (Bytes, Option<Stored>))| {
+            let stored = stored?;
+            let known = self.keys.get(index).cloned();
+            Some((known.unwrap_or_else(|| inner(&key)), stored))
+        };
+        Some(Ran {
+            replies,
+            is_blind,
+            missing: scene.missing().iter().map(inner).collect(),
+            pages_wanted: scene.pages_wanted().iter().map(inner).collect(),
+            pages_lent: scene.pages_lent(),
+            is_torn: scene.is_torn(),
+            names_trees: scene.names_trees(),
+            stored: scene
+                .into_results()
+                .enumerate()
+                .filter_map(stored)
+                .collect(),
+        })
+    }
+
+    fn scene(&self) -> Scene {
+        let limits = self.limits;
+        let mut scene = Scene::new(limits.wall_ms, limits.value_bytes_max, limits.seed);
+        scene.set_vote(self.name, limits.sizes);
+        scene.set_level(limits.level);
+        scene.set_growth(limits.growth);
+        scene.tell(limits.events, database_of(&self.keys[0]).unwrap_or(0));
+        for (key, found) in self.keys.iter().zip(self.found) {
+            scene.place_or_bury(client_key(key), found.map(Found::of));
+        }
+        if self.found.iter().flatten().any(|record| has_pages(record)) {
+            scene.lend_from(self.lent_pages_max, self.pages);
+        }
+        scene
+    }
+}
+
+/// What a plain write leaves at its key.
+fn written_by(operation: &Operation) -> Stored {
+    let (body, expires_at_ms) = match operation {
+        Operation::Write {
+            value: Some(value),
+            expires_at_ms,
+        } => (Body::Value(value.clone()), *expires_at_ms),
+        _ => (Body::Tombstone, None),
+    };
+    Stored {
+        body,
+        expires_at_ms,
+    }
+}
+
+impl Ran {
+    /// The evaluation of a round that has all keys of the run, the missing ones too.
+    fn into_evaluation(self, keys: &[Bytes], found: &[Option<&Record>]) -> Evaluation {
+        let mut replies = self.replies;
+        let changes = self.stored.into_iter().filter_map(|(name, stored)| {
+            let key = keys.binary_search(&name).ok()?;
+            let Stored {
+                body,
+                expires_at_ms,
+            } = stored;
+            if found[key].and_then(|found| entries_added(&found.body)) != entries_added(&body) {
+                replies.streams.push(name);
+            }
+            let base = found[key]
+                .map(|found| found.version)
+                .filter(|_| !self.is_blind);
+            let is_left_out = planted!(EmptiedStays) && body == Body::Tombstone
+                || planted!(PagesLeftOut) && is_page(&keys[key]);
+            (!is_left_out).then_some(Change {
+                key,
+                body,
+                expires_at_ms,
+                base,
+            })
+        });
+        Evaluation {
+            changes: changes.collect(),
+            replies,
+        }
+    }
+
+    /// What the round has to do if the run lacked keys or pages. `None` if it had all of them.
+    fn lacking(&self, round: &Round) -> Option<Decision> {
+        let refuse = |why: &str| Some(Decision::Refuse(RequestError::BadRequest(why.to_owned())));
+        let missing = &self.missing;
+        if self.is_torn {
+            return refuse(DAMAGED);
+        }
+        if missing.is_empty() {
+            return None;
+        }
+        if self.pages_lent >= LENT_PAGES_MAX {
+            return refuse(TOO_MANY_PAGES);
+        }
+        let wanted = self.pages_wanted.iter();
+        let unread = wanted.filter(|page| !round.pages_read.contains(*page));
+        let unread: Vec<Bytes> = unread.cloned().collect();
+        if !unread.is_empty() {
+            return Some(Decision::ReadPages(unread));
+        }
+        // Garbage collection may have brought keys of other slots of the partition into the round.
+        let named = round
+            .commands
+            .iter()
+            .flat_map(|it| it.submission.keys.first());
+        let slots: Vec<u16> = named.map(|key| slot_of(key)).collect();
+        if missing.iter().any(|key| !slots.contains(&slot_of(key))) {
+            return refuse("Script attempted to access a non local key in a cluster node");
+        }
+        let keys = round.keys.iter().chain(missing);
+        if keys.filter(|key| is_page(key)).count() > PAGES_MAX {
+            return refuse(TOO_MANY_PAGES);
+        }
+        if round.keys.len() + missing.len() > KEYS_MAX {
+            return Some(Decision::Refuse(too_many_keys()));
+        }
+        Some(Decision::AddKeys(missing.clone(), None))
+    }
+}
+
+impl Evaluator {
+    /// Evaluates a batch on the records that the promises have returned. `ran`: the result of a
+    /// worker thread. Returns [`Decision::Accept`] unless the round has to do something else first.
+    pub(super) fn evaluate(
+        &self,
+        cx: &Context<'_>,
+        round: &Round,
+        found: &[Option<&Record>],
+        earlier: &[Earlier],
+        ran: Option<Ran>,
+    ) -> Decision {
+        if let Some(evaluation) = round.reuse_dry_run(found) {
+            return Decision::Accept(evaluation);
+        }
+        let Some(ran) = ran.or_else(|| self.run(cx, round, found, earlier)) else {
+            return Decision::RunOnWorker;
+        };
+        match ran.lacking(round) {
+            None => Decision::Accept(ran.into_evaluation(&round.keys, found)),
+            Some(Decision::AddKeys(keys, _)) => {
+                Decision::AddKeys(keys, DryRun::new(round, ran, found))
+            }
+            Some(decision) => decision,
+        }
+    }
+
+    /// Evaluates a batch on this node's last result. `None` if it needs more than that record.
+    pub(super) fn evaluate_on(
+        &self,
+        cx: &Context<'_>,
+        round: &mut Round,
+        last: &Record,
+    ) -> Option<Evaluation> {
+        let found = [Some(last)];
+        if has_pages(last) {
+            return round.reuse_dry_run(&found);
+        }
+        let ran = self.run(cx, round, &found, &[]);
+        round.is_long = ran.is_none();
+        let ran = ran.filter(|ran| ran.missing.is_empty())?;
+        Some(ran.into_evaluation(&round.keys, &found))
+    }
+
+    /// Runs a batch on this thread. `None` if that takes too long.
+    fn run(
+        &self,
+        cx: &Context<'_>,
+        round: &Round,
+        found: &[Option<&Record>],
+        earlier: &[Earlier],
+    ) -> Option<Ran> {
+        if round.is_long && !round.commands.is_empty() {
+            return None;
+        }
+        let run = Run {
+            name: round.first_ballot.unwrap_or_default(),
+            keys: &round.keys,
+            found,
+            commands: round.batch(),
+            earlier,
+            limits: Limits::of(cx, round),
+            pages: &self.pages,
+            lent_pages_max: LENT_HERE_MAX,
+        };
+        let ran = run.within(Allowance::BRIEF, Allowance::BRIEF);
+        ran.filter(|ran| ran.pages_lent < LENT_HERE_MAX)
+    }
+
+    pub(super) fn cache_page(&mut self, page: &Record) {
+        self.pages.put(&client_key(&page.key), page.value());
+    }
+}

@@ -1,0 +1,286 @@
+//! The first phase of a round: prepare and promise. Also abort, which returns the promises.
+//!
+//! **Invariant**: as far as it can, a round leaves no promise behind. An accepted record ends the
+//! promise on its key. The round aborts the promises on keys that it has only read, and all of them
+//! if it writes nothing. [`cleanup`](super::cleanup) removes those that remain all the same.
+
+use bytes::Bytes;
+use mds_protocol::quorum::{Outcome as Quorum, PrepareQuorum};
+use mds_types::{Epoch, NodeId, Version, planted};
+
+use super::decide::Decision;
+use super::evaluate::Ran;
+use super::round::{Phase, Round};
+use super::submission::bytes_of;
+use super::{Context, Proposer};
+use crate::api::RequestError;
+use crate::core::exchange::{Promises, Rejection, ReplicaRequest};
+use crate::core::write::unavailable;
+use crate::wire::{BallotAction, Status};
+
+/// How long a round waits for the other promises if a majority does not agree on the newest record.
+/// Without them it may adopt a record that only one replica has, and the writer of a concurrent
+/// value may then never learn whether its write took effect.
+const STRAGGLER_WAIT_NS: u64 = 10_000_000;
+
+/// How much longer a round waits for the other acceptors after one has rejected its ballot. One of
+/// them may never answer, and a greater ballot would succeed without it.
+const PREEMPTED_WAIT_NS: u64 = 100_000_000;
+
+/// The error for keys whose records do not fit into one promise.
+const TOO_LARGE: &str = "the values at these keys are too large to be used in one command";
+
+/// The promises for one ballot.
+pub(super) struct Preparing {
+    ballot: Version,
+    epoch: Epoch,
+    /// One for each key. The same acceptors have answered in all of them.
+    pub(super) quorums: Vec<PrepareQuorum>,
+    /// An acceptor had a write intent of an earlier round on some of the keys.
+    pub(super) had_intent: bool,
+    /// An acceptor has a greater promise or record.
+    is_preempted: bool,
+    /// An acceptor's records do not fit into one message.
+    is_too_large: bool,
+    /// Until then the round waits for acceptors that may know more.
+    pub(super) wait_until_ns: u64,
+}
+
+impl Preparing {
+    /// An acceptor does not promise.
+    pub(super) fn fail(&mut self, acceptor: usize) {
+        for quorum in &mut self.quorums {
+            quorum.fail(acceptor);
+        }
+    }
+}
+
+impl Round {
+    /// Sends a commit or an abort for some of the keys. An acceptor that misses it keeps its
+    /// promise or intent until the next round replaces that.
+    pub(super) fn notify(
+        &self,
+        cx: &mut Context<'_>,
+        keys: Vec<Bytes>,
+        ballot: Version,
+        action: BallotAction,
+    ) {
+        let request = ReplicaRequest::Ballot {
+            keys,
+            ballot,
+            epoch: Epoch(0),
+            action,
+        };
+        cx.broadcast(self.id, &self.acceptors, request);
+    }
+
+    /// Aborts the ballot that is being prepared.
+    fn abort(&self, cx: &mut Context<'_>) {
+        if let Phase::Preparing(preparing) = &self.phase {
+            self.notify(cx, self.keys.clone(), preparing.ballot, BallotAction::Abort);
+        }
+    }
+
+    /// Aborts a prepare that has failed. With several keys this is left to the next round that
+    /// meets the intent, because a silent acceptor may have had an intent of an earlier round.
+    pub(super) fn abort_if_single_key(&self, cx: &mut Context<'_>) {
+        if self.keys.len() == 1 {
+            self.abort(cx);
+        }
+    }
+}
+
+impl Proposer {
+    /// Sends a prepare with a new ballot to all acceptors.
+    pub(super) fn prepare(&mut self, cx: &mut Context<'_>, round: &mut Round) {
+        // A ballot below an earlier attempt would find it lost, and then lose against it.
+        let attempted = round.newest_attempt();
+        let above = attempted.unwrap_or_default().max(round.preempted_by);
+        let (ballot, epoch) = match cx.new_ballot(above) {
+            Ok(Some(ballot)) => ballot,
+            Ok(None) => return self.back_off(cx, round),
+            Err(error) => return self.finish(cx, round, Err(error)),
+        };
+        if round.first_ballot.is_none() {
+            round.first_ballot = Some(ballot);
+            if !round.had_dry_run && round.attempts.is_empty() {
+                // Missing pages are read after the promises have arrived.
+                self.dry_run(cx, round);
+            }
+        }
+        if round.keys.len() > 1 {
+            round.keys.iter().for_each(|key| self.recent.retire(key));
+        }
+        (round.acceptors, round.ring) = (cx.acceptors(&round.keys[0]), cx.rings.version());
+        let needs = cx.rings.vote_needs(&round.acceptors);
+        let quorum = PrepareQuorum::new(needs, round.acceptors.nodes().len() as u8);
+        let mut preparing = Box::new(Preparing {
+            ballot,
+            epoch,
+            quorums: vec![quorum; round.keys.len()],
+            had_intent: false,
+            is_preempted: false,
+            is_too_large: false,
+            wait_until_ns: cx.now.mono_ns + STRAGGLER_WAIT_NS,
+        });
+        // Other proposers may have written several times since an earlier attempt.
+        let wants_lineage = attempted.is_some();
+        let request = ReplicaRequest::Ballot {
+            keys: round.keys.clone(),
+            ballot,
+            epoch,
+            action: BallotAction::Prepare { wants_lineage },
+        };
+        let unsent = cx.broadcast(round.id, &round.acceptors, request);
+        unsent.iter().for_each(|index| preparing.fail(index));
+        round.phase = Phase::Preparing(preparing);
+        self.check_promises(cx, round, None);
+    }
+
+    /// An acceptor has answered the prepare.
+    pub(super) fn on_promise(
+        &mut self,
+        cx: &mut Context<'_>,
+        round: &mut Round,
+        from: NodeId,
+        answer: Result<Promises, Rejection>,
+    ) {
+        let (Phase::Preparing(preparing), 0, Some(index)) = (
+            &mut round.phase,
+            round.awaited,
+            round.acceptors.index_of(from),
+        ) else {
+            return;
+        };
+        match answer {
+            Ok(promises) if promises.held.len() == preparing.quorums.len() => {
+                preparing.had_intent |= promises.had_intent;
+                for (quorum, held) in preparing.quorums.iter_mut().zip(promises.held) {
+                    if let Some(record) = &held.record {
+                        // A record from the future is still valid: the clocks have changed since.
+                        let _ = cx.observe(record.version.hlc);
+                    }
+                    if promises.had_intent && !planted!(PassedOverByKey) {
+                        quorum.adopt_newest();
+                    }
+                    quorum.promise(index, held);
+                }
+            }
+            Ok(_) => preparing.fail(index),
+            Err(rejection) if !rejection.intent_keys.is_empty() => {
+                self.add_keys(round, rejection.intent_keys);
+                return self.back_off(cx, round);
+            }
+            Err(rejection) => {
+                if rejection.status == Status::Outvoted {
+                    preparing.is_preempted = true;
+                    round.preempted_by = round.preempted_by.max(rejection.top);
+                }
+                preparing.is_too_large |= rejection.status == Status::Malformed;
+                preparing.fail(index);
+            }
+        }
+        self.check_promises(cx, round, None);
+    }
+
+    /// Continues the round if the promises allow it. `ran`: the result of a worker thread.
+    pub(super) fn check_promises(
+        &mut self,
+        cx: &mut Context<'_>,
+        round: &mut Round,
+        ran: Option<Ran>,
+    ) {
+        if !self.confirm_expiries(cx, round) {
+            return;
+        }
+        let (Phase::Preparing(preparing), 0) = (&round.phase, round.awaited) else {
+            return;
+        };
+        let (ballot, epoch) = (preparing.ballot, preparing.epoch);
+        let quorum = &preparing.quorums[0];
+        let is_waiting = !quorum.outstanding().is_empty();
+        match quorum.outcome() {
+            Quorum::Pending if preparing.is_preempted => {
+                let until_ns = preparing.wait_until_ns + PREEMPTED_WAIT_NS;
+                if cx.now.mono_ns < until_ns {
+                    return self.table.wakeups.insert(until_ns, round.id);
+                }
+                return self.on_preempted(cx, round);
+            }
+            Quorum::Pending => return,
+            Quorum::Impossible { .. } if preparing.is_preempted || !round.attempts.is_empty() => {
+                return self.on_preempted(cx, round);
+            }
+            Quorum::Impossible { .. } => {
+                let error = match preparing.is_too_large {
+                    true => RequestError::BadRequest(TOO_LARGE.to_owned()),
+                    false => unavailable(quorum.shortfall()),
+                };
+                round.abort_if_single_key(cx);
+                return self.finish(cx, round, Err(error));
+            }
+            // Promises under an older ring say nothing about the replicas that are written now.
+            Quorum::Met if round.ring != cx.rings.version() => return self.back_off(cx, round),
+            Quorum::Met => {}
+        }
+        // If the records differ, the acceptor that has not answered may settle the question.
+        let is_agreed = preparing.quorums.iter().all(PrepareQuorum::is_on_majority)
+            && !round.commands.is_empty();
+        if is_waiting && cx.now.mono_ns < preparing.wait_until_ns && !is_agreed {
+            return self.table.wakeups.insert(preparing.wait_until_ns, round.id);
+        }
+        let decision = round.decide(cx, &self.evaluator, preparing, is_waiting, ran);
+        if let Decision::Reply(..) | Decision::Accept(_) = &decision {
+            self.remember_found(round, preparing);
+        }
+        match decision {
+            Decision::Wait if is_waiting => {}
+            Decision::Wait => self.back_off(cx, round),
+            Decision::Reply(replies, found) => {
+                round.abort(cx);
+                self.finish(cx, round, Ok((replies, found.unwrap_or(ballot))));
+            }
+            Decision::Accept(evaluation) => self.propose(cx, round, (ballot, epoch), evaluation),
+            Decision::AddKeys(keys, dry_run) => {
+                // No other proposer was in the way, so the next try needs no backoff.
+                self.add_keys(round, keys);
+                self.end_try(round);
+                round.dry_run = dry_run;
+                self.on_wakeup(cx, round);
+            }
+            Decision::ReadPages(pages) => round.read_pages(cx, pages),
+            Decision::RunOnWorker => self.evaluator.run_on_worker(cx, round),
+            Decision::Refuse(error) => self.halve_batch(cx, round, error),
+        }
+    }
+
+    /// The commands cannot run together. A command must not fail because of the others in its
+    /// batch, so the round tries half as many, until the first one has failed alone.
+    fn halve_batch(&mut self, cx: &mut Context<'_>, round: &mut Round, error: RequestError) {
+        (round.batch_max, round.dry_run) = (round.batch().len() / 2, None);
+        if round.batch_max > 0 {
+            return self.check_promises(cx, round, None);
+        }
+        // After an attempt, all commands stay to learn whether it was chosen.
+        if round.attempts.is_empty() && !round.commands.is_empty() {
+            let others = round.commands.split_off(1);
+            cx.release(bytes_of(&others));
+            for other in others {
+                self.enqueue(cx, other.submission, other.command);
+            }
+        }
+        self.give_up(cx, round, error);
+    }
+
+    /// Fails the commands of a round that has written nothing for them. If it has met a write
+    /// intent, the round continues without them until the intent is resolved.
+    pub(super) fn give_up(&mut self, cx: &mut Context<'_>, round: &mut Round, error: RequestError) {
+        if !matches!(&round.phase, Phase::Preparing(preparing) if preparing.had_intent) {
+            round.abort(cx);
+        } else if !round.commands.is_empty() {
+            self.fail(cx, &std::mem::take(&mut round.commands), &error);
+            return self.check_promises(cx, round, None);
+        }
+        self.finish(cx, round, Err(error));
+    }
+}

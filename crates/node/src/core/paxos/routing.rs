@@ -1,0 +1,490 @@
+//! Routing: which node proposes a command.
+//!
+//! All commands of a key go to its *distinguished proposer*, the first reachable replica in ring
+//! order. Keys that are used together are in one slot, so they have the same one. It runs one round
+//! on a key at a time, and batches the commands that arrive meanwhile ([`queue`]). A counter that
+//! is incremented through all nodes thus costs one round per batch, and one clock decides about
+//! expiry. This is only for speed: two nodes that both take the role are slow for a moment, but
+//! safe. The role can move to another replica ([`affinity`]).
+//!
+//! A node that cannot reach a replica which the failure detector calls alive leaves the key to the
+//! nodes that can, if there are any. It could not resolve a write that others are about to
+//! overwrite.
+//!
+//! Plain writes normally need no proposer. But if two race for a key, the one that reaches too few
+//! replicas first needs a round, and if a replica is silent then, its outcome may stay unknown. So
+//! plain writes go through the distinguished proposer after a recent race, or while a replica is
+//! unreachable. It coordinates them as its own, and the writes of one coordinator do not race.
+//!
+//! **Invariant**: a command goes to another node only if no earlier node has taken it: after a
+//! definite refusal, or if none of its provisional replies was acknowledged ([`provisional`]). If
+//! that is not known, the client is told so.
+//!
+//! [`affinity`]: super::affinity
+//! [`provisional`]: super::provisional
+//! [`queue`]: super::queue
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mds_protocol::quorum::{InDoubt, ReplicaSet};
+use mds_types::limits::FRAME_BYTES_MAX;
+use mds_types::{Epoch, Hlc, NodeId, TopologyVersion};
+
+use super::evaluate::{Reply, parse};
+use super::provisional::ProvisionalReplies;
+use super::table::Entry;
+use super::{Attempt, Caller, Completion, Context, Operation, Output, Proposer, Submission};
+use crate::api::{Now, RequestError, Tag};
+use crate::core::exchange::{status_of, version_of};
+use crate::core::links::Links;
+use crate::core::write::unavailable;
+use crate::core::{LinkId, Replicas};
+use crate::wire::{
+    Forward, ForwardReply, Message, PlainWrite, Seen, Status, decode_reply, encode_reply,
+};
+
+/// The largest command: it has to fit into one frame when it is forwarded.
+const COMMAND_BYTES_MAX: usize = FRAME_BYTES_MAX - 1024;
+
+/// The most bytes that a frame needs for an argument, besides its content.
+const WORD_OVERHEAD_BYTES: usize = 6;
+
+/// A submission that another node runs.
+pub(super) struct Forwarded {
+    pub(super) submission: Submission,
+    pub(super) provisional: ProvisionalReplies,
+    proposers: Replicas,
+    /// The proposers that it was sent to, by index.
+    tried: ReplicaSet,
+    /// No node reaches all live replicas, so the first one that serves takes it anyway.
+    is_forced: bool,
+    pub(super) target: NodeId,
+}
+
+impl Proposer {
+    /// Takes a client's command. `keys` come from [`check_keys`](super::check_keys).
+    ///
+    /// # Errors
+    /// If it is refused at once. Otherwise it ends with an [`Output::Reply`].
+    pub(in crate::core) fn submit_for_client(
+        &mut self,
+        cx: &mut Context<'_>,
+        keys: Vec<Bytes>,
+        words: &Arc<[Bytes]>,
+        tag: Tag,
+        deadline_ns: u64,
+    ) -> Result<(), RequestError> {
+        let bytes = words.iter().map(|it| it.len() + WORD_OVERHEAD_BYTES).sum();
+        if bytes > COMMAND_BYTES_MAX {
+            return Err(RequestError::TooLarge {
+                what: "command",
+                bytes,
+                limit: COMMAND_BYTES_MAX,
+            });
+        }
+        let command = parse(words)?;
+        let operation = Operation::Command(words.clone());
+        if !cx.has_room_for(operation.bytes()) {
+            return Err(RequestError::Overloaded("too many bytes in flight"));
+        }
+        let submission = Submission::of_client(cx.now, tag, keys, operation, deadline_ns);
+        match self.has_affinity(cx, &submission.keys, &command) {
+            true => self.enqueue(cx, submission, Some(command)),
+            false => self.route(cx, submission),
+        }
+        Ok(())
+    }
+
+    /// Takes a plain write if it should not go straight to the replicas. False if it should.
+    pub(in crate::core) fn intercept_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: &Bytes,
+        replicas: &Replicas,
+        submission: impl FnOnce() -> Submission,
+    ) -> bool {
+        if self.queue.holds(key) {
+            // The promises of the running round would reject it.
+            self.run_in_round(cx, submission());
+            return true;
+        }
+        let is_missing = |node: &NodeId| !cx.is_usable(*node) || cx.disks.is_scarce(*node);
+        let first = replicas.nodes().iter().find(|node| !is_missing(node));
+        if first.is_none_or(|first| *first == cx.view.me) && cx.reaches_live(replicas) {
+            return false;
+        }
+        if self.contention.is_contended(cx.now, key) {
+            // As long as this node writes the key, others may write it too.
+            self.contention.note_race(cx.now, key);
+        } else if !replicas.nodes().iter().any(is_missing) {
+            return false;
+        }
+        self.route(cx, submission());
+        true
+    }
+
+    /// Gives a submission to the distinguished proposer of its keys, which may be this node.
+    pub(in crate::core) fn route(&mut self, cx: &mut Context<'_>, submission: Submission) {
+        let forwarded = Forwarded {
+            proposers: cx.proposers(&submission.keys[0]),
+            submission,
+            provisional: ProvisionalReplies::default(),
+            tried: ReplicaSet::EMPTY,
+            is_forced: false,
+            target: cx.view.me,
+        };
+        self.forward(cx, forwarded);
+    }
+
+    /// Gives it to the first reachable proposer that has not been tried.
+    pub(super) fn forward(&mut self, cx: &mut Context<'_>, mut it: Forwarded) {
+        let may_propose = cx.reaches_live(&it.proposers);
+        loop {
+            let mut nodes = it.proposers.nodes().iter().enumerate();
+            let is_candidate = |(index, node): &(usize, &NodeId)| {
+                !it.tried.contains(*index)
+                    && cx.is_usable(**node)
+                    // A node without space could keep no hint for a record that it refuses itself.
+                    && (it.is_forced || !cx.disks.is_scarce(**node))
+                    && (may_propose || it.is_forced || **node != cx.view.me)
+            };
+            let Some((index, &node)) = nodes.find(is_candidate) else {
+                if !it.is_forced {
+                    (it.is_forced, it.tried) = (true, ReplicaSet::EMPTY);
+                    continue;
+                }
+                let needs = cx.rings.vote_needs(&it.proposers);
+                let error = unavailable(needs.shortfall(ReplicaSet::EMPTY));
+                return self.complete(cx, &it.submission, Err(error));
+            };
+            if node == cx.view.me {
+                return self.run_here(cx, it.submission);
+            }
+            it.tried = it.tried.union(ReplicaSet::from_iter([index]));
+            it.target = node;
+            it.provisional = ProvisionalReplies::new(cx, &it.submission);
+            *cx.pending_bytes += it.submission.operation.bytes();
+            let mut message = to_wire(cx.now, &it.submission);
+            message.is_forced = it.is_forced;
+            message.acks_provisional = it.provisional.are_acked;
+            message.clock = cx.clock.last().0;
+            let due_ns = it.submission.deadline_ns;
+            let id = self.table.insert(Entry::Forwarded(Box::new(it)), due_ns);
+            message.id = id;
+            if cx.links.send(node, &Message::Forward(message)).is_ok() {
+                return;
+            }
+            match self.take_forwarded(cx, id, None) {
+                Some(unsent) => it = *unsent,
+                None => return,
+            }
+        }
+    }
+
+    /// Removes a forwarded request from the table. With a `target`, only if it was sent there.
+    pub(super) fn take_forwarded(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: u64,
+        target: Option<NodeId>,
+    ) -> Option<Box<Forwarded>> {
+        match self.table.get_mut(id)? {
+            Entry::Forwarded(it) if target.is_none_or(|target| target == it.target) => {
+                cx.release(it.submission.operation.bytes() + it.provisional.bytes);
+            }
+            _ => return None,
+        }
+        match self.table.remove(id)? {
+            Entry::Forwarded(forwarded) => Some(forwarded),
+            Entry::Round(_) => None,
+        }
+    }
+
+    /// Stops waiting for a forwarded request, if the id belongs to one. Its outcome is unknown.
+    pub(super) fn give_up_forwarded(&mut self, cx: &mut Context<'_>, id: u64) {
+        if let Some(forwarded) = self.take_forwarded(cx, id, None) {
+            self.complete(cx, &forwarded.submission, Err(RequestError::Undecided));
+        }
+    }
+
+    /// Another node forwards a request.
+    pub(in crate::core) fn on_forward(
+        &mut self,
+        cx: &mut Context<'_>,
+        link: LinkId,
+        message: Forward,
+    ) {
+        if let Err(error) = self.admit(cx, &message) {
+            return reply_to_peer(cx.links, link, message.id, Err(error));
+        }
+        let caller = Caller::Peer {
+            link,
+            id: message.id,
+            wants_provisional: message.wants_provisional,
+            acks_provisional: message.acks_provisional,
+        };
+        self.run_here(cx, from_wire(cx.now, caller, message));
+    }
+
+    fn admit(&self, cx: &mut Context<'_>, message: &Forward) -> Result<(), RequestError> {
+        let not_ready = || Err(RequestError::NotReady(String::new()));
+        let Some(key) = message.keys.first() else {
+            return Err(RequestError::BadRequest(String::new()));
+        };
+        if !cx.is_serving {
+            return not_ready();
+        }
+        if cx.observe(Hlc(message.clock)).is_err() {
+            cx.stats.clock_skew_refusals += 1;
+            return not_ready();
+        }
+        if !message.is_forced && !cx.reaches_live(&cx.proposers(key)) {
+            return not_ready();
+        }
+        if cx.other_operations + self.len() >= cx.config.pending_max {
+            return Err(RequestError::Overloaded("too many requests in flight"));
+        }
+        Ok(())
+    }
+
+    /// Runs a submission that was routed to this node. A new plain write needs no round, and so
+    /// does not depend on reading the record that it overwrites.
+    pub(in crate::core) fn run_here(&mut self, cx: &mut Context<'_>, submission: Submission) {
+        let is_new_write = matches!(submission.operation, Operation::Write { .. })
+            && submission.is_new()
+            && !self.queue.holds(&submission.keys[0]);
+        match is_new_write {
+            true => self.outputs.push(Output::Write(submission)),
+            false => self.run_in_round(cx, submission),
+        }
+    }
+
+    /// Adds a submission to the next round of this node on its keys.
+    pub(in crate::core) fn run_in_round(&mut self, cx: &mut Context<'_>, submission: Submission) {
+        let command = match &submission.operation {
+            Operation::Block(_) => return self.outputs.push(Output::Block(submission)),
+            Operation::Write { .. } | Operation::Recover => None,
+            Operation::Command(words) => match parse(words) {
+                Ok(command) => Some(command),
+                Err(error) => return self.complete(cx, &submission, Err(error)),
+            },
+        };
+        self.enqueue(cx, submission, command);
+    }
+
+    /// The node that a request was forwarded to has answered.
+    pub(in crate::core) fn on_forward_reply(
+        &mut self,
+        cx: &mut Context<'_>,
+        peer: NodeId,
+        reply: ForwardReply,
+    ) {
+        let Some(forwarded) = self.take_forwarded(cx, reply.id, Some(peer)) else {
+            return;
+        };
+        let result = match status_of(reply.status) {
+            Status::Ok => match decode_reply(reply.reply) {
+                Some(answer) => Ok((answer, version_of(reply.hlc, reply.node))),
+                None => Err(RequestError::Undecided),
+            },
+            ForwardReply::UNKNOWN if forwarded.provisional.are_acked => {
+                return self.take_over(cx, *forwarded);
+            }
+            ForwardReply::UNKNOWN => Err(RequestError::Undecided),
+            Status::Overloaded if reply.is_disk_full => Err(RequestError::DiskFull),
+            Status::Overloaded => Err(RequestError::Overloaded(
+                "the node that runs the commands on this key is overloaded",
+            )),
+            Status::Malformed => Err(RequestError::BadRequest(match decode_reply(reply.reply) {
+                Some(Reply::Error(why)) => why.into_owned(),
+                _ => {
+                    "the node that runs the commands on this key does not know this one".to_owned()
+                }
+            })),
+            Status::NotServing if reply.needed > 0 => Err(RequestError::Unavailable {
+                needed: reply.needed as u8,
+                got: reply.got as u8,
+                of: reply.of as u8,
+            }),
+            // The node has done nothing, so the next one may try.
+            _ => return self.forward(cx, *forwarded),
+        };
+        if let Ok((_, version)) = &result {
+            let _ = cx.observe(version.hlc);
+        }
+        self.complete(cx, &forwarded.submission, result);
+    }
+}
+
+/// Answers a request that another node has forwarded.
+pub(in crate::core) fn reply_to_peer(links: &mut Links, link: LinkId, id: u64, result: Completion) {
+    let of_status = |status: Status| ForwardReply {
+        id,
+        status: status as i32,
+        ..ForwardReply::default()
+    };
+    let reply = match result {
+        Ok((reply, version)) => ForwardReply {
+            reply: encode_reply(&reply),
+            hlc: version.hlc.0,
+            node: version.node.0,
+            ..of_status(Status::Ok)
+        },
+        Err(RequestError::Unavailable { needed, got, of }) => ForwardReply {
+            needed: needed.into(),
+            got: got.into(),
+            of: of.into(),
+            ..of_status(Status::NotServing)
+        },
+        Err(RequestError::Overloaded(_)) => of_status(Status::Overloaded),
+        Err(RequestError::DiskFull) => ForwardReply {
+            is_disk_full: true,
+            ..of_status(Status::Overloaded)
+        },
+        Err(RequestError::NotReady(_)) => of_status(Status::NotServing),
+        Err(error @ (RequestError::BadRequest(_) | RequestError::TooLarge { .. })) => {
+            ForwardReply {
+                reply: encode_reply(&Reply::Error(error.to_string().into())),
+                ..of_status(Status::Malformed)
+            }
+        }
+        Err(
+            RequestError::Undecided | RequestError::Unknown { .. } | RequestError::TimedOut { .. },
+        ) => of_status(ForwardReply::UNKNOWN),
+    };
+    links.reply(link, &Message::ForwardReply(reply));
+}
+
+/// The message that forwards a submission, without the id and the clock.
+fn to_wire(now: Now, submission: &Submission) -> Forward {
+    let left_ns = submission.deadline_ns.saturating_sub(now.mono_ns);
+    let mut message = Forward {
+        timeout_ms: (left_ns / 1_000_000) as u32,
+        keys: submission.keys.clone(),
+        write_quorum: submission.write_quorum.into(),
+        wants_provisional: true,
+        ..Forward::default()
+    };
+    match &submission.operation {
+        Operation::Command(words) => message.words = words.to_vec(),
+        Operation::Block(seen) => {
+            message.blocks = Some(Seen {
+                hlc: seen.hlc.0,
+                node: seen.node.0,
+            });
+        }
+        // Never forwarded: the node that has the provisional replies recovers by itself.
+        Operation::Recover => {}
+        Operation::Write {
+            value,
+            expires_at_ms,
+        } => {
+            message.write = Some(PlainWrite {
+                value: value.clone(),
+                expires_at_ms: expires_at_ms.unwrap_or(0),
+            });
+        }
+    }
+    if let Some((Attempt { result, ring, .. }, _)) = submission.attempts.first() {
+        (message.tried_hlc, message.tried_node) = (result.version.hlc.0, result.version.node.0);
+        message.tried_epoch = result.epoch.0;
+        message.tried_never = result.never.bits();
+        message.topology = ring.0;
+    }
+    message
+}
+
+fn from_wire(now: Now, caller: Caller, message: Forward) -> Submission {
+    let result = InDoubt {
+        version: version_of(message.tried_hlc, message.tried_node),
+        epoch: Epoch(message.tried_epoch),
+        never: ReplicaSet::from_bits(message.tried_never),
+    };
+    let operation = match (message.write, message.blocks) {
+        (None, None) => Operation::Command(message.words.into()),
+        (None, Some(seen)) => Operation::Block(version_of(seen.hlc, seen.node)),
+        (Some(write), _) => Operation::Write {
+            value: write.value,
+            expires_at_ms: Some(write.expires_at_ms).filter(|at_ms| *at_ms != 0),
+        },
+    };
+    let key = message.keys.first().filter(|_| message.tried_hlc > 0);
+    let attempt = key.map(|key| Attempt::of_write(key, result, TopologyVersion(message.topology)));
+    Submission {
+        caller,
+        operation,
+        deadline_ns: now.mono_ns + u64::from(message.timeout_ms.max(1)) * 1_000_000,
+        write_quorum: message.write_quorum.min(u8::MAX.into()) as u8,
+        attempts: attempt.into_iter().collect(),
+        keys: message.keys,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    impl Proposer {
+        /// Whether a round of this node holds the key.
+        pub(in crate::core) fn holds(&self, key: &[u8]) -> bool {
+            self.queue.holds(key)
+        }
+
+        /// Removes a forwarded request that has a provisional reply, so that its final reply is
+        /// ignored. The returned function takes it over.
+        pub(in crate::core) fn orphan_forwarded(
+            &mut self,
+            cx: &mut Context<'_>,
+        ) -> Option<impl FnOnce(&mut Proposer, &mut Context<'_>) + use<>> {
+            let id = self.table.ids().find(|id| match self.table.get_mut(*id) {
+                Some(Entry::Forwarded(forwarded)) => forwarded.provisional.bytes > 0,
+                _ => false,
+            })?;
+            let forwarded = self.take_forwarded(cx, id, None)?;
+            Some(move |this: &mut Proposer, cx: &mut Context<'_>| this.take_over(cx, *forwarded))
+        }
+    }
+
+    #[test]
+    fn a_submission_arrives_as_it_was_sent() {
+        let now = Now {
+            mono_ns: 5_000_000,
+            ..Now::default()
+        };
+        let caller = Caller::Peer {
+            link: LinkId(1),
+            id: 2,
+            wants_provisional: true,
+            acks_provisional: false,
+        };
+        let result = InDoubt {
+            version: version_of(9, 3),
+            epoch: Epoch(4),
+            never: ReplicaSet::from_iter([0, 2]),
+        };
+        let operations = [
+            Operation::Write {
+                value: None,
+                expires_at_ms: None,
+            },
+            Operation::Write {
+                value: Some(Bytes::new()),
+                expires_at_ms: Some(7),
+            },
+            Operation::Command([Bytes::from_static(b"DEL"), Bytes::from_static(b"key")].into()),
+            Operation::Block(result.version),
+        ];
+        for (operation, result) in operations.into_iter().zip([None, Some(result), None, None]) {
+            let key = Bytes::from_static(b"key");
+            let attempt = result.map(|it| Attempt::of_write(&key, it, TopologyVersion(8)));
+            let submission = Submission {
+                write_quorum: 3,
+                attempts: attempt.into_iter().collect(),
+                ..Submission::new(caller, vec![key], operation, 12_000_000)
+            };
+            let arrived = from_wire(now, caller, to_wire(now, &submission));
+            assert_eq!(format!("{arrived:?}"), format!("{submission:?}"));
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! A request to the proposer: what is to be done on which keys, and who gets the reply.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mds_types::slot::slot_of;
+use mds_types::{FeatureLevel, Version};
+
+use super::evaluate::{Command, Reply};
+use super::{Attempt, Context, Output, Proposer, reply_to_peer};
+use crate::api::{Now, RequestError, Tag};
+use crate::core::LinkId;
+use crate::core::requests::{OpKind, check_key};
+
+/// The most keys in one round.
+pub(super) const KEYS_MAX: usize = 8_192;
+
+/// How a submission has ended: with its reply and the version of its keys, or with an error.
+pub(in crate::core) type Completion = Result<(Reply, Version), RequestError>;
+
+/// Who gets the reply.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::core) enum Caller {
+    /// A client of this node.
+    Client { tag: Tag, started_ns: u64 },
+    /// A client of this node with a plain write, which may have an idempotency key.
+    Writer {
+        tag: Tag,
+        kind: OpKind,
+        started_ns: u64,
+        request_id: Option<u128>,
+    },
+    /// Another node, for a client of its own.
+    Peer {
+        link: LinkId,
+        id: u64,
+        /// The node wants a provisional reply before the accept phase.
+        wants_provisional: bool,
+        /// The accept phase waits until the node acknowledges the provisional reply.
+        acks_provisional: bool,
+    },
+    /// The eviction of keys from this database.
+    Eviction(u8),
+    /// Garbage collection, with the id of its job.
+    Gc(u64),
+}
+
+/// What is to be done.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(in crate::core) enum Operation {
+    /// A plain write. Without a value it deletes the key.
+    Write {
+        value: Option<Bytes>,
+        expires_at_ms: Option<u64>,
+    },
+    /// A command, as its client sent it.
+    Command(Arc<[Bytes]>),
+    /// Wait until one of the keys has a value newer than this version.
+    Block(Version),
+    /// Only find out whether an earlier attempt was chosen.
+    Recover,
+}
+
+impl Operation {
+    /// Its share of the bytes in flight.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Operation::Write { value, .. } => value.as_ref().map_or(0, Bytes::len),
+            Operation::Command(words) => words.iter().map(Bytes::len).sum(),
+            Operation::Block(_) | Operation::Recover => 0,
+        }
+    }
+}
+
+/// An operation on its way to a round.
+#[derive(Clone, Debug)]
+pub(in crate::core) struct Submission {
+    pub caller: Caller,
+    /// Sorted, without duplicates.
+    pub keys: Vec<Bytes>,
+    pub operation: Operation,
+    pub deadline_ns: u64,
+    /// The request's own W, or 0 for the cluster's.
+    pub write_quorum: u8,
+    /// Its results that were sent to replicas before, each with the reply that belongs to it.
+    pub attempts: Vec<(Attempt, Reply)>,
+}
+
+impl Submission {
+    /// One that has not been tried before.
+    pub(in crate::core) fn new(
+        caller: Caller,
+        keys: Vec<Bytes>,
+        operation: Operation,
+        deadline_ns: u64,
+    ) -> Submission {
+        Submission {
+            caller,
+            keys,
+            operation,
+            deadline_ns,
+            write_quorum: 0,
+            attempts: Vec::new(),
+        }
+    }
+
+    /// A new one from a client of this node.
+    pub(in crate::core) fn of_client(
+        now: Now,
+        tag: Tag,
+        keys: Vec<Bytes>,
+        operation: Operation,
+        deadline_ns: u64,
+    ) -> Submission {
+        let started_ns = now.mono_ns;
+        let caller = Caller::Client { tag, started_ns };
+        Submission::new(caller, keys, operation, deadline_ns)
+    }
+
+    /// Whether none of its results has been sent to a replica.
+    pub(super) fn is_new(&self) -> bool {
+        self.attempts.is_empty()
+    }
+}
+
+/// A submission in the queue, or in a round.
+#[derive(Clone, Debug)]
+pub(super) struct Queued {
+    pub(super) submission: Submission,
+    /// `None` for a plain write, and if there is nothing to run.
+    pub(super) command: Option<Command>,
+    /// Its share of the bytes in flight.
+    pub(super) bytes: usize,
+}
+
+/// The share of these commands of the bytes in flight.
+pub(super) fn bytes_of(commands: &[Queued]) -> usize {
+    commands.iter().map(|queued| queued.bytes).sum()
+}
+
+/// Sorts the keys of a command and removes duplicates.
+///
+/// # Errors
+/// If one round cannot have these keys, or the cluster's feature level has no Paxos.
+pub(in crate::core) fn check_keys(
+    keys: &[Bytes],
+    level: FeatureLevel,
+) -> Result<Vec<Bytes>, RequestError> {
+    keys.iter().try_for_each(check_key)?;
+    let mut keys = keys.to_vec();
+    keys.sort_unstable();
+    keys.dedup();
+    let refuse = |why: &str| Err(RequestError::BadRequest(why.to_owned()));
+    let Some(first) = keys.first() else {
+        return refuse("the command has no keys");
+    };
+    if keys.len() > KEYS_MAX {
+        return Err(too_many_keys());
+    }
+    if keys[1..].iter().any(|key| slot_of(key) != slot_of(first)) {
+        return refuse("all keys of a command must be in the same hash slot");
+    }
+    if level < FeatureLevel::VOTES {
+        let why = "not all members are known to support Paxos yet: try again, or upgrade the older \
+                   nodes";
+        return Err(RequestError::NotReady(why.to_owned()));
+    }
+    Ok(keys)
+}
+
+pub(super) fn too_many_keys() -> RequestError {
+    RequestError::BadRequest(format!("a command can use at most {KEYS_MAX} keys"))
+}
+
+impl Proposer {
+    /// Ends a submission that is in no round.
+    pub(super) fn complete(
+        &mut self,
+        cx: &mut Context<'_>,
+        submission: &Submission,
+        result: Completion,
+    ) {
+        if matches!(submission.operation, Operation::Block(_))
+            && matches!(result, Ok(_) | Err(RequestError::Undecided))
+        {
+            return self.outputs.push(Output::Unblock(submission.caller));
+        }
+        let result = match result {
+            // A replica may hold the result of an earlier attempt.
+            Err(_) if !submission.is_new() => Err(RequestError::Undecided),
+            result => result,
+        };
+        self.reply(cx, submission.caller, result);
+    }
+
+    /// Ends these commands with an error.
+    pub(super) fn fail(&mut self, cx: &mut Context<'_>, commands: &[Queued], error: &RequestError) {
+        cx.release(bytes_of(commands));
+        for queued in commands {
+            self.complete(cx, &queued.submission, Err(error.clone()));
+        }
+    }
+
+    pub(super) fn reply(&mut self, cx: &mut Context<'_>, caller: Caller, result: Completion) {
+        match caller {
+            Caller::Peer { link, id, .. } => reply_to_peer(cx.links, link, id, result),
+            caller => self.outputs.push(Output::Reply(caller, result)),
+        }
+    }
+}

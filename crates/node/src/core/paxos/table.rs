@@ -1,0 +1,67 @@
+//! The proposer's operations in flight, by id, and their timers.
+//!
+//! **Invariant**: no id is also the id of one of the core's own operations. Acceptors answer with
+//! the same messages as replicas, so the id alone says whom a reply is for.
+
+use super::round::Round;
+use super::routing::Forwarded;
+use crate::core::slab::{Deadlines, Slab};
+
+/// Set in every id. It is the top bit of a slab's index, which no slab reaches.
+const ID_BIT: u64 = 1 << 31;
+
+/// Whether a reply with this id is for the proposer.
+pub(in crate::core) fn is_proposer_id(id: u64) -> bool {
+    id & ID_BIT != 0
+}
+
+pub(super) enum Entry {
+    /// `None` while the proposer works on the round.
+    Round(Option<Box<Round>>),
+    Forwarded(Box<Forwarded>),
+}
+
+#[derive(Default)]
+pub(super) struct Table {
+    entries: Slab<Entry>,
+    pub(super) deadlines: Deadlines,
+    /// When rounds end a backoff, or stop waiting for slow nodes.
+    pub(super) wakeups: Deadlines,
+}
+
+impl Table {
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(super) fn insert(&mut self, entry: Entry, deadline_ns: u64) -> u64 {
+        let id = self.entries.insert(entry) ^ ID_BIT;
+        self.deadlines.insert(deadline_ns, id);
+        id
+    }
+
+    pub(super) fn get_mut(&mut self, id: u64) -> Option<&mut Entry> {
+        self.entries.get_mut(id ^ ID_BIT)
+    }
+
+    pub(super) fn remove(&mut self, id: u64) -> Option<Entry> {
+        self.entries.remove(id ^ ID_BIT)
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.values()
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = u64> + use<> {
+        self.entries.ids().into_iter().map(|id| id ^ ID_BIT)
+    }
+
+    /// When the next timer of an operation in flight is due.
+    pub(super) fn next_ns(&mut self) -> Option<u64> {
+        let is_live = |id| self.entries.contains(id ^ ID_BIT);
+        self.deadlines.prune(is_live);
+        self.wakeups.prune(is_live);
+        let due = [self.deadlines.next_ns(), self.wakeups.next_ns()];
+        due.into_iter().flatten().min()
+    }
+}

@@ -1,0 +1,291 @@
+//! The promises of a Paxos prepare for one key, and what the proposer may conclude from them.
+//!
+//! With promises from a majority in each ring that is written to, the proposer knows which record
+//! to build on ([`PrepareQuorum::found`]). Whatever was acknowledged or read is on a majority, so
+//! at least one acceptor that has promised holds it, or something newer.
+//!
+//! A record that only a minority has returned is different. If it could be on a majority together
+//! with the silent acceptors, the proposer adopts it. Otherwise the proposer ignores it, and its
+//! writer learns that from the replicas that reject it.
+//!
+//! Under a write intent, the record of a minority may be one part of a result on several keys. The
+//! proposer then adopts the newest record in any case ([`PrepareQuorum::adopt_newest`]).
+//!
+//! A proposer whose accept has failed does not know whether the result took effect, and resolves
+//! that before it tries again ([`PrepareQuorum::resolve`]). The result is *chosen* if the found
+//! record is that result or was computed from it. It is *lost* if so many replicas never had it
+//! that no majority can have had it. It is also lost if other rounds have skipped it: the found
+//! record descends from an older one, through a round that had promises from a majority above the
+//! result. No replica can accept it later, because the new ballot is above it too.
+//!
+//! A result on several keys is lost only if it is lost on all of them: a plain write can hide it at
+//! one key while the proposer adopts it at another ([`PrepareQuorum::resolve_multi_key`]).
+
+use mds_types::{Descent, Epoch, Record, Version, planted};
+
+use super::{Needs, Outcome, ReplicaSet, Shortfall, Tally};
+
+/// What an acceptor returns for one key with its promise.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Promised {
+    /// Its newest record, which may be a tombstone.
+    pub record: Option<Record>,
+    /// The version that the record was computed from.
+    pub base: Option<Version>,
+    /// Up to this version it does not know which other versions it ever had.
+    pub horizon: Version,
+    /// It lacks nothing up to this epoch: a record that it does not show was deleted or superseded.
+    pub settled: Epoch,
+    /// The ancestors of its newest record, as far as it knows them and was asked for them.
+    pub lineage: Vec<Descent>,
+}
+
+/// A result that was sent to replicas and is not known to be on a majority.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct InDoubt {
+    /// Its version.
+    pub version: Version,
+    /// Its epoch.
+    pub epoch: Epoch,
+    /// The replicas that it was never sent to, and those that rejected it and said that they never
+    /// had it, by index.
+    pub never: ReplicaSet,
+}
+
+/// The outcome of such a result.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Resolution {
+    /// It has taken effect, or will do so with the record that was found.
+    Chosen,
+    /// No majority ever held it, and none ever will.
+    Lost,
+    /// The acceptors that have promised cannot tell.
+    Unknown,
+}
+
+/// The promises for one key. See the module documentation.
+#[derive(Clone, PartialEq, Debug)]
+pub struct PrepareQuorum {
+    tally: Tally,
+    promised: Vec<(usize, Promised)>,
+    adopts_newest: bool,
+}
+
+impl PrepareQuorum {
+    /// A prepare to `of` replicas, the current ring's first. `needs` is a majority in each ring
+    /// that is written to.
+    pub fn new(needs: Needs, of: u8) -> PrepareQuorum {
+        PrepareQuorum {
+            tally: Tally::over(needs, of),
+            promised: Vec::new(),
+            adopts_newest: false,
+        }
+    }
+
+    /// The replica has promised. Returns where the quorum stands.
+    pub fn promise(&mut self, replica: usize, promised: Promised) -> Outcome {
+        if self.tally.is_news(replica) {
+            self.promised.push((replica, promised));
+            self.tally.answer(replica);
+        }
+        self.tally.outcome
+    }
+
+    /// An acceptor had a write intent: the newest record counts, however few acceptors hold it.
+    pub fn adopt_newest(&mut self) {
+        self.adopts_newest = true;
+    }
+
+    /// The replica refused, could not be reached, or did not answer in time.
+    pub fn fail(&mut self, replica: usize) -> Outcome {
+        self.tally.fail(replica);
+        self.tally.outcome
+    }
+
+    /// Where the quorum stands.
+    pub fn outcome(&self) -> Outcome {
+        self.tally.outcome
+    }
+
+    /// The replicas that have neither promised nor failed.
+    pub fn outstanding(&self) -> ReplicaSet {
+        self.tally.outstanding()
+    }
+
+    /// What the promises so far lack, in the ring that lacks most.
+    pub fn shortfall(&self) -> Shortfall {
+        self.tally.shortfall()
+    }
+
+    /// Whether an acceptor proves a record obsolete: it has settled the record's epoch, and has
+    /// neither that record nor a newer one.
+    fn is_obsolete(&self, record: &Record) -> bool {
+        self.promised.iter().any(|(_, other)| {
+            let newest = other.record.as_ref().map(|record| record.version);
+            newest < Some(record.version) && other.settled >= record.epoch
+        })
+    }
+
+    /// The records that count, newest first.
+    fn records(&self) -> Vec<(&Record, &Promised)> {
+        let held = self.promised.iter().filter_map(|(_, promised)| {
+            let record = promised.record.as_ref()?;
+            (!self.is_obsolete(record)).then_some((record, promised))
+        });
+        let mut records: Vec<_> = held.collect();
+        records.sort_by(|(one, _), (other, _)| other.merge_order(one));
+        records
+    }
+
+    fn acceptors_where(&self, is_so: impl Fn(&Promised) -> bool) -> ReplicaSet {
+        let promised = self.promised.iter().filter(|(_, one)| is_so(one));
+        promised.map(|(replica, _)| *replica).collect()
+    }
+
+    /// The newest record that a majority may hold. The next value is computed from it. `None` if no
+    /// record can be on a majority.
+    pub fn found(&self) -> Option<&Record> {
+        let silent = planted!(MinorityIgnored => ReplicaSet::EMPTY, else self.tally.unanswered());
+        let may_be_on_majority = |record: &Record| {
+            let version = Some(record.version);
+            let have =
+                self.acceptors_where(|one| one.record.as_ref().map(|it| it.version) >= version);
+            self.adopts_newest || self.tally.needs.is_any_met_by(have.union(silent))
+        };
+        let records = self.records();
+        let found = records
+            .iter()
+            .find(|(record, _)| may_be_on_majority(record));
+        found.map(|(record, _)| *record)
+    }
+
+    /// Whether a majority is known to hold exactly what was found.
+    pub fn is_on_majority(&self) -> bool {
+        self.tally.needs.are_met_by(self.holders()) || planted!(UnmetNotStored)
+    }
+
+    /// Whether all acceptors that have promised hold exactly the found record.
+    pub fn is_on_all(&self) -> bool {
+        self.holders() == self.acceptors_where(|_| true)
+    }
+
+    /// Whether every replica has promised, and holds exactly what was found.
+    pub fn is_unanimous(&self) -> bool {
+        self.holders() == ReplicaSet::all(self.tally.of)
+    }
+
+    fn holders(&self) -> ReplicaSet {
+        let found = self.found();
+        self.acceptors_where(|one| {
+            let record = one
+                .record
+                .as_ref()
+                .filter(|record| !self.is_obsolete(record));
+            match (record, found) {
+                (Some(record), Some(found)) => record.merge_order(found).is_eq(),
+                (None, None) => true,
+                _ => false,
+            }
+        })
+    }
+
+    /// Whether the found record was computed from a result, directly or not. `None` if the
+    /// acceptors that have promised cannot tell.
+    fn descends_from(&self, result: Version) -> Option<bool> {
+        let mut at = self.found()?.version;
+        if at <= result {
+            return None;
+        }
+        while at > result {
+            let all = self.promised.iter().flat_map(|(_, one)| &one.lineage);
+            let mut its = all.filter(|descent| descent.holds(at));
+            if its.clone().any(|descent| descent.holds(result)) {
+                return Some(true);
+            }
+            // An acceptor that gives a record as its own base does not know the base. A record
+            // without a base has overwritten something.
+            at = its.find_map(|descent| descent.base.filter(|base| *base < descent.start()))?;
+        }
+        Some(at == result)
+    }
+
+    /// What the lineage of the found record says of a result: it descends from it, or skips it.
+    fn resolve_by_lineage(&self, attempt: &InDoubt) -> Option<Resolution> {
+        let mut promised = self.promised.iter();
+        let may_be_collected = promised.any(|(_, one)| one.settled >= attempt.epoch);
+        match self.descends_from(attempt.version)? {
+            true => Some(Resolution::Chosen),
+            false => (!may_be_collected).then_some(Resolution::Lost),
+        }
+    }
+
+    /// Resolves a result that wrote this key and others. `all` are the quorums of all keys of the
+    /// current round. They include the result's keys for as long as its write intent exists.
+    ///
+    /// An acceptor stores such a result atomically, and a round that meets it rewrites all of its
+    /// keys. So this key speaks for the others if a later round has skipped the result here, or if
+    /// no acceptor that has promised has anything as new.
+    pub fn resolve_multi_key(&self, all: &[PrepareQuorum], attempt: &InDoubt) -> Resolution {
+        let own = self.resolve(attempt);
+        let is_as_new = |one: &Promised| {
+            one.record.as_ref().map(|record| record.version) >= Some(attempt.version)
+        };
+        let speaks_for_all = match own {
+            Resolution::Chosen => true,
+            Resolution::Lost => {
+                self.resolve_by_lineage(attempt).is_some()
+                    || self.acceptors_where(is_as_new).is_empty()
+            }
+            Resolution::Unknown => false,
+        };
+        if speaks_for_all || planted!(FateByFirstKey) {
+            return own;
+        }
+        let resolutions = || all.iter().map(|quorum| quorum.resolve(attempt));
+        if resolutions().any(|resolution| resolution == Resolution::Chosen) {
+            Resolution::Chosen
+        } else if resolutions().all(|resolution| resolution == Resolution::Lost) {
+            Resolution::Lost
+        } else {
+            Resolution::Unknown
+        }
+    }
+
+    /// Resolves the result of an earlier attempt, as far as this key can tell.
+    pub fn resolve(&self, attempt: &InDoubt) -> Resolution {
+        let found = self.found().map(|found| found.version);
+        let is_it = |(_, one): &(usize, Promised)| {
+            let version = one.record.as_ref().map(|record| record.version);
+            version.is_some() && version == found && one.base == Some(attempt.version)
+        };
+        if found == Some(attempt.version) || self.promised.iter().any(is_it) {
+            return Resolution::Chosen;
+        }
+        planted!(RestampBlind => return Resolution::Lost);
+        if let Some(resolution) = self.resolve_by_lineage(attempt) {
+            return resolution;
+        }
+        let never = self.promised.iter().filter(|(replica, one)| {
+            // The result may have been there, and been removed by garbage collection.
+            let is_certain = one.settled < attempt.epoch;
+            let newest = one.record.as_ref().map(|record| record.version);
+            let was_refused = attempt.never.contains(*replica) && one.horizon < attempt.version;
+            is_certain && (newest < Some(attempt.version) || was_refused)
+        });
+        let never: ReplicaSet = never.map(|(replica, _)| *replica).collect();
+        // Under a write intent, the found record may have been computed from one that only a
+        // minority had. Its holders have then had that one too, or are not certain.
+        let is_later = found > Some(attempt.version);
+        if is_later && never.without(self.holders()) == never {
+            return Resolution::Unknown;
+        }
+        match self
+            .tally
+            .needs
+            .is_any_met_by(ReplicaSet::all(self.tally.of).without(never))
+        {
+            true => Resolution::Unknown,
+            false => Resolution::Lost,
+        }
+    }
+}
