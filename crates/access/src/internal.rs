@@ -9,8 +9,8 @@
 //! | the function libraries | `FUNCTION DUMP` to read, `FUNCTION RESTORE` to write |
 //! | a page | all keys: its name does not say which collection it belongs to |
 
+use mds_commands::database::{LIBRARIES, PREFIX_BYTES, database_of};
 use mds_commands::{Need, is_page};
-use mds_protocol::database::{LIBRARIES, PREFIX_BYTES, database_of};
 
 use crate::catalog::CommandId;
 
@@ -75,7 +75,7 @@ fn in_database(key: &[u8]) -> Object<'_> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use mds_protocol::database::key_in;
+    use mds_commands::database::key_in;
 
     use super::*;
     use crate::{Asked, User};

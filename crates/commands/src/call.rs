@@ -3,50 +3,39 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use mds_protocol::strings::{Reply, integer, parse_double};
 use mds_types::Collection;
 use rustc_hash::FxHashMap;
 
+use super::args::{Args, NOT_POSITIVE, SYNTAX_ERROR};
 use super::fields::{self, Field, Fields};
 use super::value::Form;
-use super::{Group, Refusal, Scene, Spec, glob};
+use super::{Change, Group, Refusal, Scene, Spec, glob};
 use crate::btree::Tree;
+use crate::{Reply, integer};
 
-pub(crate) const SYNTAX_ERROR: &str = "ERR syntax error";
-pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
-pub(crate) const NOT_A_FLOAT: &str = "ERR value is not a valid float";
-pub(crate) const NOT_POSITIVE: &str = "ERR value is out of range, must be positive";
-
-/// What a command comes to.
+/// The reply of a command, or its error.
 pub(crate) type Outcome = Result<Reply, Refusal>;
 
-pub(crate) fn wrong_number(name: &str) -> Refusal {
-    let name = name.to_lowercase();
-    format!("ERR wrong number of arguments for '{name}' command").into()
-}
-
+/// What the function of a command gets: its arguments, and the keys that it works on.
 pub(crate) struct Call<'a> {
     pub(crate) scene: &'a mut Scene,
     pub(crate) spec: &'static Spec,
     pub(crate) words: &'a [Bytes],
 }
 
+impl Args for Call<'_> {
+    fn len(&self) -> usize {
+        self.words.len()
+    }
+
+    fn arg(&self, index: usize) -> &[u8] {
+        self.words.arg(index)
+    }
+}
+
 impl<'a> Call<'a> {
     pub(crate) fn new(scene: &'a mut Scene, spec: &'static Spec, words: &'a [Bytes]) -> Call<'a> {
         Call { scene, spec, words }
-    }
-
-    pub(crate) fn wrong_number(&self) -> Refusal {
-        wrong_number(self.spec.name)
-    }
-
-    pub(crate) fn name(&self) -> String {
-        self.spec.name.to_lowercase()
-    }
-
-    /// With the name.
-    pub(crate) fn len(&self) -> usize {
-        self.words.len()
     }
 
     /// All words from `index` on.
@@ -57,19 +46,6 @@ impl<'a> Call<'a> {
     pub(crate) fn word(&self, index: usize) -> &'a Bytes {
         static NOTHING: Bytes = Bytes::new();
         self.words.get(index).unwrap_or(&NOTHING)
-    }
-
-    /// Whether the word is this option, in any case.
-    pub(crate) fn is(&self, index: usize, option: &str) -> bool {
-        self.word(index).eq_ignore_ascii_case(option.as_bytes())
-    }
-
-    pub(crate) fn integer(&self, index: usize) -> Result<i64, Refusal> {
-        integer(self.word(index)).ok_or(NOT_AN_INTEGER.into())
-    }
-
-    pub(crate) fn float(&self, index: usize) -> Result<f64, Refusal> {
-        parse_double(self.word(index)).ok_or(NOT_A_FLOAT.into())
     }
 
     /// A number of elements to take.
@@ -88,6 +64,12 @@ impl<'a> Call<'a> {
 
     pub(crate) fn fill<F: Form>(&mut self, index: usize) -> Result<&mut F, Refusal> {
         self.scene.fill(self.word(index))
+    }
+
+    /// Deletes the key in argument `index`, and returns whether it existed.
+    pub(crate) fn delete(&mut self, index: usize) -> bool {
+        self.notify(self.word(index), Change::Generic, "del");
+        self.scene.replace(self.word(index), None).is_some()
     }
 
     /// How many elements `LMPOP` and its kin take: one, or what stands here behind `COUNT`.

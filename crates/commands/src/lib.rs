@@ -13,7 +13,9 @@
 //! | `spec/`, `table.rs` | the format of a row, and the lookup by name |
 //! | `types/` | for each type its encoding, functions and rows |
 //! | `server.rs` | the rows of commands that only the RESP front-end can serve |
-//! | `call.rs`, `options.rs` | the arguments of one call |
+//! | `call.rs`, `args.rs`, `options.rs` | the arguments of one call |
+//! | `reply.rs`, `number/` | replies, and numbers as Redis parses and formats them |
+//! | `database.rs` | the numbered databases, as key prefixes |
 //! | `scene.rs`, `value.rs` | the keys that commands work on, and their values |
 //! | `events.rs` | keyspace events |
 //! | `eviction.rs`, `expiry.rs` | deletions that nodes start themselves |
@@ -25,23 +27,26 @@
 //! - `HSCAN`, `SSCAN` and `ZSCAN` return a short collection in one reply;
 //! - a command that would make a value longer than the limit is refused.
 
+mod args;
 mod btree;
 mod call;
+pub mod database;
 mod dump;
 mod events;
 mod eviction;
 mod expiry;
 mod fields;
 pub mod glob;
+mod number;
 mod options;
 mod part;
 mod rebuild;
+mod reply;
 mod scene;
 mod server;
 mod show;
 mod space;
 mod spec;
-mod strings;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -50,16 +55,19 @@ mod value;
 
 use std::borrow::Cow;
 
+pub use args::{Args, NOT_AN_INTEGER, SYNTAX_ERROR, wrong_number};
 pub use btree::pages::{Litter, PageCache, Sizes, Sweep, TreeName, is_in_pages, is_page};
 pub use dump::{dump_of_libraries, libraries_of_dump};
 pub use events::{Change, Events};
 pub use eviction::Eviction;
 pub use expiry::Expiry;
+pub use number::{LongDouble, double_text, integer, parse_double};
 pub use options::Syntax;
+pub use reply::Reply;
 pub use scene::{Found, Published, Scene, Stored};
 pub use server::Handler;
 pub use show::{Elements, bytes_in_pages, elements};
-pub use space::{Growth, OUT_OF_SPACE, adds_data};
+pub use space::{Growth, OUT_OF_SPACE};
 pub use spec::{CATEGORIES, Categories, Channels, Flags, Group, Keys, Need, Places, Spec};
 pub use table::{all, find, find_public, lookup};
 pub use types::keys::{Wait, type_name};

@@ -1,9 +1,9 @@
 //! Collections that are made at once of all their elements.
 
 use bytes::Bytes;
-use mds_protocol::strings::Reply;
 
 use super::{Refusal, Scene};
+use crate::Reply;
 
 impl Scene {
     /// Puts a collection in the place of what is at a key: the one that this command makes of its

@@ -14,16 +14,17 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use indexmap::IndexMap;
-use mds_protocol::strings::Reply;
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Collection, FeatureLevel, Record, Version};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::args::Args;
 use super::call::Call;
 use super::events::Teller;
 use super::space::{Growth, OUT_OF_SPACE};
 use super::value::{Data, Form, Value};
-use super::{Flags, Refusal, Spec, WRONG_TYPE, strings, table};
+use super::{Refusal, Spec, WRONG_TYPE, table};
+use crate::Reply;
 use crate::btree::pages::{Desk, Opened, PageCache, PageName, Shelf, Sizes, is_page, paged_record};
 
 /// Where a value is not what its record says.
@@ -161,9 +162,8 @@ impl Scene {
         }
     }
 
-    /// What is to be stored will be the result of a vote: `name` was given to no other one. And how
-    /// long collections are cut.
-    pub fn set_vote(&mut self, name: Version, sizes: Sizes) {
+    /// Sets the unique name for new B-trees, and how long collections are split into pages.
+    pub fn set_trees(&mut self, name: Version, sizes: Sizes) {
         (self.vote, self.sizes) = (name, sizes);
     }
 
@@ -449,14 +449,20 @@ impl Scene {
         std::mem::take(&mut self.messages)
     }
 
-    /// Carries a command out.
+    /// Looks a command up and runs it.
     ///
     /// # Errors
-    /// What its client hears if it cannot be done; then it has changed nothing.
+    /// The error reply. The command has changed nothing then.
     pub fn run(&mut self, words: &[Bytes]) -> Result<Reply, Refusal> {
-        let Some(spec) = words.first().and_then(|name| table::find(name)) else {
-            return strings::run(self, words);
-        };
+        let spec = table::find(words.arg(0)).ok_or_else(|| unknown_command(words))?;
+        self.run_spec(spec, words)
+    }
+
+    /// Runs a command whose row has been looked up.
+    ///
+    /// # Errors
+    /// As [`Scene::run`].
+    pub fn run_spec(&mut self, spec: &'static Spec, words: &[Bytes]) -> Result<Reply, Refusal> {
         let row = words.get(1).map_or(spec, |argument| spec.resolve(argument));
         let existed = self.existing_keys(row, words);
         let outcome = self.call(spec, words);
@@ -465,12 +471,10 @@ impl Scene {
     }
 
     fn call(&mut self, spec: &'static Spec, words: &[Bytes]) -> Result<Reply, Refusal> {
-        let Some(function) = spec.run else {
-            return strings::run_and_notify(self, spec, words);
-        };
+        let function = spec.run.ok_or_else(|| unknown_command(words))?;
         let row = spec.check(words)?;
         row.check_level(self.level)?;
-        if row.has(Flags::WRITE) {
+        if row.is_write(words) {
             self.begin_write(|| row.adds_data(words))?;
         }
         if row.adds_arguments() {
@@ -500,10 +504,9 @@ impl Scene {
     }
 
     /// What a command counts for among the steps that a script may take.
-    pub fn steps_of(&self, words: &[Bytes]) -> usize {
-        let keys = table::lookup(words)
-            .into_iter()
-            .flat_map(|row| row.keys.of(words));
+    pub fn steps_of(&self, spec: Option<&Spec>, words: &[Bytes]) -> usize {
+        let row = spec.map(|spec| spec.resolve(words.arg(1)));
+        let keys = row.into_iter().flat_map(|row| row.keys.of(words));
         let looked_at = keys.map(|index| {
             let cell = self.cells.get(&words[index]);
             match cell.and_then(|cell| cell.value.as_ref()) {
@@ -657,6 +660,14 @@ impl Scene {
         before
     }
 
+    /// Changes the expiry time of a key that exists.
+    pub(crate) fn set_expiry(&mut self, key: &Bytes, expires_at_ms: Option<u64>) {
+        if let Some(value) = &mut self.cell(key).value {
+            value.expires_at_ms = expires_at_ms;
+            self.changed(key);
+        }
+    }
+
     /// Deletes the value at a key if it had expired by `by_ms` and no command has written the key.
     /// Returns whether it did.
     pub(crate) fn delete_expired(&mut self, key: &Bytes, by_ms: u64) -> bool {
@@ -689,4 +700,10 @@ impl Scene {
         });
         self.replace(key, value);
     }
+}
+
+fn unknown_command(words: &[Bytes]) -> Refusal {
+    let name = words.arg(0);
+    let name = String::from_utf8_lossy(&name[..name.len().min(128)]);
+    format!("ERR unknown command '{name}'").into()
 }

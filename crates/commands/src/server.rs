@@ -1,10 +1,9 @@
 //! The rows of the commands that need a connection or a node: pub/sub, transactions, scripting,
 //! administration. The RESP front-end binds their code to a [`Handler`].
 
-use mds_protocol::strings::Reply;
-
 use crate::call::{Call, Outcome};
 use crate::spec::{Spec, commands};
+use crate::{Args, Reply};
 
 /// How the RESP front-end serves a command. It matches on this exhaustively, so a handler without
 /// code does not compile.
@@ -44,7 +43,6 @@ pub enum Handler {
     Mset,
     Multi,
     Object,
-    Pfcount,
     Ping,
     Psubscribe,
     PubSub,
@@ -62,7 +60,6 @@ pub enum Handler {
     Select,
     Sentinel,
     Set,
-    Single,
     Slowlog,
     Spublish,
     Ssubscribe,

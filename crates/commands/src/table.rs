@@ -5,14 +5,20 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
 
-use crate::types::{geo, hash, keys, list, set, sort, stream, zset};
-use crate::{Flags, Spec, dump, server, strings};
+use crate::types::{expire, geo, hash, keys, list, set, sort, stream, string, zset};
+use crate::{Flags, Spec, dump, server};
 
 const TABLES: &[&[Spec]] = &[
-    strings::STRINGS,
-    strings::BITMAPS,
-    strings::HYPERLOGLOGS,
-    strings::EXPIRY,
+    string::text::COMMANDS,
+    string::set::COMMANDS,
+    string::delete::COMMANDS,
+    string::counter::COMMANDS,
+    string::lcs::COMMANDS,
+    string::bits::COMMANDS,
+    string::bitfield::COMMANDS,
+    string::hyperloglog::COMMANDS,
+    string::versions::COMMANDS,
+    expire::COMMANDS,
     hash::COMMANDS,
     list::COMMANDS,
     set::COMMANDS,

@@ -1,11 +1,11 @@
 //! Commands against a small model of each type, and what holds for all of them.
 
 use bytes::Bytes;
-use mds_protocol::strings::Reply;
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Collection, FeatureLevel, Hlc, NodeId, Version};
 
 use super::*;
+use crate::Reply;
 use crate::btree::pages_below;
 
 const NOW_MS: u64 = 1_700_000_000_000;
@@ -33,7 +33,7 @@ fn show(reply: &Reply) -> String {
         Reply::Integer(number) => number.to_string(),
         Reply::Bulk(bytes) => format!("\"{}\"", bytes.escape_ascii()),
         Reply::Double(text) => format!(",{}", text.escape_ascii()),
-        Reply::Array(replies) => format!("[{}]", list(replies)),
+        Reply::Array(replies) | Reply::Push(replies) => format!("[{}]", list(replies)),
         Reply::Set(replies) => format!("~[{}]", list(replies)),
         Reply::Map(entries) => format!("{{{}}}", pairs(entries)),
         Reply::Pairs(entries) | Reply::ByKey(entries) => format!("[{}]", pairs(entries)),
@@ -80,7 +80,7 @@ impl Bench {
         let (mut known, mut rounds): (Vec<Bytes>, _) = (Vec::new(), 0);
         loop {
             let mut scene = Scene::new(NOW_MS, BYTES_MAX, 7);
-            scene.set_vote(vote, self.sizes);
+            scene.set_trees(vote, self.sizes);
             scene.set_level(self.level.unwrap_or(FeatureLevel::KNOWN));
             for key in &known {
                 let found = self.keys.get(key).map(|stored| Found {

@@ -11,8 +11,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use counting::{Usage, measure};
-use mds_commands::{Found, PageCache, Scene, Sizes, is_page};
-use mds_protocol::strings::Reply;
+use mds_commands::{Found, PageCache, Reply, Scene, Sizes, is_page};
 use mds_types::{Hlc, Version};
 
 const SMALL: usize = 2_000;
@@ -47,7 +46,7 @@ impl Database {
             hlc: Hlc(self.votes),
             ..Version::default()
         };
-        scene.set_vote(vote, Sizes::default());
+        scene.set_trees(vote, Sizes::default());
         let pages = self.pages.get_or_insert_with(|| PageCache::new(1 << 30));
         scene.lend_from(usize::MAX, pages);
         for (key, found) in &self.records {

@@ -11,15 +11,14 @@
 
 #![allow(clippy::unwrap_used, reason = "this is a test")]
 
-#[path = "../../protocol/tests/redis/client.rs"]
+#[path = "strings/client.rs"]
 mod client;
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use client::Redis;
-use mds_commands::{Flags, Found, Group, Scene, Sizes, Stored};
-use mds_protocol::strings::{Reply, parse_double};
+use mds_commands::{Flags, Found, Group, Reply, Scene, Sizes, Stored, parse_double};
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Hlc, NodeId, Version};
 
@@ -164,7 +163,7 @@ impl Pair {
         let mut keys: Vec<Bytes> = Vec::new();
         let (reply, scene) = loop {
             let mut scene = Scene::new(NOW_MS, 1 << 20, 1);
-            scene.set_vote(name, sizes);
+            scene.set_trees(name, sizes);
             for key in &keys {
                 let found = self.stored.get(key).map(|stored| Found {
                     body: stored.body.clone(),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
 
-use mds_commands::{Flags, Group, Handler, Need, Places, Spec, all, find};
+use mds_commands::{Flags, Handler, Need, Places, Spec, all, find};
 use mds_types::FeatureLevel;
 
 fn with_subcommands(spec: &'static Spec) -> impl Iterator<Item = &'static Spec> {
@@ -46,7 +46,7 @@ fn each_command_has_one_row_and_code_that_serves_it() {
         let found = find(spec.name.to_lowercase().as_bytes()).unwrap();
         assert_eq!((found.name, usize::from(found.id)), (spec.name, id));
         let is_served = spec.is_runnable() || spec.handler != Handler::Keyed;
-        assert!(is_served || spec.group <= Group::HyperLogLog, "{spec:?}");
+        assert!(is_served, "{spec:?}");
         for sub in spec.subcommands {
             assert_eq!(sub.name, format!("{}|{}", spec.name, sub.own_name()));
         }

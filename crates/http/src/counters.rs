@@ -7,10 +7,10 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
-use mds_commands::OUT_OF_SPACE;
+use mds_commands::database::client_key;
+use mds_commands::{LongDouble, OUT_OF_SPACE, Reply, integer};
+use mds_exec::Program;
 use mds_node::api::{Op, Outcome};
-use mds_protocol::database::client_key;
-use mds_protocol::strings::{Reply, StringCommand};
 
 use super::guarded::without_code;
 use super::kv::{IDEMPOTENCY_KEY, asked};
@@ -42,17 +42,20 @@ async fn add_asked(app: &App, request: Request) -> Result<Response, Refusal> {
     }
     let by = query.bytes("by").unwrap_or(b"1");
     let is_whole = by.iter().all(|byte| matches!(byte, b'-' | b'0'..=b'9'));
-    let name = if is_whole { "INCRBY" } else { "INCRBYFLOAT" };
+    let (name, is_valid) = match is_whole {
+        true => ("INCRBY", integer(by).is_some()),
+        false => ("INCRBYFLOAT", LongDouble::parse(by).is_some()),
+    };
     let own_key = client_key(&key);
     let words = [Bytes::from(name), own_key, Bytes::copy_from_slice(by)];
-    if let Some(Err(_)) = StringCommand::parse(&words) {
+    if !is_valid {
         return Err(bad_request(format!(
             "by is `{}`: it has to be a number, such as 1, -20 or 0.5",
             String::from_utf8_lossy(by)
         )));
     }
-    let (keys, words) = (vec![key], words.into());
-    Ok(match app.ask(Op::Update { keys, words }, options).await {
+    let (keys, program) = (vec![key], Program::builtin(words));
+    Ok(match app.ask(Op::Update { keys, program }, options).await {
         Ok(Outcome::Updated { reply, .. }) => match reply {
             Reply::Integer(number) => reply::json_number("value", &number.to_string()),
             Reply::Bulk(number) => reply::json_number("value", &String::from_utf8_lossy(&number)),

@@ -9,10 +9,10 @@ use axum::http::header::{HeaderName, IF_MATCH, IF_NONE_MATCH};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
-use mds_commands::OUT_OF_SPACE;
+use mds_commands::database::client_key;
+use mds_commands::{OUT_OF_SPACE, Reply};
+use mds_exec::Program;
 use mds_node::api::{Op, Outcome, RequestOptions};
-use mds_protocol::database::client_key;
-use mds_protocol::strings::Reply;
 
 use super::App;
 use super::kv::{put_version, version_token, written};
@@ -84,8 +84,8 @@ pub(super) async fn write(
         None => words.extend(["MDS.DELETE".into(), name]),
     }
     words.extend(conditions);
-    let (keys, words) = (vec![key], words.into());
-    match app.ask(Op::Update { keys, words }, options).await {
+    let (keys, program) = (vec![key], Program::builtin(words));
+    match app.ask(Op::Update { keys, program }, options).await {
         Ok(Outcome::Updated { reply, version }) => match reply {
             Reply::Ok => written(Ok(Outcome::Written {
                 version,

@@ -8,10 +8,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::PageCache;
 pub use mds_commands::{Change, Events};
+use mds_commands::{PageCache, Reply};
+use mds_exec::Program;
 use mds_protocol::Placement;
-use mds_protocol::strings::Reply;
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{Census, Collection, DecodeError, Epoch, NodeId, PartitionId, Record, Version};
 
@@ -89,14 +89,13 @@ pub enum Op {
         /// The key.
         key: Bytes,
     },
-    /// A command that reads before it writes, as Redis has it: put to a vote on its keys, so that
-    /// it takes effect once, and no other write comes between the two.
+    /// Run a program in a Paxos round on its keys: it takes effect once, and no other write comes
+    /// between its reads and its writes.
     Update {
-        /// The keys that it names, all of one slot, as the cluster knows them.
+        /// The keys that it names, all in one slot, as they are stored.
         keys: Vec<Bytes>,
-        /// The command as its client said it. Keys of a numbered database are called there as that
-        /// client knows them ([`mds_protocol::database`]).
-        words: Arc<[Bytes]>,
+        /// It names keys without the prefix of their [database](mds_commands::database).
+        program: Program,
     },
     /// Answered, with nothing new, once a command may have left something at one of these keys, or
     /// when its time is over: for whoever waits for that, and asks again then.

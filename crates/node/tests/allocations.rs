@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use mds_cluster::{ClusterView, MemberStage, MemberView, Standing};
+use mds_exec::Program;
 use mds_node::api::{
     FRONT_RESP, MachineTime, Now, Op, Outcome, Request, RequestError, RequestOptions, Tag,
 };
@@ -314,9 +315,9 @@ impl Trio {
     fn incr(&mut self, at_once: u64, prefix: &str) -> f64 {
         self.allocations_a_request(at_once, &RequestOptions::default(), |key| {
             let key = Bytes::from([prefix.as_bytes(), &key].concat());
-            let words = [Bytes::from_static(b"INCR"), key.clone()].into();
+            let program = Program::builtin(["INCR".into(), key.clone()]);
             let keys = vec![key];
-            Op::Update { keys, words }
+            Op::Update { keys, program }
         })
     }
 

@@ -8,21 +8,17 @@
 //! - [`placement`]: topology in, replica sets out;
 //! - [`quorum`]: answers in; met, impossible or pending out, and what has to be repaired;
 //! - [`clocks`]: the members' clocks in, whose is wrong out;
-//! - [`database`]: the databases of a single Redis, as keys of the cluster;
 //! - [`merkle`]: two trees in, the leaves that differ out;
 //! - [`verification`]: who was seen to hold the same in, what is proven out;
-//! - [`full_repair`]: the same where the epoch index is lost;
-//! - [`strings`]: a command and the value at its key in, the next value and the answer out.
+//! - [`full_repair`]: the same where the epoch index is lost.
 
 pub mod clocks;
-pub mod database;
 pub mod full_repair;
 #[cfg(test)]
 mod golden;
 pub mod merkle;
 pub mod placement;
 pub mod quorum;
-pub mod strings;
 pub mod verification;
 
 pub use placement::{NodeLoad, Placement};

@@ -1,18 +1,18 @@
 //! What a command wants done, and what its answer becomes.
 
 use bytes::Bytes;
-use mds_commands::{Events, Found, Scene, WRONG_TYPE, type_name};
+use mds_commands::{Events, Found, Reply, Scene, WRONG_TYPE, type_name};
+use mds_exec::Program;
 use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_node::front::Errand;
 use mds_node::wire::Publish;
-use mds_script::Command;
 use mds_types::{Body, Collection};
 
 use super::answer::{Answer, error_reply};
 use super::commands::{Listening, Question, Queue, Which};
 use super::hazards::Access;
 use super::jobs::Job;
-use super::reply::{Protocol, Reply};
+use super::reply::Protocol;
 use super::space::Space;
 
 /// What a command wants done.
@@ -67,7 +67,7 @@ pub(super) enum Then {
     /// What it is.
     Type,
     /// What this command, which only reads, says of it.
-    Command(Box<Command>),
+    Command(Box<Program>),
     /// What is asked of it, or null.
     Question(Question),
     /// What a vote has answered, whose result so many replicas have at least.
@@ -120,9 +120,9 @@ impl Then {
                 });
                 Answer::Reply(then.read(now, key, found))
             }
-            (Ok(Outcome::Written { acked, .. }), _) => Answer::Written(Reply::OK, acked),
+            (Ok(Outcome::Written { acked, .. }), _) => Answer::Written(Reply::Ok, acked),
             (Ok(Outcome::Updated { reply, .. }), Then::Updated(replicas)) => {
-                Answer::Written(reply.into(), replicas)
+                Answer::Written(reply, replicas)
             }
             (Ok(_), _) => {
                 Answer::Reply(Reply::Error("ERR internal error: unexpected answer".into()))
@@ -139,18 +139,18 @@ impl Then {
         match (self, body) {
             (Then::Value, Some(Body::Value(value))) => Reply::Bulk(value.clone()),
             (Then::Value, Some(_)) => Reply::Error(WRONG_TYPE.into()),
-            (Then::Value | Then::Question(_), None) => Reply::Null,
+            (Then::Value | Then::Question(_), None) => Reply::Nil,
             (Then::Question(question), Some(_)) => question.answer(now, key, found),
             (Then::Type, Some(Body::Collection(collection, _))) => {
-                Reply::Simple(type_name(Some(*collection)))
+                Reply::Status(type_name(Some(*collection)))
             }
-            (Then::Type, Some(_)) => Reply::Simple(type_name(None)),
-            (Then::Type, None) => Reply::Simple("none"),
-            (Then::Written | Then::Updated(_) | Then::Watching(_), _) => Reply::OK,
+            (Then::Type, Some(_)) => Reply::Status(type_name(None)),
+            (Then::Type, None) => Reply::Status("none"),
+            (Then::Written | Then::Updated(_) | Then::Watching(_), _) => Reply::Ok,
             (Then::Command(command), _) => {
                 let mut scene = Scene::new(now.wall_ms(), BYTES_MAX, now.mono_ns);
                 scene.place(key.clone(), found);
-                command.run(&mut scene).into()
+                command.run(&mut scene)
             }
         }
     }

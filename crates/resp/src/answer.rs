@@ -1,8 +1,7 @@
 //! What a command is answered with.
 
+use mds_commands::Reply;
 use mds_node::api::RequestError;
-
-use super::reply::Reply;
 
 /// What goes into a slot.
 #[derive(Clone, PartialEq, Debug)]
@@ -33,6 +32,10 @@ impl Answer {
 /// The error that a client hears.
 pub(super) fn error_reply(error: &RequestError) -> Reply {
     let code = match error {
+        // An older node rejects the arguments of a string command with the command's own error.
+        RequestError::BadRequest(why) if why.starts_with("ERR ") => {
+            return Reply::Error(why.clone().into());
+        }
         RequestError::BadRequest(_) | RequestError::TooLarge { .. } => "ERR",
         RequestError::Unavailable { .. } => "QUORUM",
         RequestError::Overloaded(_) => "BUSY",
@@ -47,6 +50,14 @@ pub(super) fn error_reply(error: &RequestError) -> Reply {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_bad_request_has_one_error_code() {
+        for why in ["syntax error", "ERR syntax error"] {
+            let reply = error_reply(&RequestError::BadRequest(why.to_owned()));
+            assert_eq!(reply, Reply::Error("ERR syntax error".into()));
+        }
+    }
 
     #[test]
     fn an_unknown_outcome_is_known_as_such() {

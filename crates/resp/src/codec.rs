@@ -14,6 +14,7 @@
 use std::fmt;
 
 use bytes::{Buf, Bytes, BytesMut};
+use mds_commands::integer;
 use mds_types::limits::VALUE_BYTES_MAX;
 
 /// One argument. Larger ones than a value may be are still taken up to this, so that the client
@@ -273,7 +274,7 @@ impl Parser {
         match text.get(length + 1) {
             None => Ok(None),
             Some(b'\n') => {
-                let number = parse_i64(&text[..length]).ok_or(bad)?;
+                let number = integer(&text[..length]).ok_or(bad)?;
                 self.at += 1 + length + 2;
                 Ok(Some(number))
             }
@@ -297,34 +298,6 @@ impl Parser {
         }
         self.searched = input.len();
         Ok(None)
-    }
-}
-
-/// A decimal number as Redis reads one: no plus sign, no leading zeros, no spaces.
-pub fn parse_i64(text: &[u8]) -> Option<i64> {
-    let (negative, digits) = match text {
-        [b'-', digits @ ..] => (true, digits),
-        digits => (false, digits),
-    };
-    match digits {
-        [b'0'] if !negative => return Some(0),
-        [b'1'..=b'9', ..] if digits.len() <= 19 => {}
-        _ => return None,
-    }
-    let mut number: i64 = 0;
-    for &digit in digits {
-        if !digit.is_ascii_digit() {
-            return None;
-        }
-        // Downwards, as there is one more negative number.
-        number = number
-            .checked_mul(10)?
-            .checked_sub(i64::from(digit - b'0'))?;
-    }
-    if negative {
-        Some(number)
-    } else {
-        number.checked_neg()
     }
 }
 

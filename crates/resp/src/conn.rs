@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use mds_access::{User, Users};
+use mds_commands::Reply;
 use mds_node::api::{Now, Op, RequestOptions};
 use mds_types::Version;
 
@@ -15,7 +16,7 @@ use super::codec::{Command, Parser};
 use super::commands::{Queue, Watch};
 use super::epilogue::{Aside, Epilogue};
 use super::hazards::Hazards;
-use super::reply::{Protocol, Reply};
+use super::reply::{Protocol, encode};
 use super::routing::Routing;
 use super::space::Space;
 use super::subscriptions::Names;
@@ -402,7 +403,7 @@ impl Conn {
         }
         // What is pushed is no reply.
         if !is_silent || matches!(reply, Reply::Push(_)) {
-            reply.encode(protocol, &mut self.output);
+            encode(&reply, protocol, &mut self.output);
         }
         if !kept.is_empty() {
             self.forget(kept, protocol);
@@ -421,7 +422,11 @@ impl Conn {
             return;
         };
         if tracking.redirect.is_none() && protocol == Protocol::Resp3 && !kept.keys.is_empty() {
-            invalidate(list(kept.keys.clone())).encode(protocol, &mut self.output);
+            encode(
+                &invalidate(list(kept.keys.clone())),
+                protocol,
+                &mut self.output,
+            );
         }
         self.replied.extend(kept);
     }
@@ -453,7 +458,7 @@ impl Conn {
         if self.ending {
             return;
         }
-        said.encode(self.protocol, &mut self.output);
+        encode(said, self.protocol, &mut self.output);
         if self.untaken_bytes() > LISTENER_BYTES_MAX && !self.is_cut {
             let bytes = self.untaken_bytes();
             tracing::warn!(client = %self.peer, bytes, "closing a listener that does not read");

@@ -11,9 +11,10 @@
 use std::collections::VecDeque;
 
 use bytes::BytesMut;
+use mds_commands::Reply;
 
 use super::codec::Command;
-use super::reply::{Protocol, Reply};
+use super::reply::{Protocol, encode};
 use super::space::Space;
 use super::tracking::Kept;
 
@@ -68,7 +69,7 @@ impl Epilogue {
         let voted = match &mut self.voted {
             Some(voted) => {
                 let mut encoded = BytesMut::new();
-                reply.encode(Protocol::Resp2, &mut encoded);
+                encode(&reply, Protocol::Resp2, &mut encoded);
                 if self.bytes + encoded.len() <= REPLIES_BYTES_MAX {
                     self.bytes += encoded.len();
                     self.replies.push(reply);
@@ -109,7 +110,7 @@ mod tests {
         let mut epilogue = Epilogue::new(asides.collect(), space, false);
         let mut whole = epilogue.take(Reply::Array(Vec::new()), &mut space);
         let long = Reply::Bulk(vec![0; REPLIES_BYTES_MAX / 2].into());
-        for reply in [long.clone(), long.clone(), Reply::OK] {
+        for reply in [long.clone(), long.clone(), Reply::Ok] {
             assert!(whole.is_none() && epilogue.next_step().is_some());
             whole = epilogue.take(reply, &mut space);
         }
@@ -118,7 +119,7 @@ mod tests {
                 == Some(Reply::Array(vec![
                     long,
                     Reply::Error(TOO_LONG.into()),
-                    Reply::OK
+                    Reply::Ok
                 ]))
         );
     }

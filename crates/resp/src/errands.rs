@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use mds_access::{Asked, CommandId, Denied, User, Users};
+use mds_commands::Reply;
 use mds_node::api::{Now, Submit};
 use mds_node::front::{Errand, ErrandDone, ErrandError};
 
@@ -14,7 +15,6 @@ use super::answer::Answer;
 use super::commands::{greeting, wrong_password};
 use super::conn::Conn;
 use super::front::RespFront;
-use super::reply::Reply;
 use super::slab::Key;
 use super::subscriptions::Way;
 
@@ -77,7 +77,7 @@ impl RespFront {
             Ok(ErrandDone::LoggedIn(user)) => {
                 conn.log_in(&user);
                 match running.after {
-                    AfterErrand::Ok => Reply::OK,
+                    AfterErrand::Ok => Reply::Ok,
                     AfterErrand::Greet(wanted, name) => {
                         (conn.protocol, protocol) = (wanted, wanted);
                         if let Some(name) = name {
@@ -87,7 +87,7 @@ impl RespFront {
                     }
                 }
             }
-            Ok(ErrandDone::Changed) => Reply::OK,
+            Ok(ErrandDone::Changed) => Reply::Ok,
             Ok(ErrandDone::Deleted(count)) => Reply::Integer(count as i64),
             Ok(ErrandDone::Drawn(password)) => Reply::string(password),
             Err(ErrandError::WrongPassword) => {

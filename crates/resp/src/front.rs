@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use mds_access::Users;
+use mds_commands::Reply;
 use mds_node::api::{
     FRONT_RESP, Now, Op, Outcome, Request, RequestError, RequestOptions, Submit, Tag,
 };
@@ -44,7 +45,6 @@ use super::epilogue::Aside;
 use super::errands::Running;
 use super::hazards::Access;
 use super::jobs::Job;
-use super::reply::Reply;
 use super::running::RunningJob;
 use super::series::{Joinable, Series};
 use super::settings::ClientSettings;
@@ -280,10 +280,10 @@ impl RespFront {
         match action {
             Action::Answer(answer) => answer_now(conn, &mut self.shared, now, answer),
             Action::Quit => {
-                conn.end_with(Reply::OK);
+                conn.end_with(Reply::Ok);
             }
             Action::ClientList(which) => {
-                let list = Reply::Verbatim(self.client_list(now, &which).into());
+                let list = Reply::verbatim(self.client_list(now, &which).into());
                 self.reply_now(now, key, list);
             }
             Action::ClientKill(which, is_one) => self.kill(now, key, &which, is_one),
@@ -324,7 +324,7 @@ impl RespFront {
             }
             Action::ChooseEvents(events) => {
                 core.choose_events(now, events);
-                self.reply_now(now, key, Reply::OK);
+                self.reply_now(now, key, Reply::Ok);
             }
             Action::Errand(errand, after) => self.begin_errand(key, errand, after),
             Action::Run(mut job) => {
@@ -778,7 +778,7 @@ impl RespFront {
         let meant: Vec<Key> = self.by_id.values().copied().filter(is_meant).collect();
         let said = match is_one {
             true if meant.is_empty() => Reply::Error("ERR No such client".into()),
-            true => Reply::OK,
+            true => Reply::Ok,
             false => Reply::Integer(meant.len() as i64),
         };
         self.reply_now(now, key, said);

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use mds_commands::Reply;
 use mds_node::api::Now;
 
 use super::front::RespFront;
-use super::reply::{Protocol, Reply};
+use super::reply::Protocol;
 use super::slab::Key;
 use super::tracking::{invalidate, list};
 

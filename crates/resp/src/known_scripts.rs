@@ -35,7 +35,7 @@ struct Known {
 impl KnownScripts {
     /// Keeps a script, and returns its hash.
     pub(super) fn add(&mut self, text: &Bytes) -> String {
-        let hash = mds_script::sha1_hex(text);
+        let hash = mds_exec::sha1_hex(text);
         if self.find(&hash).is_none() {
             self.uses += 1;
             self.bytes += text.len() + OVERHEAD_BYTES;

@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 
 use mds_access::{Asked, Denied};
+use mds_commands::Reply;
 use mds_node::api::Now;
 
 use super::commands::client_line;
 use super::conn::Conn;
-use super::reply::Reply;
 
 /// Entries that are remembered, at most; as in Redis.
 pub const REFUSALS_MAX: usize = 128;

@@ -7,16 +7,14 @@
 //!
 //! **Invariant**: each command has its own answer, the one that it would have had alone. Where they
 //! are too much together nothing was done, and half as many are tried. A script that takes long
-//! ends a vote's share, and is the first of the next one ([`Transaction::series`]).
+//! ends a vote's share, and is the first of the next one ([`Transaction::batch`]).
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::{Flags, lookup};
+use mds_commands::{Flags, Reply};
+use mds_exec::{Program, Transaction};
 use mds_node::api::{Now, Op, Outcome, RequestError, RequestOptions, Submit};
-use mds_protocol::strings::Reply as Said;
-use mds_script::{Script, Transaction};
 use mds_types::FeatureLevel;
 use mds_types::slot::slot_of;
 
@@ -25,7 +23,6 @@ use super::answer::Answer;
 use super::commands::each_once;
 use super::front::{Pending, RespFront, answer_later, submit, version_of};
 use super::hazards::Access;
-use super::reply::Reply;
 use super::slab::Key;
 use super::space::Space;
 
@@ -65,7 +62,7 @@ pub(super) struct Series {
 pub(super) struct Joinable {
     keys: Vec<Bytes>,
     access: Access,
-    words: Arc<[Bytes]>,
+    program: Program,
     /// How many replicas have the result of a vote, at least.
     replicas: u8,
 }
@@ -73,7 +70,7 @@ pub(super) struct Joinable {
 impl Joinable {
     pub(super) fn of(action: &Action, level: FeatureLevel) -> Option<Joinable> {
         let Action::Ask {
-            op: Op::Update { keys, words },
+            op: Op::Update { keys, program },
             access,
             then: Then::Updated(replicas),
             ..
@@ -81,24 +78,24 @@ impl Joinable {
         else {
             return None;
         };
-        let is_quick = lookup(words).is_some_and(|row| row.has(Flags::BATCH));
-        let is_script = || level >= FeatureLevel::SERIES_OF_SCRIPTS && Script::is_one(words);
+        let is_quick = program.spec().is_some_and(|row| row.has(Flags::BATCH));
+        let is_script = || level >= FeatureLevel::SERIES_OF_SCRIPTS && program.script().is_some();
         (is_quick || is_script()).then(|| Joinable {
             keys: keys.clone(),
             access: *access,
-            words: words.clone(),
+            program: program.clone(),
             replicas: *replicas,
         })
     }
 
     fn bytes(&self) -> usize {
-        self.words.iter().map(|word| word.len() + WORD_BYTES).sum()
+        self.program.bytes() + self.program.words().len() * WORD_BYTES
     }
 
     fn op(&self) -> Op {
         Op::Update {
             keys: self.keys.clone(),
-            words: self.words.clone(),
+            program: self.program.clone(),
         }
     }
 }
@@ -115,7 +112,7 @@ struct Load {
 impl Load {
     fn has_room_for(&self, next: &Joinable, keys_max: usize) -> bool {
         let new_keys = next.keys.iter().filter(|key| !self.keys.contains(*key));
-        let is_light = match Script::is_one(&next.words) {
+        let is_light = match next.program.script().is_some() {
             true => {
                 self.scripts < SCRIPTS_MAX && self.scripts_bytes + next.bytes() <= SCRIPTS_BYTES_MAX
             }
@@ -126,7 +123,7 @@ impl Load {
 
     fn add(&mut self, next: &Joinable) {
         self.keys.extend(next.keys.iter().cloned());
-        if Script::is_one(&next.words) {
+        if next.program.script().is_some() {
             self.scripts += 1;
             self.scripts_bytes += next.bytes();
         } else {
@@ -143,15 +140,15 @@ impl Series {
         }
         let next = self.commands.range(..self.count);
         let keys = next.clone().flat_map(|(_, one)| &one.keys);
-        let commands: Vec<_> = next.map(|(_, one)| one.words.to_vec()).collect();
+        let commands: Vec<_> = next.map(|(_, one)| one.program.clone()).collect();
         // Without scripts both do the same, and nodes of all levels know the latter.
-        let together = match commands.iter().any(|words| Script::is_one(words)) {
-            true => Transaction::series(commands),
+        let together = match commands.iter().any(|it| it.script().is_some()) {
+            true => Transaction::batch(commands),
             false => Transaction::new(commands, Vec::new()),
         };
         Op::Update {
             keys: each_once(keys.cloned().collect()),
-            words: together.words(),
+            program: together.into(),
         }
     }
 }
@@ -161,7 +158,7 @@ fn is_too_much(result: &Result<Outcome, RequestError>) -> bool {
     matches!(
         result,
         Ok(Outcome::Updated {
-            reply: Said::Error(_),
+            reply: Reply::Error(_),
             ..
         }) | Err(RequestError::BadRequest(_) | RequestError::TooLarge { .. })
     )

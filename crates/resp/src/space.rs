@@ -1,14 +1,14 @@
 //! Which keys a connection sees, and what they are called in the cluster.
 //!
 //! On the Cluster port that is the whole cluster, as it is. On the single port it is one numbered
-//! database at a time ([`mds_protocol::database`]). Commands and jobs know nothing of it: they name
+//! database at a time ([`mds_commands::database`]). Commands and jobs know nothing of it: they name
 //! keys as their client does, and what they ask is translated on its way to the core and back.
 
 use bytes::Bytes;
-use mds_node::api::{Op, Outcome};
-use mds_protocol::database::{
+use mds_commands::database::{
     LIBRARIES, PREFIX_BYTES, before_keys, client_key, database_of, key_in, prefix,
 };
+use mds_node::api::{Op, Outcome};
 use mds_types::Record;
 use mds_types::slot::partition_of;
 
@@ -66,10 +66,10 @@ impl Space {
                 value,
                 expires_at_ms,
             },
-            // The words stay as the client has said them.
-            Op::Update { keys, words } => Op::Update {
+            // The program keeps the keys as the client named them.
+            Op::Update { keys, program } => Op::Update {
                 keys: keys.iter().map(inner).collect(),
-                words,
+                program,
             },
             Op::Await {
                 keys,

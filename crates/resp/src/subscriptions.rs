@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use mds_node::wire::Publish;
 
-use super::reply::Reply;
-use mds_commands::glob;
+use mds_commands::{Reply, glob};
 
 /// What one client listens to, at most.
 pub const SUBSCRIPTIONS_MAX: usize = 65_536;

@@ -8,11 +8,11 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mds_commands::Reply;
 use mds_node::api::Now;
 use mds_node::core::LatencyHistogram;
 
 use super::answer::Answer;
-use super::reply::Reply;
 
 /// Different codes of errors that are counted, at most: a script can make up its own.
 const ERRORS_MAX: usize = 128;
@@ -287,7 +287,7 @@ mod tests {
     fn calls_are_counted_by_how_they_went() {
         let mut tally = Tally::new(2);
         let begun = Begun { place: 1, at_ns: 0 };
-        let fine = Answer::Reply(Reply::OK);
+        let fine = Answer::Reply(Reply::Ok);
         for took_us in [1, 2, 3, 5_000] {
             assert_eq!(tally.answered(at_us(took_us), begun, false, &fine), took_us);
         }

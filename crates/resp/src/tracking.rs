@@ -17,8 +17,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use super::reply::Reply;
+use mds_commands::Reply;
 
 /// Prefixes that one client names, at most.
 pub const PREFIXES_MAX: usize = 1024;
@@ -128,7 +127,7 @@ impl Tracking {
         let is_all = self.flush_until_ns.is_some() || matches!(self.mode, Mode::Prefixes(_));
         self.flush_until_ns.take_if(|until_ns| *until_ns <= now_ns);
         match is_all {
-            true => Some(Reply::Null),
+            true => Some(Reply::Nil),
             false => (!keys.is_empty()).then(|| list(keys)),
         }
     }

@@ -9,9 +9,9 @@
 //! half of a transaction.
 
 use bytes::Bytes;
+use mds_commands::Reply;
+use mds_exec::{Program, Transaction};
 use mds_node::api::{Op, Outcome};
-use mds_protocol::strings::Reply;
-use mds_script::Transaction;
 
 use crate::crowd::{Answer, Crowd, Turn};
 use crate::env::Env;
@@ -166,15 +166,15 @@ impl Counters {
         let is_increment = random.below(READ_ONE_IN) > 0;
         let names: Vec<Bytes> = keys.iter().map(|number| key(*number)).collect();
         let word = Bytes::from_static(if is_increment { b"INCR" } else { b"GET" });
-        let words = |name: &Bytes| vec![word.clone(), name.clone()];
+        let command = |name: &Bytes| Program::builtin([word.clone(), name.clone()]);
         let op = match (&names[..], is_increment) {
             ([name], false) => Op::Get { key: name.clone() },
             ([name], true) => Op::Update {
-                words: words(name).into(),
+                program: command(name),
                 keys: names,
             },
             _ => Op::Update {
-                words: Transaction::new(names.iter().map(words).collect(), Vec::new()).words(),
+                program: Transaction::new(names.iter().map(command).collect(), Vec::new()).into(),
                 keys: names,
             },
         };

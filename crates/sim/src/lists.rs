@@ -12,9 +12,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use mds_commands::Reply;
+use mds_exec::{Program, Script, Transaction};
 use mds_node::api::{Op, Outcome};
-use mds_protocol::strings::Reply;
-use mds_script::{Script, Transaction};
 
 use crate::crowd::{Answer, Crowd, Turn};
 use crate::env::Env;
@@ -294,7 +294,7 @@ impl Lists {
             }
         };
         let keys = vec![key(list), key(1 - list)];
-        let words = match &commands[..] {
+        let program = match &commands[..] {
             [text] if text.contains("redis.call") => {
                 let text = if number.is_multiple_of(3) {
                     dawdling(text)
@@ -302,12 +302,14 @@ impl Lists {
                     text.clone()
                 };
                 let script = Script::new(text.into(), keys.clone(), Vec::new());
-                script.map_or_else(|_| Vec::new().into(), |script| script.words())
+                script.expect("a short script without a shebang").into()
             }
-            [command] => words(command).into(),
+            [command] => Program::builtin(words(command)),
             several => {
-                let several = several.iter().map(|command| words(command));
-                Transaction::new(several.collect(), Vec::new()).words()
+                let several = several
+                    .iter()
+                    .map(|command| Program::builtin(words(command)));
+                Transaction::new(several.collect(), Vec::new()).into()
             }
         };
         // A command on one list is a vote on one key.
@@ -319,7 +321,7 @@ impl Lists {
             .take(if is_on_both && !is_unnamed { 2 } else { 1 });
         let op = Op::Update {
             keys: keys.collect(),
-            words,
+            program,
         };
         self.crowd.ask(index, number, op, env);
         self.questions.push(Question {

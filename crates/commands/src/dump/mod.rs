@@ -12,13 +12,13 @@ pub(crate) mod raw;
 
 use bytes::Bytes;
 use crc::{CRC_64_REDIS, Crc, Table};
-use mds_protocol::strings::{Reply, double_text, parse_double};
 use mds_types::Collection;
 use mds_types::limits::VALUE_BYTES_MAX;
 
 pub use self::libraries::{dump_of_libraries, libraries_of_dump};
 use self::raw::{BAD_DATA, Reader, TOO_LONG, Writer};
-use crate::call::{Call, Outcome, SYNTAX_ERROR};
+use crate::args::SYNTAX_ERROR;
+use crate::call::{Call, Outcome};
 use crate::spec::{Spec, commands};
 use crate::types::hash::Hash;
 use crate::types::list::List;
@@ -26,7 +26,7 @@ use crate::types::set::Set;
 use crate::types::stream::{Stream, dumped as stream};
 use crate::types::zset::SortedSet;
 use crate::value::{Data, Form, Value};
-use crate::{Change, Refusal, Scene};
+use crate::{Args, Change, Refusal, Reply, Scene, double_text, parse_double};
 
 /// The version and the checksum.
 const FOOTER_BYTES: usize = 10;
@@ -421,7 +421,7 @@ mod tests {
                 "ERR Invalid FREQ value, must be >= 0 and <= 255",
             ),
             ("-1", "ABSTTL", "ERR Invalid TTL value, must be >= 0"),
-            ("x", "REPLACE", crate::call::NOT_AN_INTEGER),
+            ("x", "REPLACE", crate::NOT_AN_INTEGER),
         ] {
             let mut words = vec![&b"RESTORE"[..], b"k", ttl.as_bytes(), &dump];
             words.extend(options.split(' ').map(str::as_bytes));

@@ -13,9 +13,8 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use mds_protocol::strings::parse_double;
 
-use crate::Refusal;
+use crate::{Refusal, parse_double};
 
 pub(crate) const BAD_DATA: &str = "ERR Bad data format";
 

@@ -57,6 +57,11 @@ bitflags! {
         const SUBSCRIBER = 1 << 21;
         /// Only nodes issue it. To clients and scripts it is an unknown command.
         const INTERNAL = 1 << 22;
+        /// Its client relies on the version that it leaves, so no other command may change the key
+        /// under the same version.
+        const VERSIONED = 1 << 23;
+        /// It reads or changes only the expiry time of its key.
+        const EXPIRY = 1 << 24;
     }
 }
 

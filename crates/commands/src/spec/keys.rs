@@ -1,8 +1,8 @@
 //! Which arguments of a command are keys or channels, and how the command accesses its keys.
 
 use bytes::Bytes;
-use mds_protocol::strings::integer;
 
+use crate::integer;
 use crate::options::{self, Syntax};
 
 /// How a command accesses a key. If it neither reads nor writes, it only reveals metadata such as

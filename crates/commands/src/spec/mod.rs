@@ -12,16 +12,20 @@ mod flags;
 mod keys;
 
 use bytes::Bytes;
-use mds_protocol::strings::Reply;
 use mds_types::FeatureLevel;
 
 pub use self::flags::{CATEGORIES, Categories, Flags, Group};
 pub use self::keys::{Channels, Keys, Need, Places};
-use crate::call::{Call, Outcome, wrong_number};
-use crate::{Handler, Refusal};
+use crate::args::wrong_number;
+use crate::call::{Call, Outcome};
+use crate::types::string::set::Set;
+use crate::{Handler, Refusal, Reply, Stored};
 
 /// Finds what a command does with its keys, if its options make that differ from its row.
 type Access = fn(&[Bytes]) -> Option<Need>;
+
+/// Parses a command as a form of `SET`.
+type AsSet = fn(&[Bytes]) -> Result<Set<'_>, Refusal>;
 
 /// A command or subcommand.
 #[derive(Clone, Copy)]
@@ -53,6 +57,10 @@ pub struct Spec {
     /// ACL categories that replace the one of its group.
     pub(crate) categories: &'static [Categories],
     pub(crate) access: Option<Access>,
+    /// Recognizes the calls of a write command that only read.
+    pub(crate) only_reads: Option<fn(&[Bytes]) -> bool>,
+    /// Marks the forms of `SET`, which can be [blind writes](Spec::blind_write).
+    pub(crate) set: Option<AsSet>,
     /// None: it needs a connection, so only its handler can serve it.
     pub(crate) run: Option<fn(&mut Call<'_>) -> Outcome>,
 }
@@ -107,6 +115,8 @@ impl Spec {
         id: 0,
         categories: &[],
         access: None,
+        only_reads: None,
+        set: None,
         run: None,
     };
 
@@ -122,12 +132,8 @@ impl Spec {
 
     /// Whether a script can call it: it has a function, or the script engine serves it itself.
     pub fn is_scriptable(&self) -> bool {
-        use Handler::{Keyed, Keys, Publish, Scan, Spublish};
-        self.is_runnable()
-            || matches!(self.handler, Keys | Scan | Publish | Spublish)
-            // String commands that have no function yet.
-            || matches!(self.handler, Keyed | Handler::Single)
-            || self.group <= Group::HyperLogLog
+        use Handler::{Keys, Publish, Scan, Spublish};
+        self.is_runnable() || matches!(self.handler, Keys | Scan | Publish | Spublish)
     }
 
     /// Whether its arity allows this number of words.
@@ -211,9 +217,14 @@ impl Spec {
         keys.of(words).zip(needs)
     }
 
+    /// Whether this call counts as a write, which a read-only script may not make.
+    pub(crate) fn is_write(&self, words: &[Bytes]) -> bool {
+        self.has(Flags::WRITE) && !self.only_reads.is_some_and(|only_reads| only_reads(words))
+    }
+
     /// Whether it may write with these words.
     pub fn writes_with(&self, words: &[Bytes]) -> bool {
-        self.has(Flags::WRITE)
+        self.is_write(words)
             && (!matches!(self.keys.places, Places::Stored(_)) || self.keys.of(words).count() > 1)
     }
 
@@ -222,15 +233,44 @@ impl Spec {
         self.has(Flags::DENYOOM) && self.writes_with(words)
     }
 
+    fn blind_set<'a>(&self, words: &'a [Bytes]) -> Option<Set<'a>> {
+        let set = self.set?(words).ok();
+        set.filter(|set| set.is_blind() && self.takes(words.len()))
+    }
+
+    /// Whether the effect and the reply of this call are independent of what is stored.
+    pub fn is_blind(&self, words: &[Bytes]) -> bool {
+        self.blind_set(words).is_some()
+    }
+
+    /// What a [blind](Spec::is_blind) call stores at its key, or its error reply. It can be written
+    /// without a Paxos round, and its reply is `OK`. The caller checks the size limit.
+    pub fn blind_write(&self, words: &[Bytes], now_ms: u64) -> Option<Result<Stored, Refusal>> {
+        Some(self.blind_set(words)?.stored(words, now_ms))
+    }
+
+    fn is_of_strings(&self) -> bool {
+        matches!(
+            self.group,
+            Group::String | Group::Bitmap | Group::HyperLogLog
+        )
+    }
+
+    /// Whether it may look into a collection, and so need more than the records of its keys.
+    pub fn opens_collections(&self) -> bool {
+        !self.is_of_strings() && !self.has(Flags::EXPIRY)
+    }
+
+    /// Whether it may unblock a client that waits for a key, as in `BLPOP`.
+    pub fn may_unblock(&self) -> bool {
+        self.opens_collections() && !matches!(self.group, Group::Hash | Group::Set)
+    }
+
     /// Whether it may add its arguments to a collection, so that their length has to be checked.
     /// String commands check their own results, and the arguments of a `STORE` are only key names.
     pub(crate) fn adds_arguments(&self) -> bool {
         let stores = self.keys.rest == Need::READ || matches!(self.keys.places, Places::Stored(_));
-        let is_string = matches!(
-            self.group,
-            Group::String | Group::Bitmap | Group::HyperLogLog
-        );
-        self.has(Flags::DENYOOM) && !stores && !is_string
+        self.has(Flags::DENYOOM) && !stores && !self.is_of_strings()
     }
 
     /// The reply to its subcommand `HELP`.

@@ -5,15 +5,16 @@
 //! ```
 
 use bytes::Bytes;
-use mds_protocol::strings::{LongDouble, Reply, integer};
 
+use crate::args::{NOT_A_FLOAT, SYNTAX_ERROR};
 use crate::btree::pages::{Desk, Opened};
-use crate::call::{Call, Draw, NOT_A_FLOAT, Outcome, SYNTAX_ERROR, Scan};
+use crate::call::{Call, Draw, Outcome, Scan};
 use crate::call::{count_of, flag};
 use crate::fields::Fields;
 use crate::spec::{Spec, commands};
 use crate::types::keys::PACKED_MAX;
 use crate::value::{Data, Form, within_data};
+use crate::{Args, LongDouble, Reply, integer};
 
 /// What is at a key of this type.
 #[derive(Clone, Debug, Default)]

@@ -1,17 +1,17 @@
 //! Commands on keys of any type, and on several strings.
 
 use bytes::Bytes;
-use mds_protocol::strings::{Reply, integer, parse_double};
 use mds_types::Collection;
 
-use crate::call::{Call, NOT_AN_INTEGER, Outcome, SYNTAX_ERROR, count_of, flag};
+use crate::args::{NOT_AN_INTEGER, SYNTAX_ERROR};
+use crate::call::{Call, Outcome, count_of, flag};
 use crate::spec::{Spec, commands};
 use crate::types::hash::Hash;
 use crate::types::list::List;
 use crate::types::set::Set;
 use crate::types::zset::SortedSet;
 use crate::value::{Data, Value};
-use crate::{Change, Flags, Places, Refusal, Scene, lookup};
+use crate::{Args, Change, Flags, Places, Refusal, Reply, Scene, integer, lookup, parse_double};
 
 const NO_SUCH_KEY: &str = "ERR no such key";
 
@@ -99,12 +99,7 @@ pub(crate) fn check_timeout(call: &Call<'_>, index: usize) -> Result<(), Refusal
 }
 
 fn del(call: &mut Call<'_>) -> Outcome {
-    let mut removed = 0;
-    for key in call.rest(1) {
-        removed += usize::from(call.scene.replace(key, None).is_some());
-        call.notify(key, Change::Generic, "del");
-    }
-    count_of(removed)
+    count_of((1..call.len()).filter(|index| call.delete(*index)).count())
 }
 
 fn exists(call: &mut Call<'_>) -> Outcome {

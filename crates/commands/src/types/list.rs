@@ -5,15 +5,15 @@
 //! ```
 
 use bytes::{Bytes, BytesMut};
-use mds_protocol::strings::Reply;
 
-use crate::Refusal;
+use crate::args::SYNTAX_ERROR;
 use crate::btree::pages::{Desk, Opened, paged, whole};
 use crate::btree::{Entry, Tree};
-use crate::call::{Call, Outcome, SYNTAX_ERROR, count_of, places_between};
+use crate::call::{Call, Outcome, count_of, places_between};
 use crate::part::{measure_part, part_bytes, put_part, take_part};
 use crate::spec::{Spec, commands};
 use crate::value::{Data, Form, within_data};
+use crate::{Args, Refusal, Reply};
 
 /// What is at a key of this type.
 #[derive(Clone, Debug, Default)]

@@ -6,15 +6,15 @@
 
 use bytes::Bytes;
 use indexmap::IndexSet;
-use mds_protocol::strings::{Reply, integer};
 
+use crate::args::SYNTAX_ERROR;
 use crate::btree::pages::{Desk, Opened};
-use crate::call::{Call, Draw, Outcome, SYNTAX_ERROR, Scan, count_of, flag};
+use crate::call::{Call, Draw, Outcome, Scan, count_of, flag};
 use crate::fields::Fields;
 use crate::spec::{Spec, commands};
 use crate::types::keys::NUMBERS_MAX;
 use crate::value::{Data, Form, within_data};
-use crate::{Change, Refusal};
+use crate::{Args, Change, Refusal, Reply, integer};
 
 /// What is at a key of this type.
 #[derive(Clone, Debug, Default)]

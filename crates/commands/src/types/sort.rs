@@ -7,13 +7,13 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
-use mds_protocol::database::{LIBRARIES, database_of};
-use mds_protocol::strings::{Reply, parse_double};
 use mds_types::Collection;
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::slot::slot_of;
 
-use crate::call::{Call, Outcome, SYNTAX_ERROR, count_of};
+use crate::args::SYNTAX_ERROR;
+use crate::call::{Call, Outcome, count_of};
+use crate::database::{LIBRARIES, database_of};
 use crate::options::SORT;
 use crate::spec::{Spec, commands};
 use crate::types::hash::Hash;
@@ -21,7 +21,7 @@ use crate::types::list::List;
 use crate::types::set::Set;
 use crate::types::zset::SortedSet;
 use crate::value::Data;
-use crate::{Change, Flags, Refusal, Scene, WRONG_TYPE, lookup};
+use crate::{Args, Change, Flags, Refusal, Reply, Scene, WRONG_TYPE, lookup, parse_double};
 
 impl Hash {
     fn value_of(&self, field: &[u8]) -> Option<Bytes> {

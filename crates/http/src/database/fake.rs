@@ -14,6 +14,8 @@ use mds_cluster::{
     ClusterView, MemberStage, MemberView, PeerView, RequestFate, RingRequest, Standing,
     TransitionView,
 };
+use mds_commands::{Found, Scene};
+use mds_exec::Program;
 use mds_node::api::{Described, Holding, Op, Outcome, Request, RequestError, Survey};
 use mds_node::core::{Condition, Copying, CoreStats, SyncReport};
 use mds_node::epoch_set::EpochSet;
@@ -21,7 +23,6 @@ use mds_node::front::{Errand, ErrandDone, ErrandError};
 use mds_node::shell::{Inquiries, NodeStats};
 use mds_node::wire::TracedRequest;
 use mds_protocol::Placement;
-use mds_protocol::strings::{Change, StringCommand, Value};
 use mds_storage::store::StoreStats;
 use mds_types::slot::partition_of;
 use mds_types::{
@@ -248,25 +249,14 @@ impl State {
         Outcome::Written { version, acked: 2 }
     }
 
-    fn update(&mut self, request: &Request, key: &Bytes, words: &[Bytes]) -> Outcome {
-        let command = StringCommand::parse(words).unwrap().unwrap();
+    fn update(&mut self, request: &Request, key: &Bytes, program: &Program) -> Outcome {
         let record = self.records.get(key);
-        let current = record.and_then(|record| {
-            Some(Value {
-                bytes: record.value()?.clone(),
-                expires_at_ms: record.expires_at_ms,
-            })
-        });
         let version = record.map(|record| record.version);
-        let (change, reply) = command.apply_to(0, usize::MAX, current.as_ref(), version);
-        let written = match change {
-            Change::Nothing => None,
-            Change::Put(value) => {
-                let body = Body::Value(value.bytes);
-                Some(self.write(request, key, body, value.expires_at_ms))
-            }
-            Change::Delete => Some(self.write(request, key, Body::Tombstone, None)),
-        };
+        let mut scene = Scene::new(0, usize::MAX, 0);
+        scene.place(program.words()[1].clone(), record.map(Found::of));
+        let reply = program.run(&mut scene);
+        let stored = scene.into_results().find_map(|(_, stored)| stored);
+        let written = stored.map(|it| self.write(request, key, it.body, it.expires_at_ms));
         let version = match written {
             Some(Outcome::Written { version, .. }) => version,
             _ => version.unwrap_or_default(),
@@ -291,9 +281,9 @@ impl State {
                 expires_at_ms,
             } => self.write(request, key, Body::Value(value.clone()), *expires_at_ms),
             Op::Delete { key } => self.write(request, key, Body::Tombstone, None),
-            Op::Update { keys, words } => self.update(request, &keys[0], words),
+            Op::Update { keys, program } => self.update(request, &keys[0], program),
             Op::Await { seen, .. } => Outcome::Updated {
-                reply: mds_protocol::strings::Reply::Ok,
+                reply: mds_commands::Reply::Ok,
                 version: *seen,
             },
             Op::Scan {

@@ -18,7 +18,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_protocol::strings::Reply;
+use mds_commands::Reply;
 use mds_types::{Body, Collection, Record, Version};
 
 use super::paxos::{Caller, LossyCache, Operation, Submission, check_keys};

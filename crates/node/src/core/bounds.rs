@@ -17,10 +17,9 @@ mod stock;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_commands::Eviction;
-use mds_protocol::database::{before_keys, client_key, database_of, prefix};
-use mds_protocol::strings::Reply;
-use mds_script::Command;
+use mds_commands::database::{before_keys, client_key, database_of, prefix};
+use mds_commands::{Eviction, Reply};
+use mds_exec::Maintenance;
 use mds_types::{Record, Version};
 
 use super::exchange::{ReplicaPage, ReplicaRequest};
@@ -228,7 +227,7 @@ impl Core {
             chosen.sort_unstable();
             let keys = chosen.iter().map(|(key, _)| key.clone()).collect();
             let versions = chosen.iter().map(|(key, it)| (client_key(key), *it));
-            let command = Command::Eviction(Eviction(versions.collect()));
+            let command = Maintenance::Eviction(Eviction(versions.collect()));
             let (caller, deadline_ns) = (Caller::Eviction(database), now.mono_ns + PATIENCE_NS);
             self.with_proposer(now, |it, cx| {
                 it.submit(cx, caller, keys, command, deadline_ns)

@@ -30,10 +30,9 @@ mod scans;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_commands::{Expiry, Flags, Litter};
-use mds_protocol::database::{client_key, database_of};
-use mds_protocol::strings::Reply;
-use mds_script::Command;
+use mds_commands::database::{client_key, database_of};
+use mds_commands::{Expiry, Flags, Litter, Reply};
+use mds_exec::Maintenance;
 use mds_types::slot::slot_of;
 use mds_types::{FeatureLevel, PartitionId, Version};
 
@@ -166,8 +165,8 @@ impl Core {
                 expires_at_ms: Some(_),
                 ..
             } => Some(key),
-            Op::Update { keys, words } => {
-                let spec = mds_commands::lookup(words);
+            Op::Update { keys, program } => {
+                let spec = program.spec();
                 keys.first()
                     .filter(|_| spec.is_none_or(|spec| spec.has(Flags::WRITE)))
             }
@@ -340,7 +339,7 @@ impl Core {
                 keys: keys.len(),
                 bytes: vote.iter().map(|(_, bytes)| bytes).sum(),
             };
-            self.vote_to_delete(now, keys, load, None, Command::Expiry(expiry));
+            self.vote_to_delete(now, keys, load, None, Maintenance::Expiry(expiry));
         }
         taken.keys > 0
     }
@@ -361,13 +360,7 @@ impl Core {
                 keys: Litter::PAGES_MAX,
                 bytes: Litter::BYTES_MAX,
             };
-            self.vote_to_delete(
-                now,
-                vec![page],
-                load,
-                None,
-                Command::Litter(Box::new(litter)),
-            );
+            self.vote_to_delete(now, vec![page], load, None, Maintenance::Litter(litter));
         } else {
             self.read_orphans(partition, page);
         }
@@ -447,7 +440,7 @@ impl Core {
                     keys: keys.len(),
                     bytes,
                 };
-                self.vote_to_delete(now, keys, load, next, Command::Sweep(Box::new(sweep)));
+                self.vote_to_delete(now, keys, load, next, Maintenance::Sweep(sweep));
             }
             (Some(job), _) => self.retry_collection(now, job.partition),
         }
@@ -459,13 +452,13 @@ impl Core {
         keys: Vec<Bytes>,
         load: Load,
         next: Option<Bytes>,
-        command: Command,
+        command: Maintenance,
     ) {
         let id = self.gc.begin(Job {
             partition: self.partition_of(&keys[0]),
             load,
             kind: match command {
-                Command::Expiry(_) => Kind::Expired,
+                Maintenance::Expiry(_) => Kind::Expired,
                 _ => Kind::Orphans,
             },
             next,

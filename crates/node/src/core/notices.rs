@@ -18,8 +18,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use mds_commands::database::{client_key, database_of};
 use mds_commands::{Change, Events, Published};
-use mds_protocol::database::{client_key, database_of};
 use mds_types::{FeatureLevel, NodeId, Record, Version};
 
 use super::Core;

@@ -126,11 +126,11 @@ impl Core {
             Op::Put { .. } | Op::Delete { .. } => {
                 return self.begin_write(now, request, tag, deadline_ns);
             }
-            Op::Update { keys, words } => {
+            Op::Update { keys, program } => {
                 let submitted = check_keys(keys, self.view.level).and_then(|keys| {
                     self.coordinating()?;
                     self.with_proposer(now, |proposer, cx| {
-                        proposer.submit_for_client(cx, keys, words, tag, deadline_ns)
+                        proposer.submit_for_client(cx, keys, program, tag, deadline_ns)
                     })
                 });
                 submitted.err()

@@ -23,10 +23,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use mds_commands::Reply;
 use mds_protocol::quorum::{
     InDoubt, Outcome as Quorum, ReplicaSet, Shortfall, WriteQuorum, check_quorum,
 };
-use mds_protocol::strings::Reply;
 use mds_types::planted;
 use mds_types::{
     Body, Epoch, FeatureLevel, Hlc, HlcError, NodeId, Record, TopologyVersion, Version,

@@ -165,7 +165,7 @@ pub(super) struct DataLoop {
 /// When a task without which nothing is served has ended.
 pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
     parts.requests.join();
-    mds_script::limit_time(processor_time);
+    mds_exec::limit_time(processor_time);
     let (run_done, runs_done) = mpsc::unbounded_channel();
     let shared = Rc::new(DataLoop {
         core: RefCell::new(parts.core),

@@ -60,7 +60,7 @@ fn spawn(done: &UnboundedSender<LongRunDone>) -> Sender<LongRun> {
 }
 
 fn work(waiting: &Mutex<Receiver<LongRun>>, done: &UnboundedSender<LongRunDone>) {
-    mds_script::limit_time(give_way);
+    mds_exec::limit_time(give_way);
     loop {
         let Ok(run) = waiting.lock().recv() else {
             return;

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use mds_protocol::strings::Reply;
+use mds_commands::Reply;
 
 use super::Status;
 
@@ -406,7 +406,7 @@ fn put_reply(reply: &Reply, out: &mut BytesMut) {
         Reply::Boolean(yes) => out.put_u8(if *yes { b't' } else { b'f' }),
         Reply::BigNumber(digits) => put_bytes(out, b'(', digits),
         Reply::Verbatim(format, text) => put_bytes(out, b'=', &[format, &text[..]].concat()),
-        Reply::Array(replies) => put_all(out, b'*', replies),
+        Reply::Array(replies) | Reply::Push(replies) => put_all(out, b'*', replies),
         Reply::Set(replies) => put_all(out, b'~', replies),
         Reply::Map(pairs) => put_pairs(out, b'%', pairs),
         Reply::Pairs(pairs) => put_pairs(out, b'2', pairs),

@@ -1,5 +1,5 @@
 use super::*;
-use mds_protocol::strings::Reply;
+use mds_commands::Reply;
 use proptest::prelude::*;
 
 fn descent() -> Descent {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use mds_access::{Asked, DEFAULT, Naming, User, catalog};
-use mds_commands::{CATEGORIES, Categories, Flags, Spec, lookup};
+use mds_commands::{Args, CATEGORIES, Categories, Flags, Reply, Spec, lookup};
 use mds_node::api::Now;
 use mds_node::front::Errand;
 
@@ -13,7 +13,6 @@ use super::{Action, Call, Planned, reply, shown};
 use crate::action::AfterErrand;
 use crate::conn::Conn;
 use crate::refusals::{Reason, Refusal, Refusals};
-use crate::reply::Reply;
 
 const NO_PASSWORDS: &str = "ERR AUTH <password> called without any password configured for the \
                             default user. Are you sure your configuration is correct?";
@@ -121,7 +120,7 @@ pub(super) fn acl(call: &mut Call<'_>) -> Planned {
         }
         b"GETUSER" => reply(match call.shared.users.find(call.arg(2)) {
             Some(user) => described(user),
-            None => Reply::Null,
+            None => Reply::Nil,
         }),
         b"SETUSER" => set_user(call, 2),
         b"DELUSER" => {
@@ -257,7 +256,7 @@ fn dry_run(call: &Call<'_>) -> Planned {
         return Err(super::wrong_number(spec.name));
     }
     reply(match user.check(&asked) {
-        Ok(()) => Reply::OK,
+        Ok(()) => Reply::Ok,
         Err(denied) => Reply::string(user.refusal_in_full(asked.command, &denied)),
     })
 }

@@ -9,9 +9,9 @@ use mds_types::limits::VALUE_BYTES_MAX;
 
 use super::{Action, Call, Planned, reply};
 use crate::conn::Conn;
-use crate::reply::{Protocol, Reply};
+use crate::reply::Protocol;
 use crate::subscriptions::{SUBSCRIPTIONS_MAX, Subscriptions, Way};
-use mds_commands::{Flags, Refusal, Spec, glob};
+use mds_commands::{Args, Flags, Refusal, Reply, Spec, glob};
 
 /// What a client listens to from now on, or does not any more.
 #[derive(Clone, Debug)]
@@ -100,7 +100,7 @@ pub(crate) fn listen(
         said.push(told(conn, way, word, Reply::Bulk(name)));
     }
     if said.is_empty() {
-        said.push(told(conn, way, word, Reply::Null));
+        said.push(told(conn, way, word, Reply::Nil));
     }
     said
 }

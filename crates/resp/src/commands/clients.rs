@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use mds_commands::{Args, integer};
 use mds_node::api::Now;
 
 use super::{Action, Call, Planned, SYNTAX_ERROR, acl, shown};
-use crate::codec::parse_i64;
 use crate::conn::Conn;
 use crate::reply::Protocol;
 use crate::subscriptions::Way;
@@ -56,7 +56,7 @@ impl Which {
 }
 
 fn id_of(word: &[u8], why: &'static str) -> Result<u64, Cow<'static, str>> {
-    let id = parse_i64(word).and_then(|id| u64::try_from(id).ok());
+    let id = integer(word).and_then(|id| u64::try_from(id).ok());
     id.filter(|id| *id > 0).ok_or(why.into())
 }
 

@@ -12,7 +12,7 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use mds_cluster::{ClusterView, Standing};
-use mds_commands::Spec;
+use mds_commands::{Args, Reply, Spec};
 use mds_node::api::Submit;
 use mds_protocol::Placement;
 use mds_types::limits::SLOT_COUNT;
@@ -21,7 +21,6 @@ use mds_types::{NodeId, PartitionId};
 
 use super::{Call, NO_CLUSTER, Planned, keyspace, reply};
 use crate::jobs::WalkKind;
-use crate::reply::Reply;
 use crate::routing::{Routing, share_bits};
 
 pub(super) fn cluster(call: &mut Call<'_>) -> Planned {
@@ -266,7 +265,7 @@ fn nodes(call: &mut Call<'_>) -> Planned {
         }
         text.push('\n');
     }
-    reply(Reply::Verbatim(text.into()))
+    reply(Reply::verbatim(text.into()))
 }
 
 fn info(call: &mut Call<'_>) -> Planned {
@@ -290,5 +289,5 @@ fn info(call: &mut Call<'_>) -> Planned {
         view.members.len().max(1),
         view.topology.members.len(),
     );
-    reply(Reply::Verbatim(text.replace('\n', "\r\n").into()))
+    reply(Reply::verbatim(text.replace('\n', "\r\n").into()))
 }

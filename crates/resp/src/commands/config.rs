@@ -8,14 +8,13 @@
 
 use std::borrow::Cow;
 
-use mds_commands::{Events, glob};
+use mds_commands::database::DATABASE_COUNT;
+use mds_commands::{Args, Events, Reply, glob, integer};
 use mds_node::front::KEEPALIVE;
-use mds_protocol::database::DATABASE_COUNT;
 
 use super::tuning::Choice;
 use super::{Action, Call, Planned, acl, ok, reply, shown};
-use crate::codec::{BULK_BYTES_MAX, parse_i64};
-use crate::reply::Reply;
+use crate::codec::BULK_BYTES_MAX;
 use crate::tally::SLOW_MAX;
 
 const NOTIFY: &str = "notify-keyspace-events";
@@ -83,11 +82,11 @@ fn set(call: &mut Call<'_>) -> Planned {
             let why = "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
             chosen = Some(events.ok_or_else(|| failed(name, why))?);
         } else if *name == SLOWER_THAN {
-            let wanted = parse_i64(wanted).filter(|us| *us >= -1);
+            let wanted = integer(wanted).filter(|us| *us >= -1);
             let why = "argument must be between -1 and 9223372036854775807 inclusive";
             slow_after_us = Some(wanted.ok_or_else(|| failed(name, why))?);
         } else if *name == SLOW_LEN {
-            let wanted = parse_i64(wanted).and_then(|max| usize::try_from(max).ok());
+            let wanted = integer(wanted).and_then(|max| usize::try_from(max).ok());
             let wanted = wanted.filter(|max| *max <= SLOW_MAX);
             let why = format!("argument must be between 0 and {SLOW_MAX} inclusive");
             slow_max = Some(wanted.ok_or_else(|| failed(name, &why))?);

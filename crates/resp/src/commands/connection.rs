@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use mds_protocol::database::DATABASE_COUNT;
+use mds_commands::database::DATABASE_COUNT;
+use mds_commands::{Args, Reply, integer};
 
 use super::channels::{forget_listener, is_bare_listener};
 use super::{
@@ -11,9 +12,8 @@ use super::{
     acl, clients, ok, reply, tracking,
 };
 use crate::action::AfterErrand;
-use crate::codec::parse_i64;
 use crate::conn::{Consistency, Replies};
-use crate::reply::{Protocol, Reply};
+use crate::reply::Protocol;
 use crate::space::Space;
 
 /// Longest name a client may give itself or its library, in bytes.
@@ -30,7 +30,7 @@ pub(super) fn ping(call: &mut Call<'_>) -> Planned {
             let words = vec![Reply::text("pong"), Reply::Bulk(call.command.share(1))];
             reply(Reply::Array(words))
         }
-        1 => reply(Reply::Simple("PONG")),
+        1 => reply(Reply::Status("PONG")),
         2 => reply(Reply::Bulk(call.command.share(1))),
         _ => Err("ERR wrong number of arguments for 'ping' command".into()),
     }
@@ -48,7 +48,7 @@ pub(super) fn reset(call: &mut Call<'_>) -> Planned {
     forget_listener(call.conn, &mut call.shared.subscriptions);
     call.conn.reset();
     call.conn.log_out(&call.shared.users);
-    reply(Reply::Simple("RESET"))
+    reply(Reply::Status("RESET"))
 }
 
 pub(super) fn select(call: &mut Call<'_>) -> Planned {
@@ -77,8 +77,7 @@ pub(super) fn readonly(call: &mut Call<'_>, reads: bool) -> Planned {
 /// Never waits: a write is answered when W replicas hold it, and how many do then is the answer.
 pub(super) fn wait(call: &mut Call<'_>) -> Planned {
     call.integer(1)?;
-    let timeout_ms =
-        parse_i64(call.arg(2)).ok_or("ERR timeout is not an integer or out of range")?;
+    let timeout_ms = integer(call.arg(2)).ok_or("ERR timeout is not an integer or out of range")?;
     if timeout_ms < 0 {
         return Err("ERR timeout is negative".into());
     }
@@ -88,7 +87,7 @@ pub(super) fn wait(call: &mut Call<'_>) -> Planned {
 pub(super) fn hello(call: &mut Call<'_>) -> Planned {
     let mut protocol = call.conn.protocol;
     if call.len() > 1 {
-        protocol = match parse_i64(call.arg(1)) {
+        protocol = match integer(call.arg(1)) {
             None => return Err("ERR Protocol version is not an integer or out of range".into()),
             Some(2) => Protocol::Resp2,
             Some(3) => Protocol::Resp3,
@@ -172,7 +171,7 @@ pub(super) fn client(call: &mut Call<'_>) -> Planned {
     match sub.as_slice() {
         b"ID" => reply(Reply::Integer(client_id(call.conn))),
         b"GETNAME" => reply(match call.conn.name.is_empty() {
-            true => Reply::Null,
+            true => Reply::Nil,
             false => Reply::Bulk(call.conn.name.clone()),
         }),
         b"SETNAME" => {
@@ -180,7 +179,7 @@ pub(super) fn client(call: &mut Call<'_>) -> Planned {
             ok()
         }
         b"SETINFO" => set_info(call),
-        b"INFO" => reply(Reply::Verbatim(
+        b"INFO" => reply(Reply::verbatim(
             clients::client_line(call.conn, call.now).into(),
         )),
         b"LIST" => clients::list(call),
@@ -286,7 +285,7 @@ pub(super) fn consistency(call: &mut Call<'_>) -> Planned {
 fn show_consistency(call: &Call<'_>) -> Planned {
     let own = call.conn.consistency;
     let config = call.view.config.as_ref();
-    let number = |number: Option<i64>| number.map_or(Reply::Null, Reply::Integer);
+    let number = |number: Option<i64>| number.map_or(Reply::Nil, Reply::Integer);
     let read = own.read_quorum.or(config.map(|config| config.read_quorum));
     let write = own
         .write_quorum

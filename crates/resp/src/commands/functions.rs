@@ -1,8 +1,8 @@
 //! Functions: `FCALL`, and the libraries that they are in.
 
 use bytes::Bytes;
-use mds_commands::{Flags, Spec};
-use mds_script::Policy;
+use mds_commands::{Args, Flags, Spec};
+use mds_exec::Policy;
 
 use super::{Action, Call, Planned, keyed};
 use crate::jobs::{FunctionCall, Job, LibraryTask, OnLibraries};

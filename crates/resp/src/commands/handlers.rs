@@ -8,9 +8,9 @@ use super::{
 };
 
 /// Plans a command whose arity and permissions have been checked.
-pub(super) fn run(call: &mut Call<'_>, spec: &Spec) -> Planned {
+pub(super) fn run(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
     match spec.handler {
-        Handler::Keyed => keyed::run(call),
+        Handler::Keyed => keyed::run(call, spec),
         Handler::Acl => acl::acl(call),
         Handler::Auth => acl::auth(call),
         Handler::Psubscribe => channels::psubscribe(call),
@@ -39,8 +39,8 @@ pub(super) fn run(call: &mut Call<'_>, spec: &Spec) -> Planned {
         Handler::Function => functions::function(call),
         Handler::Info => info::info(call),
         Handler::DbSize => keyspace::dbsize(call),
-        Handler::Del => keyspace::del(call),
-        Handler::Exists => keyspace::exists(call),
+        Handler::Del => keyspace::del(call, spec),
+        Handler::Exists => keyspace::exists(call, spec),
         Handler::FlushAll | Handler::FlushDb => keyspace::flush(call, spec),
         Handler::Keys => keyspace::keys(call),
         Handler::RandomKey => keyspace::randomkey(call),
@@ -59,12 +59,10 @@ pub(super) fn run(call: &mut Call<'_>, spec: &Spec) -> Planned {
         Handler::Role => server::role(call),
         Handler::Time => server::time(call),
         Handler::Get => strings::get(call),
-        Handler::Mget => strings::mget(call),
-        Handler::Mset => strings::mset(call),
-        Handler::Pfcount => strings::pfcount(call),
-        Handler::Restore => strings::restore(call),
-        Handler::Set => strings::set(call),
-        Handler::Single => strings::single(call),
+        Handler::Mget => strings::mget(call, spec),
+        Handler::Mset => strings::mset(call, spec),
+        Handler::Restore => strings::restore(call, spec),
+        Handler::Set => strings::set(call, spec),
         Handler::Discard => transactions::discard(call),
         Handler::Exec => transactions::exec(call),
         Handler::Multi => transactions::multi(call),

@@ -6,13 +6,12 @@
 use std::fmt::Write as _;
 
 use mds_cluster::Standing;
-use mds_commands::all;
+use mds_commands::{Args, Reply, all};
 use mds_types::NodeId;
 
 use super::{Action, Call, Planned, REDIS_VERSION, cluster, connection, reply};
 use crate::census::Keyspace;
 use crate::jobs::{Census, Job};
-use crate::reply::Reply;
 use crate::subscriptions::Way;
 
 /// Writes the fields of a section, one a line.
@@ -50,7 +49,7 @@ pub(super) fn info(call: &mut Call<'_>) -> Planned {
         }
     }
     if !wants(KEYSPACE, true) {
-        return reply(Reply::Verbatim(text.into()));
+        return reply(Reply::verbatim(text.into()));
     }
     let space = call.conn.space;
     let keyspace = call.shared.keyspaces.of(space);
@@ -67,7 +66,7 @@ pub(super) fn info(call: &mut Call<'_>) -> Planned {
 /// The whole answer, with how many keys there are.
 pub(crate) fn with_keyspace(mut text: String, keyspace: &Keyspace) -> Reply {
     write_section(&mut text, KEYSPACE, &keyspace.show());
-    Reply::Verbatim(text.into())
+    Reply::verbatim(text.into())
 }
 
 fn write_section(text: &mut String, name: &str, fields: &str) {

@@ -1,22 +1,20 @@
-//! Commands whose keys may hold anything, or that have several keys: `HGET`, `LPUSH`, `SINTER`.
+//! Plans the commands that have a function, such as `INCR`, `HGET` and `SINTER`.
 //!
-//! Those that only read are carried out here, on what was read. All others are put to a vote on
-//! their keys. Of a Redis Cluster's client these have to be in one slot; in a database they are.
+//! A command that only reads runs here, on the result of quorum reads. Any other runs in a Paxos
+//! round on its keys. On the Cluster port these must be in one slot.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use mds_commands::{Flags, Scene, Wait, find, lookup};
+use mds_commands::{Args, Flags, Reply, Scene, Spec, Wait};
+use mds_exec::{Allowance, Program};
 use mds_node::api::{Now, Op};
-use mds_protocol::strings::{MultiKeyCommand, StringCommand};
-use mds_script::{Allowance, Command};
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::slot::slot_of;
 
 use super::strings::words_of;
-use super::{Access, Action, Call, Planned, SYNTAX_ERROR, Then, reply};
+use super::{Access, Action, Call, Planned, Then, reply};
 use crate::jobs::{Blocked, Job, Snapshot};
-use crate::reply::Reply;
 
 /// What Redis Cluster says of keys that it cannot use together.
 pub(super) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
@@ -28,51 +26,36 @@ pub(crate) fn each_once(mut keys: Vec<Bytes>) -> Vec<Bytes> {
 }
 
 /// The keys that a command names, each once, and whether it may write.
-pub(super) fn keys_of(words: &[Bytes]) -> (Vec<Bytes>, bool) {
-    if let Some(spec) = lookup(words)
-        && find(&words[0]).is_some_and(|it| it.is_runnable())
-    {
-        let keys = spec.keys.of(words);
-        let keys = keys.map(|place| words[place].clone()).collect();
-        return (each_once(keys), spec.writes_with(words));
-    }
-    if let Some(Ok(command)) = StringCommand::parse(words) {
-        return (vec![command.key().clone()], !command.is_read());
-    }
-    match MultiKeyCommand::parse(words) {
-        Some(Ok(command)) => {
-            let keys = each_once(command.keys().to_vec());
-            (keys, command.target().is_some())
-        }
-        _ => (Vec::new(), false),
-    }
+pub(super) fn keys_of(spec: &Spec, words: &[Bytes]) -> (Vec<Bytes>, bool) {
+    let row = spec.resolve(words.arg(1));
+    let keys = row.keys.of(words).map(|place| words[place].clone());
+    (each_once(keys.collect()), row.writes_with(words))
 }
 
-/// Plans the command in hand.
-pub(super) fn run(call: &mut Call<'_>) -> Planned {
-    let words = words_of(call);
-    let command = Command::parse(&words).unwrap_or_else(|| Err(SYNTAX_ERROR.to_owned()))?;
-    let (keys, writes) = keys_of(&words);
+/// Plans the current command.
+pub(super) fn run(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
+    let program = Program::command(spec, words_of(call));
+    let (keys, writes) = keys_of(spec, program.words());
     if keys.is_empty() {
-        // Whatever is wrong with it, it says so itself.
+        // The command reports its own errors.
         let mut scene = Scene::new(call.now.wall_ms(), VALUE_BYTES_MAX, call.now.mono_ns);
-        return reply(command.run(&mut scene).into());
+        return reply(program.run(&mut scene));
     }
     check_slots(call, &keys)?;
-    check_found(call, &words)?;
-    if let Some(wait) = Wait::of(&words) {
-        let blocked = Blocked::new(keys, words, wait, call.view.replicas_of_vote());
+    check_found(call, &program)?;
+    if spec.has(Flags::BLOCKING)
+        && let Some(wait) = Wait::of(program.words())
+    {
+        let blocked = Blocked::new(keys, program, wait, call.view.replicas_of_vote());
         return Ok(Action::Run(Box::new(Job::Blocked(blocked))));
     }
     if !writes {
-        return Ok(read(command, keys, words));
+        return Ok(read(keys, program));
     }
-    let then = Then::Updated(call.view.replicas_of_vote());
-    let hands_over = lookup(&words).is_some_and(|row| row.has(Flags::HANDOVER));
-    let mut action = vote(command.finds_keys(), keys, words, then);
+    let mut action = update(keys, program, call.view.replicas_of_vote());
     // A Redis Cluster keeps no order among keys either.
     if !call.is_cluster()
-        && hands_over
+        && spec.has(Flags::HANDOVER)
         && let Action::Ask { access, .. } = &mut action
     {
         *access = Access::Handover;
@@ -83,18 +66,18 @@ pub(super) fn run(call: &mut Call<'_>) -> Planned {
 /// Runs a script or a transaction that names no keys.
 ///
 /// # Errors
-/// The keys of a vote for it, if it asks for some, publishes, or takes long.
-pub(crate) fn run_without_keys(now: Now, command: &Command) -> Result<Reply, Vec<Bytes>> {
+/// The keys of a Paxos round for it, if it uses keys after all, publishes, or takes long.
+pub(crate) fn run_without_keys(now: Now, program: &Program) -> Result<Reply, Vec<Bytes>> {
     let mut scene = Scene::new(now.wall_ms(), VALUE_BYTES_MAX, now.mono_ns);
-    let said = command.run_within(&[], &mut scene, &mut { Allowance::BRIEF });
+    let said = program.run_within(&mut scene, &mut { Allowance::BRIEF });
     if !scene.missing().is_empty() {
         return Err(scene.missing().to_vec());
     }
     let said = said.filter(|_| scene.take_messages().is_empty());
-    said.map(Reply::from).ok_or_else(|| vec![idle_key(now)])
+    said.ok_or_else(|| vec![idle_key(now)])
 }
 
-/// A key that nobody else uses, for a vote that has no other.
+/// An unused key, for a Paxos round that has no other.
 pub(crate) fn idle_key(now: Now) -> Bytes {
     format!("\0script:{}", now.mono_ns).into()
 }
@@ -109,48 +92,49 @@ pub(super) fn check_slots(call: &Call<'_>, keys: &[Bytes]) -> Result<(), Cow<'st
 
 /// Refuses keys that are in several slots.
 pub(crate) fn check_one_slot(keys: &[Bytes]) -> Result<(), &'static str> {
-    let first = keys.first().map(|key| slot_of(key));
-    match keys.iter().any(|key| Some(slot_of(key)) != first) {
+    let mut slots = keys.iter().map(|key| slot_of(key));
+    match keys.len() > 1
+        && slots
+            .next()
+            .is_some_and(|first| slots.any(|slot| slot != first))
+    {
         true => Err(CROSS_SLOT),
         false => Ok(()),
     }
 }
 
 /// Refuses a command that may find keys of other slots while it runs, as a Redis Cluster does.
-pub(super) fn check_found(call: &Call<'_>, words: &[Bytes]) -> Result<(), Cow<'static, str>> {
-    match call.is_cluster() {
-        true => mds_commands::check_sorted_slots(words),
+pub(super) fn check_found(call: &Call<'_>, program: &Program) -> Result<(), Cow<'static, str>> {
+    match call.is_cluster() && program.finds_keys() {
+        true => mds_commands::check_sorted_slots(program.words()),
         false => Ok(()),
     }
 }
 
-/// A vote on these keys, and on others if the command finds any.
-pub(super) fn vote(
-    finds_keys: bool,
-    keys: Vec<Bytes>,
-    words: std::sync::Arc<[Bytes]>,
-    then: Then,
-) -> Action {
+/// Runs a program in a Paxos round. `replicas`: the fewest replicas that store its result.
+pub(super) fn update(keys: Vec<Bytes>, program: Program, replicas: u8) -> Action {
     Action::Ask {
         key: keys[0].clone(),
         access: match keys.len() {
-            1 if !finds_keys => Access::Write,
+            1 if !program.finds_keys() => Access::Write,
             _ => Access::Everything,
         },
-        op: Op::Update { keys, words },
-        then,
+        op: Op::Update { keys, program },
+        then: Then::Updated(replicas),
     }
 }
 
-/// A command that only reads these keys.
-pub(super) fn read(command: Command, keys: Vec<Bytes>, words: std::sync::Arc<[Bytes]>) -> Action {
+/// Runs a program that only reads.
+pub(super) fn read(keys: Vec<Bytes>, program: Program) -> Action {
+    let needs_one_record =
+        |spec: &Spec| !spec.opens_collections() && spec.keys.of(program.words()).count() == 1;
     match &keys[..] {
-        [key] if matches!(command, Command::Single(_)) => Action::Ask {
+        [key] if program.spec().is_some_and(needs_one_record) => Action::Ask {
             op: Op::Get { key: key.clone() },
             key: key.clone(),
             access: Access::Read,
-            then: Then::Command(Box::new(command)),
+            then: Then::Command(Box::new(program)),
         },
-        _ => Action::Run(Box::new(Job::Snapshot(Snapshot::new(command, keys, words)))),
+        _ => Action::Run(Box::new(Job::Snapshot(Snapshot::new(keys, program)))),
     }
 }

@@ -3,14 +3,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use mds_commands::{Handler, Spec};
+use mds_commands::{Args, Handler, Spec};
 use mds_types::PartitionId;
 
-use super::{
-    Action, Call, NOT_AN_INTEGER, Planned, SYNTAX_ERROR, Then, acl, gather, gather_writes, keyed,
-    read,
-};
-use crate::codec::parse_i64;
+use super::{Action, Call, Planned, SYNTAX_ERROR, Then, acl, gather, gather_writes, keyed, read};
 use crate::cursors::Position;
 use crate::jobs::{GatherKind, Job, RandomKey, Scan, ScanFrom, Walk, WalkKind};
 
@@ -18,9 +14,9 @@ use crate::jobs::{GatherKind, Job, RandomKey, Scan, ScanFrom, Walk, WalkKind};
 const SCAN_COUNT: usize = 10;
 
 /// Deletes each key once, however often it is named: the number returned is that of keys deleted.
-pub(super) fn del(call: &mut Call<'_>) -> Planned {
+pub(super) fn del(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
     if !call.is_cluster() {
-        return keyed::run(call);
+        return keyed::run(call, spec);
     }
     let keys: BTreeSet<Bytes> = call
         .command
@@ -31,9 +27,9 @@ pub(super) fn del(call: &mut Call<'_>) -> Planned {
 }
 
 /// Counts a key as often as it is named.
-pub(super) fn exists(call: &mut Call<'_>) -> Planned {
+pub(super) fn exists(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
     if !call.is_cluster() {
-        return keyed::run(call);
+        return keyed::run(call, spec);
     }
     let keys = (1..call.len()).map(|index| call.command.share(index));
     gather(GatherKind::Exists, keys.collect())
@@ -105,7 +101,7 @@ pub(super) fn scan(call: &mut Call<'_>) -> Planned {
             return Err(SYNTAX_ERROR.into());
         }
         if call.is(index, "COUNT") {
-            let number = parse_i64(call.arg(index + 1)).ok_or(NOT_AN_INTEGER)?;
+            let number = call.integer(index + 1)?;
             count = usize::try_from(number)
                 .ok()
                 .filter(|count| *count > 0)

@@ -42,7 +42,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_access::{CommandId, Users};
 use mds_cluster::ClusterView;
-use mds_commands::{Categories, Flags, Spec, all, find_public};
+use mds_commands::{
+    Args, Categories, Flags, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, Spec, all, find_public,
+    wrong_number,
+};
 use mds_node::api::{Change, Now, Op, Submit};
 use mds_node::wire::News;
 use mds_types::NodeId;
@@ -52,7 +55,7 @@ use mds_types::random::SplitMix64;
 use super::action::{Action, Then};
 use super::answer::Answer;
 use super::census::Keyspaces;
-use super::codec::{Command, parse_i64};
+use super::codec::Command;
 use super::conn::{Conn, OUTPUT_BYTES_PAUSE, OUTPUT_BYTES_PAUSE_CROWDED};
 use super::cursors::Cursors;
 use super::hazards::Access;
@@ -61,7 +64,6 @@ use super::jobs::{Gather, GatherKind, Job};
 use super::known_scripts::KnownScripts;
 use super::news::Audience;
 use super::refusals::{Refusal, Refusals};
-use super::reply::Reply;
 use super::routing::Map;
 use super::settings::ClientSettings;
 use super::subscriptions::Subscriptions;
@@ -212,7 +214,7 @@ pub(super) struct Call<'a> {
     pub(super) core: &'a dyn Submit,
 }
 
-impl Call<'_> {
+impl Args for Call<'_> {
     fn len(&self) -> usize {
         self.command.len()
     }
@@ -220,16 +222,9 @@ impl Call<'_> {
     fn arg(&self, index: usize) -> &[u8] {
         self.command.arg(index)
     }
+}
 
-    /// Whether an argument is this word, in any case.
-    fn is(&self, index: usize, word: &str) -> bool {
-        self.arg(index).eq_ignore_ascii_case(word.as_bytes())
-    }
-
-    fn integer(&self, index: usize) -> Result<i64, Cow<'static, str>> {
-        parse_i64(self.arg(index)).ok_or(NOT_AN_INTEGER.into())
-    }
-
+impl Call<'_> {
     /// Partitions of the cluster, once this node is part of one.
     fn partition_count(&self) -> Result<u16, Cow<'static, str>> {
         let config = self.view.config.as_ref();
@@ -266,7 +261,7 @@ impl Call<'_> {
     /// Answers `HELP` from the command's rows, and refuses any other subcommand.
     fn other_subcommand(&self) -> Planned {
         if let Some(spec) = find_public(self.arg(0)).filter(|_| self.is(1, "HELP")) {
-            return reply(spec.help().into());
+            return reply(spec.help());
         }
         let name = String::from_utf8_lossy(self.arg(0)).to_uppercase();
         let sub = shown(self.arg(1));
@@ -274,8 +269,6 @@ impl Call<'_> {
     }
 }
 
-const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
-const SYNTAX_ERROR: &str = "ERR syntax error";
 const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
 
 /// Bytes of a client in an error text: at most 128, as text.
@@ -288,7 +281,7 @@ fn reply(reply: Reply) -> Planned {
 }
 
 fn ok() -> Planned {
-    reply(Reply::OK)
+    reply(Reply::Ok)
 }
 
 fn gather(kind: GatherKind, keys: Vec<Bytes>) -> Planned {
@@ -394,11 +387,6 @@ fn plan_known(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
         return transactions::enqueue(call, spec);
     }
     cluster::moved(call, spec).map_or_else(|| handlers::run(call, spec), Err)
-}
-
-fn wrong_number(name: &str) -> Cow<'static, str> {
-    let name = name.to_lowercase();
-    format!("ERR wrong number of arguments for '{name}' command").into()
 }
 
 fn unknown_command(call: &Call<'_>) -> Cow<'static, str> {

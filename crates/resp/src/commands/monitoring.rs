@@ -2,11 +2,10 @@
 //! want to know who they are.
 
 use bytes::Bytes;
-use mds_commands::{all, find_public};
+use mds_commands::{Args, Reply, all, find_public};
 
 use super::object;
 use super::{Call, Planned, ok, reply};
-use crate::reply::Reply;
 
 /// Entries that `SLOWLOG GET` returns unless it is told otherwise.
 const SLOW_SHOWN: usize = 10;
@@ -53,7 +52,7 @@ pub(super) fn latency(call: &mut Call<'_>) -> Planned {
         b"LATEST" => reply(Reply::Array(Vec::new())),
         b"HISTORY" => reply(Reply::Array(Vec::new())),
         b"RESET" => reply(Reply::Integer(0)),
-        b"DOCTOR" => reply(Reply::Verbatim(Bytes::from_static(
+        b"DOCTOR" => reply(Reply::verbatim(Bytes::from_static(
             b"Slow events are not noted one by one here. LATENCY HISTOGRAM and SLOWLOG GET \
                 show how long commands take, and /metrics shows requests.\n",
         ))),
@@ -103,7 +102,7 @@ pub(super) fn memory(call: &mut Call<'_>) -> Planned {
             let fields = fields.map(|(name, bytes)| (name, Reply::Integer(bytes.cast_signed())));
             reply(Reply::Map(fields.collect()))
         }
-        b"DOCTOR" => reply(Reply::Verbatim(Bytes::from_static(
+        b"DOCTOR" => reply(Reply::verbatim(Bytes::from_static(
             b"Data lies on disk, and what is kept of it in memory is bounded by \
                 `cache_bytes_max`.\n",
         ))),

@@ -1,14 +1,12 @@
 //! What `OBJECT` and `MEMORY` tell of a value: tools ask it of every key that they show.
 
 use bytes::Bytes;
-use mds_commands::{Found, Scene, bytes_in_pages};
+use mds_commands::{Args, Found, Reply, Scene, bytes_in_pages};
 use mds_node::api::Now;
 use mds_types::Body;
 use mds_types::limits::{KEY_BYTES_MAX, RECORD_BYTES_MAX, VALUE_BYTES_MAX};
 
-use super::{Call, NOT_AN_INTEGER, Planned, SYNTAX_ERROR, Then, read};
-use crate::codec::parse_i64;
-use crate::reply::Reply;
+use super::{Call, Planned, SYNTAX_ERROR, Then, read};
 
 /// What a record takes beside its key and its value.
 const HEADER_BYTES_MAX: usize = RECORD_BYTES_MAX - KEY_BYTES_MAX - VALUE_BYTES_MAX;
@@ -37,7 +35,7 @@ impl Question {
             Question::Encoding => {
                 let mut scene = Scene::new(now.wall_ms(), VALUE_BYTES_MAX, 0);
                 scene.place(key.clone(), found);
-                scene.encoding(key).map_or(Reply::Null, Reply::text)
+                scene.encoding(key).map_or(Reply::Nil, Reply::text)
             }
             Question::IdleSeconds => {
                 let version = found.and_then(|found| found.version);
@@ -82,7 +80,7 @@ pub(super) fn memory_usage(call: &mut Call<'_>) -> Planned {
         if !call.is(index, "SAMPLES") || index + 1 == call.len() {
             return Err(SYNTAX_ERROR.into());
         }
-        let samples = parse_i64(call.arg(index + 1)).ok_or(NOT_AN_INTEGER)?;
+        let samples = call.integer(index + 1)?;
         if samples < 0 {
             return Err(SYNTAX_ERROR.into());
         }

@@ -1,15 +1,14 @@
 //! Scripts: `EVAL` and its kin, and `SCRIPT`.
 
 use bytes::Bytes;
-use mds_commands::{Flags, Handler, Spec};
+use mds_commands::{Args, Flags, Handler, Reply, Spec};
+use mds_exec::{Program, Script};
 use mds_node::wire::News;
-use mds_script::{Command, Script};
 use mds_types::FeatureLevel;
 
 use super::strings::words_of;
-use super::{Action, Call, Planned, Then, keyed, ok, reply};
+use super::{Action, Call, Planned, keyed, ok, reply};
 use crate::jobs::{Job, Listing};
-use crate::reply::Reply;
 
 /// The text of the script whose hash is given.
 fn known(call: &mut Call<'_>) -> Result<Bytes, std::borrow::Cow<'static, str>> {
@@ -63,30 +62,26 @@ pub(super) fn eval(call: &mut Call<'_>, spec: &Spec) -> Planned {
         let listing = Listing::new(script, call.view.replicas_of_vote());
         return Ok(Action::Run(Box::new(Job::Listing(Box::new(listing)))));
     }
-    let words = script.words();
     let mut keys = keyed::each_once(script.keys().to_vec());
     let is_read = script.is_read();
-    let command = Command::Script(Box::new(script));
+    let program = Program::from(script);
     if keys.is_empty() {
-        keys = match keyed::run_without_keys(call.now, &command) {
+        keys = match keyed::run_without_keys(call.now, &program) {
             Ok(said) => return reply(said),
             Err(keys) => keys,
         };
         keyed::check_slots(call, &keys)?;
     }
-    match is_read {
-        true => Ok(keyed::read(command, keys, words)),
-        false => {
-            let then = Then::Updated(call.view.replicas_of_vote());
-            Ok(keyed::vote(command.finds_keys(), keys, words, then))
-        }
-    }
+    Ok(match is_read {
+        true => keyed::read(keys, program),
+        false => keyed::update(keys, program, call.view.replicas_of_vote()),
+    })
 }
 
 pub(super) fn script(call: &mut Call<'_>) -> Planned {
     if call.is(1, "LOAD") {
         let text = call.command.share(2);
-        mds_script::check(&text)?;
+        mds_exec::check(&text)?;
         call.shared.news.push(News {
             scripts: vec![text.clone()],
             ..News::default()

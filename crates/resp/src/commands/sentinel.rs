@@ -4,11 +4,11 @@
 //! where the master is now, and ask another one when that is gone. Here each node answers such
 //! questions at its single port, and names itself as long as it serves.
 
+use mds_commands::{Args, Reply};
 use mds_types::NodeId;
 
 use super::cluster::{host_and_port, long_id};
 use super::{Call, Planned, reply};
-use crate::reply::Reply;
 
 /// What the master is called where nobody has named it: as in Redis' documentation.
 const NAME: &str = "mymaster";
@@ -25,7 +25,7 @@ pub(super) fn sentinel(call: &mut Call<'_>) -> Planned {
                 Some((host, port)) => {
                     Reply::Array(vec![Reply::string(host), Reply::string(port.to_string())])
                 }
-                None => Reply::Null,
+                None => Reply::Nil,
             })
         }
         b"MASTERS" => {
@@ -66,7 +66,7 @@ pub(super) fn sentinel(call: &mut Call<'_>) -> Planned {
                 "REPLICAS <name>  returns an empty list, because every node is a master",
                 "SENTINELS <name>  lists the other nodes, which also answer SENTINEL",
             ];
-            reply(Reply::Array(lines.map(Reply::Simple).into()))
+            reply(Reply::Array(lines.map(Reply::Status).into()))
         }
         _ => call.other_subcommand(),
     }

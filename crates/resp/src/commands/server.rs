@@ -4,12 +4,10 @@
 //! settings of Redis that mean nothing here are left out.
 
 use bytes::Bytes;
-use mds_commands::{Spec, all, find_public};
-use mds_protocol::strings::Reply as Said;
+use mds_commands::{Args, Reply, Spec, all, find_public};
 
 use super::strings::words_of;
 use super::{Call, Planned, reply};
-use crate::reply::Reply;
 
 pub(super) fn time(call: &mut Call<'_>) -> Planned {
     let now_us = call.now.wall_us;
@@ -47,7 +45,7 @@ pub(super) fn command(call: &mut Call<'_>) -> Planned {
         let specs = named(call).into_iter();
         reply(Reply::Array(
             specs
-                .map(|spec| spec.map_or(Reply::Null, describe))
+                .map(|spec| spec.map_or(Reply::Nil, describe))
                 .collect(),
         ))
     } else if call.is(1, "GETKEYS") {
@@ -81,11 +79,11 @@ fn describe(spec: &Spec) -> Reply {
     let [first, last, step] = spec.keys.range();
     let flags = spec.reported_flags().names();
     let categories = spec.categories().names();
-    let categories = categories.map(|name| Said::Line(format!("@{name}").into()).into());
+    let categories = categories.map(|name| Reply::Line(format!("@{name}").into()));
     Reply::Array(vec![
         Reply::string(spec.name.to_lowercase()),
         Reply::Integer(spec.arity),
-        Reply::Set(flags.map(Reply::Simple).collect()),
+        Reply::Set(flags.map(Reply::Status).collect()),
         Reply::Integer(first),
         Reply::Integer(last),
         Reply::Integer(step),

@@ -1,19 +1,15 @@
-//! Values: `GET`, `SET` and their kin. What their words mean is known to the protocol crate.
+//! The string commands that need no Paxos round: quorum reads and blind writes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use mds_commands::Scene;
+use mds_commands::{Args, Scene, Spec, Stored};
 use mds_node::api::{Change, Op};
-use mds_protocol::strings::{Change as Made, Reply as Said, StringCommand};
-use mds_script::Command as Voted;
 use mds_types::Body;
 use mds_types::limits::VALUE_BYTES_MAX;
 
-use super::{
-    Access, Action, Call, Planned, SYNTAX_ERROR, Then, gather, gather_writes, keyed, read, reply,
-};
+use super::{Access, Action, Call, Planned, Then, gather, gather_writes, keyed, read};
 use crate::codec::Command;
 use crate::jobs::GatherKind;
 
@@ -31,20 +27,20 @@ pub(super) fn get(call: &mut Call<'_>) -> Planned {
     read(call.command.share(1), Then::Value)
 }
 
-pub(super) fn mget(call: &mut Call<'_>) -> Planned {
+pub(super) fn mget(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
     if !call.is_cluster() {
-        return keyed::run(call);
+        return keyed::run(call, spec);
     }
     let keys = (1..call.len()).map(|index| call.command.share(index));
     gather(GatherKind::Values, keys.collect())
 }
 
-pub(super) fn mset(call: &mut Call<'_>) -> Planned {
+pub(super) fn mset(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
     if call.len().is_multiple_of(2) {
-        return Err("ERR wrong number of arguments for 'mset' command".into());
+        return Err(call.wrong_number());
     }
     if !call.is_cluster() && call.len() > 3 {
-        return keyed::run(call);
+        return keyed::run(call, spec);
     }
     // Of several values for one key, only the last is written.
     let pairs = || (1..call.len()).step_by(2);
@@ -56,85 +52,55 @@ pub(super) fn mset(call: &mut Call<'_>) -> Planned {
     gather_writes(call, GatherKind::Write(values), keys)
 }
 
-pub(super) fn set(call: &mut Call<'_>) -> Planned {
-    if call.len() > 3 || call.core.events().tells(Change::New) {
-        return single(call);
+/// `SET`, `SETEX` and `PSETEX`.
+pub(super) fn set(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
+    // A blind write cannot know whether it creates the key, which the event `new` reports.
+    if call.core.events().tells(Change::New) {
+        return keyed::run(call, spec);
     }
-    put(own_pair_of(call.command, 1, 2), None)
-}
-
-/// A command on one key: a read, a write, or, if it depends on what is there, a vote.
-pub(super) fn single(call: &mut Call<'_>) -> Planned {
-    let parsed = with_words(call, StringCommand::parse);
-    let command = parsed.unwrap_or_else(|| Err(SYNTAX_ERROR.into()))?;
-    if command.is_read() {
-        let key = command.key().clone();
-        return read(key, Then::Command(Box::new(Voted::Single(command))));
+    if call.len() == 3 {
+        return put(own_pair_of(call.command, 1, 2), None);
     }
-    // What a plain write tells of is that a key was set, and not whether it was there.
-    let events = call.core.events();
-    let is_told = events.tells(Change::New) || events.is_any() && call.is(0, "RESTORE");
-    if command.is_blind() && !is_told {
-        return write(call, &command);
-    }
-    let words = words_of(call);
-    let keys = vec![words.get(1).cloned().unwrap_or_default()];
-    let then = Then::Updated(call.view.replicas_of_vote());
-    Ok(keyed::vote(false, keys, words, then))
-}
-
-pub(super) fn pfcount(call: &mut Call<'_>) -> Planned {
-    match call.len() {
-        2 => single(call),
-        _ => keyed::run(call),
-    }
-}
-
-/// Carries out what writes the same whatever is there.
-fn write(call: &Call<'_>, command: &StringCommand) -> Planned {
-    // Whoever stores a value judges its length.
-    match command.apply(call.now.wall_ms(), usize::MAX, None) {
-        (Made::Put(value), _) => {
-            // The value may have memory of its own, and the key must not hold on to the input then.
-            let apart = || (Bytes::copy_from_slice(command.key()), value.bytes.clone());
-            let pair = own_pair(command.key(), &value.bytes, apart);
-            put(pair, value.expires_at_ms)
-        }
-        (Made::Delete, _) => Ok(delete(command.key())),
-        (Made::Nothing, Said::Error(text)) => Err(text),
-        (Made::Nothing, said) => reply(said.into()),
+    match with_words(call, |words| spec.blind_write(words, call.now.wall_ms())) {
+        Some(stored) => write(call, spec, stored?),
+        None => keyed::run(call, spec),
     }
 }
 
 /// `RESTORE`. A string that takes the place of whatever is there is an ordinary write.
-pub(super) fn restore(call: &mut Call<'_>) -> Planned {
+pub(super) fn restore(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
     if !(4..call.len()).any(|index| call.is(index, "REPLACE")) {
-        return keyed::run(call);
+        return keyed::run(call, spec);
     }
-    // Whoever stores a value judges its length.
+    // The node that stores the value checks its length.
     let mut scene = Scene::new(call.now.wall_ms(), VALUE_BYTES_MAX, 0);
     scene.place(call.command.share(1), None);
-    with_words(call, |words| scene.run(words))?;
-    let Some((key, Some(stored))) = scene.into_results().next() else {
-        return keyed::run(call);
-    };
-    match stored.body {
-        Body::Value(value) => {
-            let apart = || (Bytes::copy_from_slice(&key), value.clone());
-            put(own_pair(&key, &value, apart), stored.expires_at_ms)
-        }
-        Body::Tombstone => Ok(delete(&key)),
-        Body::Collection(..) => keyed::run(call),
+    with_words(call, |words| scene.run_spec(spec, words))?;
+    match scene.into_results().next() {
+        Some((_, Some(stored))) => write(call, spec, stored),
+        _ => keyed::run(call, spec),
     }
 }
 
-fn delete(key: &[u8]) -> Action {
-    let key = Bytes::copy_from_slice(key);
-    Action::Ask {
-        op: Op::Delete { key: key.clone() },
-        key,
-        access: Access::Write,
-        then: Then::Written,
+/// Overwrites the command's key. A collection needs a Paxos round.
+fn write(call: &mut Call<'_>, spec: &'static Spec, stored: Stored) -> Planned {
+    let key = call.arg(1);
+    match stored.body {
+        Body::Value(value) => {
+            // The value may have its own memory, and the key must not pin the input buffer then.
+            let apart = || (Bytes::copy_from_slice(key), value.clone());
+            put(own_pair(key, &value, apart), stored.expires_at_ms)
+        }
+        Body::Tombstone => {
+            let key = Bytes::copy_from_slice(key);
+            Ok(Action::Ask {
+                op: Op::Delete { key: key.clone() },
+                key,
+                access: Access::Write,
+                then: Then::Written,
+            })
+        }
+        Body::Collection(..) => keyed::run(call, spec),
     }
 }
 

@@ -4,11 +4,10 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use mds_access::Asked;
-use mds_commands::{Flags, Handler, find_public};
+use mds_commands::{Args, Flags, Handler, Reply, find_public};
 
 use super::strings::words_of;
 use super::{Action, Call, Planned, SYNTAX_ERROR, ok, reply, shown};
-use crate::reply::Reply;
 use crate::tracking::{Kept, Mode, PREFIXES_MAX, Tracking};
 
 const BOTH_MODES: &str = "ERR You can't specify both OPTIN mode and OPTOUT mode";

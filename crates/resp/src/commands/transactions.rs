@@ -11,18 +11,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_access::User;
-use mds_commands::{Flags, Handler, Spec};
+use mds_commands::{Args, Flags, Handler, Reply, Spec};
+use mds_exec::{COMMANDS_MAX, Program, Script, Transaction, Watched};
 use mds_node::api::{Now, Outcome, RequestError};
-use mds_script::{COMMANDS_MAX, Command, Script, Transaction, Watched};
 use mds_types::{FeatureLevel, Hlc, Version};
 
-use self::recheck::QueuedScript;
 use super::{Action, Call, Planned, Then, connection, functions, keyed, ok, reply, scripts};
 use crate::answer::Answer;
 use crate::conn::Conn;
 use crate::epilogue::Aside;
 use crate::jobs::GatherKind;
-use crate::reply::Reply;
 use crate::space::Space;
 
 /// Bytes of the commands of one transaction, at most.
@@ -30,14 +28,14 @@ const QUEUED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 const DISCARDED: &str = "EXECABORT Transaction discarded because of previous errors.";
 
-const QUEUED: Reply = Reply::Simple("QUEUED");
+const QUEUED: Reply = Reply::Status("QUEUED");
 
 /// The commands since `MULTI`.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Queue {
-    commands: Vec<Vec<Bytes>>,
-    /// The scripts among these, by their indexes.
-    scripts: BTreeMap<usize, QueuedScript>,
+    commands: Vec<Program>,
+    /// For each script among these, by its index, the name of the command that gave it.
+    scripts: BTreeMap<usize, &'static str>,
     /// The user as it was at `MULTI`.
     user: Option<Arc<User>>,
     keys: BTreeSet<Bytes>,
@@ -94,7 +92,7 @@ impl Queue {
     fn put(
         &mut self,
         space: Space,
-        words: Vec<Bytes>,
+        program: Program,
         (keys, writes): (Vec<Bytes>, bool),
     ) -> Result<(), Cow<'static, str>> {
         let space = self.selected.unwrap_or(space);
@@ -114,10 +112,10 @@ impl Queue {
         if let Some(name) = self.looking.filter(|_| writes) {
             return Err(format!("ERR in a transaction no write can follow {name}").into());
         }
-        self.admit(words.iter().map(Bytes::len).sum())?;
+        self.admit(program.bytes())?;
         self.writes |= writes;
         self.keys.extend(keys);
-        self.commands.push(words);
+        self.commands.push(program);
         Ok(())
     }
 
@@ -132,9 +130,8 @@ impl Queue {
             Ok(script) => {
                 let index = self.commands.len();
                 let keys = (script.keys().to_vec(), !script.is_read());
-                self.put(space, script.words().to_vec(), keys)?;
-                self.scripts
-                    .insert(index, QueuedScript { given_by, script });
+                self.put(space, script.into(), keys)?;
+                self.scripts.insert(index, given_by);
                 Ok(())
             }
             Err(why) if why == keyed::CROSS_SLOT => Err(why),
@@ -197,7 +194,7 @@ pub(super) fn unwatch(call: &mut Call<'_>) -> Planned {
 }
 
 /// Keeps a command for `EXEC`.
-pub(super) fn enqueue(call: &mut Call<'_>, spec: &Spec) -> Planned {
+pub(super) fn enqueue(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
     if spec.handler == Handler::Fcall {
         call.conn.is_fenced = true;
         return functions::fcall(call, spec);
@@ -208,14 +205,18 @@ pub(super) fn enqueue(call: &mut Call<'_>, spec: &Spec) -> Planned {
     put.and_then(|()| reply(QUEUED))
 }
 
-fn put_into(queue: &mut Queue, call: &mut Call<'_>, spec: &Spec) -> Result<(), Cow<'static, str>> {
+fn put_into(
+    queue: &mut Queue,
+    call: &mut Call<'_>,
+    spec: &'static Spec,
+) -> Result<(), Cow<'static, str>> {
     let (space, name) = (call.conn.space, spec.name);
     let refusal = |name| Err(format!("ERR {name} cannot be part of a transaction").into());
     // Other mistakes in a script fail that command only, as in Redis. A limit fails them all.
     match spec.handler {
-        Handler::Eval => mds_script::check_length(&call.command.share(1))?,
+        Handler::Eval => mds_exec::check_length(&call.command.share(1))?,
         Handler::Script if call.is(1, "LOAD") => {
-            mds_script::check_length(&call.command.share(2))?;
+            mds_exec::check_length(&call.command.share(2))?;
         }
         _ => {}
     }
@@ -226,7 +227,7 @@ fn put_into(queue: &mut Queue, call: &mut Call<'_>, spec: &Spec) -> Result<(), C
         Handler::Select => queue.selected = connection::selected(call).ok().or(queue.selected),
         Handler::Client if call.is(1, "REPLY") => return refusal("CLIENT REPLY"),
         Handler::Script
-            if call.is(1, "LOAD") && mds_script::check(&call.command.share(2)).is_ok() =>
+            if call.is(1, "LOAD") && mds_exec::check(&call.command.share(2)).is_ok() =>
         {
             // The commands behind it may name it.
             call.shared.scripts.add(&call.command.share(2));
@@ -235,17 +236,14 @@ fn put_into(queue: &mut Queue, call: &mut Call<'_>, spec: &Spec) -> Result<(), C
             let reads = spec.resolve(call.arg(1)).has(Flags::READONLY);
             queue.looking = reads.then_some(name).or(queue.looking);
         }
+        _ if !spec.is_runnable() => return refusal(name),
         _ => {
-            let words: Vec<Bytes> = (0..call.len()).map(|it| call.command.share(it)).collect();
-            if spec.is_runnable() {
-                spec.check(&words)?;
-            }
-            keyed::check_found(call, &words)?;
-            if !Transaction::takes(&words) {
-                return refusal(name);
-            }
-            let keys = keyed::keys_of(&words);
-            return queue.put(space, words, keys);
+            let words = (0..call.len()).map(|it| call.command.share(it));
+            let program = Program::command(spec, words.collect());
+            spec.check(program.words())?;
+            keyed::check_found(call, &program)?;
+            let keys = keyed::keys_of(spec, program.words());
+            return queue.put(space, program, keys);
         }
     }
     queue.put_aside(Aside::Command(call.command.clone()))
@@ -319,20 +317,17 @@ pub(crate) fn execute(
     let watched = watches
         .into_iter()
         .map(|watch| (watch.key, watch.was.at_level(level)));
-    let transaction = Transaction::new(queue.commands, watched.collect());
-    let words = transaction.words();
-    let is_watching = transaction.is_watching();
-    let command = Command::Transaction(Box::new(transaction));
+    let program = Program::from(Transaction::new(queue.commands, watched.collect()));
     if keys.is_empty() {
         // A script among them may ask for keys that nobody has named.
-        match keyed::run_without_keys(now, &command) {
+        match keyed::run_without_keys(now, &program) {
             Ok(reply) => return said(reply),
             Err(found) => keys.extend(found),
         }
     }
     let keys: Vec<Bytes> = keys.into_iter().collect();
-    match queue.writes || is_watching {
-        true => keyed::vote(command.finds_keys(), keys, words, Then::Updated(replicas)),
-        false => keyed::read(command, keys, words),
+    match queue.writes || program.is_versioned() {
+        true => keyed::update(keys, program, replicas),
+        false => keyed::read(keys, program),
     }
 }

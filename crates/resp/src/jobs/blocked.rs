@@ -5,18 +5,15 @@
 //! A client that goes away while it waits has taken nothing.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::Wait;
+use mds_commands::{Reply, Wait};
+use mds_exec::{Program, Transaction};
 use mds_node::api::{Now, Op, Outcome, RequestError};
-use mds_protocol::strings::Reply as Said;
-use mds_script::Transaction;
 use mds_types::planted;
 
 use super::{failed, unexpected};
 use crate::answer::Answer;
-use crate::reply::Reply;
 
 /// A client looks again after so long, though nobody has said anything: whoever should have may be
 /// gone.
@@ -26,7 +23,7 @@ const AWAIT_MS_MAX: u64 = 5_000;
 #[derive(Debug)]
 pub(crate) struct Blocked {
     keys: Vec<Bytes>,
-    words: Arc<[Bytes]>,
+    program: Program,
     wait: Wait,
     /// None: it waits for ever.
     until_ns: Option<u64>,
@@ -49,10 +46,10 @@ enum Step {
 
 impl Blocked {
     /// `keys`: those that the command names, each once.
-    pub(crate) fn new(keys: Vec<Bytes>, words: Arc<[Bytes]>, wait: Wait, replicas: u8) -> Blocked {
+    pub(crate) fn new(keys: Vec<Bytes>, program: Program, wait: Wait, replicas: u8) -> Blocked {
         Blocked {
             keys,
-            words,
+            program,
             wait,
             until_ns: None,
             replicas,
@@ -73,26 +70,26 @@ impl Blocked {
             let words = ["XREVRANGE", "", "+", "-", "COUNT", "1"];
             let mut words = words.map(|word| Bytes::from_static(word.as_bytes()));
             words[1] = key.clone();
-            words.to_vec()
+            Program::builtin(words)
         };
         let questions = self.wait.from_now.iter().map(last).collect();
-        let words = Transaction::new(questions, Vec::new()).words();
+        let program = Transaction::new(questions, Vec::new()).into();
         let keys = self.keys.clone();
-        wanted.push((0, Op::Update { keys, words }));
+        wanted.push((0, Op::Update { keys, program }));
     }
 
     /// Puts the ids of the last entries in the place of what means "from now on".
-    fn begin_at(&mut self, ends: &Said) {
-        let Said::Array(ends) = ends else {
+    fn begin_at(&mut self, ends: &Reply) {
+        let Reply::Array(ends) = ends else {
             return;
         };
-        let mut words = self.words.to_vec();
+        let mut words = self.program.words().to_vec();
         for ((place, _), entries) in self.wait.from_now.iter().zip(ends) {
             words[*place] = match entries {
-                Said::Array(entries) => match entries.first() {
+                Reply::Array(entries) => match entries.first() {
                     None => Bytes::from_static(b"0-0"),
-                    Some(Said::Array(entry)) => match entry.first() {
-                        Some(Said::Bulk(id)) => id.clone(),
+                    Some(Reply::Array(entry)) => match entry.first() {
+                        Some(Reply::Bulk(id)) => id.clone(),
                         _ => continue,
                     },
                     Some(_) => continue,
@@ -101,20 +98,20 @@ impl Blocked {
                 _ => continue,
             };
         }
-        self.words = words.into();
+        self.program = Program::builtin(words);
     }
 
     fn look(&mut self, wanted: &mut Vec<(u32, Op)>) {
         self.step = Step::Try;
-        let (keys, words) = (self.keys.clone(), self.words.clone());
-        wanted.push((0, Op::Update { keys, words }));
+        let (keys, program) = (self.keys.clone(), self.program.clone());
+        wanted.push((0, Op::Update { keys, program }));
     }
 
     /// Whether this is an error for who asks, but not for who waits already: what has come to its
     /// key is of another type. Members of a stream's group hear of it, for their group is gone; and
     /// so does who names further keys, as one of those may be wrong.
-    fn passes_over(&self, reply: &Said) -> bool {
-        let is_wrong_type = matches!(reply, Said::Error(why) if why.starts_with("WRONGTYPE"));
+    fn passes_over(&self, reply: &Reply) -> bool {
+        let is_wrong_type = matches!(reply, Reply::Error(why) if why.starts_with("WRONGTYPE"));
         is_wrong_type
             && self.answer.is_some()
             && self.keys.len() == self.wait.keys.len()
@@ -144,11 +141,11 @@ impl Blocked {
             },
             Ok(Outcome::Updated { reply, version }) => {
                 let is_passed_over = self.passes_over(&reply);
-                let is_nothing = is_passed_over || matches!(reply, Said::Nil | Said::NilArray);
+                let is_nothing = is_passed_over || matches!(reply, Reply::Nil | Reply::NilArray);
                 if !is_passed_over {
                     // Whose time is over hears that there is no list, `BLMOVE` too.
-                    let reply = if is_nothing { Said::NilArray } else { reply };
-                    self.answer = Some(Answer::Written(reply.into(), self.replicas));
+                    let reply = if is_nothing { Reply::NilArray } else { reply };
+                    self.answer = Some(Answer::Written(reply, self.replicas));
                 }
                 if is_nothing && left_ns != Some(0) {
                     self.step = Step::Await;
@@ -171,7 +168,7 @@ impl Blocked {
 
     /// Its words, if its latest request is an attempt to run it.
     pub(crate) fn attempt(&self) -> Option<&[Bytes]> {
-        (self.step == Step::Try).then_some(&self.words)
+        (self.step == Step::Try).then_some(self.program.words())
     }
 
     /// Ends it with this error in place of that attempt.
@@ -180,6 +177,6 @@ impl Blocked {
     }
 
     pub(super) fn finish(self) -> Answer {
-        self.answer.unwrap_or(Answer::Reply(Reply::Null))
+        self.answer.unwrap_or(Answer::Reply(Reply::Nil))
     }
 }

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use mds_commands::Reply;
+use mds_commands::database::DATABASE_COUNT;
 use mds_node::api::{Now, Op, Outcome, RequestError};
-use mds_protocol::database::DATABASE_COUNT;
 use mds_types::PartitionId;
 
 use super::walk::WALK_IN_FLIGHT_MAX;
 use crate::census::{Keyspace, WAIT_MAX};
 use crate::commands::with_keyspace;
-use crate::reply::Reply;
 use crate::space::Space;
 
 /// One count, for the client who has asked first.

@@ -3,13 +3,12 @@
 use bytes::Bytes;
 use mds_node::api::{Op, Outcome, RequestError};
 
-use mds_protocol::strings::Reply as Said;
-use mds_script::Watched;
+use mds_commands::Reply;
+use mds_exec::{Program, Watched};
 
 use super::{failed, unexpected};
 use crate::answer::Answer;
 use crate::hazards::Access;
-use crate::reply::Reply;
 
 /// Requests of one command in flight at a time; the others wait for their turn.
 pub const GATHER_IN_FLIGHT_MAX: u32 = 256;
@@ -50,7 +49,7 @@ pub(crate) struct Gather {
 impl Gather {
     pub(crate) fn new(kind: GatherKind, keys: Vec<Bytes>) -> Gather {
         let values = match kind {
-            GatherKind::Values => vec![Reply::Null; keys.len()],
+            GatherKind::Values => vec![Reply::Nil; keys.len()],
             _ => Vec::new(),
         };
         Gather {
@@ -107,7 +106,7 @@ impl Gather {
                     let words = [Bytes::from_static(name.as_bytes()), key.clone()];
                     Op::Update {
                         keys: vec![key],
-                        words: words.into_iter().chain(value.cloned()).collect(),
+                        program: Program::builtin(words.into_iter().chain(value.cloned())),
                     }
                 }
                 GatherKind::Write(_) => Op::Put {
@@ -162,7 +161,7 @@ impl Gather {
             (GatherKind::Delete | GatherKind::Write(_), Ok(Outcome::Updated { reply, .. })) => {
                 self.acked_min = self.voted;
                 self.count += match reply {
-                    Said::Integer(deleted) => deleted,
+                    Reply::Integer(deleted) => deleted,
                     _ => 0,
                 };
             }
@@ -196,7 +195,7 @@ impl Gather {
             (Some((_, error)), _) => failed(&error),
             (None, GatherKind::Values) => Reply::Array(self.values),
             (None, GatherKind::Exists | GatherKind::Delete) => Reply::Integer(self.count),
-            (None, GatherKind::Write(_) | GatherKind::Watch) => Reply::OK,
+            (None, GatherKind::Write(_) | GatherKind::Watch) => Reply::Ok,
         };
         if writes {
             Answer::Written(reply, self.acked_min.unwrap_or(0))

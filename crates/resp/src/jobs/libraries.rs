@@ -8,16 +8,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_access::User;
-use mds_commands::OUT_OF_SPACE;
+use mds_commands::database::LIBRARIES;
+use mds_commands::{OUT_OF_SPACE, Reply};
+use mds_exec::{Libraries, Policy, Program, Script, Transaction, Watched};
 use mds_node::api::{Now, Op, Outcome, RequestError};
-use mds_protocol::database::LIBRARIES;
-use mds_protocol::strings::Reply as Said;
-use mds_script::{Command, Libraries, Policy, Script, Transaction, Watched};
 
 use super::snapshot::Snapshot;
 use super::{failed, unexpected};
 use crate::answer::Answer;
-use crate::reply::Reply;
 use crate::space::Space;
 
 /// Somebody else may be faster so often.
@@ -160,7 +158,7 @@ impl OnLibraries {
             (
                 Step::Change(_),
                 Ok(Outcome::Updated {
-                    reply: Said::NilArray,
+                    reply: Reply::NilArray,
                     ..
                 }),
             ) => {
@@ -173,9 +171,9 @@ impl OnLibraries {
             }
             (Step::Change(said), Ok(Outcome::Updated { reply, .. })) => {
                 let refused = match reply {
-                    Said::Array(replies) => replies.into_iter().find(is_error),
-                    Said::Error(why) if why.ends_with(OUT_OF_SPACE) => {
-                        Some(Said::Error(OUT_OF_SPACE.into()))
+                    Reply::Array(replies) => replies.into_iter().find(is_error),
+                    Reply::Error(why) if why.ends_with(OUT_OF_SPACE) => {
+                        Some(Reply::Error(OUT_OF_SPACE.into()))
                     }
                     reply => Some(reply).filter(is_error),
                 };
@@ -183,7 +181,7 @@ impl OnLibraries {
                 Some(Answer::Written(said, self.replicas))
             }
             (Step::Call, Ok(Outcome::Updated { reply, .. })) => {
-                Some(Answer::Written(reply.into(), self.replicas))
+                Some(Answer::Written(reply, self.replicas))
             }
             (_, result) => {
                 let error = result.err().unwrap_or_else(unexpected);
@@ -199,13 +197,13 @@ impl OnLibraries {
         was: Watched,
         wanted: &mut Vec<(u32, Op)>,
     ) -> Result<Option<Answer>, String> {
-        let said = |said: Said| Ok(Some(Answer::Reply(said.into())));
+        let said = |said: Reply| Ok(Some(Answer::Reply(said)));
         let mut changed = libraries.clone();
         let reply = match &self.task {
             Task::List { pattern, with_text } => {
                 return said(libraries.list(pattern.as_deref(), *with_text));
             }
-            Task::Dump => return said(Said::Bulk(libraries.dump())),
+            Task::Dump => return said(Reply::Bulk(libraries.dump())),
             Task::Stats => return said(libraries.stats()),
             Task::Call(call) => {
                 let call = call.clone();
@@ -217,16 +215,16 @@ impl OnLibraries {
             }
             Task::Load(text, is_replacing) => Reply::string(changed.load(text, *is_replacing)?),
             Task::Delete(name) => match changed.delete(name) {
-                true => Reply::OK,
+                true => Reply::Ok,
                 false => return Err("ERR Library not found".to_owned()),
             },
             Task::Restore(dump, policy) => {
                 changed.restore(dump, *policy)?;
-                Reply::OK
+                Reply::Ok
             }
             Task::Flush => {
                 changed = Libraries::default();
-                Reply::OK
+                Reply::Ok
             }
         };
         let is_empty_already = was == Watched::Absent;
@@ -235,20 +233,20 @@ impl OnLibraries {
         }
         let key = Bytes::from_static(LIBRARIES);
         let command = match changed.is_empty() {
-            true => vec!["DEL".into(), key.clone()],
+            true => Program::builtin(["DEL".into(), key.clone()]),
             false if matches!(self.task, Task::Delete(_)) => {
                 let text = Bytes::from_static(SET_ON_LOW_DISK.as_bytes());
                 let script = Script::new(text, vec![key.clone()], vec![changed.dump()])?;
-                script.words().to_vec()
+                script.into()
             }
-            false => vec!["SET".into(), key.clone(), changed.dump()],
+            false => Program::builtin(["SET".into(), key.clone(), changed.dump()]),
         };
-        let words = Transaction::new(vec![command], vec![(key.clone(), was)]).words();
+        let program = Transaction::new(vec![command], vec![(key.clone(), was)]).into();
         wanted.push((
             0,
             Op::Update {
                 keys: vec![key],
-                words,
+                program,
             },
         ));
         self.step = Step::Change(reply);
@@ -262,11 +260,11 @@ impl OnLibraries {
         wanted: &mut Vec<(u32, Op)>,
     ) -> Result<Option<Answer>, String> {
         let script = call.script(libraries)?;
-        let (is_read, words) = (script.is_read(), script.words());
+        let is_read = script.is_read();
         let mut keys = crate::commands::each_once(script.keys().to_vec());
-        let command = Command::Script(Box::new(script));
+        let program = Program::from(script);
         if keys.is_empty() {
-            keys = match crate::commands::run_without_keys(self.now, &command) {
+            keys = match crate::commands::run_without_keys(self.now, &program) {
                 Ok(said) => return Ok(Some(Answer::Reply(said))),
                 Err(keys) => keys,
             };
@@ -275,11 +273,11 @@ impl OnLibraries {
             }
         }
         if is_read {
-            let mut snapshot = Box::new(Snapshot::new(command, keys, words));
+            let mut snapshot = Box::new(Snapshot::new(keys, program));
             snapshot.start(self.now, wanted);
             self.step = Step::CallToRead(snapshot);
         } else {
-            wanted.push((0, Op::Update { keys, words }));
+            wanted.push((0, Op::Update { keys, program }));
             self.step = Step::Call;
         }
         Ok(None)
@@ -307,7 +305,7 @@ impl OnLibraries {
         match (self.answer, self.step) {
             (Some(answer), _) => answer,
             (None, Step::CallToRead(snapshot)) => snapshot.finish(),
-            (None, _) => Answer::Reply(Reply::Null),
+            (None, _) => Answer::Reply(Reply::Nil),
         }
     }
 }
@@ -320,6 +318,6 @@ fn damaged(why: &str) -> String {
     )
 }
 
-fn is_error(said: &Said) -> bool {
-    matches!(said, Said::Error(_))
+fn is_error(said: &Reply) -> bool {
+    matches!(said, Reply::Error(_))
 }

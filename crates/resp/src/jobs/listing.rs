@@ -2,13 +2,13 @@
 //! the script begins anew ([`Listings`]). Only its last run has any effect.
 
 use bytes::Bytes;
+use mds_commands::Reply;
+use mds_exec::{Listings, Script};
 use mds_node::api::{Now, Op, Outcome, RequestError};
-use mds_script::{Listings, Script};
 
 use super::{Walk, WalkKind, failed, unexpected};
 use crate::answer::Answer;
 use crate::commands::{each_once, idle_key};
-use crate::reply::Reply;
 
 /// Patterns that one script may ask for: each is a walk through its database.
 const PATTERNS_MAX: usize = 64;
@@ -34,7 +34,7 @@ impl Listing {
             patterns: 0,
             walk: None,
             replicas,
-            answer: Answer::Reply(Reply::Null),
+            answer: Answer::Reply(Reply::Nil),
         }
     }
 
@@ -43,12 +43,9 @@ impl Listing {
             [] => vec![idle_key(now)],
             keys => each_once(keys.to_vec()),
         };
-        let words = self
-            .script
-            .clone()
-            .with_listings(self.listings.clone())
-            .words();
-        wanted.push((0, Op::Update { keys, words }));
+        let script = self.script.clone().with_listings(self.listings.clone());
+        let program = script.into();
+        wanted.push((0, Op::Update { keys, program }));
     }
 
     pub(super) fn on_done(
@@ -81,7 +78,7 @@ impl Listing {
             return;
         };
         match Listings::wanted_by(&reply) {
-            None => self.answer = Answer::Written(reply.into(), self.replicas),
+            None => self.answer = Answer::Written(reply, self.replicas),
             Some(_) if self.patterns == PATTERNS_MAX => {
                 let why =
                     format!("ERR a script can list keys by {PATTERNS_MAX} patterns, not more");

@@ -19,13 +19,13 @@ mod snapshot;
 mod walk;
 
 use bytes::Bytes;
+use mds_commands::Reply;
 use mds_node::api::{Now, Op, Outcome, RequestError};
 
-use mds_script::Watched;
+use mds_exec::Watched;
 
 use super::answer::{Answer, error_reply};
 use super::hazards::Access;
-use super::reply::Reply;
 use super::space::Space;
 
 pub(super) use blocked::Blocked;

@@ -8,8 +8,7 @@ use super::walk::PAGE_RECORDS;
 use super::{JobReply, failed, reply_only, unexpected};
 use crate::answer::Answer;
 use crate::cursors::{Position, key_hash};
-use crate::reply::Reply;
-use mds_commands::{glob, type_name};
+use mds_commands::{Reply, glob, type_name};
 
 /// Pages that one `SCAN` reads at most: in an empty cluster it still returns soon, with a cursor.
 pub const SCAN_PAGES_MAX: u32 = 64;
@@ -217,7 +216,7 @@ impl RandomKey {
             after: None,
             tried: 1,
             pick: random >> 16,
-            reply: Reply::Null,
+            reply: Reply::Nil,
         }
     }
 

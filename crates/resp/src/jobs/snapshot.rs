@@ -12,13 +12,10 @@
 //! is of another moment, or that replica has missed something: then all begins anew, and from now
 //! on R replicas are asked.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use mds_commands::{Found, PageCache, Scene, is_page};
+use mds_commands::{Found, PageCache, Reply, Scene, is_page};
+use mds_exec::{Allowance, Program};
 use mds_node::api::{Now, Op, Outcome, RequestError};
-use mds_protocol::strings::Reply as Said;
-use mds_script::{Allowance, Command};
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{Body, Version, planted};
 
@@ -26,7 +23,6 @@ use super::gather::GATHER_IN_FLIGHT_MAX;
 use super::{failed, unexpected};
 use crate::action::body_of;
 use crate::answer::Answer;
-use crate::reply::Reply;
 
 /// The values that one command reads are no longer than this together.
 pub const COMBINED_BYTES_MAX: usize = 128 * 1024 * 1024;
@@ -41,8 +37,7 @@ const FEW_PAGES: usize = 64;
 /// One such command.
 #[derive(Debug)]
 pub(crate) struct Snapshot {
-    command: Command,
-    words: Arc<[Bytes]>,
+    program: Program,
     /// Those that the command names, behind them those that it has found, and then pages.
     keys: Vec<Bytes>,
     /// How many of them it names.
@@ -68,10 +63,9 @@ pub(crate) struct Snapshot {
 
 impl Snapshot {
     /// `keys`: those that the command names, each once.
-    pub(crate) fn new(command: Command, keys: Vec<Bytes>, words: Arc<[Bytes]>) -> Snapshot {
+    pub(crate) fn new(keys: Vec<Bytes>, program: Program) -> Snapshot {
         Snapshot {
-            command,
-            words,
+            program,
             said: keys.len(),
             named: keys.len(),
             found: vec![None; keys.len()],
@@ -92,7 +86,7 @@ impl Snapshot {
 
     /// The keys that it names; none if it may read any.
     pub(super) fn keys(&self) -> Option<&[Bytes]> {
-        (!self.command.finds_keys()).then(|| &self.keys[..self.said])
+        (!self.program.finds_keys()).then(|| &self.keys[..self.said])
     }
 
     /// The key of a part that is read for the first time.
@@ -146,16 +140,13 @@ impl Snapshot {
                 scene.lend_from(FEW_PAGES, pages);
             }
             let mut allowance = Allowance::BRIEF;
-            let Some(said) = self
-                .command
-                .run_within(&self.words, &mut scene, &mut allowance)
-            else {
+            let Some(said) = self.program.run_within(&mut scene, &mut allowance) else {
                 return self.vote(wanted);
             };
             scene.settle();
             let missing = scene.missing();
             if missing.is_empty() && !scene.is_torn() {
-                (self.answer, self.is_answered_from_read) = (Some(said.into()), true);
+                (self.answer, self.is_answered_from_read) = (Some(said), true);
                 return self.keep_pages();
             }
             let are_pages = missing.iter().all(|key| is_page(key));
@@ -204,8 +195,8 @@ impl Snapshot {
 
     fn vote(&mut self, wanted: &mut Vec<(u32, Op)>) {
         (self.is_voted, self.running) = (true, 1);
-        let (keys, words) = (self.keys[..self.named].to_vec(), self.words.clone());
-        wanted.push((0, Op::Update { keys, words }));
+        let (keys, program) = (self.keys[..self.named].to_vec(), self.program.clone());
+        wanted.push((0, Op::Update { keys, program }));
     }
 
     pub(super) fn on_done(
@@ -217,7 +208,7 @@ impl Snapshot {
         self.running -= 1;
         match result {
             Ok(Outcome::Updated { reply, .. }) if self.is_voted => {
-                self.answer = Some(reply.into());
+                self.answer = Some(reply);
                 return;
             }
             Ok(Outcome::Read {
@@ -254,7 +245,7 @@ impl Snapshot {
 
     pub(super) fn finish(self) -> Answer {
         // A transaction that was not carried out says nothing.
-        let said = self.answer.unwrap_or_else(|| Said::NilArray.into());
+        let said = self.answer.unwrap_or(Reply::NilArray);
         Answer::Reply(said)
     }
 }
@@ -268,7 +259,7 @@ mod tests {
 
     use super::*;
 
-    fn words(command: &str) -> Arc<[Bytes]> {
+    fn words(command: &str) -> Vec<Bytes> {
         let words = command.split(' ').map(|word| Bytes::from(word.to_owned()));
         words.collect()
     }
@@ -285,7 +276,7 @@ mod tests {
             page_bytes_max: 100,
             late_bytes_max: 50,
         };
-        scene.set_vote(vote, sizes);
+        scene.set_trees(vote, sizes);
         let elements: Vec<String> = (0..90).map(|number| format!("element-{number}")).collect();
         let push = format!("RPUSH k {}", elements.join(" "));
         scene.run(&words(&push)).unwrap();
@@ -293,11 +284,10 @@ mod tests {
         let stored = stored.filter_map(|(key, stored)| Some((key, stored?)));
         let keys: BTreeMap<Bytes, Stored> = stored.collect();
 
-        let range = words("LRANGE k 0 -1");
-        let command = Command::parse(&range).unwrap().unwrap();
-        let mut job = Snapshot::new(command, vec!["k".into()], range);
+        let command = Program::builtin(words("LRANGE k 0 -1"));
+        let mut job = Snapshot::new(vec!["k".into()], command);
         job.pages = Some(PageCache::new(1 << 20));
-        let mut next = Snapshot::new(job.command.clone(), job.keys.clone(), job.words.clone());
+        let mut next = Snapshot::new(job.keys.clone(), job.program.clone());
         next.pages = job.pages.clone();
         let (mut wanted, mut asked_of_one, mut asked_of_more) = (Vec::new(), 0, 0);
         job.start(Now::default(), &mut wanted);

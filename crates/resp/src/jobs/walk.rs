@@ -8,8 +8,7 @@ use mds_types::slot::slot_of;
 use mds_types::{PartitionId, Record};
 
 use super::{failed, unexpected};
-use crate::reply::Reply;
-use mds_commands::glob;
+use mds_commands::{Reply, glob};
 
 /// Partitions walked at the same time by one command. Small: a walk gives way to requests.
 pub const WALK_IN_FLIGHT_MAX: u32 = 8;
@@ -198,7 +197,7 @@ impl Walk {
             (None, WalkKind::Keys(_) | WalkKind::KeysInSlot(..)) => {
                 Reply::Array(self.keys.into_iter().map(Reply::Bulk).collect())
             }
-            (None, WalkKind::Delete | WalkKind::DeleteDatabases) => Reply::OK,
+            (None, WalkKind::Delete | WalkKind::DeleteDatabases) => Reply::Ok,
         }
     }
 }

@@ -10,14 +10,13 @@ use bytes::Bytes;
 use mds_access::password::sha256_hex;
 use mds_access::{Secret, User, Users};
 use mds_cluster::{ClusterView, MemberStage, MemberView, PeerView, Standing};
-use mds_commands::{Found, Published, Scene};
+use mds_commands::database::{client_key, database_of, key_in};
+use mds_commands::{Found, Published, Reply, Scene};
+use mds_exec::Program;
 use mds_node::api::{Events, Now, Op, Outcome, Request, RequestError, Submit, Tag};
 use mds_node::front::{Errand, ErrandDone, ErrandError};
 use mds_node::wire::Publish;
 use mds_protocol::Placement;
-use mds_protocol::database::{client_key, database_of, key_in};
-use mds_protocol::strings::Reply as Said;
-use mds_script::Command;
 use mds_types::slot::partition_of;
 use mds_types::{
     Body, Census, ClusterConfig, ClusterId, Epoch, Hlc, IncarnationId, MemberInfo, NodeId, Record,
@@ -168,7 +167,7 @@ impl FakeCore {
         };
         if let Some(place) = self.awaits.iter().position(is_over) {
             let (tag, ..) = self.awaits.remove(place);
-            let (reply, version) = (Said::Ok, Version::default());
+            let (reply, version) = (Reply::Ok, Version::default());
             return Some((tag, Ok(Outcome::Updated { reply, version })));
         }
         let pick = pick % self.waiting.len().max(1);
@@ -219,8 +218,9 @@ impl FakeCore {
                 self.tell_of_write(&key, &Body::Tombstone, None);
                 self.merge(key, version, None, Body::Tombstone)
             }
-            Op::Update { mut keys, words } => {
-                let Some(Ok(command)) = Command::parse(&words) else {
+            Op::Update { mut keys, program } => {
+                // As a node does to which the program is forwarded.
+                let Ok(program) = Program::parse(program.words().clone()) else {
                     return Err(RequestError::BadRequest("no command".into()));
                 };
                 // With all keys that it asks for.
@@ -231,7 +231,7 @@ impl FakeCore {
                         let found = self.records.get(key).map(Found::of);
                         scene.place_or_bury(client_key(key), found);
                     }
-                    let reply = command.run_in_words(&words, &mut scene);
+                    let reply = program.run(&mut scene);
                     scene.settle();
                     if scene.missing().is_empty() {
                         self.say(scene.take_messages());
@@ -252,7 +252,7 @@ impl FakeCore {
                 Ok(Outcome::Updated { reply, version })
             }
             Op::Await { seen, .. } => Ok(Outcome::Updated {
-                reply: Said::Ok,
+                reply: Reply::Ok,
                 version: seen,
             }),
             Op::Scan {

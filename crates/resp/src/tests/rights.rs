@@ -1,7 +1,7 @@
 //! Permissions that change while commands wait, and internal key names.
 
+use mds_commands::database::{LIBRARIES, key_in};
 use mds_node::front::{Errand, ErrandDone};
-use mds_protocol::database::{LIBRARIES, key_in};
 
 use super::*;
 

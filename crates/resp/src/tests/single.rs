@@ -88,7 +88,7 @@ fn a_script_lists_keys_with_what_it_has_done_itself_and_takes_effect_once() {
     assert!(
         Client::new()
             .pipeline(flush)
-            .contains("only on the port for a single Redis")
+            .contains("only on the single-Redis port")
     );
 }
 

@@ -146,7 +146,7 @@ fn commands_that_are_too_much_together_are_done_in_parts() {
 
 #[test]
 fn a_limit_aborts_the_whole_transaction() {
-    let long = "x".repeat(mds_script::SCRIPT_BYTES_MAX + 1);
+    let long = "x".repeat(mds_exec::SCRIPT_BYTES_MAX + 1);
     for (command, error) in [
         (vec!["eval", &long, "0"], "-EXECABORT"),
         (vec!["script", "load", &long], "-EXECABORT"),

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mds_commands::Reply;
 use mds_node::api::{Op, Outcome, Request, RequestError};
-use mds_protocol::strings::Reply;
 
 use super::event::{Layer, Told, What, text};
 use super::requests::{Asks, Phase};
@@ -19,7 +19,7 @@ impl Tape {
             Op::Get { key } => ("get", key, None),
             Op::Put { key, value, .. } => ("put", key, Some(value)),
             Op::Delete { key } => ("delete", key, None),
-            Op::Update { keys, words } => match (keys.first(), &words[..]) {
+            Op::Update { keys, program } => match (keys.first(), &program.words()[..]) {
                 (Some(key), [name, _, value, ..]) if name.eq_ignore_ascii_case(b"set") => {
                     ("add", key, Some(value))
                 }

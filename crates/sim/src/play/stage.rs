@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use mds_cluster::{Quorums, RingMode};
+use mds_exec::Program;
 use mds_node::api::{Op, Request, RequestOptions};
 use mds_types::{FeatureLevel, IncarnationId};
 
@@ -287,10 +288,7 @@ impl Stage {
         let key = key.clone();
         let command = |words: &[&[u8]]| Op::Update {
             keys: vec![key.clone()],
-            words: words
-                .iter()
-                .map(|word| Bytes::copy_from_slice(word))
-                .collect(),
+            program: Program::builtin(words.iter().map(|word| Bytes::copy_from_slice(word))),
         };
         let op = match wish {
             Wish::Get => Op::Get { key },

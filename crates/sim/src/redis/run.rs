@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_protocol::database::key_in;
+use mds_commands::database::key_in;
 use mds_types::limits::CLOCK_SKEW_US_MAX;
 use mds_types::{Collection, FeatureLevel};
 

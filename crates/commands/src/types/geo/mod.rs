@@ -6,13 +6,13 @@ pub(crate) mod search;
 use std::ops::Range;
 
 use bytes::Bytes;
-use mds_protocol::strings::Reply;
 
 use self::grid::Place;
-use crate::Refusal;
-use crate::call::{Call, Outcome, SYNTAX_ERROR};
+use crate::args::SYNTAX_ERROR;
+use crate::call::{Call, Outcome};
 use crate::spec::{Spec, commands};
 use crate::types::zset::{Scored, SortedSet, mark_of_score, zadd};
+use crate::{Args, Refusal, Reply};
 
 impl SortedSet {
     /// The members with scores from the first one on and below the second.

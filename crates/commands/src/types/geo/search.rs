@@ -1,14 +1,14 @@
 //! Members that are near a place.
 
 use bytes::Bytes;
-use mds_protocol::strings::Reply;
 
 use super::grid::{Place, scores_around};
 use super::{distance_reply, place_at, place_reply, unit_at};
-use crate::call::{Call, Outcome, SYNTAX_ERROR, count_of};
+use crate::args::SYNTAX_ERROR;
+use crate::call::{Call, Outcome, count_of};
 use crate::spec::{Spec, commands};
 use crate::types::zset::SortedSet;
-use crate::{Change, Refusal, options};
+use crate::{Args, Change, Refusal, Reply, options};
 
 /// Which words a command has.
 #[derive(Clone, Copy, PartialEq, Eq)]

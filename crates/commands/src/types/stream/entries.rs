@@ -1,13 +1,13 @@
 //! Commands on the entries of a stream.
 
 use bytes::Bytes;
-use mds_protocol::strings::{Reply, integer};
 
 use super::{Id, Stream, entry_reply};
-use crate::call::{Call, NOT_AN_INTEGER, Outcome, SYNTAX_ERROR, count_of};
+use crate::args::{NOT_AN_INTEGER, SYNTAX_ERROR};
+use crate::call::{Call, Outcome, count_of};
 use crate::options::XREAD;
 use crate::spec::{Spec, commands};
-use crate::{Flags, Refusal};
+use crate::{Args, Flags, Refusal, Reply, integer};
 
 /// Entries that are removed together where the length need not be exact.
 const BLOCK: usize = 100;

@@ -1,13 +1,13 @@
 //! Groups of consumers: each entry goes to one of them, until it is acknowledged.
 
 use bytes::Bytes;
-use mds_protocol::strings::{Reply, integer};
 
 use super::entries::{bound, id, read_reply, reading};
 use super::{Consumer, Group, Id, Pending, Stream, entry_reply};
-use crate::Refusal;
-use crate::call::{Call, NOT_AN_INTEGER, Outcome, SYNTAX_ERROR, count_of, flag};
+use crate::args::{NOT_AN_INTEGER, SYNTAX_ERROR};
+use crate::call::{Call, Outcome, count_of, flag};
 use crate::spec::{Spec, commands};
+use crate::{Args, Refusal, Reply, integer};
 
 /// Entries that `XAUTOCLAIM` takes, unless it says how many.
 const CLAIMED: usize = 100;

@@ -1,11 +1,11 @@
 //! `XINFO`: what there is to know of a stream.
 
 use bytes::Bytes;
-use mds_protocol::strings::Reply;
 
 use super::{Group, Id, Stream, entry_reply};
 use crate::call::{Call, Outcome};
 use crate::spec::{Spec, commands};
+use crate::{Args, Reply};
 
 /// Entries that `XINFO STREAM FULL` shows, unless it says how many.
 const SHOWN: usize = 10;

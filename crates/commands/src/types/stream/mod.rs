@@ -23,10 +23,10 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use mds_protocol::strings::Reply;
 use mds_types::{Body, Collection};
 
 use self::pending::{Pending, PendingList};
+use crate::Reply;
 use crate::btree::pages::{Desk, HOMES_MAX, Opened, Shelf, paged, whole};
 use crate::btree::{Entry, Tree, cmp_numbered};
 use crate::part::{

@@ -4,7 +4,9 @@ use bytes::Bytes;
 use indexmap::{IndexMap, IndexSet};
 
 use super::{SortedSet, number_or, shown};
-use crate::call::{Call, Outcome, SYNTAX_ERROR, count_of};
+use crate::Args;
+use crate::args::SYNTAX_ERROR;
+use crate::call::{Call, Outcome, count_of};
 use crate::spec::{Spec, commands};
 use crate::types::set::{Set, limit};
 use crate::value::Form;

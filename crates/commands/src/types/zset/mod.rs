@@ -14,17 +14,17 @@ use std::cmp::Ordering;
 use std::collections::HashMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use mds_protocol::strings::{Reply, double_text, parse_double};
 
-use crate::Refusal;
+use crate::args::SYNTAX_ERROR;
 use crate::btree::pages::{Desk, Opened, paged, whole};
 use crate::btree::{Entry, Spot, Tree, cmp_numbered};
-use crate::call::{Call, Draw, Outcome, SYNTAX_ERROR, Scan, count_of};
+use crate::call::{Call, Draw, Outcome, Scan, count_of};
 use crate::fields::Field;
 use crate::part::{measure_part, part_bytes, put_part, read_part, take_part};
 use crate::spec::{Spec, commands};
 use crate::types::keys::PACKED_MAX;
 use crate::value::{Data, Form, within_data};
+use crate::{Args, Refusal, Reply, double_text, parse_double};
 
 /// Members are looked for one by one until so many have been passed by; then by an index.
 const PASSED_MAX: usize = 512;

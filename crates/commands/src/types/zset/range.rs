@@ -5,7 +5,9 @@ use std::ops::Range as Places;
 use bytes::Bytes;
 
 use super::{SortedSet, bound_of, mark_of, mark_of_score, shown};
-use crate::call::{Call, Outcome, SYNTAX_ERROR, count_of, places_between};
+use crate::Args;
+use crate::args::SYNTAX_ERROR;
+use crate::call::{Call, Outcome, count_of, places_between};
 use crate::spec::{Spec, commands};
 use crate::{Change, Refusal};
 

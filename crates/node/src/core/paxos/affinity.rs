@@ -19,7 +19,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use mds_types::{FeatureLevel, NodeId};
 
-use super::evaluate::{Command, is_page};
+use super::evaluate::{Program, is_page};
 use super::round::Round;
 use super::submission::Queued;
 use super::{Caller, Context, LossyCache, Proposer};
@@ -111,10 +111,10 @@ impl Proposer {
         &mut self,
         cx: &Context<'_>,
         keys: &[Bytes],
-        command: &Command,
+        program: &Program,
     ) -> bool {
         let do_acceptors_wake = cx.view.level >= FeatureLevel::WAKING_REPLICAS;
-        let ([key], true) = (keys, do_acceptors_wake || !command.may_leave_elements()) else {
+        let ([key], true) = (keys, do_acceptors_wake || !program.may_unblock()) else {
             return false;
         };
         let is_here = self.affinity.received.remove(key)

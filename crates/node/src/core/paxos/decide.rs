@@ -68,7 +68,7 @@ impl Round {
             true => quorum.is_on_all() && !self.is_rewrite,
             false => quorum.is_on_majority() && self.write_quorum() <= quorum.shortfall().needed,
         };
-        let is_taken_over = |it: &Queued| it.command.is_some() && !it.submission.is_new();
+        let is_taken_over = |it: &Queued| it.program().is_some() && !it.submission.is_new();
         // A round without commands only copies records, which it may do twice.
         let attempts = self.attempts.iter().filter(|_| !self.commands.is_empty());
         let attempts = attempts.map(|it| (it, self.resolve(preparing, &it.0)));

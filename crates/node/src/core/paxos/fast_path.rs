@@ -183,7 +183,7 @@ impl Proposer {
             return false;
         };
         // A plain write needs a timestamp above all that its client has seen, of any key.
-        let is_new_command = |it: &Queued| it.submission.is_new() && it.command.is_some();
+        let is_new_command = |it: &Queued| it.submission.is_new() && it.program().is_some();
         let are_new = !round.commands.is_empty() && round.commands.iter().all(is_new_command);
         // A record belongs to the epoch of its timestamp, which stays open during the next one.
         let (ring, epoch) = (cx.rings.version(), last.record.epoch);

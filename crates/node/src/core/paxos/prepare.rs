@@ -266,7 +266,7 @@ impl Proposer {
             let others = round.commands.split_off(1);
             cx.release(bytes_of(&others));
             for other in others {
-                self.enqueue(cx, other.submission, other.command);
+                self.enqueue(cx, other.submission);
             }
         }
         self.give_up(cx, round, error);

@@ -22,7 +22,7 @@
 
 use std::collections::BTreeMap;
 
-use mds_protocol::database::database_of;
+use mds_commands::database::database_of;
 use mds_protocol::quorum::{InDoubt, ReplicaSet};
 use mds_types::{Epoch, FeatureLevel, Hlc, NodeId, Version, planted};
 
@@ -67,7 +67,7 @@ impl ProvisionalReplies {
         let is_wanted = cx.config.confirms_all_drafts || database_of(&submission.keys[0]).is_some();
         ProvisionalReplies {
             are_acked: is_wanted
-                && matches!(submission.operation, Operation::Command(_))
+                && matches!(submission.operation, Operation::Run(_))
                 && cx.view.level >= FeatureLevel::CONFIRMED_DRAFTS,
             ..ProvisionalReplies::default()
         }

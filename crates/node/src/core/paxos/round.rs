@@ -7,14 +7,13 @@
 //! 3. A caller is told that nothing was done only if no result was ever sent.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_protocol::quorum::ReplicaSet;
 use mds_types::{Hlc, NodeId, TopologyVersion, Version};
 
 use super::accept::{Accepting, Committed};
-use super::evaluate::{Command, DryRun, Replies};
+use super::evaluate::{DryRun, Maintenance, Replies};
 use super::prepare::Preparing;
 use super::provisional::AwaitingAcks;
 use super::queue::Start;
@@ -115,18 +114,18 @@ impl Round {
 }
 
 impl Proposer {
-    /// Runs a command of this node in a round on `keys`, which are sorted and without duplicates.
+    /// Runs a task of this node in a round on `keys`, which are sorted and without duplicates.
     pub(in crate::core) fn submit(
         &mut self,
         cx: &mut Context<'_>,
         caller: Caller,
         keys: Vec<Bytes>,
-        command: Command,
+        task: Maintenance,
         deadline_ns: u64,
     ) {
-        let operation = Operation::Command(Arc::new([]));
+        let operation = Operation::Run(task.into());
         let submission = Submission::new(caller, keys, operation, deadline_ns);
-        self.enqueue(cx, submission, Some(command));
+        self.enqueue(cx, submission);
     }
 
     /// Brings all replicas of a key to the same record, unless a round on it is in flight anyway.
@@ -137,12 +136,7 @@ impl Proposer {
     }
 
     /// Adds a submission to the next round on its keys.
-    pub(super) fn enqueue(
-        &mut self,
-        cx: &mut Context<'_>,
-        submission: Submission,
-        command: Option<Command>,
-    ) {
+    pub(super) fn enqueue(&mut self, cx: &mut Context<'_>, submission: Submission) {
         let bytes = submission.operation.bytes();
         if !cx.has_room_for(bytes) {
             let error = RequestError::Overloaded("too many bytes in flight");
@@ -154,11 +148,7 @@ impl Proposer {
         }
         *cx.pending_bytes += bytes;
         let keys = submission.keys.clone();
-        let queued = Queued {
-            submission,
-            command,
-            bytes,
-        };
+        let queued = Queued { submission, bytes };
         if let Some(Start { keys, commands }) = self.queue.enter(&keys, queued) {
             self.start(cx, keys, commands, false);
         }
@@ -353,7 +343,7 @@ impl Proposer {
                 commands.into_iter().partition(is_in_time);
             let why = "too many commands are waiting for Paxos rounds on this key";
             self.fail(cx, &late, &RequestError::Overloaded(why));
-            let is_plain = |it: &Queued| it.command.is_none() && it.submission.is_new();
+            let is_plain = |it: &Queued| it.program().is_none() && it.submission.is_new();
             if !commands.iter().all(is_plain) {
                 self.start(cx, keys, commands, false);
                 continue;

@@ -24,14 +24,12 @@
 //! [`provisional`]: super::provisional
 //! [`queue`]: super::queue
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use mds_protocol::quorum::{InDoubt, ReplicaSet};
 use mds_types::limits::FRAME_BYTES_MAX;
 use mds_types::{Epoch, Hlc, NodeId, TopologyVersion};
 
-use super::evaluate::{Reply, parse};
+use super::evaluate::{Program, Reply};
 use super::provisional::ProvisionalReplies;
 use super::table::Entry;
 use super::{Attempt, Caller, Completion, Context, Operation, Output, Proposer, Submission};
@@ -71,11 +69,11 @@ impl Proposer {
         &mut self,
         cx: &mut Context<'_>,
         keys: Vec<Bytes>,
-        words: &Arc<[Bytes]>,
+        program: &Program,
         tag: Tag,
         deadline_ns: u64,
     ) -> Result<(), RequestError> {
-        let bytes = words.iter().map(|it| it.len() + WORD_OVERHEAD_BYTES).sum();
+        let bytes = program.bytes() + program.words().len() * WORD_OVERHEAD_BYTES;
         if bytes > COMMAND_BYTES_MAX {
             return Err(RequestError::TooLarge {
                 what: "command",
@@ -83,14 +81,13 @@ impl Proposer {
                 limit: COMMAND_BYTES_MAX,
             });
         }
-        let command = parse(words)?;
-        let operation = Operation::Command(words.clone());
+        let operation = Operation::Run(program.clone());
         if !cx.has_room_for(operation.bytes()) {
             return Err(RequestError::Overloaded("too many bytes in flight"));
         }
         let submission = Submission::of_client(cx.now, tag, keys, operation, deadline_ns);
-        match self.has_affinity(cx, &submission.keys, &command) {
-            true => self.enqueue(cx, submission, Some(command)),
+        match self.has_affinity(cx, &submission.keys, program) {
+            true => self.enqueue(cx, submission),
             false => self.route(cx, submission),
         }
         Ok(())
@@ -224,7 +221,11 @@ impl Proposer {
             wants_provisional: message.wants_provisional,
             acks_provisional: message.acks_provisional,
         };
-        self.run_here(cx, from_wire(cx.now, caller, message));
+        let id = message.id;
+        match from_wire(cx.now, caller, message) {
+            Ok(submission) => self.run_here(cx, submission),
+            Err(error) => reply_to_peer(cx.links, link, id, Err(error)),
+        }
     }
 
     fn admit(&self, cx: &mut Context<'_>, message: &Forward) -> Result<(), RequestError> {
@@ -262,15 +263,10 @@ impl Proposer {
 
     /// Adds a submission to the next round of this node on its keys.
     pub(in crate::core) fn run_in_round(&mut self, cx: &mut Context<'_>, submission: Submission) {
-        let command = match &submission.operation {
-            Operation::Block(_) => return self.outputs.push(Output::Block(submission)),
-            Operation::Write { .. } | Operation::Recover => None,
-            Operation::Command(words) => match parse(words) {
-                Ok(command) => Some(command),
-                Err(error) => return self.complete(cx, &submission, Err(error)),
-            },
-        };
-        self.enqueue(cx, submission, command);
+        match submission.operation {
+            Operation::Block(_) => self.outputs.push(Output::Block(submission)),
+            _ => self.enqueue(cx, submission),
+        }
     }
 
     /// The node that a request was forwarded to has answered.
@@ -367,7 +363,7 @@ fn to_wire(now: Now, submission: &Submission) -> Forward {
         ..Forward::default()
     };
     match &submission.operation {
-        Operation::Command(words) => message.words = words.to_vec(),
+        Operation::Run(program) => message.words = program.words().to_vec(),
         Operation::Block(seen) => {
             message.blocks = Some(Seen {
                 hlc: seen.hlc.0,
@@ -395,14 +391,16 @@ fn to_wire(now: Now, submission: &Submission) -> Forward {
     message
 }
 
-fn from_wire(now: Now, caller: Caller, message: Forward) -> Submission {
+fn from_wire(now: Now, caller: Caller, message: Forward) -> Result<Submission, RequestError> {
     let result = InDoubt {
         version: version_of(message.tried_hlc, message.tried_node),
         epoch: Epoch(message.tried_epoch),
         never: ReplicaSet::from_bits(message.tried_never),
     };
     let operation = match (message.write, message.blocks) {
-        (None, None) => Operation::Command(message.words.into()),
+        (None, None) => {
+            Operation::Run(Program::parse(message.words).map_err(RequestError::BadRequest)?)
+        }
         (None, Some(seen)) => Operation::Block(version_of(seen.hlc, seen.node)),
         (Some(write), _) => Operation::Write {
             value: write.value,
@@ -411,14 +409,14 @@ fn from_wire(now: Now, caller: Caller, message: Forward) -> Submission {
     };
     let key = message.keys.first().filter(|_| message.tried_hlc > 0);
     let attempt = key.map(|key| Attempt::of_write(key, result, TopologyVersion(message.topology)));
-    Submission {
+    Ok(Submission {
         caller,
         operation,
         deadline_ns: now.mono_ns + u64::from(message.timeout_ms.max(1)) * 1_000_000,
         write_quorum: message.write_quorum.min(u8::MAX.into()) as u8,
         attempts: attempt.into_iter().collect(),
         keys: message.keys,
-    }
+    })
 }
 
 #[cfg(test)]
@@ -472,7 +470,7 @@ mod tests {
                 value: Some(Bytes::new()),
                 expires_at_ms: Some(7),
             },
-            Operation::Command([Bytes::from_static(b"DEL"), Bytes::from_static(b"key")].into()),
+            Operation::Run(Program::builtin(["DEL", "key"])),
             Operation::Block(result.version),
         ];
         for (operation, result) in operations.into_iter().zip([None, Some(result), None, None]) {
@@ -483,7 +481,7 @@ mod tests {
                 attempts: attempt.into_iter().collect(),
                 ..Submission::new(caller, vec![key], operation, 12_000_000)
             };
-            let arrived = from_wire(now, caller, to_wire(now, &submission));
+            let arrived = from_wire(now, caller, to_wire(now, &submission)).unwrap();
             assert_eq!(format!("{arrived:?}"), format!("{submission:?}"));
         }
     }

@@ -1,12 +1,10 @@
 //! A request to the proposer: what is to be done on which keys, and who gets the reply.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use mds_types::slot::slot_of;
 use mds_types::{FeatureLevel, Version};
 
-use super::evaluate::{Command, Reply};
+use super::evaluate::{Program, Reply};
 use super::{Attempt, Context, Output, Proposer, reply_to_peer};
 use crate::api::{Now, RequestError, Tag};
 use crate::core::LinkId;
@@ -53,8 +51,8 @@ pub(in crate::core) enum Operation {
         value: Option<Bytes>,
         expires_at_ms: Option<u64>,
     },
-    /// A command, as its client sent it.
-    Command(Arc<[Bytes]>),
+    /// A command, a script, a transaction, or maintenance of this node.
+    Run(Program),
     /// Wait until one of the keys has a value newer than this version.
     Block(Version),
     /// Only find out whether an earlier attempt was chosen.
@@ -66,7 +64,7 @@ impl Operation {
     pub(super) fn bytes(&self) -> usize {
         match self {
             Operation::Write { value, .. } => value.as_ref().map_or(0, Bytes::len),
-            Operation::Command(words) => words.iter().map(Bytes::len).sum(),
+            Operation::Run(program) => program.bytes(),
             Operation::Block(_) | Operation::Recover => 0,
         }
     }
@@ -127,10 +125,18 @@ impl Submission {
 #[derive(Clone, Debug)]
 pub(super) struct Queued {
     pub(super) submission: Submission,
-    /// `None` for a plain write, and if there is nothing to run.
-    pub(super) command: Option<Command>,
     /// Its share of the bytes in flight.
     pub(super) bytes: usize,
+}
+
+impl Queued {
+    /// `None` for a plain write, and if there is nothing to run.
+    pub(super) fn program(&self) -> Option<&Program> {
+        match &self.submission.operation {
+            Operation::Run(program) => Some(program),
+            _ => None,
+        }
+    }
 }
 
 /// The share of these commands of the bytes in flight.

@@ -1,6 +1,7 @@
 //! Databases that are caches.
 
-use mds_protocol::database::key_in;
+use mds_commands::database::key_in;
+use mds_exec::Program;
 
 use super::collections::knowing_all;
 use super::votes::replicas;
@@ -98,12 +99,9 @@ fn what_has_expired_takes_no_room_and_long_collections_take_theirs() {
     agree(&mut trio, Some(BOUND_BYTES), Some(1));
     write(&mut trio, 1, CACHE, 0..5);
     let command = |trio: &mut Trio, words: String| {
-        let words = words
-            .split(' ')
-            .map(|word| word.to_owned().into())
-            .collect();
+        let program = Program::builtin(words.split(' ').map(str::to_owned));
         let keys = vec![key(CACHE, 500).into()];
-        trio.ask_for(1, Op::Update { keys, words }).unwrap();
+        trio.ask_for(1, Op::Update { keys, program }).unwrap();
         trio.pass_ms(500);
     };
     command(&mut trio, format!("SET 500 {} PX 100", "x".repeat(5_000)));

@@ -1,6 +1,6 @@
 //! Pages that are not at hand, and clients that wait for elements.
 
-use mds_protocol::strings::Reply;
+use mds_commands::Reply;
 use mds_types::FeatureLevel;
 
 use super::votes::{replicas, update};

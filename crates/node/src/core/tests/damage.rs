@@ -1,6 +1,6 @@
 //! A replica that cannot read one of its records.
 
-use mds_protocol::strings::Reply;
+use mds_commands::Reply;
 
 use super::votes::{update, voting};
 use super::*;

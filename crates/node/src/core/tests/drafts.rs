@@ -1,6 +1,7 @@
 //! Commands whose node dies before it has answered.
 
-use mds_protocol::strings::Reply;
+use mds_commands::Reply;
+use mds_exec::Program;
 
 use super::collections::knowing_all;
 use super::votes::{KEYS, STEPS_MAX, replicas, reply_of, transaction, update, voting};
@@ -115,10 +116,10 @@ fn a_command_with_confirmed_drafts_is_done_once_whenever_its_node_is_lost() {
 #[test]
 fn in_a_database_nothing_is_popped_for_a_node_that_stands_still() {
     let mut trio = knowing_all();
-    let key = mds_protocol::database::key_in(0, b"jobs");
+    let key = mds_commands::database::key_in(0, b"jobs");
     let on_jobs = |words: &'static str| Op::Update {
         keys: vec![key.clone()],
-        words: words.split(' ').map(Bytes::from).collect(),
+        program: Program::builtin(words.split(' ')),
     };
     let [first, second, third] = replicas(&mut trio, std::str::from_utf8(&key).unwrap());
     trio.ask_for(first, on_jobs("RPUSH jobs a b")).unwrap();

@@ -1,7 +1,8 @@
 //! Garbage collection through three cores, with its default timings.
 
-use mds_protocol::database::{client_key, key_in};
-use mds_protocol::strings::Reply;
+use mds_commands::Reply;
+use mds_commands::database::{client_key, key_in};
+use mds_exec::Program;
 use mds_types::slot::slot_of;
 use mds_types::{Body, FeatureLevel};
 
@@ -29,10 +30,7 @@ fn run(trio: &mut Trio, node: u64, database: Option<u8>, words: &str) -> Reply {
     let keys = words.split(' ').filter(|word| word.starts_with('{'));
     let op = Op::Update {
         keys: keys.map(|name| key(database, name)).collect(),
-        words: words
-            .split(' ')
-            .map(|word| word.to_owned().into())
-            .collect(),
+        program: Program::builtin(words.split(' ').map(str::to_owned)),
     };
     trio.ask_for(node, op).unwrap()
 }

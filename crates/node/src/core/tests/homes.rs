@@ -1,7 +1,7 @@
 //! Votes that one node holds for itself.
 
 use bytes::Bytes;
-use mds_protocol::strings::Reply;
+use mds_commands::Reply;
 
 use super::votes::{nothing_at, replicas, update, voting};
 use super::*;

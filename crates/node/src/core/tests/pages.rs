@@ -1,7 +1,7 @@
 //! Long collections through three cores, and the collection of their orphaned pages.
 
-use mds_commands::Sizes;
-use mds_protocol::strings::Reply;
+use mds_commands::{Reply, Sizes};
+use mds_exec::Program;
 use mds_types::Collection;
 use mds_types::random::SplitMix64;
 
@@ -58,10 +58,7 @@ fn a_long_queue_is_served_through_any_node_and_swept_when_it_is_gone() {
     );
     let rename = Op::Update {
         keys: vec!["queue".into(), "{queue}new".into()],
-        words: ["RENAME", "queue", "{queue}new"]
-            .map(Bytes::from)
-            .to_vec()
-            .into(),
+        program: Program::builtin(["RENAME", "queue", "{queue}new"]),
     };
     assert_eq!(trio.ask_for(3, rename), Ok(Reply::Ok));
     trio.pass_ms(1_500);
@@ -128,7 +125,7 @@ fn with_jobs(count: usize) -> Trio {
     for part in jobs.collect::<Vec<Bytes>>().chunks(5_000) {
         let push = Op::Update {
             keys: vec!["queue".into()],
-            words: words.iter().chain(part).cloned().collect(),
+            program: Program::builtin(words.iter().chain(part).cloned()),
         };
         assert!(trio.ask_for(1, push).is_ok());
     }

@@ -1,10 +1,9 @@
 //! Planted bugs that take a certain order of messages, which hardly any run of the simulator has:
 //! `cargo test -p mds-node --features mutations --lib planted`.
 
-use mds_commands::{Sweep, TreeName};
+use mds_commands::{Reply, Sweep, TreeName};
+use mds_exec::Maintenance;
 use mds_protocol::quorum::ReadQuorum;
-use mds_protocol::strings::Reply;
-use mds_script::Command;
 use mds_storage::store::Purpose;
 use mds_types::mutation::{Mutation, assert_noticed};
 use mds_types::{Body, FeatureLevel, Hlc, Record};
@@ -229,7 +228,7 @@ fn pages_that_only_seemed_to_be_dead_stay() {
         };
         let errand = Errand::of_node(Caller::Collector(0), keys, now.mono_ns + 1_000_000_000);
         node.core
-            .enqueue(now, errand, Some(Command::Sweep(Box::new(sweep))));
+            .enqueue(now, errand, Some(Maintenance::Sweep(sweep)));
         usize::from(trio.command(first, "HINCRBY h field-9 1") != Ok(Reply::Integer(8)))
     });
 }

@@ -1,7 +1,7 @@
 //! Scripts that take long, find their keys, or cannot be done.
 
-use mds_protocol::strings::Reply;
-use mds_script::Script;
+use mds_commands::Reply;
+use mds_exec::Script;
 
 use super::votes::{KEYS, replicas, reply_of, update, voting};
 use super::*;
@@ -11,10 +11,10 @@ const SLOW: &str = "local n = redis.call('incr', KEYS[1]) for _ = 1, 2e6 do end 
 
 pub(super) fn eval(text: &'static str, keys: &[&'static str]) -> Op {
     let keys: Vec<Bytes> = keys.iter().copied().map(Bytes::from).collect();
-    let words = Script::new(text.into(), keys.clone(), Vec::new())
+    let program = Script::new(text.into(), keys.clone(), Vec::new())
         .unwrap()
-        .words();
-    Op::Update { keys, words }
+        .into();
+    Op::Update { keys, program }
 }
 
 /// What clients hear that ask at the same time.

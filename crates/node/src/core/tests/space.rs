@@ -1,8 +1,7 @@
 //! Disks that are below their reserve: all three, or one.
 
-use mds_commands::OUT_OF_SPACE;
-use mds_protocol::strings::Reply;
-use mds_script::{Script, Transaction};
+use mds_commands::{OUT_OF_SPACE, Reply};
+use mds_exec::{Program, Script, Transaction};
 use mds_storage::space::{DiskLevel, Reserve};
 
 use super::votes::{replicas, transaction, voting};
@@ -34,8 +33,8 @@ impl Trio {
     }
 
     fn script(&mut self, script: &Script) -> Reply {
-        let (keys, words) = (script.keys().to_vec(), script.words());
-        self.ask_for(1, Op::Update { keys, words }).unwrap()
+        let (keys, program) = (script.keys().to_vec(), script.clone().into());
+        self.ask_for(1, Op::Update { keys, program }).unwrap()
     }
 }
 
@@ -107,13 +106,9 @@ fn a_transaction_that_adds_is_discarded_whole_and_a_pipeline_is_not() {
     let popped = |element: &'static str| Reply::Bulk(element.into());
     assert_eq!(exec, Ok(Reply::Array(vec![popped("f"), Reply::Integer(5)])));
 
-    let commands = [&["RPOP", "q"][..], &["LPUSH", "q", "x"]];
-    let commands = commands.map(|words| words.iter().map(|word| Bytes::from(*word)).collect());
-    let (keys, words) = (
-        vec!["q".into()],
-        Transaction::series(commands.into()).words(),
-    );
-    let series = trio.ask_for(1, Op::Update { keys, words });
+    let commands = ["RPOP q", "LPUSH q x"].map(|it| Program::builtin(it.split(' ')));
+    let (keys, program) = (vec!["q".into()], Transaction::batch(commands.into()).into());
+    let series = trio.ask_for(1, Op::Update { keys, program });
     assert_eq!(series, Ok(Reply::Array(vec![popped("e"), oom()])));
 }
 

@@ -1,7 +1,7 @@
 //! Commands that read before they write, through three cores.
 
-use mds_protocol::strings::Reply;
-use mds_script::Transaction;
+use mds_commands::Reply;
+use mds_exec::{Program, Transaction};
 use mds_storage::store::{PROMISES_MAX, PartitionState, Prepare};
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Collection, FeatureLevel, Record};
@@ -27,7 +27,7 @@ pub(in super::super) fn update(words: &str) -> Op {
     let words: Vec<Bytes> = words.collect();
     Op::Update {
         keys: vec![words[1].clone()],
-        words: words.into(),
+        program: Program::builtin(words),
     }
 }
 
@@ -35,10 +35,10 @@ pub(in super::super) fn update(words: &str) -> Op {
 pub(super) fn transaction(keys: &[&str], commands: &str) -> Op {
     let word = |word: &str| Bytes::from(word.to_owned());
     let commands = commands.split(';');
-    let commands = commands.map(|command| command.split(' ').map(word).collect());
+    let commands = commands.map(|command| Program::builtin(command.split(' ').map(word)));
     Op::Update {
         keys: keys.iter().map(|key| word(key)).collect(),
-        words: Transaction::new(commands.collect(), Vec::new()).words(),
+        program: Transaction::new(commands.collect(), Vec::new()).into(),
     }
 }
 
@@ -327,7 +327,7 @@ fn a_command_that_no_frame_holds_is_refused_and_harms_no_link() {
     for number in 1..=3 {
         let op = Op::Update {
             keys: vec![words[1].clone()],
-            words: words.to_vec().into(),
+            program: Program::builtin(words.clone()),
         };
         let tag = trio.submit(number, op, RequestOptions::default());
         let refused = trio.answer(tag);
@@ -378,19 +378,19 @@ fn a_series_stores_what_it_answers_and_nothing_of_the_script_that_ends_it() {
     let script = |turns: u32| {
         let text = "local count = redis.call('incr', KEYS[1]) redis.call('set', '{t}' .. count, 1) \
             for _ = 1, ARGV[1] do end return count";
-        let script = mds_script::Script::new(
+        let script = mds_exec::Script::new(
             text.into(),
             vec![KEYS[0].into()],
             vec![turns.to_string().into()],
         );
-        script.unwrap().words().to_vec()
+        Program::from(script.unwrap())
     };
     for node in 1..=3 {
         for first in [1, 100_000] {
             let mut trio = super::collections::knowing_all();
-            let words = Transaction::series([first, 1, 100_000, 1].map(script).into()).words();
+            let program = Transaction::batch([first, 1, 100_000, 1].map(script).into()).into();
             let keys = vec![KEYS[0].into()];
-            let said = trio.ask_for(node, Op::Update { keys, words });
+            let said = trio.ask_for(node, Op::Update { keys, program });
             assert_eq!(said, Ok(Reply::Array([1, 2].map(Reply::Integer).into())));
             assert_eq!(trio.stored(KEYS[0]), same("2"));
             assert_eq!(trio.stored("{t}2"), same("1"));
@@ -567,8 +567,8 @@ fn whoever_waits_for_one_of_several_keys_does_not_miss_what_comes_before_it_begi
     trio.command(1, &format!("RPUSH {to} b")).unwrap();
     let word = |word: &'static str| Bytes::from_static(word.as_bytes());
     let words = ["LMOVE", from, to, "LEFT", "LEFT"].map(word);
-    let (keys, words) = (vec![word(from), word(to)], words.to_vec().into());
-    let tag = trio.submit(1, Op::Update { keys, words }, RequestOptions::default());
+    let (keys, program) = (vec![word(from), word(to)], Program::builtin(words));
+    let tag = trio.submit(1, Op::Update { keys, program }, RequestOptions::default());
     let Ok(Outcome::Updated { reply, version }) = trio.wait_for(tag, "LMOVE") else {
         panic!("LMOVE failed");
     };

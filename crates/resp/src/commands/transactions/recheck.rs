@@ -6,35 +6,21 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mds_commands::Reply;
+use mds_exec::Script;
 use mds_node::api::Now;
-use mds_script::Script;
 
 use super::Queue;
 use crate::commands::acl;
 use crate::conn::Conn;
 use crate::epilogue::Aside;
 use crate::refusals::Refusals;
-use crate::reply::Reply;
 
-/// A script or function in a transaction.
-#[derive(Clone, Debug)]
-pub(super) struct QueuedScript {
-    /// The command that gave it.
-    pub(super) given_by: &'static str,
-    pub(super) script: Script,
-}
-
-impl QueuedScript {
-    /// The words of that command, as far as access control reads them.
-    fn call(&self) -> Vec<Bytes> {
-        let keys = self.script.keys();
-        let head = [
-            self.given_by.into(),
-            Bytes::new(),
-            keys.len().to_string().into(),
-        ];
-        [&head, keys].concat()
-    }
+/// The words of the command that gave a script, as far as access control reads them.
+fn call_of(given_by: &'static str, script: &Script) -> Vec<Bytes> {
+    let keys = script.keys();
+    let head = [given_by.into(), Bytes::new(), keys.len().to_string().into()];
+    [&head, keys].concat()
 }
 
 impl Queue {
@@ -56,17 +42,17 @@ impl Queue {
         let others: Vec<usize> = self.asides.iter().map(|(place, _)| *place).collect();
         let places = (0..).filter(|place| others.binary_search(place).is_err());
         let commands = std::mem::take(&mut self.commands).into_iter().enumerate();
-        for ((index, words), place) in commands.zip(places) {
-            let (refused, words) = match self.scripts.remove(&index) {
-                Some(queued) => (
-                    refusal(&queued.call()),
-                    queued.script.given_by(user).words().to_vec(),
+        for ((index, program), place) in commands.zip(places) {
+            let (refused, program) = match self.scripts.remove(&index).zip(program.script()) {
+                Some((given_by, script)) => (
+                    refusal(&call_of(given_by, script)),
+                    script.clone().given_by(user).into(),
                 ),
-                None => (refusal(&words), words),
+                None => (refusal(program.words()), program),
             };
             match refused {
                 Some(why) => self.asides.push((place, Aside::Failed(Reply::Error(why)))),
-                None => self.commands.push(words),
+                None => self.commands.push(program),
             }
         }
         self.asides.sort_by_key(|(place, _)| *place);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use mds_protocol::quorum::PrepareQuorum;
 use mds_types::{Body, Record, Version, planted};
 
-use super::{Command, Context, Decision, Evaluation, Ran, Round, has_pages, is_page};
+use super::{Context, Decision, Evaluation, Program, Queued, Ran, Round, has_pages, is_page};
 use crate::core::paxos::Proposer;
 use crate::core::paxos::prepare::Preparing;
 use crate::core::replica::is_key;
@@ -33,15 +33,15 @@ impl DryRun {
     /// Keeps a run on these records for the try that also has the keys which it missed.
     pub(super) fn new(round: &Round, ran: Ran, read: &[Option<&Record>]) -> Option<Box<DryRun>> {
         // A long script gets a smaller allowance while it misses a key.
-        let was_limited = round.is_long && !ran.missing.iter().all(is_page);
-        if !round.is_first_attempt() || was_limited || !ran.pages_wanted.is_empty() {
+        let was_limited = round.is_long && !ran.effects.missing.iter().all(is_page);
+        if !round.is_first_attempt() || was_limited || !ran.effects.pages_wanted.is_empty() {
             return None;
         }
-        let mut commands = round.commands.iter().flat_map(|queued| &queued.command);
-        let sees_tombstones = commands.any(Command::is_versioned);
+        let mut programs = round.commands.iter().filter_map(Queued::program);
+        let sees_tombstones = programs.any(Program::is_versioned);
         let versions = read.iter().map(|it| version_of(*it, sees_tombstones));
         let read = round.keys.iter().cloned().zip(versions);
-        let absent = ran.missing.iter().filter(|key| !is_page(key));
+        let absent = ran.effects.missing.iter().filter(|key| !is_page(key));
         let read = read.chain(absent.map(|key| (key.clone(), None))).collect();
         Some(Box::new(DryRun {
             read,
@@ -54,8 +54,8 @@ impl DryRun {
 impl Round {
     /// Whether it is on several keys, and its commands may use more than they declare.
     fn may_find_keys(&self) -> bool {
-        let mut commands = self.commands.iter().flat_map(|queued| &queued.command);
-        self.keys.len() > 1 && commands.any(Command::finds_keys)
+        let mut programs = self.commands.iter().filter_map(Queued::program);
+        self.keys.len() > 1 && programs.any(Program::finds_keys)
     }
 
     /// The result of the dry run, if that has read exactly these records. `None` also if the
@@ -98,7 +98,7 @@ impl Proposer {
         };
         let more = match ran.lacking(round) {
             Some(Decision::ReadPages(pages)) => return pages,
-            _ if round.first_ballot.is_none() && ran.names_trees => {
+            _ if round.first_ballot.is_none() && ran.effects.names_trees => {
                 // The pages will have other names once the round has a ballot.
                 round.had_dry_run = false;
                 return Vec::new();

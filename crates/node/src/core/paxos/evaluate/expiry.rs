@@ -5,10 +5,10 @@
 //! their keys may be evicted.
 
 use mds_cluster::ClusterView;
-use mds_protocol::database::{client_key, database_of};
+use mds_commands::database::{client_key, database_of};
 use mds_protocol::quorum::Outcome;
 
-use super::{Command, Context, Queued, Round};
+use super::{Context, Maintenance, Operation, Program, Queued, Round};
 use crate::core::paxos::round::Phase;
 use crate::core::paxos::{Output, Proposer};
 
@@ -22,14 +22,17 @@ pub(in crate::core) fn is_evictable(view: &ClusterView, key: &[u8]) -> bool {
 }
 
 impl Proposer {
-    /// Removes the keys that not all replicas agree on from a round's [`Command::Expiry`]. False
-    /// if the round has to wait for more promises.
+    /// Removes the keys that not all replicas agree on from a round's [`Maintenance::Expiry`].
+    /// False if the round has to wait for more promises.
     pub(in crate::core::paxos) fn confirm_expiries(
         &mut self,
         cx: &Context<'_>,
         round: &mut Round,
     ) -> bool {
-        let is_expiry = |queued: &Queued| matches!(queued.command, Some(Command::Expiry(_)));
+        let is_expiry = |queued: &Queued| {
+            let task = queued.program().and_then(Program::maintenance);
+            matches!(task, Some(Maintenance::Expiry(_)))
+        };
         let Phase::Preparing(preparing) = &round.phase else {
             return true;
         };
@@ -55,7 +58,9 @@ impl Proposer {
         self.outputs.push(Output::ExpiryDisputed(partition));
         round.dry_run = None;
         for queued in &mut round.commands {
-            if let Some(Command::Expiry(expiry)) = &mut queued.command {
+            if let Operation::Run(program) = &mut queued.submission.operation
+                && let Some(Maintenance::Expiry(expiry)) = program.maintenance_mut()
+            {
                 expiry.keys.retain(|it| disputed.binary_search(it).is_err());
             }
         }

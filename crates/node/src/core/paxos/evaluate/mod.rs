@@ -1,7 +1,7 @@
 //! Evaluation: running the commands of a round on the records at its keys.
 //!
 //! This is the only part of the proposer that knows Redis: its commands, its databases and the
-//! pages of long collections. To the rest, [`Command`] and [`Reply`] are opaque values.
+//! pages of long collections. To the rest, [`Program`] and [`Reply`] are opaque values.
 //!
 //! Commands see the time of the proposer. So one clock decides about all updates of a key, as long
 //! as one node proposes them.
@@ -16,9 +16,9 @@ mod expiry;
 mod worker;
 
 use bytes::Bytes;
-use mds_commands::{Found, Growth, PageCache, Scene, Sizes, Stored, entries_added, is_in_pages};
-use mds_protocol::database::{client_key, database_of, key_in};
-use mds_script::Allowance;
+use mds_commands::database::client_key;
+use mds_commands::{Growth, PageCache, Stored, entries_added, is_in_pages};
+use mds_exec::{Allowance, Effects, Environment, Execution};
 use mds_types::slot::slot_of;
 use mds_types::{Body, FeatureLevel, Record, Version, planted};
 
@@ -31,9 +31,9 @@ use crate::api::RequestError;
 
 pub(super) use dry_run::DryRun;
 pub(in crate::core) use expiry::is_evictable;
+pub(super) use mds_commands::Reply;
 pub(super) use mds_commands::{Events, Published};
-pub(super) use mds_protocol::strings::Reply;
-pub(super) use mds_script::Command;
+pub(super) use mds_exec::{Maintenance, Program};
 pub use worker::{LongRun, LongRunDone};
 
 /// The size of the page cache: about 1.5 million fields of 40 bytes. Other pages are read from this
@@ -100,55 +100,24 @@ pub(super) struct Replies {
     pub(super) streams: Vec<Bytes>,
 }
 
-/// The time, limits, random seed and settings of a run.
-#[derive(Clone, Copy)]
-struct Limits {
-    wall_ms: u64,
-    value_bytes_max: usize,
-    seed: u64,
-    sizes: Sizes,
-    level: FeatureLevel,
-    events: Events,
-    growth: Growth,
-}
-
 /// Commands, with all of their inputs.
 struct Run<'a> {
-    /// New B-trees are named after it.
-    name: Version,
     keys: &'a [Bytes],
     /// The record at each key.
     found: &'a [Option<&'a Record>],
     commands: &'a [Queued],
     /// One for each command, or empty if none has an earlier attempt.
     earlier: &'a [Earlier],
-    limits: Limits,
+    environment: Environment,
     pages: &'a PageCache,
     lent_pages_max: usize,
 }
 
-/// The result of a run. Its keys include the prefix of their database.
+/// The result of a run.
 #[derive(Clone)]
 pub(super) struct Ran {
-    stored: Vec<(Bytes, Stored)>,
+    effects: Effects,
     replies: Replies,
-    /// No command has read the previous values.
-    is_blind: bool,
-    /// Keys and pages that the run has used, and that are not in the round.
-    missing: Vec<Bytes>,
-    /// The missing pages whose content it needs.
-    pages_wanted: Vec<Bytes>,
-    pages_lent: usize,
-    /// A page does not match the link to it.
-    is_torn: bool,
-    /// The result contains [`Run::name`].
-    names_trees: bool,
-}
-
-pub(super) fn parse(words: &[Bytes]) -> Result<Command, RequestError> {
-    let unknown = || Err("this command cannot run in a Paxos round".to_owned());
-    let command = Command::parse(words).unwrap_or_else(unknown);
-    command.map_err(RequestError::BadRequest)
 }
 
 /// Whether a key is a page of a long collection.
@@ -161,29 +130,28 @@ pub(super) fn has_pages(record: &Record) -> bool {
     is_in_pages(&record.body)
 }
 
-impl Limits {
-    fn of(cx: &Context<'_>, round: &Round) -> Limits {
-        let mut sizes = cx.config.collections;
-        if cx.view.level < FeatureLevel::LATE_CHANGES {
-            sizes.late_bytes_max = 0;
-        }
-        let is_short_of_space = cx.disks.is_any_low() && {
-            let acceptors = cx.acceptors(&round.keys[0]);
-            let needs = || cx.rings.result_needs(&acceptors, round.write_quorum());
-            cx.check_space(&acceptors, needs, true).is_err()
-        };
-        Limits {
-            wall_ms: cx.now.wall_ms(),
-            value_bytes_max: cx.config.value_bytes_max,
-            seed: cx.view.me.0 ^ cx.now.mono_ns ^ cx.stats.votes.rotate_left(32),
-            sizes,
-            level: cx.view.level,
-            events: cx.events,
-            growth: match is_short_of_space {
-                true => Growth::Refused,
-                false => Growth::Allowed,
-            },
-        }
+fn environment_of(cx: &Context<'_>, round: &Round) -> Environment {
+    let mut sizes = cx.config.collections;
+    if cx.view.level < FeatureLevel::LATE_CHANGES {
+        sizes.late_bytes_max = 0;
+    }
+    let is_short_of_space = cx.disks.is_any_low() && {
+        let acceptors = cx.acceptors(&round.keys[0]);
+        let needs = || cx.rings.result_needs(&acceptors, round.write_quorum());
+        cx.check_space(&acceptors, needs, true).is_err()
+    };
+    Environment {
+        tree_name: round.first_ballot.unwrap_or_default(),
+        now_ms: cx.now.wall_ms(),
+        value_bytes_max: cx.config.value_bytes_max,
+        seed: cx.view.me.0 ^ cx.now.mono_ns ^ cx.stats.votes.rotate_left(32),
+        sizes,
+        level: cx.view.level,
+        events: cx.events,
+        growth: match is_short_of_space {
+            true => Growth::Refused,
+            false => Growth::Allowed,
+        },
     }
 }
 
@@ -191,93 +159,48 @@ impl Run<'_> {
     /// Runs the commands in order, with one allowance for the first and one for each of the others.
     /// `None` if the first one needs more.
     fn within(&self, first: Allowance, others: Allowance) -> Option<Ran> {
-        let mut scene = self.scene();
+        let pages = (self.pages, self.lent_pages_max);
+        let mut execution = Execution::new(self.environment, self.keys, self.found, pages);
         let mut replies = Replies::default();
-        let mut is_blind = true;
         for (index, queued) in self.commands.iter().enumerate() {
-            let (changes, submission) = (scene.changes(), &queued.submission);
-            let reply = match (
-                self.earlier.get(index),
-                &submission.operation,
-                &queued.command,
-            ) {
+            let (changes, submission) = (execution.changes(), &queued.submission);
+            let reply = match (self.earlier.get(index), &submission.operation) {
                 (
                     Some(Earlier::Chosen {
                         reply,
                         is_superseded,
                     }),
-                    ..,
+                    _,
                 ) => {
                     if *is_superseded || changes > 0 {
                         replies.latest = index + 1;
                     }
                     Some(reply.clone())
                 }
-                (Some(Earlier::Unknown), ..) | (_, Operation::Recover, _) => None,
-                (_, Operation::Command(words), Some(command)) => {
-                    let mut allowance = if index == 0 { first } else { others };
-                    let reply = command.run_within(words, &mut scene, &mut allowance);
-                    match reply {
-                        Some(_) => is_blind &= command.is_blind(),
-                        None if index == 0 => return None,
-                        None => break,
-                    }
-                    reply
-                }
-                (_, operation, _) => {
-                    scene.write_plainly(&client_key(&submission.keys[0]), written_by(operation));
+                (Some(Earlier::Unknown), _) | (_, Operation::Recover) => None,
+                (_, Operation::Run(program)) if index == 0 => Some(execution.run(program, first)?),
+                (_, Operation::Run(program)) => match execution.run(program, others) {
+                    None => break,
+                    reply => reply,
+                },
+                (_, operation) => {
+                    execution.write(&submission.keys[0], written_by(operation));
                     Some(Reply::Ok)
                 }
             };
             replies.each.push(reply);
-            if scene.changes() == changes {
+            if execution.changes() == changes {
                 continue;
             }
             replies.latest = index;
             // The remaining commands get their own round, and so their own version.
-            if queued.command.as_ref().is_some_and(Command::is_versioned) {
+            if queued.program().is_some_and(Program::is_versioned) {
                 break;
             }
         }
-        scene.settle();
-        replies.messages = scene.take_messages();
-        let database = database_of(&self.keys[0]);
-        let inner = |key: &Bytes| database.map_or_else(|| key.clone(), |it| key_in(it, key));
-        let stored = |(index, (key, stored)): (usize, (Bytes, Option<Stored>))| {
-            let stored = stored?;
-            let known = self.keys.get(index).cloned();
-            Some((known.unwrap_or_else(|| inner(&key)), stored))
-        };
-        Some(Ran {
-            replies,
-            is_blind,
-            missing: scene.missing().iter().map(inner).collect(),
-            pages_wanted: scene.pages_wanted().iter().map(inner).collect(),
-            pages_lent: scene.pages_lent(),
-            is_torn: scene.is_torn(),
-            names_trees: scene.names_trees(),
-            stored: scene
-                .into_results()
-                .enumerate()
-                .filter_map(stored)
-                .collect(),
-        })
-    }
-
-    fn scene(&self) -> Scene {
-        let limits = self.limits;
-        let mut scene = Scene::new(limits.wall_ms, limits.value_bytes_max, limits.seed);
-        scene.set_vote(self.name, limits.sizes);
-        scene.set_level(limits.level);
-        scene.set_growth(limits.growth);
-        scene.tell(limits.events, database_of(&self.keys[0]).unwrap_or(0));
-        for (key, found) in self.keys.iter().zip(self.found) {
-            scene.place_or_bury(client_key(key), found.map(Found::of));
-        }
-        if self.found.iter().flatten().any(|record| has_pages(record)) {
-            scene.lend_from(self.lent_pages_max, self.pages);
-        }
-        scene
+        let mut effects = execution.finish();
+        replies.messages = std::mem::take(&mut effects.messages);
+        Some(Ran { effects, replies })
     }
 }
 
@@ -300,27 +223,31 @@ impl Ran {
     /// The evaluation of a round that has all keys of the run, the missing ones too.
     fn into_evaluation(self, keys: &[Bytes], found: &[Option<&Record>]) -> Evaluation {
         let mut replies = self.replies;
-        let changes = self.stored.into_iter().filter_map(|(name, stored)| {
-            let key = keys.binary_search(&name).ok()?;
-            let Stored {
-                body,
-                expires_at_ms,
-            } = stored;
-            if found[key].and_then(|found| entries_added(&found.body)) != entries_added(&body) {
-                replies.streams.push(name);
-            }
-            let base = found[key]
-                .map(|found| found.version)
-                .filter(|_| !self.is_blind);
-            let is_left_out = planted!(EmptiedStays) && body == Body::Tombstone
-                || planted!(PagesLeftOut) && is_page(&keys[key]);
-            (!is_left_out).then_some(Change {
-                key,
-                body,
-                expires_at_ms,
-                base,
-            })
-        });
+        let changes = self
+            .effects
+            .writes
+            .into_iter()
+            .filter_map(|(name, stored)| {
+                let key = keys.binary_search(&name).ok()?;
+                let Stored {
+                    body,
+                    expires_at_ms,
+                } = stored;
+                if found[key].and_then(|found| entries_added(&found.body)) != entries_added(&body) {
+                    replies.streams.push(name);
+                }
+                let base = found[key]
+                    .map(|found| found.version)
+                    .filter(|_| !self.effects.is_blind);
+                let is_left_out = planted!(EmptiedStays) && body == Body::Tombstone
+                    || planted!(PagesLeftOut) && is_page(&keys[key]);
+                (!is_left_out).then_some(Change {
+                    key,
+                    body,
+                    expires_at_ms,
+                    base,
+                })
+            });
         Evaluation {
             changes: changes.collect(),
             replies,
@@ -330,17 +257,17 @@ impl Ran {
     /// What the round has to do if the run lacked keys or pages. `None` if it had all of them.
     fn lacking(&self, round: &Round) -> Option<Decision> {
         let refuse = |why: &str| Some(Decision::Refuse(RequestError::BadRequest(why.to_owned())));
-        let missing = &self.missing;
-        if self.is_torn {
+        let missing = &self.effects.missing;
+        if self.effects.is_torn {
             return refuse(DAMAGED);
         }
         if missing.is_empty() {
             return None;
         }
-        if self.pages_lent >= LENT_PAGES_MAX {
+        if self.effects.pages_lent >= LENT_PAGES_MAX {
             return refuse(TOO_MANY_PAGES);
         }
-        let wanted = self.pages_wanted.iter();
+        let wanted = self.effects.pages_wanted.iter();
         let unread = wanted.filter(|page| !round.pages_read.contains(*page));
         let unread: Vec<Bytes> = unread.cloned().collect();
         if !unread.is_empty() {
@@ -405,7 +332,7 @@ impl Evaluator {
         }
         let ran = self.run(cx, round, &found, &[]);
         round.is_long = ran.is_none();
-        let ran = ran.filter(|ran| ran.missing.is_empty())?;
+        let ran = ran.filter(|ran| ran.effects.missing.is_empty())?;
         Some(ran.into_evaluation(&round.keys, &found))
     }
 
@@ -421,17 +348,16 @@ impl Evaluator {
             return None;
         }
         let run = Run {
-            name: round.first_ballot.unwrap_or_default(),
             keys: &round.keys,
             found,
             commands: round.batch(),
             earlier,
-            limits: Limits::of(cx, round),
+            environment: environment_of(cx, round),
             pages: &self.pages,
             lent_pages_max: LENT_HERE_MAX,
         };
         let ran = run.within(Allowance::BRIEF, Allowance::BRIEF);
-        ran.filter(|ran| ran.pages_lent < LENT_HERE_MAX)
+        ran.filter(|ran| ran.effects.pages_lent < LENT_HERE_MAX)
     }
 
     pub(super) fn cache_page(&mut self, page: &Record) {

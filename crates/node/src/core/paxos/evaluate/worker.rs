@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mds_commands::PageCache;
-use mds_script::Allowance;
-use mds_types::{Record, Version};
+use mds_exec::{Allowance, Environment};
+use mds_types::Record;
 
-use super::{Context, Earlier, Evaluator, LENT_PAGES_MAX, Limits, Queued, Ran, Round, Run};
+use super::{Context, Earlier, Evaluator, LENT_PAGES_MAX, Queued, Ran, Round, Run, environment_of};
 use crate::api::MachineTime;
 use crate::core::exchange::ReplicaRequest;
 use crate::core::paxos::Proposer;
@@ -32,12 +32,11 @@ const LONG_BATCH_MAX: usize = 16;
 pub struct LongRun {
     id: u64,
     deadline_ns: u64,
-    name: Version,
     keys: Vec<Bytes>,
     found: Vec<Option<Record>>,
     commands: Vec<Queued>,
     earlier: Vec<Earlier>,
-    limits: Limits,
+    environment: Environment,
     pages: PageCache,
 }
 
@@ -52,12 +51,11 @@ impl LongRun {
     pub fn run(self, now: MachineTime) -> LongRunDone {
         let found: Vec<Option<&Record>> = self.found.iter().map(Option::as_ref).collect();
         let run = Run {
-            name: self.name,
             keys: &self.keys,
             found: &found,
             commands: &self.commands,
             earlier: &self.earlier,
-            limits: self.limits,
+            environment: self.environment,
             pages: &self.pages,
             lent_pages_max: LENT_PAGES_MAX,
         };
@@ -84,12 +82,11 @@ impl Evaluator {
         self.long_runs.push(LongRun {
             id: round.id,
             deadline_ns: first.submission.deadline_ns,
-            name: round.first_ballot.unwrap_or_default(),
             keys: round.keys.clone(),
             found: found.collect(),
             commands: round.batch().iter().take(LONG_BATCH_MAX).cloned().collect(),
             earlier: round.earlier(preparing),
-            limits: Limits::of(cx, round),
+            environment: environment_of(cx, round),
             pages: self.pages.clone(),
         });
         (round.is_long, round.awaited) = (true, 1);

@@ -1,0 +1,212 @@
+//! Expiry times of keys of any type: `EXPIRE`, `TTL`, `PERSIST`, and the `EX` family of options.
+
+use bytes::Bytes;
+
+use crate::args::NOT_AN_INTEGER;
+use crate::call::{Call, Outcome, flag};
+use crate::spec::{Spec, commands};
+use crate::{Args, Change, Refusal, Reply, integer};
+
+fn expire(call: &mut Call<'_>) -> Outcome {
+    expire_in_unit(call, Unit::InSeconds)
+}
+
+fn pexpire(call: &mut Call<'_>) -> Outcome {
+    expire_in_unit(call, Unit::InMilliseconds)
+}
+
+fn expireat(call: &mut Call<'_>) -> Outcome {
+    expire_in_unit(call, Unit::AtSecond)
+}
+
+fn pexpireat(call: &mut Call<'_>) -> Outcome {
+    expire_in_unit(call, Unit::AtMillisecond)
+}
+
+fn persist(call: &mut Call<'_>) -> Outcome {
+    flag(remove_expiry(call))
+}
+
+fn ttl(call: &mut Call<'_>) -> Outcome {
+    expiry_in_unit(call, Unit::InSeconds)
+}
+
+fn pttl(call: &mut Call<'_>) -> Outcome {
+    expiry_in_unit(call, Unit::InMilliseconds)
+}
+
+fn expiretime(call: &mut Call<'_>) -> Outcome {
+    expiry_in_unit(call, Unit::AtSecond)
+}
+
+fn pexpiretime(call: &mut Call<'_>) -> Outcome {
+    expiry_in_unit(call, Unit::AtMillisecond)
+}
+
+fn expire_in_unit(call: &mut Call<'_>, unit: Unit) -> Outcome {
+    let [nx, xx, gt, lt] = conditions(call)?;
+    let new_ms = Deadline::new(call.words, 2, unit).unix_ms(call.words, call.scene.now_ms())?;
+    let Some(value) = call.scene.value(call.word(1)) else {
+        return flag(false);
+    };
+    // For `GT` and `LT`, a key without an expiry time expires last.
+    let is_refused = match value.expires_at_ms.map(saturated) {
+        Some(old_ms) => nx || gt && new_ms <= old_ms || lt && new_ms >= old_ms,
+        None => xx || gt,
+    };
+    if !is_refused {
+        expire_at(call, u64::try_from(new_ms).unwrap_or(0));
+    }
+    flag(!is_refused)
+}
+
+/// Which of the options `NX`, `XX`, `GT` and `LT` are given.
+fn conditions(call: &Call<'_>) -> Result<[bool; 4], Refusal> {
+    let mut given = [false; 4];
+    for index in 3..call.len() {
+        let mut options = ["NX", "XX", "GT", "LT"].into_iter();
+        let Some(option) = options.position(|option| call.is(index, option)) else {
+            let option = String::from_utf8_lossy(call.arg(index)).replace(['\r', '\n'], " ");
+            return Err(format!("ERR Unsupported option {option}").into());
+        };
+        given[option] = true;
+    }
+    let [nx, xx, gt, lt] = given;
+    if nx && (xx || gt || lt) {
+        return Err("ERR NX and XX, GT or LT options at the same time are not compatible".into());
+    }
+    if gt && lt {
+        return Err("ERR GT and LT options at the same time are not compatible".into());
+    }
+    Ok(given)
+}
+
+/// The expiry time, rounded to the unit; -1 if the key has none, and -2 if it is absent.
+fn expiry_in_unit(call: &mut Call<'_>, unit: Unit) -> Outcome {
+    let (ms_per_unit, origin_ms) = unit.scale(call.scene.now_ms());
+    let value = call.scene.value(call.word(1));
+    Ok(Reply::Integer(match value.map(|it| it.expires_at_ms) {
+        None => -2,
+        Some(None) => -1,
+        Some(Some(at_ms)) => {
+            let ms = at_ms.saturating_sub(origin_ms);
+            saturated(ms.saturating_add(ms_per_unit / 2) / ms_per_unit)
+        }
+    }))
+}
+
+/// Sets the expiry time of the first key, which exists. A time in the past deletes the key.
+pub(super) fn expire_at(call: &mut Call<'_>, at_ms: u64) {
+    if at_ms <= call.scene.now_ms() {
+        call.delete(1);
+    } else {
+        call.scene.set_expiry(call.word(1), Some(at_ms));
+        call.notify(call.word(1), Change::Generic, "expire");
+    }
+}
+
+/// Removes the expiry time of the first key, and returns whether it had one.
+pub(super) fn remove_expiry(call: &mut Call<'_>) -> bool {
+    let value = call.scene.value(call.word(1));
+    let expires = value.is_some_and(|value| value.expires_at_ms.is_some());
+    if expires {
+        call.scene.set_expiry(call.word(1), None);
+        call.notify(call.word(1), Change::Generic, "persist");
+    }
+    expires
+}
+
+fn saturated(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}
+
+/// The unit of a time argument, and whether it counts from now or from 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Unit {
+    InSeconds,
+    InMilliseconds,
+    AtSecond,
+    AtMillisecond,
+}
+
+impl Unit {
+    /// Milliseconds per unit, and the Unix time in milliseconds that zero stands for.
+    fn scale(self, now_ms: u64) -> (u64, u64) {
+        match self {
+            Unit::InSeconds => (1_000, now_ms),
+            Unit::InMilliseconds => (1, now_ms),
+            Unit::AtSecond => (1_000, 0),
+            Unit::AtMillisecond => (1, 0),
+        }
+    }
+}
+
+/// An expiry time as a client gives it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Deadline {
+    /// `None` if it is not an integer. `GETEX` reports that only if the key exists.
+    number: Option<i64>,
+    unit: Unit,
+}
+
+impl Deadline {
+    pub(super) fn new(words: &[Bytes], index: usize, unit: Unit) -> Deadline {
+        let number = integer(words.arg(index));
+        Deadline { number, unit }
+    }
+
+    /// Parses the option of `SET` or `GETEX` at `index`, and its operand.
+    pub(super) fn option(words: &[Bytes], index: usize) -> Option<Deadline> {
+        const OPTIONS: [(&str, Unit); 4] = [
+            ("EX", Unit::InSeconds),
+            ("PX", Unit::InMilliseconds),
+            ("EXAT", Unit::AtSecond),
+            ("PXAT", Unit::AtMillisecond),
+        ];
+        let (_, unit) = OPTIONS.iter().find(|(name, _)| words.is(index, name))?;
+        (index + 1 < words.len()).then(|| Deadline::new(words, index + 1, *unit))
+    }
+
+    /// Whether both are the same option. Redis accepts a repeated option, and uses the last.
+    pub(super) fn is_like(self, other: Deadline) -> bool {
+        self.unit == other.unit
+    }
+
+    /// The Unix time of an option. Its operand must be positive, but the time may be in the past.
+    pub(super) fn expires_at_ms(self, words: &[Bytes], now_ms: u64) -> Result<u64, Refusal> {
+        let at_ms = u64::try_from(self.unix_ms(words, now_ms)?).ok();
+        let at_ms = at_ms.filter(|_| self.number > Some(0));
+        at_ms.ok_or_else(|| invalid_time(words))
+    }
+
+    /// The Unix time in milliseconds; negative before 1970.
+    fn unix_ms(self, words: &[Bytes], now_ms: u64) -> Result<i64, Refusal> {
+        let number = self.number.ok_or(NOT_AN_INTEGER)?;
+        let (ms_per_unit, origin_ms) = self.unit.scale(now_ms);
+        number
+            .checked_mul(saturated(ms_per_unit))
+            .and_then(|ms| ms.checked_add(saturated(origin_ms)))
+            .ok_or_else(|| invalid_time(words))
+    }
+}
+
+fn invalid_time(words: &[Bytes]) -> Refusal {
+    format!("ERR invalid expire time in '{}' command", words.name()).into()
+}
+
+pub(crate) const COMMANDS: &[Spec] = commands! { Generic:
+    "EXPIRE" -3 [WRITE FAST BATCH EXPIRY] key(W) => expire, "Sets the time to live, in seconds";
+    "PEXPIRE" -3 [WRITE FAST BATCH EXPIRY] key(W) => pexpire,
+        "Sets the time to live, in milliseconds";
+    "EXPIREAT" -3 [WRITE FAST EXPIRY] key(W) => expireat,
+        "Sets the expiry as a Unix time in seconds";
+    "PEXPIREAT" -3 [WRITE FAST EXPIRY] key(W) => pexpireat,
+        "Sets the expiry as a Unix time in milliseconds";
+    "PERSIST" 2 [WRITE FAST EXPIRY] key(W) => persist, "Removes the expiry";
+    "TTL" 2 [READONLY FAST EXPIRY] key(R) => ttl, "Returns the time to live, in seconds";
+    "PTTL" 2 [READONLY FAST EXPIRY] key(R) => pttl, "Returns the time to live, in milliseconds";
+    "EXPIRETIME" 2 [READONLY FAST EXPIRY] key(R) => expiretime,
+        "Returns the expiry as a Unix time in seconds";
+    "PEXPIRETIME" 2 [READONLY FAST EXPIRY] key(R) => pexpiretime,
+        "Returns the expiry as a Unix time in milliseconds";
+};

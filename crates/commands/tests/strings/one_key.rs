@@ -1,0 +1,51 @@
+//! Runs commands on string values, and reports the change to one key. The tests of scripts use this
+//! file too.
+
+use bytes::Bytes;
+use mds_commands::{Found, Reply, Scene};
+use mds_types::{Body, Version};
+
+/// A string with its expiry time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Value {
+    pub(crate) bytes: Bytes,
+    pub(crate) expires_at_ms: Option<u64>,
+}
+
+impl Value {
+    pub(crate) fn found(&self, version: Option<Version>) -> Found {
+        Found {
+            body: Body::Value(self.bytes.clone()),
+            expires_at_ms: self.expires_at_ms,
+            version,
+        }
+    }
+}
+
+/// What is to be stored at a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    Nothing,
+    Put(Value),
+    Delete,
+}
+
+/// Calls `run`, and returns its change to `key` with its reply.
+pub(crate) fn change_of(
+    mut scene: Scene,
+    key: &str,
+    run: impl FnOnce(&mut Scene) -> Reply,
+) -> (Change, Reply) {
+    let reply = run(&mut scene);
+    let stored = scene.into_results().find(|(name, _)| name == key);
+    let stored = stored.and_then(|(_, stored)| stored);
+    let change = match stored.map(|stored| (stored.body, stored.expires_at_ms)) {
+        None => Change::Nothing,
+        Some((Body::Value(bytes), expires_at_ms)) => Change::Put(Value {
+            bytes,
+            expires_at_ms,
+        }),
+        Some(_) => Change::Delete,
+    };
+    (change, reply)
+}

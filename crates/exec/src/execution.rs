@@ -1,0 +1,202 @@
+//! Runs programs on stored records, and returns what is to be written.
+//!
+//! **Invariants**
+//!
+//! 1. An execution has no side effects. It can be repeated or discarded.
+//! 2. Its inputs and outputs name keys as they are stored, with the prefix of their database.
+//!    Programs see the keys as their clients name them.
+//! 3. Its writes and replies are valid only if no key is [missing](Effects::missing) and no page is
+//!    [torn](Effects::is_torn). Otherwise the caller reads more, and starts again.
+
+use bytes::Bytes;
+use mds_commands::database::{client_key, database_of, key_in};
+use mds_commands::{
+    Events, Found, Growth, PageCache, Published, Reply, Scene, Sizes, Stored, is_in_pages,
+};
+use mds_types::{FeatureLevel, Record, Version};
+
+use crate::{Allowance, Program};
+
+/// All inputs of an execution other than programs and records.
+#[derive(Clone, Copy, Debug)]
+pub struct Environment {
+    /// The Unix time in milliseconds.
+    pub now_ms: u64,
+    /// The size limit of a value.
+    pub value_bytes_max: usize,
+    /// The seed of commands such as `SPOP`.
+    pub seed: u64,
+    /// New B-trees are named after it. No other execution whose writes are stored may use it.
+    pub tree_name: Version,
+    /// How long collections are split into pages.
+    pub sizes: Sizes,
+    /// The cluster's feature level.
+    pub level: FeatureLevel,
+    /// The keyspace events to emit.
+    pub events: Events,
+    /// Whether commands may add data.
+    pub growth: Growth,
+}
+
+/// Programs that run one after the other on the same records. Each sees the writes of the earlier.
+#[derive(Debug)]
+pub struct Execution<'a> {
+    scene: Scene,
+    keys: &'a [Bytes],
+    database: Option<u8>,
+    is_blind: bool,
+}
+
+/// The result of an execution.
+#[derive(Clone, Debug)]
+pub struct Effects {
+    /// The keys and pages that have changed, with their new content.
+    pub writes: Vec<(Bytes, Stored)>,
+    /// Keyspace events and the messages of scripts, to be published once the writes are durable.
+    pub messages: Vec<Published>,
+    /// No program has read the previous values.
+    pub is_blind: bool,
+    /// Keys and pages that programs have used, and that were not among the inputs.
+    pub missing: Vec<Bytes>,
+    /// The missing pages whose content is needed.
+    pub pages_wanted: Vec<Bytes>,
+    /// The number of pages that were read from the cache.
+    pub pages_lent: usize,
+    /// A page does not match the link to it.
+    pub is_torn: bool,
+    /// The writes contain [`Environment::tree_name`].
+    pub names_trees: bool,
+}
+
+impl<'a> Execution<'a> {
+    /// Starts with the record at each key. The keys are distinct, and belong to one database or to
+    /// none. Programs may also read up to `pages_max` pages from the cache.
+    pub fn new(
+        environment: Environment,
+        keys: &'a [Bytes],
+        records: &[Option<&Record>],
+        (pages, pages_max): (&PageCache, usize),
+    ) -> Execution<'a> {
+        let database = keys.first().and_then(|key| database_of(key));
+        let mut scene = Scene::new(
+            environment.now_ms,
+            environment.value_bytes_max,
+            environment.seed,
+        );
+        scene.set_trees(environment.tree_name, environment.sizes);
+        scene.set_level(environment.level);
+        scene.set_growth(environment.growth);
+        scene.tell(environment.events, database.unwrap_or(0));
+        for (key, record) in keys.iter().zip(records) {
+            scene.place_or_bury(client_key(key), record.map(Found::of));
+        }
+        if records.iter().flatten().any(|it| is_in_pages(&it.body)) {
+            scene.lend_from(pages_max, pages);
+        }
+        Execution {
+            scene,
+            keys,
+            database,
+            is_blind: true,
+        }
+    }
+
+    /// Runs a program and returns its reply. `None`: it needs a larger allowance, and has changed
+    /// nothing.
+    pub fn run(&mut self, program: &Program, mut allowance: Allowance) -> Option<Reply> {
+        let reply = program.run_within(&mut self.scene, &mut allowance)?;
+        self.is_blind = self.is_blind && program.is_blind();
+        Some(reply)
+    }
+
+    /// Overwrites a key, as a plain write does.
+    pub fn write(&mut self, key: &Bytes, stored: Stored) {
+        self.scene.write_plainly(&client_key(key), stored);
+    }
+
+    /// A number that grows with every change.
+    pub fn changes(&self) -> u64 {
+        self.scene.changes()
+    }
+
+    /// Ends the execution.
+    pub fn finish(self) -> Effects {
+        let (mut scene, database) = (self.scene, self.database);
+        scene.settle();
+        let stored_key = |key: &Bytes| database.map_or_else(|| key.clone(), |it| key_in(it, key));
+        // The scene lists the given keys first, in their order.
+        let write = |(index, (key, stored)): (usize, (Bytes, Option<Stored>))| {
+            let (stored, given) = (stored?, self.keys.get(index).cloned());
+            Some((given.unwrap_or_else(|| stored_key(&key)), stored))
+        };
+        Effects {
+            messages: scene.take_messages(),
+            is_blind: self.is_blind,
+            missing: scene.missing().iter().map(stored_key).collect(),
+            pages_wanted: scene.pages_wanted().iter().map(stored_key).collect(),
+            pages_lent: scene.pages_lent(),
+            is_torn: scene.is_torn(),
+            names_trees: scene.names_trees(),
+            writes: scene.into_results().enumerate().filter_map(write).collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mds_types::{Body, Epoch};
+
+    use super::*;
+
+    /// Runs commands in database 3, where the key `k` holds `1`.
+    fn execute(commands: &[&'static str]) -> (Vec<Reply>, Effects) {
+        let environment = Environment {
+            now_ms: 1_000,
+            value_bytes_max: 100,
+            seed: 0,
+            tree_name: Version::default(),
+            sizes: Sizes::default(),
+            level: FeatureLevel::KNOWN,
+            events: Events::default(),
+            growth: Growth::Allowed,
+        };
+        let keys = [key_in(3, b"k")];
+        let record = Record {
+            key: keys[0].clone(),
+            version: Version::default(),
+            epoch: Epoch(1),
+            expires_at_ms: None,
+            body: Body::Value("1".into()),
+        };
+        let pages = (&PageCache::new(0), 0);
+        let mut execution = Execution::new(environment, &keys, &[Some(&record)], pages);
+        let programs = commands.iter().map(|it| Program::builtin(it.split(' ')));
+        let replies = programs.filter_map(|program| execution.run(&program, Allowance::BRIEF));
+        (replies.collect(), execution.finish())
+    }
+
+    #[test]
+    fn programs_see_each_other_and_their_writes_have_stored_keys() {
+        let (replies, effects) = execute(&["INCR k", "INCRBY k 5"]);
+        assert_eq!(replies, [2, 7].map(Reply::Integer));
+        let stored = Stored {
+            body: Body::Value("7".into()),
+            expires_at_ms: None,
+        };
+        assert_eq!(effects.writes, [(key_in(3, b"k"), stored)]);
+        assert!(effects.missing.is_empty() && !effects.is_blind);
+    }
+
+    #[test]
+    fn a_key_that_was_not_given_is_missing() {
+        let (_, effects) = execute(&["MGET k other"]);
+        assert_eq!(effects.missing, [key_in(3, b"other")]);
+        assert_eq!(effects.writes, []);
+    }
+
+    #[test]
+    fn it_is_blind_only_if_all_programs_are() {
+        assert!(execute(&["SET k v", "SETEX k 9 w"]).1.is_blind);
+        assert!(!execute(&["SET k v XX", "SET k w"]).1.is_blind);
+    }
+}

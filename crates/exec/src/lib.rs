@@ -1,0 +1,23 @@
+//! Runs programs on records: commands, Lua scripts and transactions.
+//!
+//! A [`Program`] is a function of the values at its keys. This crate does no I/O and knows nothing
+//! of replication: the caller supplies the records and the time, and decides what to do with the
+//! writes. A run can therefore be repeated or discarded.
+//!
+//! | Module | Content |
+//! |---|---|
+//! | `program.rs` | a parsed command, script or transaction, and its form on the wire |
+//! | `execution.rs` | programs and stored records in, replies and writes out |
+//! | `transaction.rs` | `MULTI` to `EXEC`, and batches of pipelined commands |
+//! | `lua/` | scripts and functions |
+
+mod execution;
+mod lua;
+mod program;
+mod transaction;
+mod words;
+
+pub use execution::{Effects, Environment, Execution};
+pub use lua::*;
+pub use program::{Maintenance, Program};
+pub use transaction::{COMMANDS_MAX, Transaction, Watched};

@@ -1,0 +1,447 @@
+//! A Lua state in which one script after the other runs, none of which notices the others.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mds_access::User;
+use mds_commands::{Refusal, Reply, Scene};
+use mds_types::FeatureLevel;
+use mlua::Error;
+use mlua::chunk::ChunkMode;
+use mlua::{
+    Function, HookTriggers, Lua, LuaOptions, LuaString, MultiValue, RegistryKey, StdLib, Table,
+    Value, VmState,
+};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::failure::{LIBRARY, SCRIPT, place, plain, refusal, stopped, text_of};
+use super::library::{Function as Registered, is_name};
+use super::listings::Listings;
+use super::meter::{Allowance, INSTRUCTIONS_PER_LOOK, Meter};
+use super::random::Random;
+use super::values::{self, REPLY_BYTES_MAX, REPLY_ITEMS_MAX, Room, Unfit};
+use super::{bits, json, msgpack, redis, sha1_hex, structs, text};
+
+/// Texts that are kept compiled, at most; beyond that all are compiled anew.
+const COMPILED_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// What each of them counts for beside its length.
+const COMPILED_BYTES_MORE: usize = 512;
+
+/// Garbage that may lie around between scripts.
+const GARBAGE_BYTES_MAX: usize = 512 * 1024;
+
+/// A state with more than this is not used again.
+const STATE_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// Keys and arguments up to this length are made before memory is limited: under a limit each
+/// string takes a protected call.
+const UNCOUNTED_BYTES_MAX: usize = 4 * 1024;
+
+/// What Lua says when it gets no more; it reports that to nobody.
+const NO_MEMORY: &str = "not enough memory";
+
+const TEXT_TOO_LONG: &str = "the text is longer than a script may be";
+
+const PRELUDE: &str = include_str!("prelude.lua");
+
+/// What the functions of a state share.
+#[derive(Clone, Default)]
+pub(crate) struct Host {
+    pub(crate) scene: Rc<RefCell<Scene>>,
+    pub(crate) meter: Rc<Meter>,
+    pub(crate) random: Rc<Random>,
+    /// The script wants the replies of commands as RESP 3 has them.
+    pub(crate) is_resp3: Rc<Cell<bool>>,
+    /// Whose rights commands need; none: nobody's.
+    pub(crate) user: Rc<RefCell<Option<Arc<User>>>>,
+    pub(crate) listings: Rc<RefCell<Option<Arc<Listings>>>>,
+    /// The script was broken off for want of a listing, with this error.
+    pub(crate) unlisted: Rc<Cell<Option<String>>>,
+    /// What errors call the script: a function by its name, any other by its hash.
+    name: Rc<RefCell<Bytes>>,
+}
+
+pub(crate) struct Engine {
+    lua: Lua,
+    host: Host,
+    start: Function,
+    /// Has a library register its functions, and calls one of them.
+    start_function: Function,
+    /// Only has it register them.
+    load: Function,
+    /// Texts with what they were compiled to, by what errors call them and their hashes. These
+    /// are in the registry: a `Function` would take a slot of mlua's small reference stack.
+    compiled: HashMap<(&'static str, u64), (Bytes, RegistryKey)>,
+    compiled_bytes: usize,
+    /// Memory that the state takes between scripts, without garbage.
+    rest_bytes: usize,
+}
+
+/// A script's text and what it was given.
+pub(crate) struct Task<'a> {
+    pub(crate) text: &'a Bytes,
+    /// Which function of the text, if it is a library.
+    pub(crate) function: Option<&'a Bytes>,
+    pub(crate) keys: &'a [Bytes],
+    pub(crate) arguments: &'a [Bytes],
+    /// Whose rights its commands need; none: nobody's.
+    pub(crate) user: Option<&'a Arc<User>>,
+    pub(crate) listings: Option<&'a Arc<Listings>>,
+}
+
+impl Engine {
+    pub(crate) fn new() -> mlua::Result<Engine> {
+        let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
+        let lua = Lua::new_with(libraries, LuaOptions::new())?;
+        let host = Host::default();
+        host.meter.begin(Allowance::MODEST);
+        let globals = lua.globals();
+        let libraries = lua.create_table()?;
+        for name in ["table", "string", "math"] {
+            libraries.raw_set(name, globals.raw_get::<mlua::Table>(name)?)?;
+        }
+        let string: mlua::Table = libraries.raw_get("string")?;
+        string.raw_set("dump", Value::Nil)?;
+        text::install(&lua, &string, &host.meter)?;
+        super::random::install(&lua, &libraries.raw_get("math")?, &host.random)?;
+        libraries.raw_set("redis", redis::library(&lua, &host)?)?;
+        libraries.raw_set("cjson", json::library(&lua, &host.meter)?)?;
+        libraries.raw_set("cmsgpack", msgpack::library(&lua, &host.meter)?)?;
+        libraries.raw_set("struct", structs::library(&lua, &host.meter)?)?;
+        libraries.raw_set("bit", bits::library(&lua)?)?;
+        if let Some(of_strings) = lua.type_metatable::<LuaString>() {
+            of_strings.raw_set("__metatable", false)?;
+        }
+        let prelude = lua.load(PRELUDE).set_name("=prelude").into_function()?;
+        let (start, start_function, load) =
+            prelude.call((globals, libraries, host_functions(&lua, &host)?))?;
+        let meter = host.meter.clone();
+        let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_LOOK);
+        lua.set_global_hook(triggers, move |_, _| {
+            let steps = INSTRUCTIONS_PER_LOOK as usize;
+            meter.charge(steps).map_err(stopped)?;
+            Ok(VmState::Continue)
+        })?;
+        let rest_bytes = collect(&lua)?;
+        Ok(Engine {
+            lua,
+            host,
+            start,
+            start_function,
+            load,
+            compiled: HashMap::new(),
+            compiled_bytes: 0,
+            rest_bytes,
+        })
+    }
+
+    /// Runs a script on a scene. What it has written there counts only if it ends well. None: it
+    /// needs a greater allowance.
+    pub(crate) fn run(
+        &mut self,
+        task: &Task<'_>,
+        scene: &mut Scene,
+        allowance: &mut Allowance,
+    ) -> Option<Result<Reply, Refusal>> {
+        let script = match task.function {
+            Some(_) => self.compile_library(task.text),
+            None => self.compile(task.text),
+        };
+        let host = &self.host;
+        host.meter.begin(*allowance);
+        host.random.seed(scene.random().draw() as u32);
+        host.is_resp3.set(false);
+        std::mem::swap(scene, &mut host.scene.borrow_mut());
+        host.user.replace(task.user.cloned());
+        host.listings.replace(task.listings.cloned());
+        host.name.replace(match task.function {
+            Some(name) => name.clone(),
+            None => task.text.clone(),
+        });
+        let outcome = script.and_then(|script| self.returned(script, task));
+        *allowance = host.meter.rest();
+        std::mem::swap(scene, &mut host.scene.borrow_mut());
+        host.name.take();
+        host.listings.take();
+        if let Some(why) = host.unlisted.take() {
+            return Some(Err(why.into()));
+        }
+        if host.meter.is_stopped() && !allowance.is_last {
+            return None;
+        }
+        if let Some(why) = host.meter.exceeded_limit() {
+            scene.over_limit(why);
+        }
+        match host.meter.why_stopped() {
+            Some(why) => Some(Err(why.into())),
+            None => Some(outcome.map_err(|why| values::on_one_line(why.as_bytes()))),
+        }
+    }
+
+    /// What the client hears, or why nothing was done.
+    fn returned(&self, script: Function, task: &Task<'_>) -> Result<Reply, String> {
+        let out_of_memory = |error: Error| {
+            if matches!(error, Error::MemoryError(_)) {
+                self.host.meter.exhaust();
+            }
+            format!("ERR {}", text_of(&error))
+        };
+        let (keys, arguments) = self.given(task).map_err(out_of_memory)?;
+        let returned = match task.function {
+            Some(name) => {
+                let name = self.lua.create_string(name).map_err(out_of_memory)?;
+                let given = (script, keys, arguments, name);
+                self.start_function.call::<MultiValue>(given)
+            }
+            None => self.start.call::<MultiValue>((script, keys, arguments)),
+        };
+        let returned = returned.map_err(out_of_memory)?;
+        // Looking at what it has returned must not fail for want of the last few bytes.
+        self.limit_memory(Allowance::MODEST)
+            .map_err(out_of_memory)?;
+        let mut room = Room {
+            meter: &self.host.meter,
+            items: REPLY_ITEMS_MAX,
+            bytes: REPLY_BYTES_MAX,
+            is_resp3: self.host.is_resp3.get(),
+            has_all_types: self.host.scene.borrow().level() >= FeatureLevel::ALL_REPLY_TYPES,
+        };
+        let value = returned.get(1).unwrap_or(&Value::Nil);
+        match returned.front() {
+            Some(Value::Boolean(true)) => room.reply_of(value, 0).map_err(|why| match why {
+                Unfit::Limit(why) => self.host.meter.over_limit(why).to_owned(),
+                Unfit::Lua(error) => out_of_memory(error),
+            }),
+            _ => Err(match value {
+                why if is_no_memory(why) => {
+                    self.host.meter.exhaust();
+                    NO_MEMORY.to_owned()
+                }
+                Value::String(why) => why.to_string_lossy(),
+                _ => "ERR the script has failed".to_owned(),
+            }),
+        }
+    }
+
+    /// `KEYS` and `ARGV`. From here on memory is limited.
+    fn given(&self, task: &Task<'_>) -> mlua::Result<(Table, Table)> {
+        let words = task.keys.iter().chain(task.arguments);
+        let bytes: usize = words.map(|word| word.len() + redis::WORD_BYTES).sum();
+        let strings = |strings: &[Bytes]| -> mlua::Result<Table> {
+            let table = self.lua.create_table_with_capacity(strings.len(), 0)?;
+            for (index, string) in (1..).zip(strings) {
+                let charged = self.host.meter.charge_value(string.len());
+                charged.map_err(stopped)?;
+                table.raw_seti(index, self.lua.create_string(string)?)?;
+            }
+            Ok(table)
+        };
+        let both = || Ok((strings(task.keys)?, strings(task.arguments)?));
+        let limit = || self.limit_memory(self.host.meter.rest());
+        if bytes > UNCOUNTED_BYTES_MAX {
+            return limit().and_then(|()| both());
+        }
+        self.lua.set_memory_limit(0)?;
+        let given = both();
+        limit().and(given)
+    }
+
+    fn limit_memory(&self, allowance: Allowance) -> mlua::Result<()> {
+        let bytes = allowance.memory_bytes + allowance.garbage_bytes;
+        self.lua.set_memory_limit(self.lua.used_memory() + bytes)?;
+        Ok(())
+    }
+
+    /// Reads a script's text.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub(crate) fn compile(&mut self, text: &[u8]) -> Result<Function, String> {
+        let function = self.function_of(text, SCRIPT);
+        function.map_err(|why| format!("ERR Error compiling script (new function): {why}"))
+    }
+
+    fn compile_library(&mut self, text: &[u8]) -> Result<Function, String> {
+        let function = self.function_of(text, LIBRARY);
+        function.map_err(|why| format!("ERR Error compiling function: {why}"))
+    }
+
+    /// The functions that a library registers.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub(crate) fn functions(&mut self, library: &[u8]) -> Result<Vec<Registered>, String> {
+        self.host.meter.begin(Allowance::MODEST);
+        let limited = self.limit_memory(Allowance::MODEST);
+        limited.map_err(|error| format!("ERR {}", text_of(&error)))?;
+        let library = self.compile_library(library)?;
+        let registered = self
+            .load
+            .call::<(Option<Vec<Table>>, Option<LuaString>)>(library);
+        if let Some(why) = self.host.meter.why_stopped() {
+            return Err(why.to_owned());
+        }
+        let (functions, why) = registered.map_err(|error| format!("ERR {}", text_of(&error)))?;
+        if let Some(why) = why {
+            let why = values::on_one_line(&why.as_bytes());
+            return Err(format!("ERR Error registering functions: {why}"));
+        }
+        let read = |function: Table| -> mlua::Result<Registered> {
+            Ok(Registered {
+                name: function.raw_get("name")?,
+                description: function.raw_get("description")?,
+                flags: function.raw_get("flags")?,
+            })
+        };
+        let functions = functions.into_iter().flatten().map(read);
+        let functions = functions.collect::<mlua::Result<Vec<_>>>();
+        functions.map_err(|error| format!("ERR {}", text_of(&error)))
+    }
+
+    /// Scripts cannot change what a text was compiled to, and each run gives it a scope of its own.
+    fn function_of(&mut self, text: &[u8], chunk: &'static str) -> Result<Function, String> {
+        let name = (chunk, xxh3_64(text));
+        let explain = |error| text_of(&error).into_owned();
+        if let Some((_, key)) = self.compiled.get(&name).filter(|(known, _)| known == text) {
+            return self.lua.registry_value(key).map_err(explain);
+        }
+        let function = self.read(text, chunk).map_err(explain)?;
+        if self.compiled_bytes > COMPILED_BYTES_MAX {
+            (self.compiled, self.compiled_bytes) = Default::default();
+            self.lua.expire_registry_values();
+        }
+        let key = self.lua.create_registry_value(&function).map_err(explain)?;
+        self.compiled_bytes += text.len() + COMPILED_BYTES_MORE;
+        self.compiled
+            .insert(name, (Bytes::copy_from_slice(text), key));
+        Ok(function)
+    }
+
+    fn read(&self, text: &[u8], chunk: &str) -> mlua::Result<Function> {
+        self.limit_memory(Allowance::MODEST)?;
+        // Lines keep their numbers without a first one like `#!lua`.
+        let text = match text.strip_prefix(b"#!") {
+            Some(rest) => rest
+                .iter()
+                .position(|it| *it == b'\n')
+                .map_or(&[][..], |at| &rest[at..]),
+            None => text,
+        };
+        let chunk = self.lua.load(text).set_name(chunk);
+        chunk.set_mode(ChunkMode::Text).into_function()
+    }
+
+    /// Clears away what scripts have left, if that is much. Whether the next one can run here.
+    pub(crate) fn tidy(&mut self) -> bool {
+        let garbage = self.lua.used_memory().saturating_sub(self.rest_bytes);
+        if garbage < GARBAGE_BYTES_MAX {
+            return true;
+        }
+        if garbage >= STATE_BYTES_MAX || self.limit_memory(Allowance::MODEST).is_err() {
+            return false;
+        }
+        collect(&self.lua)
+            .map(|bytes| self.rest_bytes = bytes)
+            .is_ok()
+    }
+}
+
+/// Collects all garbage. Returns the bytes that are left.
+fn collect(lua: &Lua) -> mlua::Result<usize> {
+    lua.gc_collect()?;
+    Ok(lua.used_memory())
+}
+
+/// What the prelude needs of the host.
+fn host_functions(lua: &Lua, host: &Host) -> mlua::Result<mlua::Table> {
+    let table = lua.create_table()?;
+    let own = host.clone();
+    let call = lua.create_function(move |lua, words: MultiValue| redis::call(lua, &own, words))?;
+    table.raw_set("call", call)?;
+    // It raises errors by itself: a function in Lua could take the place of the script's line.
+    let own = host.clone();
+    let call_or_raise =
+        lua.create_function(
+            move |lua, words: MultiValue| match redis::call(lua, &own, words)? {
+                (_, Value::Table(problem)) => Err(refusal(problem.raw_get::<String>("err")?)),
+                (reply, _) => Ok(reply),
+            },
+        )?;
+    table.raw_set("call_or_raise", call_or_raise)?;
+    let meter = host.meter.clone();
+    table.raw_set(
+        "is_stopped",
+        lua.create_function(move |_, ()| Ok(meter.is_stopped()))?,
+    )?;
+    let meter = host.meter.clone();
+    let charge = move |_: &Lua, steps: usize| meter.charge(steps).map_err(stopped);
+    table.raw_set("charge", lua.create_function(charge)?)?;
+    table.raw_set("instructions_per_look", INSTRUCTIONS_PER_LOOK)?;
+    table.raw_set("script_bytes_max", super::SCRIPT_BYTES_MAX)?;
+    let meter = host.meter.clone();
+    let too_long = move |_: &Lua, ()| Ok(meter.over_limit(TEXT_TOO_LONG));
+    table.raw_set("text_too_long", lua.create_function(too_long)?)?;
+    text::add_gmatch_steps(lua, &table, &host.meter)?;
+    let meter = host.meter.clone();
+    // Every error comes by here that anybody catches: nobody goes on after memory has run out.
+    let caught = move |lua: &Lua, problem: Value| {
+        let problem = plain(lua, problem);
+        if problem.as_ref().map_or(true, is_no_memory) {
+            meter.exhaust();
+        }
+        problem
+    };
+    table.raw_set("caught", lua.create_function(caught)?)?;
+    let own = host.clone();
+    let report = move |lua: &Lua, problem: Value| {
+        let report = plain(lua, problem).ok().filter(|it| !is_no_memory(it));
+        let report = report.and_then(|problem| last_words(lua, &own.name.borrow(), problem).ok());
+        if report.is_none() {
+            own.meter.exhaust();
+        }
+        Ok(report)
+    };
+    table.raw_set("report", lua.create_function(report)?)?;
+    let explain = |lua: &Lua, problem: Value| lua.create_string(explained(lua, problem)?);
+    table.raw_set("explain", lua.create_function(explain)?)?;
+    let is_valid = |_: &Lua, name: LuaString| Ok(is_name(&name.as_bytes()));
+    table.raw_set("is_name", lua.create_function(is_valid)?)?;
+    Ok(table)
+}
+
+fn is_no_memory(problem: &Value) -> bool {
+    matches!(problem, Value::String(why) if *why == NO_MEMORY)
+}
+
+/// What an error says.
+fn explained(lua: &Lua, problem: Value) -> mlua::Result<Vec<u8>> {
+    Ok(match plain(lua, problem)? {
+        Value::Table(table) => match table.raw_get("err")? {
+            Value::String(text) => text.as_bytes().to_vec(),
+            _ => b"ERR unknown error".to_vec(),
+        },
+        other => {
+            let text = lua.coerce_string(other)?;
+            let text = text.map_or_else(|| b"nil".to_vec(), |text| text.as_bytes().to_vec());
+            [b"ERR ", &text[..]].concat()
+        }
+    })
+}
+
+/// The last words of a script that has raised an error, as Redis puts them.
+fn last_words(lua: &Lua, name: &[u8], problem: Value) -> mlua::Result<LuaString> {
+    let text = explained(lua, problem)?;
+    let place = match place(lua) {
+        Some((SCRIPT, line)) => format!(" script: {}, on {SCRIPT}:{line}.", sha1_hex(name)),
+        Some((chunk, line)) => {
+            let name = String::from_utf8_lossy(name);
+            format!(" script: {name}, on {chunk}:{line}.")
+        }
+        None => String::new(),
+    };
+    lua.create_string([&text, place.as_bytes()].concat())
+}

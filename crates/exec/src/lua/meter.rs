@@ -1,0 +1,225 @@
+//! What scripts may use up.
+//!
+//! Steps are counted rather than time, so that a script ends at the same place in each run. Where
+//! single steps are slow, because they work on long strings, a clock ends it too, if the thread has
+//! one.
+//!
+//! A script has no effect but on its scene. So it is tried with a [brief](Allowance::BRIEF)
+//! allowance where others wait for the thread, and if that is too little it begins anew elsewhere.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use super::patches::GARBAGE_BYTES_MAX;
+
+/// Steps of a script: its instructions, and what library functions count for.
+pub const STEPS_MAX: usize = 200_000_000;
+
+/// Time of a script, where there is a clock. Replicas leave a vote its keys for a little longer.
+pub const TIME_MAX: Duration = Duration::from_secs(1);
+
+/// Memory that a script may take.
+pub const MEMORY_BYTES_MAX: usize = 96 * 1024 * 1024;
+
+/// Instructions between two looks at the meter.
+pub(crate) const INSTRUCTIONS_PER_LOOK: u32 = 250;
+
+/// Steps that a script may go on for once it has missed a key. It will run again; until then it
+/// may name more keys, or wait for ever for what it cannot see.
+const BLIND_STEPS_MAX: usize = 2_000_000;
+
+thread_local! {
+    static CLOCK: Cell<Option<fn() -> Duration>> = const { Cell::new(None) };
+}
+
+/// Has this thread's scripts ended when their time is over, too: by this clock.
+pub fn limit_time(clock: fn() -> Duration) {
+    CLOCK.set(Some(clock));
+}
+
+/// What a command's scripts may use up together.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Allowance {
+    steps: usize,
+    time: Duration,
+    /// When that is over. Most scripts end before anybody has asked the clock.
+    ends_at: Option<Duration>,
+    pub(crate) memory_bytes: usize,
+    /// Additional room for garbage that Lua has not collected yet.
+    pub(crate) garbage_bytes: usize,
+    /// There is no greater one: a script that needs more has failed.
+    pub(crate) is_last: bool,
+}
+
+impl Allowance {
+    /// For a thread that serves others too. Locks, limiters and queues need a tenth of it.
+    pub const BRIEF: Allowance = Allowance {
+        steps: 30_000,
+        time: Duration::from_micros(700),
+        ends_at: None,
+        memory_bytes: 512 * 1024,
+        garbage_bytes: 0,
+        is_last: false,
+    };
+
+    /// For a command that has others with the same keys waiting for it, and for loading a library.
+    pub const MODEST: Allowance = Allowance {
+        steps: 1_000_000,
+        time: Duration::from_millis(25),
+        memory_bytes: MEMORY_BYTES_MAX,
+        garbage_bytes: GARBAGE_BYTES_MAX,
+        ..Allowance::BRIEF
+    };
+
+    /// All that a script can get, if it has to end within so much time.
+    pub fn full(time: Duration) -> Allowance {
+        let time = time.min(TIME_MAX);
+        Allowance {
+            steps: (STEPS_MAX as u128 * time.as_micros() / TIME_MAX.as_micros()) as usize,
+            time,
+            is_last: true,
+            ..Allowance::MODEST
+        }
+    }
+}
+
+/// Why a script was stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reason {
+    Steps,
+    Time,
+    Memory,
+}
+
+/// A script has used up what it had.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Stopped;
+
+/// Counts the steps of one script at a time.
+#[derive(Debug, Default)]
+pub(crate) struct Meter {
+    allowance: Cell<Allowance>,
+    left: Cell<usize>,
+    /// The clock is asked when no more steps than these are left.
+    look_at: Cell<usize>,
+    stop: Cell<Option<Reason>>,
+    /// See [`Meter::over_limit`].
+    limit: Cell<Option<&'static str>>,
+}
+
+impl Meter {
+    /// A script begins.
+    pub(crate) fn begin(&self, allowance: Allowance) {
+        self.allowance.set(allowance);
+        self.left.set(allowance.steps);
+        self.look_later();
+        self.stop.set(None);
+        self.limit.set(None);
+    }
+
+    /// What it has left over.
+    pub(crate) fn rest(&self) -> Allowance {
+        let steps = self.left.get();
+        Allowance {
+            steps,
+            ..self.allowance.get()
+        }
+    }
+
+    /// Takes these steps off.
+    pub(crate) fn charge(&self, steps: usize) -> Result<(), Stopped> {
+        match self.left.get().checked_sub(steps) {
+            Some(left) => self.left.set(left),
+            None => self.end_for(Reason::Steps),
+        }
+        if self.left.get() <= self.look_at.get() {
+            self.look_at_clock();
+        }
+        match self.is_stopped() {
+            true => Err(Stopped),
+            false => Ok(()),
+        }
+    }
+
+    /// Charges for converting one value, of this length, between Lua and Rust.
+    pub(crate) fn charge_value(&self, bytes: usize) -> Result<(), Stopped> {
+        self.charge(2 + bytes / 64)
+    }
+
+    /// Records that the script has exceeded a limit that Redis does not have, and returns the
+    /// error. The script may catch it; a transaction around the script is aborted either way.
+    pub(crate) fn over_limit(&self, why: &'static str) -> &'static str {
+        self.limit.set(Some(why));
+        why
+    }
+
+    /// The limit that the script has exceeded, whether or not that stopped it.
+    pub(crate) fn exceeded_limit(&self) -> Option<&'static str> {
+        self.why_stopped().or(self.limit.get())
+    }
+
+    fn look_at_clock(&self) {
+        self.look_later();
+        let Some(now) = CLOCK.get().map(|clock| clock()) else {
+            return;
+        };
+        let mut allowance = self.allowance.get();
+        if now >= *allowance.ends_at.get_or_insert(now + allowance.time) {
+            self.end_for(Reason::Time);
+        }
+        self.allowance.set(allowance);
+    }
+
+    fn look_later(&self) {
+        let steps = INSTRUCTIONS_PER_LOOK as usize;
+        self.look_at.set(self.left.get().saturating_sub(steps));
+    }
+
+    /// A function is about to take so much memory outside of Lua, until it returns.
+    pub(crate) fn fit(&self, bytes: usize) -> Result<(), Stopped> {
+        if bytes > self.allowance.get().memory_bytes {
+            self.exhaust();
+        }
+        self.charge(0)
+    }
+
+    /// So much stays on the scene.
+    pub(crate) fn hold(&self, bytes: usize) -> Result<(), Stopped> {
+        self.fit(bytes)?;
+        let mut allowance = self.allowance.get();
+        allowance.memory_bytes -= bytes;
+        self.allowance.set(allowance);
+        Ok(())
+    }
+
+    /// The script has missed a key, or a page.
+    pub(crate) fn go_on_blind(&self) {
+        self.left.set(self.left.get().min(BLIND_STEPS_MAX));
+    }
+
+    /// There is no memory left for the script.
+    pub(crate) fn exhaust(&self) {
+        self.end_for(Reason::Memory);
+    }
+
+    fn end_for(&self, reason: Reason) {
+        self.stop.set(self.stop.get().or(Some(reason)));
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.stop.get().is_some()
+    }
+
+    /// What the client hears if the script was stopped.
+    pub(crate) fn why_stopped(&self) -> Option<&'static str> {
+        Some(match self.stop.get()? {
+            Reason::Steps => {
+                "ERR the script was stopped, and wrote nothing: it takes too many steps"
+            }
+            Reason::Time => "ERR the script was stopped, and wrote nothing: it takes too long",
+            Reason::Memory => {
+                "ERR the script was stopped, and wrote nothing: it takes too much memory"
+            }
+        })
+    }
+}

@@ -1,0 +1,48 @@
+//! Scripts and functions in Lua 5.1, as Redis runs them.
+//!
+//! **Invariants**
+//!
+//! 1. A script that fails has written nothing.
+//! 2. A script sees nothing of the scripts that ran before it in the same Lua state.
+//! 3. A script cannot exceed its [`Allowance`]: instructions and library calls are metered.
+//! 4. Time is an argument, and `math.random` is seeded again for each run.
+//!
+//! | File | Content |
+//! |---|---|
+//! | `script.rs`, `library.rs` | a script with its arguments, and libraries of functions |
+//! | `engine.rs`, `prelude.lua` | the Lua state and the sandbox |
+//! | `redis.rs`, `listings.rs` | the `redis` library, and `KEYS` and `SCAN` in scripts |
+//! | `meter.rs` | the limits on steps, time and memory |
+//! | `patches.rs`, the crate's `build.rs` | the changes to stock Lua 5.1.5 |
+
+mod bits;
+mod engine;
+mod failure;
+mod json;
+mod library;
+mod listings;
+mod meter;
+mod msgpack;
+mod number;
+mod patches;
+mod pattern;
+mod random;
+mod reach;
+mod redis;
+mod script;
+mod structs;
+#[cfg(test)]
+mod tests;
+mod text;
+mod values;
+
+pub use library::{Function, LIBRARIES_MAX, Libraries, Library, Policy};
+pub use listings::Listings;
+pub use meter::{Allowance, MEMORY_BYTES_MAX, STEPS_MAX, TIME_MAX, limit_time};
+pub use script::{SCRIPT_BYTES_MAX, Script, check, check_length};
+pub use values::{REPLY_BYTES_MAX, REPLY_DEPTH_MAX, REPLY_ITEMS_MAX};
+
+/// The SHA-1 of a script's text in hexadecimal, by which `EVALSHA` names it.
+pub fn sha1_hex(text: &[u8]) -> String {
+    sha1_smol::Sha1::from(text).digest().to_string()
+}

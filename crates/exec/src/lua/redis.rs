@@ -1,0 +1,241 @@
+//! The library `redis`, but for what `prelude.lua` adds to it.
+
+use bytes::Bytes;
+use mds_access::Asked;
+use mds_commands::{
+    Args, Flags, Handler, Published, Refusal, Reply, Scene, double_text, find_public,
+};
+use mlua::{Lua, MultiValue, Table, Value, Variadic};
+
+use super::engine::Host;
+use super::failure::{refusal, stopped};
+use super::listings::Unanswered;
+use super::meter::Stopped;
+use super::{sha1_hex, values};
+
+/// What scripts are told of the version.
+const REDIS_VERSION: &str = "7.2.0";
+const REDIS_VERSION_NUM: u32 = 0x0007_0200;
+
+/// Steps that a line for the log counts for.
+const LOG_STEPS: usize = 10_000;
+
+/// Bytes of such a line, at most.
+const LOG_BYTES_MAX: usize = 1024;
+
+/// What a word of a command takes beside its bytes, where it is kept.
+pub(crate) const WORD_BYTES: usize = 32;
+
+pub(crate) fn library(lua: &Lua, host: &Host) -> mlua::Result<Table> {
+    let redis = lua.create_table()?;
+    for (level, name) in (0..).zip(["DEBUG", "VERBOSE", "NOTICE", "WARNING"]) {
+        redis.raw_set(format!("LOG_{name}"), level)?;
+    }
+    for (name, flags) in [
+        ("NONE", 0),
+        ("AOF", 1),
+        ("SLAVE", 2),
+        ("REPLICA", 2),
+        ("ALL", 3),
+    ] {
+        redis.raw_set(format!("REPL_{name}"), flags)?;
+    }
+    redis.raw_set("REDIS_VERSION", REDIS_VERSION)?;
+    redis.raw_set("REDIS_VERSION_NUM", REDIS_VERSION_NUM)?;
+    // What a script has written is always what is replicated.
+    redis.raw_set("replicate_commands", lua.create_function(|_, ()| Ok(true))?)?;
+    redis.raw_set("set_repl", lua.create_function(|_, _: Value| Ok(()))?)?;
+    redis.raw_set(
+        "status_reply",
+        lua.create_function(|lua, text| single(lua, "ok", text))?,
+    )?;
+    redis.raw_set(
+        "error_reply",
+        lua.create_function(|lua, text| single(lua, "err", text))?,
+    )?;
+    let meter = host.meter.clone();
+    let sha1hex = lua.create_function(move |lua, mut values: MultiValue| {
+        let value = values.pop_front().filter(|_| values.is_empty());
+        let value = value.ok_or_else(|| refusal("ERR wrong number of arguments"))?;
+        // As in Redis, a value other than a string or a number counts as the empty string.
+        let text = lua.coerce_string(value)?.map(|text| text.as_bytes());
+        let text = text.as_deref().unwrap_or_default();
+        meter.charge(text.len() / 8).map_err(stopped)?;
+        Ok(sha1_hex(text))
+    })?;
+    redis.raw_set("sha1hex", sha1hex)?;
+    let is_resp3 = host.is_resp3.clone();
+    let setresp = lua.create_function(move |_, version: Option<i64>| {
+        is_resp3.set(match version {
+            Some(2) => false,
+            Some(3) => true,
+            _ => return Err(refusal("ERR RESP version must be 2 or 3.")),
+        });
+        Ok(())
+    })?;
+    redis.raw_set("setresp", setresp)?;
+    let meter = host.meter.clone();
+    let log = lua.create_function(move |lua, (level, values): (Value, Variadic<Value>)| {
+        if values.is_empty() {
+            return Err(refusal("ERR redis.log() requires two arguments or more."));
+        }
+        meter.charge(LOG_STEPS).map_err(stopped)?;
+        let Some(level) = lua.coerce_number(level)? else {
+            return Err(refusal("ERR First argument must be a number (log level)."));
+        };
+        let mut line = Vec::new();
+        for value in values {
+            // As in Redis, values other than strings and numbers are left out.
+            if let Some(text) = lua.coerce_string(value)? {
+                line.extend((!line.is_empty()).then_some(b' '));
+                let room = LOG_BYTES_MAX.saturating_sub(line.len());
+                line.extend(text.as_bytes().iter().take(room));
+                line.truncate(LOG_BYTES_MAX);
+            }
+        }
+        let text = String::from_utf8_lossy(&line);
+        match level as i64 {
+            0 => tracing::trace!("a script says: {text}"),
+            1 => tracing::debug!("a script says: {text}"),
+            2 => tracing::info!("a script says: {text}"),
+            3 => tracing::warn!("a script says: {text}"),
+            _ => return Err(refusal("ERR Invalid log level.")),
+        }
+        Ok(())
+    })?;
+    redis.raw_set("log", log)?;
+    Ok(redis)
+}
+
+/// What `redis.status_reply` and `redis.error_reply` return.
+fn single(lua: &Lua, name: &str, text: Value) -> mlua::Result<Table> {
+    let Value::String(text) = text else {
+        return values::error(lua, "ERR wrong number or type of arguments");
+    };
+    let bytes = text.as_bytes();
+    let mut told = bytes.to_vec();
+    if name == "err" {
+        let bare = bytes.strip_prefix(b"-").unwrap_or(&bytes);
+        // An error begins with its code.
+        let code: &[u8] = if bare.contains(&b' ') { b"" } else { b"ERR " };
+        told = [code, bare].concat();
+    }
+    lua.create_table_from([(name, lua.create_string(told)?)])
+}
+
+/// Carries a command out. Returns its reply, or nil and the error.
+pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(Value, Value)> {
+    let error = |text: &str| Ok((Value::Nil, Value::Table(values::error(lua, text)?)));
+    if words.is_empty() {
+        return error("ERR Please specify at least one argument for this redis lib call");
+    }
+    // Before they are copied: one long string may be all of them.
+    let texts = words.iter().filter_map(Value::as_string);
+    let bytes = texts.map(|text| text.as_bytes().len()).sum::<usize>() + words.len() * WORD_BYTES;
+    host.meter.fit(bytes).map_err(stopped)?;
+    let mut command = Vec::with_capacity(words.len());
+    for word in &words {
+        command.push(match word {
+            Value::String(text) => Bytes::copy_from_slice(&text.as_bytes()),
+            Value::Integer(whole) => double_text(*whole as f64).into(),
+            // The sum has no negative zero.
+            Value::Number(number) => double_text(number + 0.0).into(),
+            _ => return error("ERR Lua redis lib command arguments must be strings or integers"),
+        });
+    }
+    let mut scene = host.scene.borrow_mut();
+    let spec = find_public(&command[0]);
+    let steps = scene.steps_of(spec, &command);
+    host.meter.charge(steps).map_err(stopped)?;
+    let Some(spec) = spec else {
+        return error(UNKNOWN);
+    };
+    if spec.resolve(command.arg(1)).has(Flags::NOSCRIPT) {
+        return error(NOT_ALLOWED);
+    }
+    if let Some(user) = &*host.user.borrow()
+        && let Some(asked) = Asked::of(&command)
+        && let Err(denied) = user.check(&asked)
+    {
+        let why = user.refusal(asked.command, &denied);
+        return error(&format!("ERR ACL failure in script: {why}"));
+    }
+    if !spec.is_scriptable() {
+        return error(NOT_ALLOWED);
+    }
+    if let Handler::Publish | Handler::Spublish = spec.handler {
+        let [_, channel, message] = &command[..] else {
+            return error("ERR Wrong number of args calling Redis command from script");
+        };
+        host.meter.hold(bytes).map_err(stopped)?;
+        let published = Published {
+            channel: channel.clone(),
+            message: message.clone(),
+            is_sharded: spec.handler == Handler::Spublish,
+        };
+        return match scene.publish(published) {
+            // Who hears it is known when the script is over.
+            Ok(()) => Ok((Value::Integer(0), Value::Nil)),
+            Err(why) => error(&why),
+        };
+    }
+    let length = |scene: &Scene| command.get(1).map_or(0, |key| scene.string_bytes(key));
+    let (changes, before) = (scene.changes(), length(&scene));
+    let outcome = match spec.handler {
+        Handler::Keys | Handler::Scan => list(host, &command, &mut scene).map_err(stopped)?,
+        _ => scene.run_spec(spec, &command),
+    };
+    if scene.changes() > changes {
+        // A few words make a long value, as those of `SETRANGE` do.
+        let grown = length(&scene).saturating_sub(before);
+        host.meter.hold(grown.max(bytes)).map_err(stopped)?;
+    }
+    if !scene.missing().is_empty() || scene.is_short_of_pages() {
+        host.meter.go_on_blind();
+    }
+    match outcome {
+        Ok(reply) => {
+            let reply = values::to_lua(lua, &host.meter, reply, host.is_resp3.get())?;
+            Ok((reply, Value::Nil))
+        }
+        // What a command finds wrong by itself it says in its own words.
+        Err(why) if spec.is_runnable() && spec.check(&command).is_ok() => error(&why),
+        Err(why)
+            if why.starts_with("ERR unknown command") || why.starts_with("ERR unknown sub") =>
+        {
+            error(UNKNOWN)
+        }
+        Err(why) if why.starts_with("ERR wrong number of arguments for") => {
+            error("ERR Wrong number of args calling Redis command from script")
+        }
+        Err(why) => error(&why),
+    }
+}
+
+fn list(
+    host: &Host,
+    command: &[Bytes],
+    scene: &mut Scene,
+) -> Result<Result<Reply, Refusal>, Stopped> {
+    let Some(listings) = &*host.listings.borrow() else {
+        return Ok(Err(scene.over_limit(NO_LISTINGS)));
+    };
+    host.meter.charge(listings.steps(scene))?;
+    match listings.answer(command, scene) {
+        Ok(reply) => Ok(Ok(reply)),
+        Err(Unanswered::Refused(why)) => Ok(Err(why)),
+        Err(Unanswered::Unlisted(why)) => {
+            host.unlisted.set(Some(why));
+            // So that nobody catches it.
+            host.meter.exhaust();
+            Err(Stopped)
+        }
+    }
+}
+
+const NO_LISTINGS: &str = "ERR KEYS and SCAN can be called only on the single-Redis port, by a \
+    script whose text contains their name, and not in a function or a transaction";
+
+const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+
+const UNKNOWN: &str = "ERR Unknown Redis command called from script";

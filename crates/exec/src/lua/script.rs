@@ -1,0 +1,339 @@
+//! A script with its keys and its arguments, as a command.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mds_access::User;
+use mds_commands::{Growth, OUT_OF_SPACE, Refusal, Reply, Scene};
+use mds_types::planted;
+
+use super::engine::{Engine, Task};
+use super::listings::{Listings, names_one};
+use super::meter::Allowance;
+use crate::words::{number, number_of};
+
+/// Length of a script, at most.
+pub const SCRIPT_BYTES_MAX: usize = 128 * 1024;
+
+/// What a script is called among the words of commands; a function's name stands behind the latter
+/// two. Where the text says itself that it does not write, the first will do.
+const SCRIPT: &str = "mds.eval";
+const SCRIPT_TO_READ: &str = "mds.eval_ro";
+const FUNCTION: &str = "mds.fcall";
+const FUNCTION_TO_READ: &str = "mds.fcall_ro";
+const NAMES: [&str; 4] = [SCRIPT, SCRIPT_TO_READ, FUNCTION, FUNCTION_TO_READ];
+
+/// What stands before a script whose client may not do everything: behind it the name of the user,
+/// and the line that says what it may do.
+const AS_USER: &str = "mds.as";
+
+thread_local! {
+    /// A state that is ready for the next script of this thread.
+    static ENGINE: RefCell<Option<Engine>> = const { RefCell::new(None) };
+}
+
+/// A script, and what it was given.
+#[derive(Clone, Debug)]
+pub struct Script {
+    text: Bytes,
+    keys: Vec<Bytes>,
+    arguments: Vec<Bytes>,
+    /// The text is a library, and this one of its functions.
+    function: Option<Bytes>,
+    is_read_only: bool,
+    /// Whose rights its commands need, unless these are all that there are.
+    user: Option<Arc<User>>,
+    /// None: nobody would list keys for it.
+    listings: Option<Arc<Listings>>,
+}
+
+impl Script {
+    /// A script that is given these keys. It may ask for others.
+    ///
+    /// # Errors
+    /// The text is too long, or its first line asks for what is not there.
+    pub fn new(text: Bytes, keys: Vec<Bytes>, arguments: Vec<Bytes>) -> Result<Script, String> {
+        check_length(&text)?;
+        Ok(Script {
+            is_read_only: is_without_writes(&text)?,
+            text,
+            keys,
+            arguments,
+            function: None,
+            user: None,
+            listings: None,
+        })
+    }
+
+    /// A function of a library, given these keys. It may ask for others.
+    pub fn of_function(
+        library: Bytes,
+        function: Bytes,
+        keys: Vec<Bytes>,
+        arguments: Vec<Bytes>,
+    ) -> Script {
+        Script {
+            text: library,
+            keys,
+            arguments,
+            function: Some(function),
+            is_read_only: false,
+            user: None,
+            listings: None,
+        }
+    }
+
+    /// The same script, given by this user: what it calls needs that one's rights.
+    #[must_use]
+    pub fn given_by(self, user: &Arc<User>) -> Script {
+        let user = Some(user).filter(|user| !user.may_do_everything());
+        Script {
+            user: user.cloned(),
+            ..self
+        }
+    }
+
+    /// Whether it may use keys that it was not given.
+    pub(crate) fn finds_keys(&self) -> bool {
+        !super::reach::keeps_to_its_keys(&self.text)
+    }
+
+    /// Whether its text names `KEYS` or `SCAN` as commands.
+    pub fn may_list(&self) -> bool {
+        names_one(&self.text)
+    }
+
+    /// The same script, which is told of these keys. For others see [`Listings::wanted_by`].
+    #[must_use]
+    pub fn with_listings(self, listings: Listings) -> Script {
+        let listings = Some(Arc::new(listings));
+        Script { listings, ..self }
+    }
+
+    /// The same script, which may not write.
+    #[must_use]
+    pub fn read_only(self) -> Script {
+        Script {
+            is_read_only: true,
+            ..self
+        }
+    }
+
+    /// It never writes, whatever is there.
+    pub fn is_read(&self) -> bool {
+        self.is_read_only
+    }
+
+    /// The keys that it was given.
+    pub fn keys(&self) -> &[Bytes] {
+        &self.keys
+    }
+
+    /// The words by which nodes hand it to each other.
+    pub(crate) fn words(&self) -> Arc<[Bytes]> {
+        let name = match (&self.function, self.is_read_only) {
+            (Some(_), true) => FUNCTION_TO_READ,
+            (Some(_), false) => FUNCTION,
+            (None, true) if is_without_writes(&self.text) != Ok(true) => SCRIPT_TO_READ,
+            (None, _) => SCRIPT,
+        };
+        let name = Bytes::from_static(name.as_bytes());
+        let as_user = self.user.iter().flat_map(|user| {
+            let sign = Bytes::from_static(AS_USER.as_bytes());
+            [sign, user.name.clone().into(), user.describe().into()]
+        });
+        let listed = self.listings.iter().flat_map(|listings| listings.words());
+        let head = listed
+            .chain(as_user)
+            .chain([name])
+            .chain(self.function.clone());
+        let head = head.chain([self.text.clone(), number(self.keys.len() as u64)]);
+        let words = head.chain(self.keys.iter().cloned());
+        words.chain(self.arguments.iter().cloned()).collect()
+    }
+
+    /// Reads such words. `None`: they are not a script's.
+    pub(crate) fn parse(words: &[Bytes]) -> Option<Result<Script, String>> {
+        let Some((listings, script)) = Listings::parse(words) else {
+            return Script::parse_with_user(words);
+        };
+        let script = Script::parse_with_user(script)?;
+        Some(script.map(|script| script.with_listings(listings)))
+    }
+
+    fn parse_with_user(words: &[Bytes]) -> Option<Result<Script, String>> {
+        let [sign, name, line, script @ ..] = words else {
+            return Script::parse_bare(words);
+        };
+        if sign != AS_USER {
+            return Script::parse_bare(words);
+        }
+        let text = |word| std::str::from_utf8(word).unwrap_or_default();
+        let user = Arc::new(User::read(text(name), text(line)));
+        let script = Script::parse_bare(script)?;
+        Some(script.map(|script| script.given_by(&user)))
+    }
+
+    fn parse_bare(words: &[Bytes]) -> Option<Result<Script, String>> {
+        let (name, words) = words.split_first()?;
+        let name = NAMES.into_iter().find(|known| name == known)?;
+        let (function, words) = match (name, words) {
+            (FUNCTION | FUNCTION_TO_READ, [function, rest @ ..]) => (Some(function), rest),
+            _ => (None, words),
+        };
+        let [text, count, rest @ ..] = words else {
+            return None;
+        };
+        let count = number_of(count).and_then(|count| usize::try_from(count).ok());
+        let split = count.and_then(|count| rest.split_at_checked(count));
+        Some(match split {
+            Some((keys, arguments)) => {
+                let (text, keys, arguments) = (text.clone(), keys.into(), arguments.into());
+                let script = match function {
+                    Some(name) => Ok(Script::of_function(text, name.clone(), keys, arguments)),
+                    None => Script::new(text, keys, arguments),
+                };
+                match name {
+                    SCRIPT_TO_READ | FUNCTION_TO_READ => script.map(Script::read_only),
+                    _ => script,
+                }
+            }
+            None => Err("the forwarded script is truncated".to_owned()),
+        })
+    }
+
+    /// What it may do while commands that add data are refused. As in Redis, a script with flags
+    /// does not begin unless they allow that, and any other is stopped only at its first write.
+    pub(crate) fn growth_on_low_disk(&self) -> Growth {
+        let is_flag = |flag: &str| flag == "allow-oom";
+        let allows = match &self.function {
+            _ if self.is_read_only => true,
+            Some(name) => super::library::flags_of(&self.text, name)
+                .iter()
+                .any(|it| is_flag(it)),
+            None if self.text.starts_with(b"#!") => {
+                let line = self
+                    .text
+                    .split(|byte| *byte == b'\n')
+                    .next()
+                    .unwrap_or_default();
+                let line = String::from_utf8_lossy(line);
+                line.split(|it: char| it.is_whitespace() || it == '=' || it == ',')
+                    .any(is_flag)
+            }
+            None => return Growth::RefusedUntilWrite,
+        };
+        match allows {
+            true => Growth::Allowed,
+            false => Growth::Refused,
+        }
+    }
+
+    /// None: it needs a greater allowance, and has changed nothing.
+    pub(crate) fn run_within(&self, scene: &mut Scene, allowance: &mut Allowance) -> Option<Reply> {
+        scene.begin_step();
+        let outcome = self.run_without_undo(scene, allowance);
+        scene.end_step(matches!(outcome, Some(Ok(_))) || planted!(FailedScriptKept));
+        Some(outcome?.unwrap_or_else(Reply::Error))
+    }
+
+    /// As [`Script::run_within`], but the caller has to take back its writes unless it succeeds.
+    pub(crate) fn run_without_undo(
+        &self,
+        scene: &mut Scene,
+        allowance: &mut Allowance,
+    ) -> Option<Result<Reply, Refusal>> {
+        let task = Task {
+            text: &self.text,
+            function: self.function.as_ref(),
+            keys: &self.keys,
+            arguments: &self.arguments,
+            user: self.user.as_ref(),
+            listings: self.listings.as_ref(),
+        };
+        let growth = scene.growth();
+        if growth != Growth::Allowed {
+            match self.growth_on_low_disk() {
+                Growth::Refused => return Some(Err(OUT_OF_SPACE.into())),
+                within => scene.set_growth(within),
+            }
+        }
+        scene.set_read_only(self.is_read_only);
+        let outcome = match with_engine(|engine| engine.run(&task, scene, allowance)) {
+            Ok(outcome) => outcome,
+            Err(why) => Some(Err(why.into())),
+        };
+        scene.set_read_only(false);
+        scene.set_growth(growth);
+        outcome
+    }
+}
+
+/// Checks a script's text against [`SCRIPT_BYTES_MAX`].
+///
+/// # Errors
+/// The text is longer.
+pub fn check_length(text: &[u8]) -> Result<(), String> {
+    match text.len() {
+        ..=SCRIPT_BYTES_MAX => Ok(()),
+        length => Err(format!(
+            "ERR the script has {length} bytes, but the limit is {SCRIPT_BYTES_MAX}"
+        )),
+    }
+}
+
+/// Says what is wrong with a script's text, if anything is.
+///
+/// # Errors
+/// What is wrong.
+pub fn check(text: &Bytes) -> Result<(), String> {
+    let script = Script::new(text.clone(), Vec::new(), Vec::new())?;
+    with_engine(|engine| engine.compile(&script.text).map(drop))?
+}
+
+/// Uses this thread's state, or a new one.
+pub(crate) fn with_engine<T>(task: impl FnOnce(&mut Engine) -> T) -> Result<T, String> {
+    let mut engine = match ENGINE.take() {
+        Some(engine) => engine,
+        None => Engine::new().map_err(|error| format!("ERR cannot start Lua: {error}"))?,
+    };
+    let outcome = task(&mut engine);
+    if engine.tidy() {
+        ENGINE.set(Some(engine));
+    }
+    Ok(outcome)
+}
+
+/// What the first line says, if it is one like `#!lua flags=no-writes`.
+fn is_without_writes(text: &[u8]) -> Result<bool, String> {
+    let Some(line) = text.strip_prefix(b"#!") else {
+        return Ok(false);
+    };
+    let line = line.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    let line = String::from_utf8_lossy(line);
+    let mut words = line.split_whitespace();
+    match words.next() {
+        Some("lua") => {}
+        other => {
+            let engine = other.unwrap_or_default();
+            return Err(format!("ERR Unexpected engine in script shebang: {engine}"));
+        }
+    }
+    let mut is_without_writes = false;
+    for word in words {
+        let Some(flags) = word.strip_prefix("flags=") else {
+            return Err(format!("ERR Unknown lua shebang option: {word}"));
+        };
+        for flag in flags.split(',').filter(|flag| !flag.is_empty()) {
+            match flag {
+                "no-writes" => is_without_writes = true,
+                "allow-oom" => {}
+                // They ask for less than what is there always.
+                "allow-stale" | "no-cluster" | "allow-cross-slot-keys" => {}
+                _ => return Err(format!("ERR Unexpected flag in script shebang: {flag}")),
+            }
+        }
+    }
+    Ok(is_without_writes)
+}

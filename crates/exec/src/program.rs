@@ -1,0 +1,245 @@
+//! A program: a command, a script or a transaction, parsed and ready to run.
+//!
+//! **Invariants**
+//!
+//! 1. A program carries its [words](Program::words), the form in which nodes send it to each other.
+//!    Parsing them gives the same program again, on older nodes too.
+//! 2. A front-end builds a program once. Only a node that receives words parses them.
+//! 3. Running a program changes nothing but the scene, so a run can be repeated or discarded.
+
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mds_commands::{Eviction, Expiry, Flags, Growth, Litter, Reply, Scene, Spec, Sweep, find};
+
+use crate::{Allowance, Script, TIME_MAX, Transaction};
+
+/// A command, a script or a transaction. Clones share the words and the parsed form.
+#[derive(Clone)]
+pub struct Program {
+    kind: Kind,
+    words: Arc<[Bytes]>,
+}
+
+#[derive(Clone)]
+enum Kind {
+    Command(&'static Spec),
+    Script(Arc<Script>),
+    Transaction(Arc<Transaction>),
+    Maintenance(Box<Maintenance>),
+}
+
+/// Work that a node starts itself. It has no words, and is never sent to another node.
+#[derive(Clone, Debug)]
+pub enum Maintenance {
+    /// Deletes the pages of a collection that no longer exists.
+    Sweep(Sweep),
+    /// Deletes pages that a collection has cut off.
+    Litter(Litter),
+    /// Evicts keys from a database that exceeds its memory limit.
+    Eviction(Eviction),
+    /// Deletes expired keys.
+    Expiry(Expiry),
+}
+
+impl Program {
+    /// A command whose row has been looked up. The row must be [runnable](Spec::is_runnable).
+    pub fn command(spec: &'static Spec, words: Arc<[Bytes]>) -> Program {
+        let kind = Kind::Command(spec);
+        Program { kind, words }
+    }
+
+    /// Parses the words of a command, a script or a transaction. A command's arguments are checked
+    /// when it runs.
+    ///
+    /// # Errors
+    /// The words are malformed, or name a command that cannot run on keys.
+    pub fn parse(words: impl Into<Arc<[Bytes]>>) -> Result<Program, String> {
+        let words = words.into();
+        match Transaction::parse(&words) {
+            Some(transaction) => {
+                let kind = Kind::Transaction(Arc::new(transaction?));
+                Ok(Program { kind, words })
+            }
+            None => Program::parse_one(words),
+        }
+    }
+
+    /// A command that this code composes itself.
+    ///
+    /// # Panics
+    /// If the first word does not name a runnable command.
+    pub fn builtin(words: impl IntoIterator<Item = impl Into<Bytes>>) -> Program {
+        let words = words.into_iter().map(Into::into).collect();
+        Program::parse_one(words).expect("the name of a built-in command")
+    }
+
+    /// Parses a command or a script.
+    pub(crate) fn parse_one(words: Arc<[Bytes]>) -> Result<Program, String> {
+        let spec = words.first().and_then(|name| find(name));
+        let kind = match spec.filter(|spec| spec.is_runnable()) {
+            Some(spec) => Kind::Command(spec),
+            None => {
+                let script = Script::parse(&words).ok_or("this node does not know the command")?;
+                Kind::Script(Arc::new(script?))
+            }
+        };
+        Ok(Program { kind, words })
+    }
+
+    /// The form in which nodes send it to each other.
+    pub fn words(&self) -> &Arc<[Bytes]> {
+        &self.words
+    }
+
+    /// The total length of its words.
+    pub fn bytes(&self) -> usize {
+        self.words.iter().map(Bytes::len).sum()
+    }
+
+    /// Its row, if it is a single command.
+    pub fn spec(&self) -> Option<&'static Spec> {
+        match self.kind {
+            Kind::Command(spec) => Some(spec),
+            _ => None,
+        }
+    }
+
+    /// Its script, if it is one.
+    pub fn script(&self) -> Option<&Script> {
+        match &self.kind {
+            Kind::Script(script) => Some(script),
+            _ => None,
+        }
+    }
+
+    /// Its task, if it is maintenance.
+    pub fn maintenance(&self) -> Option<&Maintenance> {
+        match &self.kind {
+            Kind::Maintenance(task) => Some(task),
+            _ => None,
+        }
+    }
+
+    /// As [`Program::maintenance`], to change the task.
+    pub fn maintenance_mut(&mut self) -> Option<&mut Maintenance> {
+        match &mut self.kind {
+            Kind::Maintenance(task) => Some(task),
+            _ => None,
+        }
+    }
+
+    /// Whether its effect and its reply are independent of what is stored, as for a plain `SET`.
+    pub fn is_blind(&self) -> bool {
+        self.spec().is_some_and(|spec| spec.is_blind(&self.words))
+    }
+
+    /// Whether its client relies on the versions of its keys. No other program may then change them
+    /// under the same version.
+    pub fn is_versioned(&self) -> bool {
+        match &self.kind {
+            Kind::Command(spec) => spec.has(Flags::VERSIONED),
+            Kind::Transaction(transaction) => transaction.is_watching(),
+            Kind::Script(_) | Kind::Maintenance(_) => false,
+        }
+    }
+
+    /// Whether it may unblock a client that waits for a key, as in `BLPOP`.
+    pub fn may_unblock(&self) -> bool {
+        self.spec().is_none_or(Spec::may_unblock)
+    }
+
+    /// Whether it may use keys that it does not name.
+    pub fn finds_keys(&self) -> bool {
+        match &self.kind {
+            Kind::Command(spec) => spec.has(Flags::KEY_PATTERNS),
+            Kind::Script(script) => script.finds_keys(),
+            Kind::Transaction(transaction) => transaction.finds_keys(),
+            Kind::Maintenance(_) => false,
+        }
+    }
+
+    /// Whether it is refused before it starts while commands may not add data.
+    pub(crate) fn needs_space(&self) -> bool {
+        match &self.kind {
+            Kind::Command(spec) => spec.adds_data(&self.words),
+            Kind::Script(script) => script.growth_on_low_disk() == Growth::Refused,
+            Kind::Transaction(_) | Kind::Maintenance(_) => false,
+        }
+    }
+
+    /// Runs it with the largest allowance, and returns its reply.
+    pub fn run(&self, scene: &mut Scene) -> Reply {
+        let reply = self.run_within(scene, &mut Allowance::full(TIME_MAX));
+        reply.unwrap_or(Reply::Nil)
+    }
+
+    /// Runs it and returns its reply. `None`: it needs a larger allowance, and has changed nothing.
+    pub fn run_within(&self, scene: &mut Scene, allowance: &mut Allowance) -> Option<Reply> {
+        Some(match &self.kind {
+            Kind::Command(spec) => scene
+                .run_spec(spec, &self.words)
+                .unwrap_or_else(Reply::Error),
+            Kind::Script(script) => script.run_within(scene, allowance)?,
+            Kind::Transaction(transaction) => transaction.run_within(scene, allowance)?,
+            Kind::Maintenance(task) => match &**task {
+                Maintenance::Sweep(sweep) => sweep.run(scene).map_or(Reply::Nil, Reply::length),
+                Maintenance::Litter(litter) => Reply::length(litter.run(scene)),
+                Maintenance::Eviction(eviction) => Reply::length(eviction.run(scene)),
+                Maintenance::Expiry(expiry) => Reply::length(expiry.run(scene)),
+            },
+        })
+    }
+}
+
+impl From<Script> for Program {
+    fn from(script: Script) -> Program {
+        Program {
+            words: script.words(),
+            kind: Kind::Script(Arc::new(script)),
+        }
+    }
+}
+
+impl From<Transaction> for Program {
+    fn from(transaction: Transaction) -> Program {
+        Program {
+            words: transaction.words(),
+            kind: Kind::Transaction(Arc::new(transaction)),
+        }
+    }
+}
+
+impl From<Maintenance> for Program {
+    fn from(task: Maintenance) -> Program {
+        Program {
+            words: Arc::default(),
+            kind: Kind::Maintenance(Box::new(task)),
+        }
+    }
+}
+
+/// Programs are compared by their words.
+impl PartialEq for Program {
+    fn eq(&self, other: &Program) -> bool {
+        self.words == other.words
+    }
+}
+
+impl Eq for Program {}
+
+impl Hash for Program {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.words.hash(state);
+    }
+}
+
+impl std::fmt::Debug for Program {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.maintenance() {
+            Some(task) => task.fmt(f),
+            None => self.words.fmt(f),
+        }
+    }
+}

@@ -1,0 +1,441 @@
+//! `MULTI` to `EXEC`: commands that run atomically.
+//!
+//! **Invariants**
+//!
+//! 1. A command that fails as it would in Redis fails alone, and the others take effect.
+//! 2. A command that exceeds a limit of this database ([`Scene::over_limit`]) aborts the whole
+//!    transaction, even if a script catches the error. In Redis it would have succeeded, so
+//!    applications do not expect a part of their transaction to be missing.
+//! 3. The commands of a [batch](Transaction::batch) are independent: each fails alone.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mds_commands::{Growth, OUT_OF_SPACE, Refusal, Reply, Scene};
+use mds_types::{FeatureLevel, Hlc, NodeId, Version, planted};
+
+use crate::words::{number, number_of};
+use crate::{Allowance, Program, REPLY_BYTES_MAX};
+
+/// The most steps that the commands of a transaction may cost, without the work of scripts.
+const STEPS_MAX: usize = 1_000_000;
+
+/// The most commands in a transaction.
+pub const COMMANDS_MAX: usize = 10_000;
+
+const STOPPED: &str = "ERR the transaction was stopped, and wrote nothing";
+
+/// The first word of a transaction on the wire.
+const NAME: &str = "mds.exec";
+
+/// The first word of a [batch](Transaction::batch).
+const BATCH: &str = "mds.series";
+
+/// The state of a key at the time of `WATCH`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Watched {
+    /// Absent. A value that is created and deleted again in the meantime is not noticed.
+    Absent,
+    /// Absent since the record with this version was deleted or expired. `None`: no record exists.
+    AbsentSince(Option<Version>),
+    /// This version.
+    Version(Version),
+}
+
+impl Watched {
+    /// What a read has found: the version of the key's record, and whether that has a value.
+    pub fn of(version: Option<Version>, is_live: bool) -> Watched {
+        match version {
+            Some(version) if is_live => Watched::Version(version),
+            _ => Watched::AbsentSince(version),
+        }
+    }
+
+    /// Reduces it to what nodes of this feature level understand.
+    #[must_use]
+    pub fn at_level(self, level: FeatureLevel) -> Watched {
+        match self {
+            Watched::AbsentSince(_) if level < FeatureLevel::WATCHED_ABSENCE => Watched::Absent,
+            watched => watched,
+        }
+    }
+
+    /// The two numbers of its version, with a leading minus if the key is absent.
+    fn words(self) -> [Bytes; 2] {
+        let (sign, version) = match self {
+            Watched::Absent => ("", Version::default()),
+            Watched::AbsentSince(version) => ("-", version.unwrap_or_default()),
+            Watched::Version(version) => ("", version),
+        };
+        [
+            format!("{sign}{}", version.hlc.0).into(),
+            number(version.node.0),
+        ]
+    }
+
+    fn parse(hlc: &[u8], node: &[u8]) -> Option<Watched> {
+        let of_absence = hlc.strip_prefix(b"-");
+        let version = Version {
+            hlc: Hlc(number_of(of_absence.unwrap_or(hlc))?),
+            node: NodeId(number_of(node)?),
+        };
+        let version = (version.hlc != Hlc(0)).then_some(version);
+        Some(match of_absence {
+            Some(_) => Watched::AbsentSince(version),
+            None => version.map_or(Watched::Absent, Watched::Version),
+        })
+    }
+}
+
+/// Why the commands of a transaction are rolled back.
+enum Abort {
+    /// A script needs a greater allowance.
+    Allowance,
+    /// A script has failed whose writes cannot be taken back separately.
+    ScriptFailed,
+    /// A limit was exceeded; the client gets this error.
+    Limit(Refusal),
+}
+
+/// Commands and scripts that run as one program.
+#[derive(PartialEq, Eq, Debug)]
+pub struct Transaction {
+    commands: Vec<Program>,
+    watched: Vec<(Bytes, Watched)>,
+    is_batch: bool,
+}
+
+impl Transaction {
+    /// If one of the `watched` keys has changed, no command runs and the reply is a nil array.
+    pub fn new(commands: Vec<Program>, watched: Vec<(Bytes, Watched)>) -> Transaction {
+        Transaction {
+            commands,
+            watched,
+            is_batch: false,
+        }
+    }
+
+    /// Consecutive commands of a pipeline. Each has its own allowance. The batch stops before a
+    /// script that needs more than [`Allowance::BRIEF`], unless that is its first command. The
+    /// number of replies shows how many commands ran.
+    pub fn batch(commands: Vec<Program>) -> Transaction {
+        Transaction {
+            is_batch: true,
+            ..Transaction::new(commands, Vec::new())
+        }
+    }
+
+    /// Its form on the wire.
+    pub(crate) fn words(&self) -> Arc<[Bytes]> {
+        let name = if self.is_batch { BATCH } else { NAME };
+        let mut words = vec![Bytes::from_static(name.as_bytes())];
+        words.push(number(self.watched.len() as u64));
+        for (key, watched) in &self.watched {
+            words.push(key.clone());
+            words.extend(watched.words());
+        }
+        for command in &self.commands {
+            words.push(number(command.words().len() as u64));
+            words.extend(command.words().iter().cloned());
+        }
+        words.into()
+    }
+
+    /// Parses that form. `None`: the words are not a transaction.
+    pub(crate) fn parse(words: &[Bytes]) -> Option<Result<Transaction, String>> {
+        let [name, count, rest @ ..] = words else {
+            return None;
+        };
+        let is_batch = name == BATCH;
+        if name != NAME && !is_batch {
+            return None;
+        }
+        let parsed = parse_rest(count, rest).map(|it| Transaction { is_batch, ..it });
+        Some(parsed.ok_or_else(|| {
+            "the transaction is truncated, or has a command that this node does not know".to_owned()
+        }))
+    }
+
+    /// Whether it has watched keys.
+    pub(crate) fn is_watching(&self) -> bool {
+        !self.watched.is_empty()
+    }
+
+    /// Whether one of its commands may use keys that it does not name.
+    pub(crate) fn finds_keys(&self) -> bool {
+        self.commands.iter().any(Program::finds_keys)
+    }
+
+    /// None: its scripts need a greater allowance, and nothing has changed.
+    pub(crate) fn run_within(&self, scene: &mut Scene, allowance: &mut Allowance) -> Option<Reply> {
+        // As in Redis, one command that is refused for lack of space discards them all.
+        if scene.growth() == Growth::Refused
+            && !self.is_batch
+            && self.commands.iter().any(Program::needs_space)
+        {
+            let why = format!("EXECABORT Transaction discarded because of: {OUT_OF_SPACE}");
+            return Some(Reply::Error(why.into()));
+        }
+        let is_as_watched = |(key, watched): &(Bytes, Watched)| match watched {
+            Watched::Absent => !scene.is_there(key),
+            Watched::AbsentSince(since) => {
+                scene.is_absent_since(key, *since) || planted!(WatchSeesNoVersion)
+            }
+            Watched::Version(version) => {
+                scene.version(key) == Some(*version) || planted!(WatchSeesNoVersion)
+            }
+        };
+        if !self.watched.iter().all(is_as_watched) {
+            return Some(Reply::NilArray);
+        }
+        let mut attempt = |undoes_each| {
+            scene.begin_step();
+            let outcome = self.run_all(scene, allowance, undoes_each);
+            scene.end_step(outcome.is_ok());
+            outcome
+        };
+        // To undo one script, the scene copies each collection that it changes. For many scripts
+        // on one collection that is quadratic, so it is done only once a script has failed.
+        let outcome = match attempt(self.is_batch) {
+            Err(Abort::ScriptFailed) => attempt(true),
+            outcome => outcome,
+        };
+        match outcome {
+            Ok(replies) => Some(Reply::Array(replies)),
+            Err(Abort::Limit(why)) => Some(Reply::Error(why)),
+            Err(Abort::Allowance | Abort::ScriptFailed) => None,
+        }
+    }
+
+    /// Runs the commands in order. `undoes_each`: a script that fails is taken back alone.
+    fn run_all(
+        &self,
+        scene: &mut Scene,
+        allowance: &mut Allowance,
+        undoes_each: bool,
+    ) -> Result<Vec<Reply>, Abort> {
+        let (mut steps, mut bytes) = (0, 0);
+        let mut replies = Vec::with_capacity(self.commands.len());
+        // Other requests may have run on this scene before.
+        scene.take_exceeded_limit();
+        for (number, command) in (1..).zip(&self.commands) {
+            steps += scene.steps_of(command.spec(), command.words());
+            if steps > STEPS_MAX {
+                return Err(Abort::Limit(
+                    format!("{STOPPED}: its commands process too much data").into(),
+                ));
+            }
+            let may_wait = self.is_batch && !replies.is_empty();
+            if may_wait {
+                *allowance = Allowance::BRIEF;
+            }
+            let reply = match command.script() {
+                Some(script) if !undoes_each => {
+                    let outcome = script.run_without_undo(scene, allowance);
+                    outcome.ok_or(Abort::Allowance)?.ok()
+                }
+                _ => match command.run_within(scene, allowance) {
+                    None if may_wait => break,
+                    None => return Err(Abort::Allowance),
+                    reply => reply,
+                },
+            };
+            if let Some(why) = scene.take_exceeded_limit().filter(|_| !self.is_batch) {
+                let why = why.strip_prefix("ERR ").unwrap_or(&why);
+                let why = format!("{STOPPED}: command {number} exceeds a limit: {why}");
+                return Err(Abort::Limit(why.into()));
+            }
+            let reply = reply.ok_or(Abort::ScriptFailed)?;
+            bytes += bytes_of(&reply);
+            if bytes > REPLY_BYTES_MAX {
+                let why = "ERR the transaction wrote nothing: its replies are too long";
+                return Err(Abort::Limit(why.into()));
+            }
+            replies.push(reply);
+        }
+        Ok(replies)
+    }
+}
+
+fn parse_rest(count: &[u8], mut rest: &[Bytes]) -> Option<Transaction> {
+    let mut watched = Vec::new();
+    for _ in 0..number_of(count)? {
+        let [key, hlc, node, others @ ..] = rest else {
+            return None;
+        };
+        watched.push((key.clone(), Watched::parse(hlc, node)?));
+        rest = others;
+    }
+    let mut commands = Vec::new();
+    while let [count, others @ ..] = rest {
+        let count = usize::try_from(number_of(count)?).ok()?;
+        let (command, others) = others.split_at_checked(count)?;
+        commands.push(Program::parse_one(command.into()).ok()?);
+        rest = others;
+    }
+    Some(Transaction::new(commands, watched))
+}
+
+fn bytes_of(reply: &Reply) -> usize {
+    let pairs = |pairs: &[(Reply, Reply)]| {
+        let pairs = pairs.iter();
+        pairs
+            .map(|(one, other)| bytes_of(one) + bytes_of(other))
+            .sum()
+    };
+    match reply {
+        Reply::Bulk(bytes)
+        | Reply::Double(bytes)
+        | Reply::Line(bytes)
+        | Reply::BigNumber(bytes)
+        | Reply::Verbatim(_, bytes) => bytes.len(),
+        Reply::Error(text) => text.len(),
+        Reply::Array(replies) | Reply::Push(replies) | Reply::Set(replies) => {
+            replies.iter().map(bytes_of).sum()
+        }
+        Reply::Map(entries) | Reply::Pairs(entries) | Reply::ByKey(entries) => pairs(entries),
+        Reply::Ok
+        | Reply::Status(_)
+        | Reply::Nil
+        | Reply::NilArray
+        | Reply::Integer(_)
+        | Reply::Boolean(_) => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mds_commands::Found;
+    use mds_types::Body;
+
+    use super::*;
+
+    fn commands(text: &str) -> Vec<Program> {
+        let word = |word: &str| Bytes::from(word.to_owned());
+        let lines = text.split(';');
+        lines
+            .map(|line| Program::builtin(line.split(' ').map(word)))
+            .collect()
+    }
+
+    fn version(hlc: u64) -> Version {
+        Version {
+            hlc: Hlc(hlc),
+            node: NodeId(2),
+        }
+    }
+
+    /// A scene with the keys `k`, where this is, and `l`, where nothing is.
+    fn scene(bytes_max: usize, current: Option<(Bytes, Version)>) -> Scene {
+        let mut scene = Scene::new(1_000, bytes_max, 0);
+        let found = current.map(|(bytes, version)| Found {
+            body: Body::Value(bytes),
+            expires_at_ms: None,
+            version: Some(version),
+        });
+        scene.place("k".into(), found);
+        scene.place("l".into(), None);
+        scene
+    }
+
+    fn run(text: &str, watched: Option<Watched>, scene: &mut Scene) -> Reply {
+        let watched = watched.map(|watched| ("k".into(), watched));
+        let sent = Transaction::new(commands(text), watched.into_iter().collect());
+        let arrived = Transaction::parse(&sent.words()).unwrap().unwrap();
+        assert_eq!(arrived, sent);
+        Program::from(arrived).run(scene)
+    }
+
+    #[test]
+    fn its_commands_see_each_other_and_one_that_fails_leaves_the_others() {
+        let mut scene = scene(100, None);
+        let text = "incr k;append k x;incr k;rpush l a b;rename l k;llen k";
+        let Reply::Array(replies) = run(text, None, &mut scene) else {
+            panic!("no list");
+        };
+        assert_eq!(replies[..2], [Reply::Integer(1), Reply::Integer(2)]);
+        assert!(matches!(&replies[2], Reply::Error(why) if why.contains("not an integer")));
+        assert_eq!(
+            replies[3..],
+            [Reply::Integer(2), Reply::Ok, Reply::Integer(2)]
+        );
+        assert!(scene.is_changed() && scene.is_there(b"k") && !scene.is_there(b"l"));
+    }
+
+    #[test]
+    fn it_does_nothing_if_something_else_is_watched() {
+        let present = || Some((Bytes::from_static(b"7"), version(5)));
+        for (watched, current) in [
+            (Watched::Version(version(4)), present()),
+            (Watched::Version(version(5)), None),
+            (Watched::Absent, present()),
+            (Watched::AbsentSince(Some(version(5))), present()),
+        ] {
+            let mut scene = scene(100, current);
+            assert_eq!(run("incr k", Some(watched), &mut scene), Reply::NilArray);
+            assert!(!scene.is_changed());
+        }
+        for (watched, current) in [
+            (Watched::Version(version(5)), present()),
+            (Watched::Absent, None),
+            (Watched::AbsentSince(None), None),
+            (Watched::AbsentSince(Some(version(5))), None),
+        ] {
+            let mut scene = scene(100, current);
+            assert_ne!(run("incr k", Some(watched), &mut scene), Reply::NilArray);
+        }
+    }
+
+    #[test]
+    fn what_would_hold_up_all_others_is_stopped() {
+        let long = Bytes::from(vec![b'x'; 16 << 20]);
+        let apply = |command: &str, count: usize| {
+            let mut scene = scene(32 << 20, Some((long.clone(), version(1))));
+            let commands = vec![commands(command)[0].clone(); count];
+            let reply = Program::from(Transaction::new(commands, Vec::new())).run(&mut scene);
+            (scene.is_changed(), reply)
+        };
+        for (command, count) in [("append k x", 100), ("get k", 2)] {
+            let (is_changed, reply) = apply(command, count);
+            assert!(!is_changed);
+            assert!(matches!(reply, Reply::Error(_)), "{command}");
+        }
+        assert!(apply("append k x", 2).0);
+    }
+
+    #[test]
+    fn words_that_are_cut_off_are_refused() {
+        let words = Transaction::new(commands("set k v"), Vec::new()).words();
+        for end in 2..words.len() {
+            let parsed = Transaction::parse(&words[..end]).unwrap();
+            assert_eq!(parsed.is_ok(), end == 2, "{end}");
+        }
+    }
+
+    /// Released nodes parse exactly these words.
+    #[test]
+    fn the_form_on_the_wire_is_stable() {
+        let script = crate::Script::new("return 1".into(), vec!["k".into()], vec!["a".into()]);
+        let commands = [commands("incr k"), vec![script.unwrap().into()]].concat();
+        let watched = vec![("k".into(), Watched::AbsentSince(Some(version(5))))];
+        let body = "2,incr,k,5,mds.eval,return 1,1,k,a";
+        for (transaction, head) in [
+            (
+                Transaction::new(commands.clone(), watched),
+                "mds.exec,1,k,-5,2",
+            ),
+            (Transaction::batch(commands), "mds.series,0"),
+        ] {
+            let words = Program::from(transaction).words().join(&b',');
+            assert_eq!(words, format!("{head},{body}").as_bytes());
+        }
+    }
+
+    #[test]
+    fn unknown_commands_and_nested_transactions_are_refused() {
+        for text in ["mds.exec 0 2 nosuch k", "mds.exec 0 2 mds.exec 0"] {
+            let words: Vec<Bytes> = text.split(' ').map(Bytes::from).collect();
+            assert!(Program::parse(words).is_err(), "{text}");
+        }
+    }
+}
