@@ -6,13 +6,15 @@
 //! allocation and no task per request.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::marker::PhantomData;
 
-/// A slab with generations.
+/// A slab with generations. `K` is the type of its ids: `u64`, or a wrapper around one.
 #[derive(Debug)]
-pub(crate) struct Slab<T> {
+pub struct Slab<T, K = u64> {
     entries: Vec<Entry<T>>,
     free: Vec<u32>,
     len: usize,
+    ids: PhantomData<K>,
 }
 
 #[derive(Debug)]
@@ -21,22 +23,31 @@ struct Entry<T> {
     value: Option<T>,
 }
 
-impl<T> Default for Slab<T> {
-    fn default() -> Slab<T> {
+impl<T, K> Default for Slab<T, K> {
+    fn default() -> Self {
         Slab {
             entries: Vec::new(),
             free: Vec::new(),
             len: 0,
+            ids: PhantomData,
         }
     }
 }
 
-impl<T> Slab<T> {
-    pub(crate) fn len(&self) -> usize {
+impl<T, K: From<u64> + Into<u64>> Slab<T, K> {
+    /// An empty slab.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// The number of values.
+    #[allow(clippy::len_without_is_empty, reason = "no caller needs it")]
+    pub fn len(&self) -> usize {
         self.len
     }
 
-    pub(crate) fn insert(&mut self, value: T) -> u64 {
+    /// Stores a value and returns its id, which is never 0.
+    pub fn insert(&mut self, value: T) -> K {
         self.len += 1;
         let index = self.free.pop().unwrap_or_else(|| {
             self.entries.push(Entry {
@@ -47,29 +58,34 @@ impl<T> Slab<T> {
         });
         let entry = &mut self.entries[index as usize];
         entry.value = Some(value);
-        u64::from(entry.generation) << 32 | u64::from(index)
+        K::from(u64::from(entry.generation) << 32 | u64::from(index))
     }
 
-    pub(crate) fn get(&self, id: u64) -> Option<&T> {
+    /// The value with this id, unless it was removed.
+    pub fn get(&self, id: K) -> Option<&T> {
+        let id: u64 = id.into();
         let entry = self.entries.get(id as u32 as usize)?;
         (entry.generation == (id >> 32) as u32)
             .then_some(entry.value.as_ref())
             .flatten()
     }
 
-    pub(crate) fn get_mut(&mut self, id: u64) -> Option<&mut T> {
+    /// The value with this id, unless it was removed.
+    pub fn get_mut(&mut self, id: K) -> Option<&mut T> {
+        let id: u64 = id.into();
         let entry = self.entries.get_mut(id as u32 as usize)?;
         (entry.generation == (id >> 32) as u32)
             .then_some(entry.value.as_mut())
             .flatten()
     }
 
-    pub(crate) fn contains(&self, id: u64) -> bool {
-        let entry = self.entries.get(id as u32 as usize);
-        entry.is_some_and(|entry| entry.generation == (id >> 32) as u32 && entry.value.is_some())
+    pub(crate) fn contains(&self, id: K) -> bool {
+        self.get(id).is_some()
     }
 
-    pub(crate) fn remove(&mut self, id: u64) -> Option<T> {
+    /// Removes a value. Its id does not match a later value in the same entry.
+    pub fn remove(&mut self, id: K) -> Option<T> {
+        let id: u64 = id.into();
         let index = id as u32;
         let entry = self.entries.get_mut(index as usize)?;
         if entry.generation != (id >> 32) as u32 {
@@ -174,7 +190,7 @@ mod tests {
 
     #[test]
     fn a_stale_number_finds_nothing() {
-        let mut slab = Slab::default();
+        let mut slab = Slab::<char>::default();
         let first = slab.insert('a');
         assert_eq!(slab.remove(first), Some('a'));
         let second = slab.insert('b');
