@@ -103,7 +103,12 @@ def try_all(nodes: list[Node], old: Path, new: Path, load_s: float, is_over: thr
         client.start()
     write_step(nodes[0], 0)
     failures: list[str] = []
-    steps = [("upgraded", new, held), ("rolled back", old, held), ("upgraded again", new, held), ("released", new, None)]
+    steps = [
+        ("upgraded", new, held),
+        ("rolled back", old, held),
+        ("upgraded again", new, held),
+        ("released", new, None),
+    ]
     for step, (what, binary, level_max) in enumerate(steps, start=1):
         roll(nodes, binary, level_max)
         if level_max is None:
