@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Everyday verbs, each a few commands: ./dev.sh help
+# Shortcuts for common development tasks: ./dev.sh help
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 
@@ -12,27 +12,26 @@ operator_namespace=mydatastore-system
 
 usage() {
     cat <<'TEXT'
-./dev.sh VERB
+./dev.sh COMMAND
 
-  dc            build the image, start Compose, and watch it in a tmux session
-  dc!           end that session and Compose, with all data
-  dc-e2e        load through the balancer, every read checked, with k6
-  dc-pprof [S]  CPU profile of a running store over S seconds (10) as profile.svg
-  scale N       N stores in Compose; stores that go hand over what they hold
-  renew         put new stores in the place of all in Compose, one after the other: of another image, or with
-                other settings, and no request fails
+  dc            build the image, start Compose, and open a tmux session that monitors it
+  dc!           stop that session and Compose, and delete all data
+  dc-e2e        run a k6 load test through the load balancer, verifying every read
+  dc-pprof [S]  write a CPU profile of a running node to profile.svg (S seconds, default 10)
+  scale N       scale Compose to N nodes; removed nodes hand over their data
+  renew         replace all Compose nodes one at a time without downtime, to apply a new image or settings
 
-  k8-init       a fresh local Kubernetes, with metrics server
-  k8            install the operator and a cluster of the present code
-  k8-operator   run the operator on this machine instead of in the cluster; pods have to be in reach of it
-  k8-r          build anew, load the images, restart the operator and, one by one, the stores
-  k8!           delete what k8 has installed
-  k8-e2e        the operator's end-to-end tests
+  k8-init       create a fresh local Kubernetes cluster with a metrics server
+  k8            install the operator and a cluster, built from this checkout
+  k8-operator   run the operator on this machine instead of in the cluster; it must be able to reach the pods
+  k8-r          rebuild and load the images, restart the operator, and restart the nodes one at a time
+  k8!           delete everything that k8 installed
+  k8-e2e        run the operator's end-to-end tests
 
-  test [FILTER]   cargo test
-  rtest [FILTER]  the same again whenever a file changes
-  deps            update dependencies within their bounds
-  help            this text
+  test [FILTER]   run cargo test
+  rtest [FILTER]  run cargo test whenever a file changes
+  deps            update dependencies within their version requirements
+  help            print this text
 TEXT
 }
 
@@ -43,7 +42,7 @@ fail() {
 
 # need COMMAND HOW-TO-GET-IT
 need() {
-    command -v "$1" >/dev/null || fail "$1 is needed: $2"
+    command -v "$1" >/dev/null || fail "$1 is required: $2"
 }
 
 compose() {
@@ -52,22 +51,22 @@ compose() {
     elif command -v docker-compose >/dev/null; then
         docker-compose -f "$compose_file" "$@"
     else
-        fail "docker compose is needed: https://docs.docker.com/compose/install/"
+        fail "docker compose is required: https://docs.docker.com/compose/install/"
     fi
 }
 
 need_docker() {
     need docker "https://docs.docker.com/engine/install/"
-    docker info >/dev/null 2>&1 || fail "the Docker engine does not answer: start it (systemctl start docker), or set DOCKER_HOST"
+    docker info >/dev/null 2>&1 || fail "cannot connect to the Docker engine: start it (systemctl start docker), or set DOCKER_HOST"
 }
 
 need_kubectl() {
     need kubectl "https://kubernetes.io/docs/tasks/tools/"
-    kubectl version >/dev/null 2>&1 || fail "no Kubernetes answers: ./dev.sh k8-init, or set KUBECONFIG"
+    kubectl version >/dev/null 2>&1 || fail "cannot connect to Kubernetes: run ./dev.sh k8-init, or set KUBECONFIG"
 }
 
 need_part() {
-    [ -e "$1" ] || fail "$1 is not in this checkout: this verb needs it"
+    [ -e "$1" ] || fail "$1 is missing from this checkout, and this command requires it"
 }
 
 # The image, by the musl target where it is installed, else in full inside Docker.
@@ -142,11 +141,11 @@ k8_init() {
     elif command -v minikube >/dev/null; then
         minikube delete && minikube start --addons metrics-server
     else
-        fail "kind, k3d or minikube is needed (https://kind.sigs.k8s.io), or LOCAL_KUBE, a folder with an up.sh that starts one (and a down.sh that ends it)"
+        fail "kind, k3d or minikube is required (https://kind.sigs.k8s.io); or set LOCAL_KUBE to a directory with up.sh and down.sh scripts that start and stop a cluster"
     fi
     # However it is installed, this is what an autoscaler asks.
     kubectl get apiservice v1beta1.metrics.k8s.io >/dev/null 2>&1 ||
-        echo "no metrics server, so no autoscaling by CPU: https://github.com/kubernetes-sigs/metrics-server"
+        echo "autoscaling by CPU needs a metrics server, and none is installed: https://github.com/kubernetes-sigs/metrics-server"
 }
 
 verb=${1:-help}
@@ -178,10 +177,10 @@ case $verb in
         ;;
     dc-pprof)
         need_docker
-        [[ ${1:-10} =~ ^[1-9][0-9]?$ ]] || fail "dc-pprof [S]: for how many seconds, 60 at most?"
+        [[ ${1:-10} =~ ^[1-9][0-9]?$ ]] || fail "usage: ./dev.sh dc-pprof [S], where S is 1 to 60 seconds"
         compose exec -T store /mydatastore profile --seconds "${1:-10}" --out - >profile.svg.part || {
             rm -f profile.svg.part
-            fail "no profile: is Compose running (./dev.sh dc)?"
+            fail "profiling failed: check that Compose is running (./dev.sh dc)"
         }
         mv profile.svg.part profile.svg
         echo "profile.svg"
@@ -189,7 +188,7 @@ case $verb in
     renew)
         need_docker
         stores=$(compose ps -q store)
-        [ -n "$stores" ] || fail "no store runs: ./dev.sh dc"
+        [ -n "$stores" ] || fail "no node is running: start Compose with ./dev.sh dc"
         more=$(($(wc -l <<<"$stores") + 1))
         for old in $stores; do
             # It serves when it is healthy. The old one hands over what it holds before it ends.
@@ -199,7 +198,7 @@ case $verb in
         done
         ;;
     scale)
-        [[ ${1:-} =~ ^[1-9][0-9]*$ ]] || fail "scale N: how many stores?"
+        [[ ${1:-} =~ ^[1-9][0-9]*$ ]] || fail "usage: ./dev.sh scale N, where N is the number of nodes"
         need_docker
         compose up -d --no-recreate --scale "store=$1"
         ;;
@@ -231,7 +230,7 @@ case $verb in
         need_kubectl
         # Both would have to agree by the lease who leads; this one is to.
         kubectl -n "$operator_namespace" scale deployment/mds-operator --replicas 0
-        echo "the operator in the cluster is stopped; again: kubectl -n $operator_namespace scale deployment/mds-operator --replicas 1"
+        echo "the operator in the cluster is stopped; to restart it, run: kubectl -n $operator_namespace scale deployment/mds-operator --replicas 1"
         cargo run --release -p mds-operator -- run --lease-namespace "$operator_namespace" "$@"
         ;;
     k8-r)
@@ -265,6 +264,6 @@ case $verb in
     help | -h | --help) usage ;;
     *)
         usage >&2
-        fail "unknown verb: $verb"
+        fail "unknown command: $verb"
         ;;
 esac

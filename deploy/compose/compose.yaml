@@ -1,29 +1,29 @@
-# Five stores behind a balancer, with metrics and dashboards. See docs/operations.md.
+# Five nodes behind a load balancer, with metrics and dashboards. See docs/operations.md.
 #
 #   docker compose -f deploy/compose/compose.yaml up -d --wait
 #
 #   http://localhost:8080   HTTP, balanced        localhost:6380   RESP, balanced
 #   http://localhost:9090   Prometheus            http://localhost:3000   Grafana
 #
-# `docker compose down` keeps the data in the volume `stores`, and the next `up` finds it there. `down -v` deletes it.
+# `docker compose down` keeps the data in the volume `stores` for the next `up`. `down -v` deletes it.
 services:
   store:
     image: ${MYDATASTORE_IMAGE:-mydatastore:dev}
     # `docker compose up -d --scale store=N`, or ./dev.sh scale N.
     scale: 5
     environment:
-      # All stores have one volume, and each a directory of its own in it, whatever container it is in.
+      # All nodes share one volume. Each node picks its own numbered directory in it.
       MYDATASTORE_DATA_DIR: "/data/{slot}"
-      # Names that browsers reach the balancer by, beside addresses and names without a dot.
+      # Host names that browsers use for the load balancer. IP addresses and names without a dot always work.
       MYDATASTORE_HTTP_NAMES: ${HTTP_NAMES:-}
-      # Docker's DNS answers a service's name with the addresses of all its containers.
+      # Docker's DNS resolves a service name to the addresses of all its containers.
       MYDATASTORE_SEEDS: store:9101
-      # A new container joins by itself. One that is stopped hands over what it holds and leaves.
+      # A new container joins automatically. A stopped one hands over its data and leaves the ring.
       MYDATASTORE_RING_MODE: auto
       MYDATASTORE_ON_STOP: ${ON_STOP:-leave}
-      # A container that takes the directory of such a store joins as a new one.
+      # A container that picks the directory of a removed node joins as a new node.
       MYDATASTORE_ON_REMOVED: rejoin
-      # A container that was killed is taken out of the ring after so long.
+      # A killed container is removed from the ring after this time.
       MYDATASTORE_REMOVE_AFTER_MS: ${REMOVE_AFTER_MS:-60000}
       MYDATASTORE_EPOCH_INTERVAL_MS: ${EPOCH_INTERVAL_MS:-10000}
       MYDATASTORE_FSYNC: ${FSYNC:-always}
@@ -34,12 +34,12 @@ services:
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
-    # Above the time that a leaving store may take (`leave_timeout_ms`).
+    # Longer than a node may take to leave the ring (`leave_timeout_ms`).
     stop_grace_period: 150s
-    # One that dies comes back on its own directory, within the time after which it would be taken out of the ring.
+    # A crashed container restarts with its own directory before the cluster removes its node.
     restart: unless-stopped
 
-  # Gives birth to the cluster, once; on a born one it says so and is done.
+  # Initializes the cluster. It does nothing if the cluster is already initialized.
   init:
     image: ${MYDATASTORE_IMAGE:-mydatastore:dev}
     command: ["init", "--nodes", "5", "--if-unborn", "--wait-s", "60", "--node", "store:8101"]
@@ -55,7 +55,7 @@ services:
     restart: unless-stopped
     depends_on:
       store: {condition: service_started}
-      # Nothing can be asked before. By this `up --wait` also knows that `init` is to end.
+      # Requests fail before initialization. This condition also tells `up --wait` that `init` exits.
       init: {condition: service_completed_successfully}
 
   prometheus:

@@ -1,17 +1,17 @@
-# Three nodes that speak TLS, with users whose passwords are Compose's secrets. See docs/security.md.
+# Three nodes with TLS, and users whose passwords are Compose secrets. See docs/security.md.
 #
 #   cd deploy/compose && mkdir secrets
 #   mydatastore cert authority --dir secrets
-#   mydatastore cert node store a b c db.example.org --dir secrets  # the names that they are reached by
+#   mydatastore cert node store a b c db.example.org --dir secrets  # the nodes' host names
 #   openssl rand -hex 24 > secrets/default.password
 #   openssl rand -hex 24 > secrets/shop.password
-#   sudo chown 65532 secrets/*                  # the nodes' user; ca.key stays with you
-#   docker compose -f secure.yaml run --rm shop # starts the nodes, then makes the users
+#   sudo chown 65532 secrets/*                  # the nodes' UID; ca.key is not mounted
+#   docker compose -f secure.yaml run --rm shop # starts the nodes, then creates the users
 #
 #   redis-cli --tls --cacert secrets/ca.crt -p 7101 --user shop --pass "$(sudo cat secrets/shop.password)"
 #
-# Nodes read their files again when they change: write new ones in place (`cp`), as a container keeps the file that
-# it has begun with.
+# Nodes reload these files when they change. Overwrite them in place (`cp`), because a container keeps the inode
+# that it was started with.
 x-node: &node
   image: ${MYDATASTORE_IMAGE:-mydatastore:dev}
   secrets: [store.crt, store.key, ca.crt, gossip.key]
@@ -35,7 +35,7 @@ x-settings: &settings
   MYDATASTORE_TLS_CLIENTS: required
   MYDATASTORE_TLS_NODES: required
 
-# Each runs once, and may run again: it then finds done what it was to do.
+# One-off jobs. They are idempotent, so they can run again.
 x-once: &once
   image: ${MYDATASTORE_IMAGE:-mydatastore:dev}
   restart: "no"
@@ -43,7 +43,7 @@ x-once: &once
   environment:
     MYDATASTORE_CA: /run/secrets/ca.crt
     MYDATASTORE_NODE: a:8101
-    # As long as this user has no password, any will do.
+    # Until this user has a password, any password is accepted.
     MYDATASTORE_USER: default
 
 services:
@@ -71,7 +71,7 @@ services:
     secrets: [ca.crt, default.password]
     command: [--password-file, /run/secrets/default.password, init, --nodes, "3", --if-unborn, --wait-s, "60"]
     depends_on: [a, b, c]
-  # Whoever does not log in may do nothing from then on.
+  # Sets the default user's password. From then on, every client must log in.
   administrator:
     <<: *once
     secrets: [ca.crt, default.password]

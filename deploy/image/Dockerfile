@@ -1,24 +1,24 @@
 # syntax=docker/dockerfile:1
-# The image of a store, built in full: needs the internet. From the repository's root:
+# Builds the node image from source, which needs internet access. Run from the repository root:
 #
 #   docker build -f deploy/image/Dockerfile -t mydatastore:dev .
 #
-# Without internet, or with a binary at hand, see Dockerfile.scratch.
+# To use a binary built on the host, see Dockerfile.scratch.
 FROM rust:1.95-alpine AS build
 RUN apk add --no-cache musl-dev
 WORKDIR /src
 COPY Cargo.toml Cargo.lock ./
 COPY crates crates
-# Names of functions and frame pointers stay, for `mydatastore profile`; what debuggers need, most of the binary, goes.
+# Keep symbols and frame pointers for `mydatastore profile`. Strip debug information, which is most of the binary.
 ENV CARGO_PROFILE_RELEASE_STRIP=debuginfo RUSTFLAGS="-C force-frame-pointers=yes"
-# A server needs no simulator: see docs/internals/simulator-events.md.
+# --no-default-features omits the simulator, which a production node does not need.
 RUN cargo build --release --locked --no-default-features -p mydatastore && mkdir -p /root-of-image/data && \
     cp target/release/mydatastore /root-of-image/
 
 FROM scratch
 COPY --from=build --chown=65532:65532 /root-of-image/ /
 USER 65532:65532
-# Who opens a container's ports does so on purpose: docs/security.md.
+# Protected mode is off, because publishing a container's ports is an explicit choice: see docs/security.md.
 ENV MYDATASTORE_DATA_DIR=/data \
     MYDATASTORE_RESP_LISTEN=0.0.0.0:7101 MYDATASTORE_RESP_ADVERTISE={host}:7101 \
     MYDATASTORE_HTTP_LISTEN=0.0.0.0:8101 MYDATASTORE_HTTP_ADVERTISE={host}:8101 \

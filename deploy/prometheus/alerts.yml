@@ -1,4 +1,4 @@
-# What each alert asks for is told in docs/operations.md.
+# docs/operations.md describes how to respond to each alert.
 groups:
   - name: mydatastore
     rules:
@@ -7,8 +7,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-      # Where targets are found by DNS, a store that is gone is no target any more: the others miss it.
+          summary: "{{ $labels.instance }} is not responding"
+      # With DNS discovery, a dead node disappears from the targets, so rely on the other nodes' view.
       - alert: StoreMissing
         expr: >-
           max by (job) (sum by (job, instance) (mydatastore_members)
@@ -16,36 +16,36 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} members of the cluster are not alive"
+          summary: "{{ $value }} cluster members are down"
       - alert: StoreNotReady
         expr: mydatastore_ready == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} runs and does not serve"
+          summary: "{{ $labels.instance }} is running but not ready"
       - alert: QuorumFailures
         expr: sum by (job) (rate(mydatastore_requests_total{outcome=~"unavailable|uncertain"}[1m])) > 0.1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Requests miss their quorum: {{ $value | humanize }} a second"
+          summary: "Requests are failing to reach a quorum: {{ $value | humanize }} per second"
       - alert: Overload
         expr: sum by (instance) (rate(mydatastore_requests_total{outcome="overloaded"}[1m])) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} refuses requests: it has too much to do"
+          summary: "{{ $labels.instance }} is overloaded and rejects requests"
       - alert: RaftWithoutLeader
         expr: sum by (job) (mydatastore_raft_leader) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "No store leads Raft: no epoch begins and the ring cannot change"
+          summary: "Raft has no leader: epochs do not advance and the ring cannot change"
       - alert: HintsDropped
         expr: increase(mydatastore_hints_dropped_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has no room for hints"
+          summary: "{{ $labels.instance }} is dropping hints"
       - alert: VerificationLags
         expr: mydatastore_verified_lag_seconds > 3600
         for: 5m
@@ -56,12 +56,12 @@ groups:
         expr: increase(mydatastore_store_epochs_dropped_total[10m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} dropped an epoch's index unverified"
+          summary: "{{ $labels.instance }} dropped an epoch's index before verifying it"
       - alert: DiskLow
         expr: mydatastore_disk_low == 1
         labels: {severity: critical}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is below its reserve"
+          summary: "Free disk space on {{ $labels.instance }} is below the reserve"
       - alert: StorePoisoned
         expr: mydatastore_store_poisoned == 1
         labels: {severity: critical}
@@ -71,15 +71,15 @@ groups:
         expr: increase(mydatastore_scrub_unresolved_total[1h]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} found damage that it cannot repair"
+          summary: "{{ $labels.instance }} found corrupt data that it cannot repair"
       - alert: ClockSkew
         expr: increase(mydatastore_clock_skew_refusals_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} refuses stamps from the future: a clock is wrong"
+          summary: "{{ $labels.instance }} rejects timestamps from the future: check for clock skew"
       - alert: TransitionStuck
         expr: min by (job) (mydatastore_transition_stage{stage="stable"}) == 0
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "A change of the ring has been under way for an hour"
+          summary: "A ring change has been in progress for an hour"

@@ -7,7 +7,7 @@ rule_files:
 
 scrape_configs:
   - job_name: mydatastore
-    # All containers of the service `store`, as they come and go.
+    # Discovers all containers of the service `store`.
     dns_sd_configs:
       - names: [store]
         type: A

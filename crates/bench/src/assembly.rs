@@ -270,28 +270,28 @@ fn violation_body(plan: &Plan, violation: &Violation) -> ViolationBody {
         found,
         expected,
     } = *violation;
-    let found_text = found.map_or_else(|| "nothing".to_owned(), |found| format!("write {found}"));
+    let found_text = found.map_or_else(|| "no value".to_owned(), |found| format!("write {found}"));
     let text = match what {
         Wrong::Stale => {
-            format!("read {found_text}, although write {expected} was acknowledged before")
+            format!("returned {found_text}, but write {expected} was acknowledged before the read")
         }
-        Wrong::Lost if expected == 0 => "is absent, although it was loaded".to_owned(),
-        Wrong::Lost => format!("is absent, although write {expected} was acknowledged before"),
-        Wrong::Foreign => {
-            "has a value of another run: is anybody else writing, or was it loaded?".to_owned()
-        }
+        Wrong::Lost if expected == 0 => "is missing, but it was loaded".to_owned(),
+        Wrong::Lost => format!("is missing, but write {expected} was acknowledged before the read"),
+        Wrong::Foreign => "has a value from another run: check that no other client writes these \
+            keys, and use --load"
+            .to_owned(),
         Wrong::OfAnotherKey(other) => format!("has the value of {}", text_of(other)),
-        Wrong::NeverWritten => format!("read {found_text}, which was never sent"),
+        Wrong::NeverWritten => format!("returned {found_text}, which was never sent"),
         Wrong::Damaged(Damage::Short(bytes)) => {
-            format!("has a value of {bytes} bytes without a stamp")
+            format!("has a value of {bytes} bytes, too short for the verification header")
         }
         Wrong::Damaged(Damage::Checksum) => {
-            "has a value whose checksum is wrong, or that was written without --verify".to_owned()
+            "has a value with a wrong checksum, or one that was written without --verify".to_owned()
         }
         Wrong::Damaged(Damage::Length { is, was }) => {
             format!(
-                "has {is} bytes of a value whose head says {was}, or that was written without \
-                --verify"
+                "has a value of {is} bytes whose header says {was}, or one that was written \
+                 without --verify"
             )
         }
     };

@@ -45,7 +45,7 @@ impl FromStr for Distribution {
             "zipfian" => Ok(Distribution::Zipfian),
             "latest" => Ok(Distribution::Latest),
             _ => hot().ok_or_else(|| {
-                "expected uniform, zipfian, latest, or hot:SHARE with a share from 0 to 1"
+                "expected uniform, zipfian, latest, or hot:SHARE with SHARE between 0 and 1"
                     .to_owned()
             }),
         }
@@ -172,8 +172,8 @@ impl KeyForm {
         let digits = numbers.saturating_sub(1).to_string().len();
         if prefix.len() + digits > bytes {
             return Err(format!(
-                "keys of {bytes} bytes have no room for the prefix `{prefix}` and {digits} digits: \
-                 raise --key-bytes, or shorten --key-prefix"
+                "keys of {bytes} bytes are too short for the prefix `{prefix}` and {digits} \
+                 digits: raise --key-bytes or shorten --key-prefix"
             ));
         }
         Ok(KeyForm {

@@ -225,7 +225,7 @@ impl Phase {
         let pending = out
             .pending
             .pop_front()
-            .ok_or(Strange("an answer to no request"))?;
+            .ok_or(Strange("received a reply without a pending request"))?;
         if let Answer::Failed { kind, text } = answer {
             self.failed(&pending, |tally| tally.errors.answered(kind, text));
             return Ok(false);

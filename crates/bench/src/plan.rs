@@ -78,9 +78,9 @@ pub enum Until {
 /// What `--verify` checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Verify {
-    /// Content, origin and age: for quorums that overlap
+    /// Check content, origin and freshness; use when R + W > N
     Fresh,
-    /// Content and origin only: for quorums that do not
+    /// Check content and origin only; use when R + W <= N
     Content,
 }
 
@@ -161,9 +161,7 @@ impl Plan {
             && let Some(target) = self.targets.iter().find(|target| host(target).is_none())
         {
             let name = &target.name;
-            return Err(format!(
-                "--target: no certificate can be made out to `{name}`"
-            ));
+            return Err(format!("--target: `{name}` is not a valid TLS server name"));
         }
         let in_flight = self.in_flight();
         if self.connections < self.threads || self.connections < self.targets.len() {
@@ -176,13 +174,11 @@ impl Plan {
         }
         let mix = &self.mix;
         if mix.read + mix.read_modify_write <= 0.0 && (self.r.is_some() || self.verify.is_some()) {
-            return Err(
-                "this workload has no reads: leave out --read-quorum and --verify".to_owned(),
-            );
+            return Err("this workload has no reads: omit --read-quorum and --verify".to_owned());
         }
         if mix.read >= 1.0 && !self.loads && self.w.is_some() {
             return Err(
-                "this workload has no writes: leave out --write-quorum, or add --load".to_owned(),
+                "this workload has no writes: omit --write-quorum, or add --load".to_owned(),
             );
         }
         if self.verify.is_none() {
@@ -191,21 +187,21 @@ impl Plan {
         let needed = ((in_flight + 1) * self.targets.len()) as u64;
         if self.keys < needed {
             return Err(format!(
-                "--verify lets one write at a time touch a key, so {} connections with a pipeline \
-                of {} need {needed} keys: raise --keys",
+                "--verify allows one write per key at a time, so {} connections with a pipeline of \
+                 {} need {needed} keys: raise --keys",
                 self.connections, self.pipeline
             ));
         }
         if self.numbers() > VERIFIED_KEYS_MAX {
             return Err(format!(
-                "--verify remembers 8 bytes for each key, for {VERIFIED_KEYS_MAX} keys at most: \
-                lower --keys"
+                "--verify keeps 8 bytes per key and supports at most {VERIFIED_KEYS_MAX} keys: \
+                 lower --keys"
             ));
         }
         if self.value_bytes.0 < STAMP_BYTES {
             return Err(format!(
-                "--verify puts {STAMP_BYTES} bytes into each value that say who wrote it: \
-                 raise --value-bytes to that at least"
+                "--verify needs a header of {STAMP_BYTES} bytes in each value: raise --value-bytes \
+                 to at least that size"
             ));
         }
         Ok(())

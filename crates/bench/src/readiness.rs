@@ -52,7 +52,7 @@ pub(super) fn wait_until_served(
     }
     let waited_s = LOOKS_MAX * PAUSE.as_millis() as u32 / 1_000;
     Err(format!(
-        "it does not serve yet, after {waited_s} s of waiting: {said}"
+        "the target is not ready after {waited_s} s: {said}"
     ))
 }
 

@@ -181,13 +181,14 @@ impl Run {
         if let Some((kind, of)) = tally.errors.iter().next() {
             let example = of.examples.first().map_or("", |example| example.as_str());
             return Err(BenchError::new(format!(
-                "{} of {keys} keys could not be loaded, among them {} of {kind}: {example}",
+                "{} of {keys} keys could not be loaded, including {} with the error {kind}: \
+                 {example}",
                 all.errors, of.count
             )));
         }
         if all.latency.len() < keys {
             let said = format!(
-                "interrupted when {} of {keys} keys were loaded",
+                "interrupted after loading {} of {keys} keys",
                 all.latency.len()
             );
             return Err(BenchError::new(said));
@@ -298,7 +299,7 @@ impl Run {
             said = self.said.recv() => match said {
                 Some(Said::Failed(why)) => Err(BenchError::new(why)),
                 Some(said) => Ok(Some(said)),
-                None => Err(BenchError::new("the threads of the bench have ended")),
+                None => Err(BenchError::new("the worker threads stopped unexpectedly")),
             },
             _ = self.interrupt.recv() => Ok(self.end_early()),
             _ = self.terminate.recv() => Ok(self.end_early()),
@@ -366,7 +367,7 @@ impl Thread {
         });
         let connections = connections.collect();
         let worker = Worker::new(self.shared.clone(), manners(plan.pipeline), connections);
-        let mut worker = worker.map_err(|error| format!("cannot wait for sockets: {error}"))?;
+        let mut worker = worker.map_err(|error| format!("cannot poll the sockets: {error}"))?;
         if plan.loads {
             self.wait_until_served()?;
         }
@@ -394,7 +395,7 @@ impl Thread {
                 let _ = self.say.blocking_send(Said::Second(second, slice));
             };
             let done = worker.run(&mut phase, &mut tell);
-            done.map_err(|error| format!("cannot wait for sockets: {error}"))?;
+            done.map_err(|error| format!("cannot poll the sockets: {error}"))?;
             let _ = self.say.blocking_send(Said::Done(Box::new(phase.tally)));
         }
         Ok(())
@@ -408,7 +409,7 @@ impl Thread {
         self.plan.key_form()?.write(0, &mut key);
         for (number, target) in self.plan.targets.iter().enumerate() {
             let on_wait = |said: &str| {
-                let text = format!("{} does not serve yet: {said}", target.name);
+                let text = format!("{} is not ready yet: {said}", target.name);
                 let _ = self.say.blocking_send(Said::Waits(text));
                 !self.shared.stop.load(Ordering::Relaxed)
             };
@@ -424,12 +425,13 @@ impl Thread {
         let target = self.plan.targets.get(target);
         let name = target.map_or("?", |target| target.name.as_str());
         let advice = match why.split(' ').next() {
-            Some("NOAUTH" | "WRONGPASS" | "NOPERM") => "--user and --password-file log in",
-            _ if why.contains("TLS only") => "--ca names the cluster's authority",
+            Some("NOAUTH" | "WRONGPASS" | "NOPERM") => "Log in with --user and --password-file",
+            _ if why.contains("TLS only") => "Pass the cluster's CA certificate with --ca",
             _ if self.plan.tls.is_some() => {
-                "Is it running, with TLS, and a certificate made out to that name?"
+                "Check that it is running with TLS, and that its certificate is valid for this \
+                 name"
             }
-            _ => "Is it running? (`mydatastore lab` starts a cluster)",
+            _ => "Check that it is running (`mydatastore lab` starts a cluster)",
         };
         let why = why.trim_end_matches('.');
         format!("cannot use {name}: {why}. {advice}")

@@ -11,9 +11,9 @@ use super::random::Random;
 /// How requests follow each other.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Arrivals {
-    /// At equal distances
+    /// At equal intervals
     Even,
-    /// At random, as of many independent users (a Poisson process)
+    /// At random intervals, as from many independent users (a Poisson process)
     Poisson,
 }
 

@@ -61,7 +61,7 @@ fn head(svg: &mut String, report: &Report, result: &ResultBody) {
     text(svg, LEFT, 30.0, "title", &title);
     let cpu = match result.cpu.servers_us_per_op {
         Some(us) => format!(
-            ", {us:.1} us CPU a request in {} servers",
+            ", {us:.1} us CPU per request in {} servers",
             result.cpu.servers.len()
         ),
         None => String::new(),
@@ -281,7 +281,7 @@ fn timeline(svg: &mut String, result: &ResultBody) {
         LEFT,
         top - 10.0,
         "soft",
-        "requests/s (area, left) and p99 (line, right) by second; errors red at the foot",
+        "requests/s (area, left) and p99 (line, right) per second; errors in red at the bottom",
     );
     for share in 0..=4 {
         let s = end_s * f64::from(share) / 4.0;

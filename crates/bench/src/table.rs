@@ -34,7 +34,7 @@ pub fn draw(report: &Report, table: Table, marked: Marked) -> String {
     }
     if let Some(result) = &report.result {
         if report.interrupted {
-            lines.push("interrupted: this is what was measured until then".to_owned());
+            lines.push("interrupted: the results cover the time until the interruption".to_owned());
         }
         lines.push(latencies(result, table).to_string());
         lines.extend(notes(result, marked));
@@ -97,22 +97,22 @@ fn notes(result: &ResultBody, marked: Marked) -> Vec<String> {
     )];
     if let Some(open) = &result.open_loop {
         notes.push(format!(
-            "open loop: {} requests/s intended, {:.0} achieved; sent {} ms late at p99",
+            "open loop: {} requests/s intended, {:.0} achieved; p99 send delay {} ms",
             open.intended_rate,
             open.achieved_rate,
             ms(open.send_delay.p99_us)
         ));
         if open.unsent > 0 {
             notes.push(format!(
-                "BEHIND: {} requests were due and never sent; the percentiles lack them, and would \
-                be worse with them",
+                "BEHIND: {} scheduled requests were never sent; the percentiles omit them and \
+                 understate the latency",
                 open.unsent
             ));
         }
     }
     if result.misses > 0 {
         notes.push(format!(
-            "{} reads found no such key (--load fills all keys first)",
+            "{} reads found no key (--load writes all keys first)",
             result.misses
         ));
     }
@@ -120,7 +120,7 @@ fn notes(result: &ResultBody, marked: Marked) -> Vec<String> {
     notes.extend(trouble(result));
     if let Some(verify) = &result.verify {
         let word = match verify.violations {
-            0 => marked(true, "no violation"),
+            0 => marked(true, "no violations"),
             count => marked(false, &format!("{count} VIOLATIONS")),
         };
         notes.push(format!("verified {} reads: {word}", verify.reads));
@@ -134,27 +134,28 @@ fn notes(result: &ResultBody, marked: Marked) -> Vec<String> {
 }
 
 fn cpu(cpu: &CpuBody) -> Vec<String> {
-    let generator = format!("the generator {:.1}", cpu.generator_us_per_op);
+    let generator = format!("load generator {:.1}", cpu.generator_us_per_op);
     let Some(servers) = cpu.servers_us_per_op else {
-        return vec![format!(
-            "CPU us per request: {generator}; no process on this machine listens on the targets \
-            (--servers names some)"
-        )];
+        let why = match cfg!(target_os = "linux") {
+            true => "no local process listens on the targets (name the servers with --servers)",
+            false => "the servers' CPU time is only available on Linux",
+        };
+        return vec![format!("CPU us per request: {generator}; {why}")];
     };
     let mut lines = vec![format!(
-        "CPU us per request: {servers:.1} of {} server processes, {generator}",
+        "CPU us per request: {servers:.1} in {} server processes, {generator}",
         cpu.servers.len()
     )];
     for server in cpu.servers.iter().take(SERVERS_SHOWN_MAX) {
         let ended = if server.ended {
-            " (ended meanwhile)"
+            " (exited during the run)"
         } else {
             ""
         };
         let us = (server.user_us + server.system_us).max(1);
         let user_percent = 100 * server.user_us / us;
         lines.push(format!(
-            "  {:>6.1} by {} {}, {user_percent} % of it user{ended}",
+            "  {:>6.1} in process {} ({}), {user_percent} % user time{ended}",
             server.us_per_op,
             server.pid,
             short(&server.command)
@@ -179,13 +180,14 @@ fn trouble(result: &ResultBody) -> Vec<String> {
         ref connection_target,
     } = result.stalls;
     lines.push(format!(
-        "longest stall: {overall_ms:.1} ms of all connections (at {overall_from_s:.1} s), \
-        {connection_ms:.1} ms of one (to {connection_target}, at {connection_from_s:.1} s)"
+        "longest stall: {overall_ms:.1} ms on all connections (at {overall_from_s:.1} s), \
+         {connection_ms:.1} ms on one connection (to {connection_target}, at \
+         {connection_from_s:.1} s)"
     ));
     let connections = result.connections;
     if connections.broken > 0 {
         lines.push(format!(
-            "{} connections broke, {} were made again, {} tries failed, {} were given up",
+            "connections: {} lost, {} reconnected, {} failed attempts, {} abandoned",
             connections.broken,
             connections.reconnected,
             connections.failed_tries,

@@ -108,7 +108,7 @@ impl Worker {
                 .iter()
                 .find(|one| one.is_overdue(now_ns, u64::MAX))
             {
-                return Err((slow.target, "it does not answer".to_owned()));
+                return Err((slow.target, "the connection timed out".to_owned()));
             }
             if self.shared.stop.load(Ordering::Relaxed) {
                 return Err((0, "interrupted".to_owned()));
@@ -199,7 +199,7 @@ impl Worker {
                 phase.lost(
                     &mut connection.outgoing(),
                     "NO-ANSWER",
-                    "no answer when the run ended",
+                    "no reply before the run ended",
                 );
             }
         }
@@ -251,7 +251,7 @@ impl Worker {
         for token in 0..self.connections.len() {
             let connection = &mut self.connections[token];
             if connection.is_overdue(now_ns, timeout_ns) {
-                let why = format!("no answer within {} ms", self.manners.timeout.as_millis());
+                let why = format!("no reply within {} ms", self.manners.timeout.as_millis());
                 self.broke(phase, token, "NO-ANSWER", &why);
                 continue;
             }

@@ -105,8 +105,8 @@ impl FromStr for Workload {
                 Ok(with(mix, Distribution::Latest))
             }
             "e" => Err(
-                "workload e, range scans, is left out: keys are placed by hash, so there is no \
-                 order to scan in"
+                "workload e (range scans) is not supported, because keys are placed by hash and \
+                 have no global order"
                     .to_owned(),
             ),
             "f" => {
@@ -263,7 +263,11 @@ mod tests {
                 assert!((found - share).abs() < 0.015, "{name}: {counts:?}");
             }
         }
-        assert!("e".parse::<Workload>().unwrap_err().contains("left out"));
+        assert!(
+            "e".parse::<Workload>()
+                .unwrap_err()
+                .contains("not supported")
+        );
         assert!("x".parse::<Workload>().is_err());
     }
 

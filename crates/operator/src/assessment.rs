@@ -60,7 +60,7 @@ impl Assessment {
         let blocked = self.nodes.iter();
         let blocked = blocked.filter(|it| it.restart.answer != "yes" && !it.restart.unavoidable);
         let why = |node: &Node| match node.restart.reason.as_str() {
-            "" => "it does not answer the other nodes".to_owned(),
+            "" => "the node does not respond to the other nodes".to_owned(),
             reason => reason.to_owned(),
         };
         Some(Health {

@@ -33,7 +33,7 @@ pub(crate) fn authority(now: Duration) -> Result<Entries, String> {
     let random = rustls::crypto::ring::default_provider().secure_random;
     random
         .fill(&mut gossip)
-        .map_err(|_| "there is no randomness")?;
+        .map_err(|_| "the system's random number generator failed")?;
     Ok(entries(
         ["ca.crt", "ca.key"],
         own,

@@ -17,7 +17,7 @@ spec: {{ omit .Values \"global\" | toJson }}
 
 /// What the values begin with.
 const IMAGE: &str = "\
-# A database: all that `kubectl explain mydatastore.spec` tells of.
+# The values are the spec of a MyDataStore resource: see `kubectl explain mydatastore.spec`.
 image: mydatastore:0.1.0
 ";
 

@@ -97,15 +97,15 @@ pub struct Child {
 pub enum Invalid {
     /// Too long for what is made from it.
     #[error(
-        "the name `{0}` is too long together with its namespace: choose one of at most 20 \
-        characters"
+        "the name `{0}` and its namespace are too long together: use a name of at most 20 \
+         characters"
     )]
     Name(String),
     /// No duration that fits.
-    #[error("epochInterval is `{0}`: it has to be a duration such as 15m, from 100ms to 7 days")]
+    #[error("epochInterval is `{0}`: it must be a duration such as 15m, between 100ms and 7 days")]
     EpochInterval(String),
     /// No interval that nodes take.
-    #[error("fsync is `{0}`: the interval has to be 1 to 60000 milliseconds")]
+    #[error("fsync is `{0}`: the interval must be between 1 and 60000 milliseconds")]
     Fsync(String),
     /// Settings that nodes would not start with.
     #[error("{0}")]
@@ -115,8 +115,8 @@ pub enum Invalid {
     Pods(String),
     /// Nodes still speak it.
     #[error(
-        "tls cannot be taken out while nodes use it: set its `clients` and `nodes` to Disabled, \
-        and take it out when all nodes have been restarted"
+        "tls cannot be removed while nodes use it: set tls.clients and tls.nodes to Disabled, and \
+         remove it after all nodes have restarted"
     )]
     TlsInUse,
 }
@@ -279,18 +279,18 @@ fn check(pods: &Pods) -> Result<(), Invalid> {
     let is_setting = |name: &str| name.starts_with("MYDATASTORE_") || name == "HOST";
     if let Some(name) = names(&pods.env, &is_setting) {
         return refuse(format!(
-            "env has `{name}`: settings of nodes belong into `config`, and each variable needs a \
-             name"
+            "env contains `{name}`: each variable needs a name, and node settings belong in \
+             `config`"
         ));
     }
     if let Some(name) = names(&pods.sidecars, &|name| name == NODE_CONTAINER) {
         return refuse(format!(
-            "sidecars has `{name}`: each needs a name of its own"
+            "sidecars contains `{name}`: each sidecar needs a name that the operator does not use"
         ));
     }
     if let Some(name) = names(&pods.volumes, &|name| OWN_VOLUMES.contains(&name)) {
         return refuse(format!(
-            "volumes has `{name}`: each needs a name of its own"
+            "volumes contains `{name}`: each volume needs a name that the operator does not use"
         ));
     }
     let own = selector("");
@@ -299,7 +299,9 @@ fn check(pods: &Pods) -> Result<(), Invalid> {
         .keys()
         .find(|label| !own[label.as_str()].is_null())
     {
-        Some(label) => refuse(format!("labels has `{label}`, by which the pods are found")),
+        Some(label) => refuse(format!(
+            "labels contains `{label}`, which is reserved for the pod selector"
+        )),
         None => Ok(()),
     }
 }

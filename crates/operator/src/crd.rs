@@ -19,7 +19,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// What is asked for.
+/// The desired state of the cluster.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[kube(
     group = "mydatastore.dev",
@@ -39,53 +39,53 @@ use serde_json::Value;
         name = "Size",
         type_ = "integer",
         json_path = ".spec.size",
-        description = "Nodes asked for"
+        description = "Desired number of nodes"
     ),
     printcolumn(
         name = "Serving",
         type_ = "integer",
         json_path = ".status.readyReplicas",
-        description = "Nodes that serve"
+        description = "Number of ready nodes"
     ),
     printcolumn(
         name = "Ready",
         type_ = "string",
         json_path = ".status.conditions[?(@.type==\"Ready\")].status",
-        description = "Whether all is as it was asked for, and all nodes serve"
+        description = "Whether the cluster matches the spec and all nodes are ready"
     ),
     printcolumn(
         name = "Status",
         type_ = "string",
         json_path = ".status.conditions[?(@.type==\"Ready\")].message",
-        description = "What is being done, or why it waits, or what is wrong"
+        description = "The current action, the reason for waiting, or the error"
     ),
     printcolumn(
         name = "Ring",
         type_ = "integer",
         json_path = ".status.ringMembers",
         priority = 1,
-        description = "Nodes that hold data"
+        description = "Number of nodes that store data"
     ),
     printcolumn(
         name = "Stage",
         type_ = "string",
         json_path = ".status.stage",
         priority = 1,
-        description = "Stage of the ring: stable, or that of the change under way"
+        description = "Stage of the ring change in progress, or stable"
     ),
     printcolumn(
         name = "Epoch",
         type_ = "integer",
         json_path = ".status.epoch",
         priority = 1,
-        description = "The present epoch"
+        description = "The current epoch"
     ),
     printcolumn(
         name = "Lag",
         type_ = "integer",
         json_path = ".status.watermarkLagEpochs",
         priority = 1,
-        description = "Closed epochs that are not verified everywhere"
+        description = "Closed epochs that some node has not verified"
     ),
     printcolumn(
         name = "Age",
@@ -95,134 +95,135 @@ use serde_json::Value;
 )]
 #[x_kube(
     validation = ("self.size >= (has(self.replicationFactor) ? self.replicationFactor : self.n)",
-        "size is below replicationFactor: each key needs so many nodes"),
+        "size must be at least replicationFactor, because each replica needs its own node"),
     validation = ("!has(self.r) || self.r <= \
         (has(self.replicationFactor) ? self.replicationFactor : self.n)",
-        "r is above replicationFactor: a read cannot ask more replicas than there are"),
+        "r must not exceed replicationFactor"),
     validation = ("!has(self.w) || self.w <= \
         (has(self.replicationFactor) ? self.replicationFactor : self.n)",
-        "w is above replicationFactor: a write cannot wait for more replicas than there are"),
+        "w must not exceed replicationFactor"),
     validation = ("self.partitionCount == oldSelf.partitionCount",
-        "partitionCount holds for the cluster's life"),
+        "partitionCount is immutable"),
     validation = ("self.failureDomain == oldSelf.failureDomain || self.failureDomain == 'Auto'",
-        "failureDomain holds for the cluster's life"),
+        "failureDomain is immutable"),
     validation = ("(has(self.storage.className) ? self.storage.className : '') == \
         (has(oldSelf.storage.className) ? oldSelf.storage.className : '')",
-        "storage.className holds for the cluster's life"),
+        "storage.className is immutable"),
     validation = ("[1,2,4,8,16,32,64,128,256,512,1024,2048,4096,8192,16384].exists(p, p == \
-        self.partitionCount)", "partitionCount has to be a power of two")
+        self.partitionCount)", "partitionCount must be a power of two")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct MyDataStoreSpec {
-    /// Nodes. Changing it is a ring change: data moves while clients work.
+    /// Number of nodes. Changing it starts a ring change, which moves data without downtime.
     #[schemars(range(min = 1, max = 256))]
     #[serde(default = "three")]
     pub size: u32,
 
-    /// The database's image, with its tag.
+    /// Container image of the database, including its tag.
     #[schemars(length(min = 1))]
     pub image: String,
 
-    /// Always, IfNotPresent or Never.
+    /// Image pull policy: Always, IfNotPresent or Never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_pull_policy: Option<String>,
 
-    /// Names of secrets to pull the image with.
+    /// Names of the Secrets used to pull the image.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub image_pull_secrets: Vec<String>,
 
-    /// N: replicas of each key. Can be changed while clients work. Left out: n.
+    /// N: the number of replicas of each key. Can be changed without downtime. Defaults to `n`.
     #[schemars(range(min = 1, max = 9))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication_factor: Option<u32>,
 
-    /// The older name of `replicationFactor`. In YAML it has to be quoted: `n` alone means `false`
-    /// there.
+    /// An alias of `replicationFactor`. Quote the key in YAML, where a bare `n` means `false`.
     #[schemars(range(min = 1, max = 9))]
     #[serde(default = "three")]
     pub n: u32,
 
-    /// R: replicas that answer a read, unless it says otherwise. Left out: the majority of N.
+    /// R: the default number of replicas that must answer a read. Defaults to a majority of N.
     #[schemars(range(min = 1, max = 9))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub r: Option<u32>,
 
-    /// W: replicas that have a write on disk before it is acknowledged. Left out: the majority of
-    /// N.
+    /// W: the number of replicas that must store a write before it is acknowledged. Defaults to a
+    /// majority of N.
     #[schemars(range(min = 1, max = 9))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub w: Option<u32>,
 
-    /// Partitions, a power of two. Holds for the cluster's life.
+    /// Number of partitions, a power of two. Immutable.
     #[schemars(range(min = 1, max = 16384))]
     #[serde(default = "partitions")]
     pub partition_count: u32,
 
-    /// What may fail as a whole: replicas of a key are in different ones while there are enough.
-    /// Holds for the cluster's life.
+    /// The unit of failure. Replicas of a key are placed in different failure domains if there are
+    /// enough. Immutable.
     #[serde(default)]
     pub failure_domain: FailureDomain,
 
-    /// The volume of each node.
+    /// The persistent volume of each node.
     #[serde(default)]
     pub storage: Storage,
 
-    /// What becomes of volumes that are not needed any more.
+    /// Whether unused volumes are retained or deleted.
     #[serde(default)]
     pub volume_retention: VolumeRetention,
 
-    /// When a write is on disk: `always`, `interval:MS` or `os`.
+    /// When the write-ahead log is synced to disk: `always`, `interval:MS` or `os`.
     #[schemars(regex(pattern = r"^(always|os|interval:[0-9]{1,5})$"))]
     #[serde(default = "always")]
     pub fsync: String,
 
-    /// How often a new epoch begins, the unit of verification: `15m`, `10s`, `500ms`.
+    /// Length of an epoch, the unit of anti-entropy. Examples: `15m`, `10s`, `500ms`.
     #[schemars(regex(pattern = r"^[1-9][0-9]{0,8}(ms|s|m|h)$"))]
     #[serde(default = "quarter_hour")]
     pub epoch_interval: String,
 
-    /// Further settings of the nodes, as in the configuration file: `request_timeout_ms: "1000"`.
-    /// They are checked before any node is restarted for them.
+    /// Additional node settings, named as in the configuration file, such as `request_timeout_ms:
+    /// "1000"`. The operator validates them before it restarts any node.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub config: BTreeMap<String, String>,
 
-    /// TLS with clients and among nodes. Left out: none. A running cluster goes over to it, and
-    /// back, by as many restarts of one node at a time as that takes.
+    /// TLS for clients and between nodes. Disabled by default. The operator enables or disables it
+    /// on a running cluster through a series of rolling restarts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
 
-    /// Name of a Secret with `username` and `password`: who the operator is to the database. It
-    /// makes this user itself. While the password changes, `previous-password` is the one before.
+    /// Name of a Secret with the `username` and `password` of the operator's database user. The
+    /// operator creates this user. To rotate the password, put the old one in `previous-password`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials_secret_name: Option<String>,
 
-    /// Users of the database, which are kept as they are described here. Others are left alone.
+    /// Database users that the operator creates and keeps up to date. Other users are not changed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<User>,
 
-    /// Who may reach the nodes. Only nodes reach the port that nodes speak at.
+    /// Which pods may connect to the nodes. The peer port is only open to other nodes.
     #[serde(default, skip_serializing_if = "Network::is_open")]
     pub network: Network,
 
-    /// True: the operator changes nothing, but goes on telling the status.
+    /// If true, the operator makes no changes but still updates the status.
     #[serde(default)]
     pub paused: bool,
 
-    /// CPU and memory of each node. A HorizontalPodAutoscaler by utilisation needs `requests.cpu`.
+    /// CPU and memory of each node. A HorizontalPodAutoscaler based on utilization needs
+    /// `requests.cpu`.
     #[schemars(schema_with = "free_form")]
     #[serde(default, skip_serializing_if = "Value::is_null")]
     pub resources: Value,
 
-    /// Over which zones and hosts pods are spread. Left out: over both as well as can be.
+    /// Topology spread constraints of the pods. By default, pods are spread over zones and hosts
+    /// where possible.
     #[schemars(schema_with = "free_form_list")]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub topology_spread: Vec<Value>,
 
-    /// Labels that a host has to have.
+    /// Node selector of the pods: labels that a host must have.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub node_selector: BTreeMap<String, String>,
 
-    /// Taints of hosts that are tolerated.
+    /// Tolerations of the pods.
     #[schemars(schema_with = "free_form_list")]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tolerations: Vec<Value>,
@@ -236,39 +237,39 @@ pub struct MyDataStoreSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority_class_name: Option<String>,
 
-    /// What pods have besides their node. A change restarts one node at a time.
+    /// Additional pod settings. A change causes a rolling restart.
     #[serde(default, skip_serializing_if = "Pods::are_plain")]
     pub pods: Pods,
 
-    /// The Service that clients come by.
+    /// The Service that clients connect to.
     #[serde(default, skip_serializing_if = "Service::is_plain")]
     pub service: Service,
 }
 
-/// What pods have besides their node.
+/// Additional pod settings.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Pods {
-    /// Further labels.
+    /// Additional pod labels.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Annotations.
+    /// Pod annotations.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
-    /// Variables of the node's environment, as in a container's `env`. What nodes are set by
-    /// belongs into `config`.
+    /// Environment variables of the node's container, in the format of a container's `env`. Node
+    /// settings belong in `config`.
     #[schemars(schema_with = "free_form_list")]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<Value>,
-    /// Further containers.
+    /// Additional containers.
     #[schemars(schema_with = "free_form_list")]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sidecars: Vec<Value>,
-    /// Volumes for these.
+    /// Additional volumes for the sidecars.
     #[schemars(schema_with = "free_form_list")]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<Value>,
-    /// How long a pod has to stop. It is never less than its node needs.
+    /// How long a pod may take to stop. The operator raises it to the time that the node needs.
     #[schemars(range(min = 1, max = 3600))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub termination_grace_period_seconds: Option<u32>,
@@ -280,14 +281,14 @@ impl Pods {
     }
 }
 
-/// The Service that clients come by.
+/// The Service that clients connect to.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Service {
-    /// From where it can be reached. Left out: from within the Kubernetes cluster.
+    /// The type of the Service. Defaults to ClusterIP.
     #[serde(default, rename = "type", skip_serializing_if = "Option::is_none")]
     pub type_: Option<ServiceType>,
-    /// Annotations, which tell a cloud what kind of balancer is wanted.
+    /// Annotations of the Service, for example to configure a cloud load balancer.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
 }
@@ -298,25 +299,26 @@ impl Service {
     }
 }
 
-/// From where a Service can be reached.
+/// The type of a Service.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
 pub enum ServiceType {
-    /// From within the Kubernetes cluster.
+    /// Reachable inside the Kubernetes cluster.
     ClusterIP,
-    /// At a port of each host too.
+    /// Also reachable on a port of each host.
     NodePort,
-    /// By way of a balancer of the cloud too.
+    /// Also reachable through a cloud load balancer.
     LoadBalancer,
 }
 
-/// The volume of each node.
+/// The persistent volume of each node.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Storage {
-    /// Storage class. Left out: the default one.
+    /// Name of the storage class. Defaults to the cluster's default class.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class_name: Option<String>,
-    /// Its size: `10Gi`. It may grow later, where the storage class allows that.
+    /// Size of the volume, such as `10Gi`. It can be increased if the storage class allows
+    /// expansion.
     #[serde(default = "ten_gib")]
     pub size: String,
 }
@@ -330,14 +332,15 @@ impl Default for Storage {
     }
 }
 
-/// What may fail as a whole.
+/// The unit of failure.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
 pub enum FailureDomain {
-    /// A zone if there are as many of them as replicas when the cluster is made, otherwise a host.
+    /// Zone if there are at least as many zones as replicas when the cluster is created, otherwise
+    /// Host.
     #[default]
     Auto,
-    /// A zone, by the host's label `topology.kubernetes.io/zone`. Replicas in different zones are
-    /// on different hosts anyway.
+    /// A zone, taken from the host's label `topology.kubernetes.io/zone`. Replicas in different
+    /// zones are also on different hosts.
     Zone,
     /// A host.
     Host,
@@ -347,34 +350,35 @@ pub enum FailureDomain {
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Tls {
-    /// Name of the Secret: `tls.crt`, made out to `node.mydatastore` besides the names that clients
-    /// use, `tls.key`, and the authority in `ca.crt`. cert-manager makes such. Left out: the
-    /// operator makes all of it, and the key for gossip, in the Secret `NAME-tls`, which stays
-    /// when the cluster goes.
+    /// Name of a Secret with `tls.crt`, `tls.key` and the CA certificate `ca.crt`, as cert-manager
+    /// creates it. The certificate must be valid for `node.mydatastore` and for the names that
+    /// clients use. If omitted, the operator generates the certificates and the gossip key in the
+    /// Secret `NAME-tls`, which is kept when the cluster is deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_name: Option<String>,
-    /// Name of the Secret that has the key for gossip in `gossip.key`. Left out: the same.
+    /// Name of the Secret that holds the gossip key in `gossip.key`. Defaults to the Secret with
+    /// the certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gossip_secret_name: Option<String>,
-    /// With clients, by Redis' protocol and HTTP.
+    /// TLS mode for Redis and HTTP clients.
     #[serde(default = "required")]
     pub clients: TlsMode,
-    /// Among nodes.
+    /// TLS mode between nodes.
     #[serde(default = "required")]
     pub nodes: TlsMode,
 }
 
-/// Whether connections are encrypted. The words are none that YAML takes for something else.
+/// Whether connections use TLS.
 #[derive(
     Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, JsonSchema,
 )]
 pub enum TlsMode {
-    /// They are not.
+    /// Connections do not use TLS.
     #[default]
     Disabled,
-    /// They may be.
+    /// Connections may use TLS.
     Optional,
-    /// They have to be.
+    /// Connections must use TLS.
     Required,
 }
 
@@ -382,41 +386,42 @@ pub enum TlsMode {
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct User {
-    /// Its name. `default` is whoever does not log in.
+    /// The user name. Clients that do not log in are the user `default`.
     #[schemars(regex(pattern = r"^[A-Za-z0-9._@-]{1,64}$"))]
     pub name: String,
-    /// Whether it may log in.
+    /// Whether the user may log in.
     #[serde(default = "yes")]
     pub enabled: bool,
-    /// What it may do, in the words of Redis' access control lists: `~shop:*`, `+@read`. A new user
-    /// may do nothing.
+    /// Permissions as Redis ACL rules, such as `~shop:*` and `+@read`. A user without rules has no
+    /// permissions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<String>,
-    /// Where its passwords are: each will do.
+    /// Secret keys that hold the user's passwords. Any of the passwords is accepted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub passwords: Vec<SecretKey>,
 }
 
-/// One entry of a Secret.
+/// A reference to one key of a Secret.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, JsonSchema)]
 pub struct SecretKey {
     /// The Secret's name.
     pub name: String,
-    /// The entry's.
+    /// The key within the Secret.
     #[serde(default = "password")]
     pub key: String,
 }
 
-/// Who may reach the nodes, as in the `from` of a NetworkPolicy. The nodes themselves always may.
+/// Which pods may connect to the nodes, in the format of a NetworkPolicy's `from`. Nodes can always
+/// connect to each other.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Network {
-    /// By Redis' protocol. Left out: everybody.
+    /// Sources allowed on the Redis ports. Defaults to all.
     #[schemars(schema_with = "free_form_list")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub redis_from: Option<Vec<Value>>,
-    /// By HTTP, which is also the way of administration and metrics. Left out: everybody. The
-    /// operator always may.
+    /// Sources allowed on the HTTP port, which also serves administration and metrics. Defaults to
+    /// all. The operator is always allowed.
     #[schemars(schema_with = "free_form_list")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http_from: Option<Vec<Value>>,
@@ -428,74 +433,74 @@ impl Network {
     }
 }
 
-/// Whether a volume outlives its use.
+/// Whether an unused volume is retained.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
 pub enum Retention {
-    /// It stays.
+    /// The volume is kept.
     #[default]
     Retain,
-    /// It goes.
+    /// The volume is deleted.
     Delete,
 }
 
-/// What becomes of volumes that are not needed any more.
+/// Whether unused volumes are retained or deleted.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeRetention {
-    /// Of a node that has left the ring. It cannot be used again: if one was retained, it goes when
-    /// its number is needed again.
+    /// Applies to the volume of a node that has left the ring. Such a volume cannot be reused: a
+    /// retained one is deleted when its pod ordinal is needed again.
     #[serde(default)]
     pub when_scaled: Retention,
-    /// Of all nodes, when the resource is deleted.
+    /// Applies to all volumes when the resource is deleted.
     #[serde(default)]
     pub when_deleted: Retention,
 }
 
-/// What the operator has seen last, and does.
+/// The state that the operator last observed, and its current action.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MyDataStoreStatus {
-    /// The generation of the resource that this answers.
+    /// The generation of the resource that this status describes.
     #[serde(default)]
     pub observed_generation: i64,
-    /// Pods there are.
+    /// Number of pods.
     #[serde(default)]
     pub replicas: u32,
-    /// Pods that serve.
+    /// Number of ready pods.
     #[serde(default)]
     pub ready_replicas: u32,
-    /// Nodes on the ring.
+    /// Number of nodes on the ring.
     #[serde(default)]
     pub ring_members: u32,
-    /// Selects the pods, for autoscalers.
+    /// Label selector of the pods, for autoscalers.
     #[serde(default)]
     pub selector: String,
-    /// The cluster's id, once it is born. While it stands here, the operator gives birth to no
-    /// other.
+    /// The cluster ID, set after initialization. While it is set, the operator does not initialize
+    /// another cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
     /// Version of the ring.
     #[serde(default)]
     pub topology_version: u64,
-    /// `stable`, or the stage of the change under way.
+    /// The stage of the ring change in progress, or `stable`.
     #[serde(default)]
     pub stage: String,
-    /// The present epoch.
+    /// The current epoch.
     #[serde(default)]
     pub epoch: u64,
-    /// Closed epochs that are not verified everywhere.
+    /// Number of closed epochs that some node has not verified.
     #[serde(default)]
     pub watermark_lag_epochs: u64,
-    /// Whom a change of the ring or verification waits for.
+    /// Nodes that block a ring change or anti-entropy.
     #[serde(default)]
     pub blocked_by: Vec<String>,
-    /// What is being done, or why it waits.
+    /// The operator's current action, or the reason why it is waiting.
     #[serde(default)]
     pub message: String,
-    /// The members.
+    /// The members of the cluster.
     #[serde(default)]
     pub members: Vec<MemberStatus>,
-    /// The users that are kept as the resource describes them.
+    /// The users that the operator manages.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<UserStatus>,
     /// `Ready`, `Available`, `Progressing`, `Degraded`.
@@ -507,43 +512,43 @@ pub struct MyDataStoreStatus {
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberStatus {
-    /// Its pod.
+    /// The name of the pod.
     pub name: String,
-    /// Its node id.
+    /// The node ID.
     pub id: String,
     /// `active`, `waiting`, `joining`, `leaving` or `left`.
     pub stage: String,
-    /// Whether the others hold it for alive.
+    /// Whether the failure detector considers the node alive.
     pub alive: bool,
 }
 
-/// A user that the operator has made or changed.
+/// A user that the operator has created or changed.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UserStatus {
-    /// Its name.
+    /// The user name.
     pub name: String,
-    /// Changes with what it was made from, and with what the database shows of it.
+    /// A hash that changes when the user's spec, Secrets or state in the database change.
     pub version: String,
 }
 
-/// A condition, as Kubernetes has them.
+/// A standard Kubernetes condition.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Condition {
-    /// Its name.
+    /// The type of the condition.
     #[serde(rename = "type")]
     pub type_: String,
     /// `True`, `False` or `Unknown`.
     pub status: String,
-    /// In one word.
+    /// A machine-readable reason.
     pub reason: String,
-    /// In a sentence.
+    /// A human-readable explanation.
     pub message: String,
-    /// The generation of the resource that it speaks of.
+    /// The generation of the resource that this condition describes.
     #[serde(default)]
     pub observed_generation: i64,
-    /// When `status` changed last, RFC 3339.
+    /// When `status` last changed, in RFC 3339 format.
     pub last_transition_time: String,
 }
 

@@ -82,7 +82,7 @@ impl Access {
         });
         let found: Vec<_> = found.collect();
         if found.is_empty() {
-            return Err("there is no certificate in it, as PEM");
+            return Err("it contains no PEM certificate");
         }
         self.authority = Some(RootCerts::new_with_certs(&found));
         Ok(())
@@ -344,10 +344,10 @@ impl Session {
         let at: SocketAddr = node
             .at
             .parse()
-            .map_err(|_| refused("its address is none"))?;
+            .map_err(|_| refused("the node's address is invalid"))?;
         let roots = node.access.authority.clone();
         let roots =
-            roots.ok_or_else(|| refused("it speaks TLS, and its authority is not known"))?;
+            roots.ok_or_else(|| refused("the node uses TLS, but its CA certificate is unknown"))?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let tls = TlsConfig::builder()
             .unversioned_rustls_crypto_provider(provider)
@@ -402,13 +402,13 @@ impl Session {
             ureq::Error::Tls(_) | ureq::Error::Rustls(_) => Silence::Refused(error.to_string()),
             // What rustls finds wrong with a certificate comes as this.
             ureq::Error::Io(io) if io.kind() == std::io::ErrorKind::InvalidData => {
-                Silence::Refused(format!("no connection by TLS: {io}"))
+                Silence::Refused(format!("TLS connection failed: {io}"))
             }
             _ => Silence::Down,
         })?;
         match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(Silence::Refused(format!(
-                "it refuses the operator: {}",
+                "the node refuses the operator's request: {}",
                 refusal(&body)
             ))),
             _ if status.is_success() => serde_json::from_slice(&body).map_err(|_| Silence::Down),
@@ -456,11 +456,11 @@ impl Database for HttpDatabase {
             let at = &node.at;
             let mut session = Session::new(&this, &node).map_err(|why| match why {
                 Silence::Refused(why) => format!("{at}: {why}"),
-                Silence::Down => format!("{at} does not answer"),
+                Silence::Down => format!("{at} does not respond"),
             })?;
             let (status, body) = session
                 .call(&method, &path, &body, REQUEST_TIMEOUT)
-                .map_err(|error| format!("{at} does not answer: {error}"))?;
+                .map_err(|error| format!("{at} does not respond: {error}"))?;
             match status.is_success() {
                 true => Ok(serde_json::from_slice(&body).unwrap_or(Value::Null)),
                 false => Err(refusal(&body)),

@@ -94,7 +94,9 @@ pub fn request_id(cluster: &Cluster, change: &Change) -> String {
 /// Decides.
 pub fn decide(seen: &Observed) -> Decision {
     if seen.wanted.paused {
-        return Decision::Wait("paused: nothing is changed until spec.paused is false".to_owned());
+        return Decision::Wait(
+            "paused: the operator makes no changes until spec.paused is false".to_owned(),
+        );
     }
     let Some(replicas) = seen.replicas else {
         let size = seen.wanted.size;
@@ -172,7 +174,7 @@ pub fn problem(seen: &Observed) -> Option<String> {
 /// Why some keys cannot be read or written, if that may be.
 pub fn unavailable(seen: &Observed) -> Option<String> {
     let Some(cluster) = &seen.cluster else {
-        return Some("no node of the cluster answers the operator".to_owned());
+        return Some("no node responds to the operator".to_owned());
     };
     health::of(seen, cluster).unavailable
 }
@@ -203,32 +205,32 @@ fn unborn(seen: &Observed, replicas: u32) -> Decision {
             Some((ordinal, _)) => act(
                 Action::RestartPod(*ordinal),
                 format!(
-                    "{}-{ordinal} does not start: making it again from the present template",
+                    "{}-{ordinal} does not start: recreating it from the current template",
                     seen.name
                 ),
             ),
             None => Decision::Wait(format!(
-                "waiting for all {replicas} pods to answer; silent: {}",
+                "waiting for all {replicas} pods to respond; no response from: {}",
                 silent(seen, replicas)
             )),
         };
     }
     if seen.was_born {
         return Decision::Wait(
-            "all volumes are empty, but there was a cluster: restore them, or delete this resource \
-            and make it anew"
+            "all volumes are empty, but the cluster was already initialized: restore the volumes, \
+             or delete and recreate this resource"
                 .to_owned(),
         );
     }
     if replicas > size {
         return act(
             Action::SetReplicas(size),
-            format!("{size} pods are enough, and no data is there yet"),
+            format!("scaling down to {size} pods before the cluster is initialized"),
         );
     }
     act(
         Action::Init,
-        format!("giving birth to the cluster, with {size} nodes"),
+        format!("initializing the cluster with {size} nodes"),
     )
 }
 
@@ -370,7 +372,7 @@ impl Eye<'_> {
             act(
                 Action::SetReplicas(highest + 1),
                 format!(
-                    "{}-{highest} is on the ring and needs its pod",
+                    "starting {}-{highest}, because its node is on the ring",
                     self.seen.name
                 ),
             )
@@ -389,7 +391,7 @@ impl Eye<'_> {
             act(
                 Action::RestartPod(*ordinal),
                 format!(
-                    "{}-{ordinal} is not ready and not of the present template: making it again",
+                    "{}-{ordinal} is not ready and has an outdated template: recreating it",
                     self.seen.name
                 ),
             )
@@ -425,14 +427,14 @@ impl Eye<'_> {
                 true => act(
                     Action::Ring(Change::Abort),
                     format!(
-                        "{name} has lost its volume during `{}`: calling it off",
+                        "{name} lost its volume during `{}`: aborting the ring change",
                         cluster.change
                     ),
                 ),
                 false => act(
                     Action::Ring(Change::Exclude(id.clone())),
                     format!(
-                        "{name} has lost its volume: `{}` goes on without it",
+                        "{name} lost its volume: `{}` continues without it",
                         cluster.change
                     ),
                 ),
@@ -462,10 +464,10 @@ impl Eye<'_> {
                     dead: id.clone(),
                     with: with.clone(),
                 }),
-                format!("{name} has lost its volume: its new node {with} takes the place of {id}"),
+                format!("{name} lost its volume: its new node {with} replaces {id}"),
             ),
             None => Decision::Wait(format!(
-                "{name} has lost its volume: waiting until the cluster has taken its new node up"
+                "{name} lost its volume: waiting for its new node to become a member"
             )),
         })
     }
@@ -483,7 +485,7 @@ impl Eye<'_> {
             act(
                 Action::Ring(Change::Remove(id.clone())),
                 format!(
-                    "{} ({id}) is gone for good: the cluster forgets it",
+                    "{} ({id}) is permanently gone: removing it from the member list",
                     member.name
                 ),
             )
@@ -494,7 +496,7 @@ impl Eye<'_> {
         let blockers = &self.cluster.blocked_by;
         (!blockers.is_empty()).then(|| {
             Decision::Wait(format!(
-                "ring version {} is not known yet to {}",
+                "ring version {} is not yet acknowledged by {}",
                 self.cluster.version,
                 self.names_of(blockers)
             ))
@@ -510,19 +512,18 @@ impl Eye<'_> {
             if let Some(ordinal) = used {
                 return Some(self.delete_volume(
                     ordinal,
-                    "holds the directory of a node that has left and may not come back, and its \
-                    number is needed",
+                    "belongs to a node that has left, and its pod ordinal is needed again",
                 ));
             }
             return Some(act(
                 Action::SetReplicas(size),
-                format!("starting pods: {} to {size}", self.replicas),
+                format!("scaling up from {} to {size} pods", self.replicas),
             ));
         }
         if let Some(ordinal) = self.has_left_for_good(size) {
             let why = format!(
-                "{}-{ordinal} has left and may not come back: stopping it, to begin anew with an \
-                empty volume",
+                "{}-{ordinal} has left the ring and cannot rejoin: stopping it, to restart it with \
+                 an empty volume",
                 self.seen.name
             );
             return Some(act(Action::SetReplicas(ordinal), why));
@@ -545,14 +546,14 @@ impl Eye<'_> {
         }
         if !missing.is_empty() {
             return Some(Decision::Wait(format!(
-                "waiting for {} to start and be taken up as waiting members",
+                "waiting for {} to start and become waiting members",
                 names(self.seen, missing.into_iter())
             )));
         }
         if let Some(reason) = self.disturbed() {
-            return Some(Decision::Wait(format!("no node joins now: {reason}")));
+            return Some(Decision::Wait(format!("joining is postponed: {reason}")));
         }
-        let why = format!("{} join the ring", self.names_of(&joiners));
+        let why = format!("adding {} to the ring", self.names_of(&joiners));
         Some(act(Action::Ring(Change::Join(joiners)), why))
     }
 
@@ -581,7 +582,7 @@ impl Eye<'_> {
         }
         if let Some(reason) = self.disturbed() {
             return Some(Decision::Wait(format!(
-                "n, r and w are not changed now: {reason}"
+                "the quorum change is postponed: {reason}"
             )));
         }
         let Quorums { n, r, w } = wanted;
@@ -604,15 +605,17 @@ impl Eye<'_> {
         let needed = self.cluster.quorums.n.max(self.seen.wanted.quorums.n);
         if (stay.len() as u32) < needed {
             return Some(Decision::Wait(format!(
-                "no node leaves: {} would stay, and n is {needed}",
+                "cannot scale down: {} nodes would remain, but n is {needed}",
                 stay.len()
             )));
         }
         if let Some(reason) = self.disturbed() {
-            return Some(Decision::Wait(format!("no node leaves now: {reason}")));
+            return Some(Decision::Wait(format!(
+                "scaling down is postponed: {reason}"
+            )));
         }
         let ids: Vec<String> = leave.iter().map(|(id, _)| (*id).clone()).collect();
-        let why = format!("{} leave the ring", self.names_of(&ids));
+        let why = format!("removing {} from the ring", self.names_of(&ids));
         Some(act(Action::Ring(Change::Leave(ids)), why))
     }
 
@@ -623,7 +626,7 @@ impl Eye<'_> {
             act(
                 Action::SetReplicas(size),
                 format!(
-                    "stopping pods whose nodes have left: {} to {size}",
+                    "scaling down from {} to {size} pods, because their nodes have left the ring",
                     self.replicas
                 ),
             )
@@ -636,7 +639,7 @@ impl Eye<'_> {
         }
         let volumes = self.seen.volumes.iter();
         let unused = volumes.copied().find(|ordinal| *ordinal >= self.replicas)?;
-        Some(self.delete_volume(unused, "is not needed any more: its node has left"))
+        Some(self.delete_volume(unused, "is no longer needed, because its node has left"))
     }
 
     fn delete_volume(&self, ordinal: u32, why: &str) -> Decision {
@@ -644,7 +647,9 @@ impl Eye<'_> {
         let mut members = self.cluster.members.values();
         let lives = members.any(|member| self.ordinal(member) == Some(ordinal));
         if lives || self.seen.pods.contains_key(&ordinal) {
-            return Decision::Wait(format!("{volume} {why}: waiting until the node is gone"));
+            return Decision::Wait(format!(
+                "{volume} {why}: waiting for the node to be removed"
+            ));
         }
         act(Action::DeleteVolume(ordinal), format!("{volume} {why}"))
     }
@@ -660,12 +665,14 @@ impl Eye<'_> {
             .filter(|pod| !pod.up_to_date)
             .count();
         if let Some(reason) = self.restart_blocked(*ordinal) {
-            return Some(Decision::Wait(format!("upgrade, {left} to go: {reason}")));
+            return Some(Decision::Wait(format!(
+                "rolling update, {left} remaining: {reason}"
+            )));
         }
         Some(act(
             Action::RestartPod(*ordinal),
             format!(
-                "upgrade, {left} to go: restarting {}-{ordinal}",
+                "rolling update, {left} remaining: restarting {}-{ordinal}",
                 self.seen.name
             ),
         ))

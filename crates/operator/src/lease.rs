@@ -76,7 +76,7 @@ impl Lease {
                         return began + GIVES_UP;
                     }
                 }
-                Err(error) => tracing::warn!(error, "the lease cannot be read"),
+                Err(error) => tracing::warn!(error, "cannot read the lease"),
             }
             sleep(RENEW).await;
         }
@@ -103,7 +103,7 @@ impl Lease {
             && holder == self.identity
             && let Err(error) = self.write(version, "").await
         {
-            tracing::warn!(error, "the lease could not be given back: it will expire");
+            tracing::warn!(error, "cannot release the lease; it will expire");
         }
     }
 
@@ -123,7 +123,7 @@ impl Lease {
     /// Its version, and who holds it.
     async fn read(&self) -> Result<Option<(Option<String>, String)>, String> {
         let lease = timeout(CALL, self.api.get_opt(NAME)).await;
-        let lease = lease.map_err(|_| "no answer")?;
+        let lease = lease.map_err(|_| "the API server did not respond")?;
         let lease = lease.map_err(|error| error.to_string())?;
         Ok(lease.map(|lease| {
             let holder = lease.spec.and_then(|spec| spec.holder_identity);
@@ -149,7 +149,9 @@ impl Lease {
                 Some(_) => self.api.replace(NAME, &params, &lease).await,
             }
         };
-        let written = timeout(CALL, written).await.map_err(|_| "no answer")?;
+        let written = timeout(CALL, written)
+            .await
+            .map_err(|_| "the API server did not respond")?;
         written.map(drop).map_err(|error| error.to_string())
     }
 }

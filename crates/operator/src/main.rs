@@ -17,13 +17,13 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Watch resources and act, as long as this one holds the lease
+    /// Reconcile MyDataStore resources while this process holds the leader lease
     Run(run::RunArgs),
     /// Print the custom resource definition as YAML
     Crd,
-    /// Write the manifests: kustomize and Helm, from one source
+    /// Write the Kustomize manifests and the Helm charts
     Manifests {
-        /// Directory that gets `kubernetes/` and `helm/`
+        /// Directory in which to create `kubernetes/` and `helm/`
         directory: PathBuf,
     },
 }

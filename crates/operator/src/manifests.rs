@@ -196,7 +196,10 @@ pub fn files() -> Vec<(&'static str, String)> {
         ),
         (
             "helm/mydatastore/Chart.yaml",
-            description_of("mydatastore", "A database, for the operator of MyDataStore"),
+            description_of(
+                "mydatastore",
+                "A MyDataStore cluster, managed by the MyDataStore operator",
+            ),
         ),
         ("helm/mydatastore/values.yaml", chart::values()),
         ("helm/mydatastore/values.schema.json", chart::schema_file()),
@@ -265,7 +268,7 @@ mod tests {
             "specReplicasPath: .spec.size",
             "labelSelectorPath: .status.selector",
             "x-kubernetes-validations",
-            "size is below replicationFactor",
+            "size must be at least replicationFactor",
             "name: Stage",
         ] {
             assert!(crd.contains(part), "{part}");

@@ -165,7 +165,9 @@ impl<D: Database> Context<D> {
             }
         }
         let decision = match template_pending {
-            true => Decision::Wait("waiting for the StatefulSet to be taken note of".to_owned()),
+            true => Decision::Wait(
+                "waiting for Kubernetes to observe the updated StatefulSet".to_owned(),
+            ),
             false => decide::decide(&seen.observed),
         };
         let mut round = round_of(&decision);
@@ -354,7 +356,7 @@ impl<D: Database> Context<D> {
                 // What is wrong with it is for whoever wrote the resource, or made the quota.
                 Err(kube::Error::Api(status)) if [400, 403, 422].contains(&status.code) => {
                     let (kind, why) = (&child.resource.kind, &status.message);
-                    let refusal = format!("Kubernetes refuses the {kind} {}: {why}", child.name);
+                    let refusal = format!("Kubernetes rejected the {kind} {}: {why}", child.name);
                     return Ok(Err((refusal, "Refused")));
                 }
                 applied => {
@@ -408,7 +410,7 @@ impl<D: Database> Context<D> {
             }
             Action::Ring(change) => {
                 let Some(cluster) = &seen.observed.cluster else {
-                    return Ok(Err("no node answers".to_owned()));
+                    return Ok(Err("no node responds".to_owned()));
                 };
                 let mut body = change_body(change);
                 // An abort or exclusion is about the change under way, and is named by it.
@@ -432,7 +434,7 @@ impl<D: Database> Context<D> {
         path: &str,
         body: Value,
     ) -> Result<Value, String> {
-        let address = seen.address.clone().ok_or("no node answers")?;
+        let address = seen.address.clone().ok_or("no node responds")?;
         self.database
             .ask(address, method, path.to_owned(), body)
             .await
@@ -450,7 +452,7 @@ impl<D: Database> Context<D> {
         let answer = tokio::time::timeout(SOON_ANSWERED, self.ask(seen, method, path, body));
         answer
             .await
-            .unwrap_or_else(|_| Err("no answer yet".to_owned()))
+            .unwrap_or_else(|_| Err("the node has not responded yet".to_owned()))
     }
 
     /// Asks for larger volumes where the resource does. The inner error is a refusal in words.
@@ -473,7 +475,7 @@ impl<D: Database> Context<D> {
             let larger = Patch::Merge(json!({"spec": {"resources": requests}}));
             match api.patch(volume, &PatchParams::default(), &larger).await {
                 Err(kube::Error::Api(status)) if [403, 422].contains(&status.code) => {
-                    return Ok(Err(format!("{volume} cannot grow: {}", status.message)));
+                    return Ok(Err(format!("cannot expand {volume}: {}", status.message)));
                 }
                 grown => gone(grown)?,
             }
@@ -637,9 +639,9 @@ impl<D: Database> Context<D> {
             self.set_finalizers(store, namespace, &finalizers).await?;
         }
         let message = match (is_uninstalled, stays) {
-            (true, _) => "the operator is uninstalled: the database runs on by itself",
-            (_, true) => "deleted; the volumes stay",
-            (_, false) => "deleted, with its volumes",
+            (true, _) => "the operator was uninstalled; the database keeps running",
+            (_, true) => "deleted; the volumes are retained",
+            (_, false) => "deleted, including the volumes",
         };
         Ok(Round {
             message: message.to_owned(),
@@ -685,7 +687,7 @@ impl<D: Database> Context<D> {
         };
         let api = self.api::<k8s_openapi::api::core::v1::Event>(&namespace);
         if let Err(error) = api.create(&PostParams::default(), &event).await {
-            tracing::warn!(%error, "an event could not be written");
+            tracing::warn!(%error, "cannot create an event");
         }
     }
 }
@@ -696,7 +698,7 @@ fn problem(secrets: &Secrets, setting: &Setting<'_>) -> Option<String> {
         && secrets.speech.nodes.is_none()
         && secrets.speech.has_certificate();
     let lacking = lacks_gossip_key.then(|| {
-        "tls: `gossip.key` is needed until all nodes have been restarted without it".to_owned()
+        "tls: `gossip.key` is required until all nodes have restarted without it".to_owned()
     });
     secrets.problem.clone().or(lacking)
 }
@@ -784,7 +786,7 @@ fn trouble(pod: &KubePod) -> Option<(String, bool)> {
                 let reason = last.reason.as_deref().filter(|reason| *reason != "Error");
                 let what = format!(
                     "{} with exit code {}",
-                    reason.unwrap_or("ended"),
+                    reason.unwrap_or("terminated"),
                     last.exit_code
                 );
                 (what, &last.message)
@@ -807,8 +809,8 @@ fn trouble(pod: &KubePod) -> Option<(String, bool)> {
     let mut conditions = status.conditions.iter().flatten();
     of_container.or_else(|| {
         let one = conditions.find(|one| one.type_ == "PodScheduled" && one.status == "False")?;
-        let why = one.message.as_deref().unwrap_or("not known why");
-        Some((format!("no host for it: {why}"), true))
+        let why = one.message.as_deref().unwrap_or("reason unknown");
+        Some((format!("cannot be scheduled: {why}"), true))
     })
 }
 
@@ -872,7 +874,7 @@ mod tests {
     fn a_node_that_ends_says_why_in_the_same_words_between_its_starts() {
         let last = json!({"terminated": {"exitCode": 2, "reason": "Error",
             "message": "starting\nerror: the disk is full\n"}});
-        let words = "ended with exit code 2: error: the disk is full".to_owned();
+        let words = "terminated with exit code 2: error: the disk is full".to_owned();
         let waits = json!({"waiting": {"reason": "CrashLoopBackOff", "message": "back-off 10s"}});
         assert_eq!(
             told(container(waits, last.clone())),

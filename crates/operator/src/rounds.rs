@@ -56,35 +56,40 @@ impl Counts {
     pub fn text(&self) -> String {
         let dropped = AtomicU64::new(mds_log::dropped_lines());
         let rows = [
-            ("leader", "gauge", "1 if this process acts.", &self.leads),
+            (
+                "leader",
+                "gauge",
+                "1 if this process holds the leader lease.",
+                &self.leads,
+            ),
             (
                 "resources",
                 "gauge",
-                "Resources that are looked after.",
+                "Number of managed resources.",
                 &self.resources,
             ),
             (
                 "waiting",
                 "gauge",
-                "Resources that wait for something.",
+                "Number of resources whose reconciliation is waiting.",
                 &self.waiting,
             ),
             (
                 "rounds_total",
                 "counter",
-                "Looks at a resource.",
+                "Reconciliations started.",
                 &self.rounds,
             ),
             (
                 "actions_total",
                 "counter",
-                "Actions decided on.",
+                "Actions chosen by reconciliations.",
                 &self.actions,
             ),
             (
                 "errors_total",
                 "counter",
-                "Rounds that failed.",
+                "Reconciliations and list requests that failed.",
                 &self.errors,
             ),
             (
@@ -182,10 +187,10 @@ async fn list(api: &Api<MyDataStore>, counts: &Counts) -> Option<Vec<MyDataStore
     let reason = match timeout(CALL, api.list(&ListParams::default())).await {
         Ok(Ok(list)) => return Some(list.items),
         Ok(Err(error)) => error.to_string(),
-        Err(_) => "no answer".to_owned(),
+        Err(_) => "the API server did not respond".to_owned(),
     };
     counts.errors.fetch_add(1, Ordering::Relaxed);
-    tracing::warn!(reason, "the resources cannot be listed");
+    tracing::warn!(reason, "cannot list the resources");
     None
 }
 
@@ -210,7 +215,10 @@ async fn one_round<D: Database>(
     let reason = match timeout(ROUND, context.round(&store)).await {
         Ok(Ok(round)) => Ok(round),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no end within {} s", ROUND.as_secs())),
+        Err(_) => Err(format!(
+            "reconciliation timed out after {} s",
+            ROUND.as_secs()
+        )),
     };
     let round = reason.unwrap_or_else(|message| {
         counts.errors.fetch_add(1, Ordering::Relaxed);
@@ -231,7 +239,7 @@ async fn one_round<D: Database>(
     if said.unwrap_or_default() != round.message {
         let mut event = round.clone();
         if event.message.is_empty() {
-            "all is as it was asked for".clone_into(&mut event.message);
+            "the cluster matches its spec".clone_into(&mut event.message);
         }
         tracing::info!(
             resource = key(&store),

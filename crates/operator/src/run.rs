@@ -20,16 +20,16 @@ use crate::rounds::{Counts, all_rounds};
 /// How the operator is run.
 #[derive(Args, Debug)]
 pub struct RunArgs {
-    /// Look after the resources of this namespace only [default: of all]
+    /// Watch only this namespace [default: all namespaces]
     #[arg(long, env = "WATCH_NAMESPACE")]
     namespace: Option<String>,
-    /// Where health and metrics are told
+    /// Listen address for /health and /metrics
     #[arg(long, default_value = "0.0.0.0:8080")]
     listen: std::net::SocketAddr,
-    /// The namespace of the lease by which one of several operators is chosen
+    /// Namespace of the Lease used for leader election
     #[arg(long, env = "POD_NAMESPACE", default_value = "default")]
     lease_namespace: String,
-    /// This process' name in the lease, which no other may have [default: one of its own]
+    /// Unique identity of this process in the Lease [default: generated]
     #[arg(long, env = "POD_NAME")]
     identity: Option<String>,
 }
@@ -89,7 +89,7 @@ async fn work(
     tokio::spawn(async move { axum::serve(listener, routes).await });
 
     let until = lease.acquire().await;
-    tracing::info!(identity, "leading");
+    tracing::info!(identity, "acquired the leader lease");
     counts.leads.store(1, Ordering::Relaxed);
     let context = Context {
         client,
@@ -97,7 +97,7 @@ async fn work(
         namespace: args.lease_namespace.clone(),
     };
     tokio::select! {
-        () = lease.keep(until) => Err("the lease was lost: another operator leads now".into()),
+        () = lease.keep(until) => Err("lost the leader lease".into()),
         () = all_rounds(&context, args.namespace.as_deref(), &counts) => Ok(()),
     }
 }

@@ -59,7 +59,7 @@ impl Read {
         let bytes = self.data.get(key).filter(|bytes| !bytes.is_empty());
         let bytes = bytes.ok_or_else(|| format!("the Secret {name} has no `{key}`"))?;
         let text = String::from_utf8(bytes.clone());
-        text.map_err(|_| format!("`{key}` of the Secret {name} is no text"))
+        text.map_err(|_| format!("`{key}` in the Secret {name} is not valid UTF-8"))
     }
 
     /// An entry without the end of its line, which editors and `--from-file` leave there.
@@ -68,7 +68,7 @@ impl Read {
         let line = text.trim_end_matches(['\r', '\n']);
         match line.is_empty() || line.contains(['\r', '\n']) {
             true => Err(format!(
-                "`{key}` of the Secret {} has to be one line",
+                "`{key}` in the Secret {} must be a single line",
                 self.name
             )),
             false => Ok(line.to_owned()),
@@ -85,7 +85,8 @@ impl Reader {
     /// The inner error is for the person who named it.
     async fn read(&self, name: &str) -> Result<Result<Read, String>, kube::Error> {
         let found = allowed(self.api.get_opt(name).await, name)?;
-        let found = found.and_then(|found| found.ok_or(format!("there is no Secret {name} yet")));
+        let found =
+            found.and_then(|found| found.ok_or(format!("the Secret {name} does not exist yet")));
         Ok(found.map(|secret| Read::new(name, secret)))
     }
 
@@ -111,12 +112,12 @@ impl Reader {
             return Ok(Ok(Read::new(&name, found.clone())));
         }
         if store.spec.paused {
-            return Ok(Err(format!("there is no Secret {name} yet")));
+            return Ok(Err(format!("the Secret {name} does not exist yet")));
         }
         let before = found.as_ref().map(|found| Read::new(&name, found.clone()));
         let entries = match entries(before, store, now) {
             Ok(entries) => entries,
-            Err(why) => return Ok(Err(format!("no certificate could be made: {why}"))),
+            Err(why) => return Ok(Err(format!("cannot create a certificate: {why}"))),
         };
         let data = entries
             .iter()
@@ -170,8 +171,8 @@ fn entries(before: Option<Read>, store: &MyDataStore, now: Duration) -> Result<E
 fn allowed<T>(done: Result<T, kube::Error>, name: &str) -> Result<Result<T, String>, kube::Error> {
     match done {
         Err(kube::Error::Api(status)) if status.code == 403 => Ok(Err(format!(
-            "the operator may not read or write the Secret {name}: apply the manifests of its \
-            version"
+            "the operator is not permitted to read or write the Secret {name}: apply the manifests \
+             that match its version"
         ))),
         done => done.map(Ok),
     }
@@ -250,7 +251,7 @@ async fn tls(
         }
         access
             .trust(&files.text("ca.crt")?)
-            .map_err(|why| format!("`ca.crt` of the Secret {}: {why}", files.name))?;
+            .map_err(|why| format!("`ca.crt` in the Secret {}: {why}", files.name))?;
         // Among nodes all of it is needed; with clients alone the key for gossip is not.
         let nodes = match gossip {
             Ok(keys) => match seal::keys_in(keys.as_bytes()) {
@@ -294,8 +295,8 @@ async fn credentials(
         let user = secret.line("username")?;
         if user == "default" || user.contains([':', ' ']) {
             return Err(format!(
-                "`username` of the Secret {name} has to be the operator's own, and not `default`, \
-                without colons and spaces"
+                "`username` in the Secret {name} must name a dedicated user: not `default`, and \
+                 without colons or spaces"
             ));
         }
         let mut passwords = vec![secret.line("password")?];
@@ -326,11 +327,11 @@ async fn users(
     for user in &spec.users {
         let name = &user.name;
         if own.iter().chain(&users).any(|other| other.name == *name) {
-            return Ok(Err(format!("users: there are two of the name `{name}`")));
+            return Ok(Err(format!("users: duplicate user name `{name}`")));
         }
         if spec.credentials_secret_name.is_none() {
             return Ok(Err(
-                "users: the operator needs credentialsSecretName, or it might lock itself out"
+                "users: set credentialsSecretName, so that the operator cannot lock itself out"
                     .to_owned(),
             ));
         }
@@ -370,9 +371,9 @@ mod tests {
         assert_eq!(secret(b"a b\n").line("password").unwrap(), "a b");
         for (wrong, why) in [
             (&b""[..], "has no `password`"),
-            (b"\n", "one line"),
-            (b"a\nb", "one line"),
-            (b"\xff", "no text"),
+            (b"\n", "a single line"),
+            (b"a\nb", "a single line"),
+            (b"\xff", "not valid UTF-8"),
         ] {
             let told = secret(wrong).line("password").unwrap_err();
             assert!(told.contains(why), "{told}");

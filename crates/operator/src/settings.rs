@@ -102,7 +102,7 @@ pub fn problems(chosen: &BTreeMap<String, String>) -> Vec<String> {
     let heartbeat = number("raft_heartbeat_ms", 200);
     if number("raft_election_timeout_ms", 600) < heartbeat.saturating_mul(3) {
         problems.push(
-            "config.raft_election_timeout_ms has to be at least three times raft_heartbeat_ms"
+            "config.raft_election_timeout_ms must be at least three times raft_heartbeat_ms"
                 .to_owned(),
         );
     }
@@ -112,15 +112,15 @@ pub fn problems(chosen: &BTreeMap<String, String>) -> Vec<String> {
 fn problem(name: &str, value: &str) -> Option<String> {
     if RESERVED.contains(&name) {
         return Some(format!(
-            "config.{name} is set by the operator and cannot be chosen"
+            "config.{name} is managed by the operator and cannot be set"
         ));
     }
     let Some((_, kind)) = SETTINGS.iter().find(|(known, _)| *known == name) else {
         let hint = similar(name).map_or_else(
-            || "the database's documentation lists them".to_owned(),
+            || "`mydatastore config` lists all settings".to_owned(),
             |similar| format!("did you mean `{similar}`?"),
         );
-        return Some(format!("config.{name}: there is no such setting ({hint})"));
+        return Some(format!("config.{name}: unknown setting ({hint})"));
     };
     let is_name = |name: &str| {
         let is_part = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
@@ -132,30 +132,35 @@ fn problem(name: &str, value: &str) -> Option<String> {
                 .parse()
                 .is_ok_and(|number: u64| range.contains(&number));
             (!is_good).then(|| match *range.end() {
-                u64::MAX => "a whole number".to_owned(),
-                most => format!("a whole number from {} to {most}", range.start()),
+                u64::MAX => "an integer".to_owned(),
+                most => format!("an integer from {} to {most}", range.start()),
             })
         }
         Truth => (!["true", "false"].contains(&value)).then(|| "true or false".to_owned()),
         Word(words) => (!words.contains(&value)).then(|| words.join(" or ")),
-        Ruled(words) => (!words.contains(&value))
-            .then(|| format!("{} where an operator runs the cluster", words.join(" or "))),
+        Ruled(words) => (!words.contains(&value)).then(|| {
+            format!(
+                "{} in a cluster that the operator manages",
+                words.join(" or ")
+            )
+        }),
         Letters(letters) => {
             let is_good = value.chars().all(|letter| letters.contains(letter));
-            (!is_good).then(|| format!("letters out of {letters}"))
+            (!is_good).then(|| format!("a combination of the letters {letters}"))
         }
         Names => {
             let is_good = value.split(',').all(|name| is_name(name.trim()));
-            (!is_good).then(|| "names of hosts, such as db.example.org".to_owned())
+            (!is_good).then(|| "a list of host names, such as db.example.org".to_owned())
         }
-        Listen => port(value)
-            .is_none()
-            .then(|| format!("0.0.0.0:PORT, and the port none of {PORTS:?}")),
+        Listen => port(value).is_none().then(|| {
+            let reserved = PORTS.map(|port| port.to_string()).join(", ");
+            format!("0.0.0.0:PORT, with a port other than {reserved}")
+        }),
         Filter => EnvFilter::try_new(value).is_err().then(|| {
             "error, warn, info, debug, trace or a filter such as warn,mds_cluster=debug".to_owned()
         }),
     };
-    wanted.map(|wanted| format!("config.{name} is `{value}`: it has to be {wanted}"))
+    wanted.map(|wanted| format!("config.{name} is `{value}`: it must be {wanted}"))
 }
 
 /// The port of an address that clients can reach, if it is free.
@@ -280,36 +285,28 @@ mod tests {
                 "1000",
                 "did you mean `request_timeout_ms`?",
             ),
-            (
-                "nonsense",
-                "1",
-                "there is no such setting (the database's documentation",
-            ),
-            ("request_timeout_ms", "0", "a whole number from 1 to 600000"),
-            (
-                "request_timeout_ms",
-                "1s",
-                "a whole number from 1 to 600000",
-            ),
-            ("cache_bytes_max", "-1", "it has to be a whole number"),
-            ("feature_level_max", "hold", "a whole number"),
+            ("nonsense", "1", "unknown setting (`mydatastore config`"),
+            ("request_timeout_ms", "0", "an integer from 1 to 600000"),
+            ("request_timeout_ms", "1s", "an integer from 1 to 600000"),
+            ("cache_bytes_max", "-1", "it must be an integer"),
+            ("feature_level_max", "hold", "an integer"),
             ("votes", "no", "true or false"),
             ("log_level", "a=b", "or a filter"),
-            ("notify_keyspace_events", "Q", "letters out of"),
+            ("notify_keyspace_events", "Q", "the letters"),
             (
                 "single_listen",
                 "0.0.0.0:7101",
-                "the port none of [7101, 8101, 9101]",
+                "a port other than 7101, 8101, 9101",
             ),
             ("single_listen", "127.0.0.1:7001", "0.0.0.0:PORT"),
-            ("http_names", "http://a", "names of hosts"),
+            ("http_names", "http://a", "host names"),
             (
                 "on_stop",
                 "leave",
-                "has to be stay where an operator runs the cluster",
+                "must be stay in a cluster that the operator manages",
             ),
             ("engine", "memory", "fjall or leveldb"),
-            ("tls_clients", "off", "set by the operator"),
+            ("tls_clients", "off", "managed by the operator"),
             ("raft_heartbeat_ms", "300", "at least three times"),
         ] {
             let told = told(name, value);

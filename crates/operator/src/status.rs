@@ -97,7 +97,7 @@ fn conditions(
         }
     };
     let is_done = round.reason == "Done" && !round.failed;
-    let serving = format!("{count} of {} nodes serve", observed.wanted.size);
+    let serving = format!("{count} of {} nodes are ready", observed.wanted.size);
     let ready = match (observed.wanted.paused, is_done) {
         // Nobody compares what is asked for with what there is.
         (true, _) => condition("Ready", "Unknown", "Paused", format!("paused; {serving}")),

@@ -61,7 +61,7 @@ pub(crate) fn has_to_grow(
 ) -> Result<bool, String> {
     let wanted = bytes(&storage.size).ok_or_else(|| {
         format!(
-            "storage.size is `{}`: it has to be one like 10Gi",
+            "storage.size is `{}`: it must be a quantity such as 10Gi",
             storage.size
         )
     })?;
@@ -70,7 +70,7 @@ pub(crate) fn has_to_grow(
     };
     match bytes(&size).map(|size| size.cmp(&wanted)) {
         Some(std::cmp::Ordering::Greater) => Err(format!(
-            "storage.size is {}, and volumes of {size} cannot shrink",
+            "storage.size is {}, but the existing volumes of {size} cannot shrink",
             storage.size
         )),
         Some(std::cmp::Ordering::Less) => Ok(true),

@@ -560,7 +560,7 @@ fn the_cluster_says_whether_a_node_may_be_restarted_and_keys_are_available() {
         problem: None,
         restart_blocked: [(world.volumes[&2].clone(), reason.clone())].into(),
     });
-    let waiting = Decision::Wait(format!("upgrade, 3 to go: {reason}"));
+    let waiting = Decision::Wait(format!("rolling update, 3 remaining: {reason}"));
     assert_eq!(decide(&seen), waiting);
     assert_eq!(unavailable(&seen).unwrap(), "Writes fail.");
 }

@@ -327,20 +327,23 @@ fn pods_and_the_service_have_what_the_resource_adds() {
     for (pods, why) in [
         (
             json!({"env": [{"name": "MYDATASTORE_FSYNC"}]}),
-            "belong into `config`",
+            "belong in `config`",
         ),
         (
             json!({"sidecars": [{"name": "mydatastore"}]}),
-            "a name of its own",
+            "a name that the operator does not use",
         ),
         (
             json!({"sidecars": [{"image": "nameless:1"}]}),
-            "a name of its own",
+            "a name that the operator does not use",
         ),
-        (json!({"volumes": [{"name": "data"}]}), "a name of its own"),
+        (
+            json!({"volumes": [{"name": "data"}]}),
+            "a name that the operator does not use",
+        ),
         (
             json!({"labels": {"app.kubernetes.io/name": "x"}}),
-            "the pods are found",
+            "reserved for the pod selector",
         ),
     ] {
         let refused = children(&spec(json!({"pods": pods})), &setting).unwrap_err();

@@ -197,7 +197,10 @@ pub(crate) fn fitted(heads: &[&str], rows: Vec<Vec<String>>) -> Result<(), Failu
     }
     line(table)?;
     match heads.len() > shown {
-        true => line(format!("no room for: {}", heads[shown..].join(", "))),
+        true => line(format!(
+            "columns hidden to fit the terminal: {}",
+            heads[shown..].join(", ")
+        )),
         false => Ok(()),
     }
 }

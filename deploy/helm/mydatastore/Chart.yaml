@@ -1,6 +1,6 @@
 apiVersion: v2
 appVersion: 0.1.0
-description: A database, for the operator of MyDataStore
+description: A MyDataStore cluster, managed by the MyDataStore operator
 name: mydatastore
 type: application
 version: 0.1.0

@@ -1,85 +1,87 @@
-# A database: all that `kubectl explain mydatastore.spec` tells of.
+# The values are the spec of a MyDataStore resource: see `kubectl explain mydatastore.spec`.
 image: mydatastore:0.1.0
 
 # Affinity of the pods.
 # affinity:
 
-# Further settings of the nodes, as in the configuration file: `request_timeout_ms: "1000"`.
-# They are checked before any node is restarted for them.
+# Additional node settings, named as in the configuration file, such as `request_timeout_ms:
+# "1000"`. The operator validates them before it restarts any node.
 # config:
 
-# Name of a Secret with `username` and `password`: who the operator is to the database. It
-# makes this user itself. While the password changes, `previous-password` is the one before.
+# Name of a Secret with the `username` and `password` of the operator's database user. The
+# operator creates this user. To rotate the password, put the old one in `previous-password`.
 # credentialsSecretName:
 
-# How often a new epoch begins, the unit of verification: `15m`, `10s`, `500ms`.
+# Length of an epoch, the unit of anti-entropy. Examples: `15m`, `10s`, `500ms`.
 # epochInterval: "15m"
 
-# What may fail as a whole: replicas of a key are in different ones while there are enough.
-# Holds for the cluster's life.
+# The unit of failure. Replicas of a key are placed in different failure domains if there are
+# enough. Immutable.
 # failureDomain: "Auto"
 
-# When a write is on disk: `always`, `interval:MS` or `os`.
+# When the write-ahead log is synced to disk: `always`, `interval:MS` or `os`.
 # fsync: "always"
 
-# Always, IfNotPresent or Never.
+# Image pull policy: Always, IfNotPresent or Never.
 # imagePullPolicy:
 
-# Names of secrets to pull the image with.
+# Names of the Secrets used to pull the image.
 # imagePullSecrets:
 
-# Who may reach the nodes. Only nodes reach the port that nodes speak at.
+# Which pods may connect to the nodes. The peer port is only open to other nodes.
 # network:
 
-# Labels that a host has to have.
+# Node selector of the pods: labels that a host must have.
 # nodeSelector:
 
-# Partitions, a power of two. Holds for the cluster's life.
+# Number of partitions, a power of two. Immutable.
 # partitionCount: 256
 
-# True: the operator changes nothing, but goes on telling the status.
+# If true, the operator makes no changes but still updates the status.
 # paused: false
 
-# What pods have besides their node. A change restarts one node at a time.
+# Additional pod settings. A change causes a rolling restart.
 # pods:
 
 # Priority class of the pods.
 # priorityClassName:
 
-# R: replicas that answer a read, unless it says otherwise. Left out: the majority of N.
+# R: the default number of replicas that must answer a read. Defaults to a majority of N.
 # r:
 
-# N: replicas of each key. Can be changed while clients work. Left out: n.
+# N: the number of replicas of each key. Can be changed without downtime. Defaults to `n`.
 # replicationFactor:
 
-# CPU and memory of each node. A HorizontalPodAutoscaler by utilisation needs `requests.cpu`.
+# CPU and memory of each node. A HorizontalPodAutoscaler based on utilization needs
+# `requests.cpu`.
 # resources:
 
-# The Service that clients come by.
+# The Service that clients connect to.
 # service:
 
-# Nodes. Changing it is a ring change: data moves while clients work.
+# Number of nodes. Changing it starts a ring change, which moves data without downtime.
 # size: 3
 
-# The volume of each node.
+# The persistent volume of each node.
 # storage: {"size":"10Gi"}
 
-# TLS with clients and among nodes. Left out: none. A running cluster goes over to it, and
-# back, by as many restarts of one node at a time as that takes.
+# TLS for clients and between nodes. Disabled by default. The operator enables or disables it
+# on a running cluster through a series of rolling restarts.
 # tls:
 
-# Taints of hosts that are tolerated.
+# Tolerations of the pods.
 # tolerations:
 
-# Over which zones and hosts pods are spread. Left out: over both as well as can be.
+# Topology spread constraints of the pods. By default, pods are spread over zones and hosts
+# where possible.
 # topologySpread:
 
-# Users of the database, which are kept as they are described here. Others are left alone.
+# Database users that the operator creates and keeps up to date. Other users are not changed.
 # users:
 
-# What becomes of volumes that are not needed any more.
+# Whether unused volumes are retained or deleted.
 # volumeRetention: {"whenDeleted":"Retain","whenScaled":"Retain"}
 
-# W: replicas that have a write on disk before it is acknowledged. Left out: the majority of
-# N.
+# W: the number of replicas that must store a write before it is acknowledged. Defaults to a
+# majority of N.
 # w:

@@ -1,6 +1,6 @@
-# A cluster with TLS, users and closed ports. Needs cert-manager (https://cert-manager.io) and the operator.
+# A cluster with TLS, users and network policies. Requires cert-manager (https://cert-manager.io) and the operator.
 #
-# First the namespace and its secrets, which are nobody's to read in a file:
+# First create the namespace and the Secrets, which should not be stored in a file:
 #
 #   kubectl create namespace shops
 #   new() { kubectl -n shops create secret generic "$@"; }
@@ -10,18 +10,18 @@
 #   new shop-metrics --from-literal=username=metrics --from-literal=password=$(openssl rand -hex 32)
 #   kubectl apply -f deploy/kubernetes/examples/secure.yaml
 #
-# Without cert-manager, leave its Issuers and Certificates out, and `secretName` of `tls`: the operator makes all of it then.
+# Without cert-manager, omit the Issuers, the Certificates and `tls.secretName`. The operator then creates the certificates.
 #
-# Pods of the namespace that have the label `shop-client: "true"` reach Redis' port then, and log in as `app`.
+# Pods in the namespace with the label `shop-client: "true"` can connect to the Redis port and log in as `app`.
 apiVersion: v1
 kind: Namespace
 metadata:
   name: shops
   labels:
-    # The nodes need no more than the strictest of Kubernetes' standards allows.
+    # The nodes comply with the strictest Pod Security Standard.
     pod-security.kubernetes.io/enforce: restricted
 ---
-# An authority for this cluster alone: whoever has a certificate of it can pass for a user, or for a node.
+# A CA for this cluster only, because any certificate that it signs can authenticate as a user or a node.
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata: {name: self-signed, namespace: shops}
@@ -43,16 +43,16 @@ kind: Issuer
 metadata: {name: shop-authority, namespace: shops}
 spec: {ca: {secretName: shop-authority}}
 ---
-# One for all nodes. It is renewed by itself, and the nodes take the new one without a restart.
+# One certificate for all nodes. cert-manager renews it, and the nodes reload it without a restart.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata: {name: shop-tls, namespace: shops}
 spec:
   secretName: shop-tls
   dnsNames:
-    - node.mydatastore # what nodes and the operator know a node by
+    - node.mydatastore # the name that nodes and the operator verify
     - shop.shops.svc # the Service
-    - "*.shop-peers.shops.svc" # single nodes, which Redis Cluster clients are sent to
+    - "*.shop-peers.shops.svc" # individual nodes, to which Redis Cluster clients are redirected
     - localhost
   usages: [digital signature, server auth, client auth]
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
@@ -71,7 +71,7 @@ spec:
     gossipSecretName: shop-gossip
   credentialsSecretName: shop-operator
   users:
-    - {name: default, enabled: false} # whoever does not log in may do nothing
+    - {name: default, enabled: false} # every client must log in
     - name: app
       rules: ["~shop:*", "+@read", "+@write", "+@connection", "-@dangerous"]
       passwords: [{name: shop-app}]
@@ -81,7 +81,7 @@ spec:
   network:
     redisFrom:
       - podSelector: {matchLabels: {shop-client: "true"}}
-    # Administration is the operator's alone, and metrics are Prometheus'.
+    # Only the operator (always allowed) and Prometheus can reach the HTTP port.
     httpFrom:
       - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
         podSelector: {matchLabels: {app.kubernetes.io/name: prometheus}}

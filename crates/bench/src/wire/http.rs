@@ -69,7 +69,7 @@ pub(super) fn answer(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, Strang
     let window = &input[..input.len().min(HEAD_BYTES_MAX)];
     let Some(head_end) = window.windows(4).position(|four| four == b"\r\n\r\n") else {
         return match input.len() > HEAD_BYTES_MAX {
-            true => Err(Strange("an HTTP head without end")),
+            true => Err(Strange("the HTTP response header is too long")),
             false => Ok(None),
         };
     };
@@ -79,7 +79,7 @@ pub(super) fn answer(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, Strang
     let status = lines
         .next()
         .and_then(status)
-        .ok_or(Strange("no HTTP/1.1 status line"))?;
+        .ok_or(Strange("the response has no HTTP/1.1 status line"))?;
     let mut length = None;
     for line in lines {
         let Some(colon) = line.iter().position(|&byte| byte == b':') else {
@@ -92,12 +92,12 @@ pub(super) fn answer(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, Strang
     let length = match length {
         Some(length) => length,
         None if matches!(status, 204 | 304) => 0,
-        None => return Err(Strange("an HTTP answer without Content-Length")),
+        None => return Err(Strange("the HTTP response has no Content-Length")),
     };
     let start = head_end + 4;
-    let end = start
-        .checked_add(length)
-        .ok_or(Strange("an HTTP body without end"))?;
+    let end = start.checked_add(length).ok_or(Strange(
+        "the Content-Length of the HTTP response is too large",
+    ))?;
     let Some(body) = input.get(start..end) else {
         return Ok(None);
     };

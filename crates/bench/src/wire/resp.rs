@@ -110,19 +110,17 @@ pub(super) fn answer(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, Strang
         }
         b'$' if line == b"-1" => Ok(Some((after, Answer::Absent))),
         b'$' => {
-            let bytes = decimal(line).ok_or(Strange("a bulk string without a length"))?;
+            let bytes = decimal(line).ok_or(Strange("a bulk string has no valid length"))?;
             let end = after
                 .checked_add(bytes)
-                .ok_or(Strange("a bulk string without end"))?;
+                .ok_or(Strange("a bulk string is too long"))?;
             match input.get(end..end + 2) {
                 None => Ok(None),
                 Some(b"\r\n") => Ok(Some((end + 2, Answer::Value(&input[after..end])))),
-                Some(_) => Err(Strange("a bulk string that does not end where it said")),
+                Some(_) => Err(Strange("a bulk string does not match its declared length")),
             }
         }
-        _ => Err(Strange(
-            "an answer that is not one of the Redis protocol to GET or SET",
-        )),
+        _ => Err(Strange("the reply is not a valid RESP reply to GET or SET")),
     }
 }
 
@@ -133,7 +131,7 @@ fn line_length(rest: &[u8]) -> Result<Option<usize>, Strange> {
         .take(LINE_BYTES_MAX)
         .position(|pair| pair == b"\r\n")
     {
-        None if rest.len() > LINE_BYTES_MAX => Err(Strange("a line without end")),
+        None if rest.len() > LINE_BYTES_MAX => Err(Strange("a reply line is too long")),
         found => Ok(found),
     }
 }

@@ -43,7 +43,7 @@ fn estimate(seen: &Observed, cluster: &Cluster) -> Health {
             (0, 0..=1) => None,
             (0, lag) => Some(format!("{name} has {lag} closed epochs to verify")),
             (hints, _) => Some(format!(
-                "{name} keeps {hints} writes that another node has missed"
+                "{name} has {hints} hints to deliver to other nodes"
             )),
         }
     });
@@ -51,7 +51,9 @@ fn estimate(seen: &Observed, cluster: &Cluster) -> Health {
     Health {
         unavailable: (down.len() as u32 > borne).then(|| {
             let down = down.join(", ");
-            format!("{down} do not answer, and n={n}, r={r}, w={w} bear {borne}")
+            format!(
+                "no response from {down}, and n={n}, r={r}, w={w} tolerates the loss of {borne}"
+            )
         }),
         problem: None,
         restart_blocked: ids

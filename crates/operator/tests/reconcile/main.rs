@@ -407,7 +407,7 @@ fn conditions_are_true_when_it_matters() {
         let (two_down, told) = conditions().await;
         assert!(two_down.contains("Available=False"), "{two_down}");
         assert!(
-            told[1].message.contains("shop-0, shop-1 do not answer"),
+            told[1].message.contains("no response from shop-0, shop-1"),
             "{told:?}"
         );
         settle(&world, "all are back").await;
@@ -421,7 +421,7 @@ fn conditions_are_true_when_it_matters() {
         assert!(
             told[0]
                 .message
-                .contains("Kubernetes refuses the StatefulSet shop"),
+                .contains("Kubernetes rejected the StatefulSet shop"),
             "{told:?}"
         );
         world.server.objects().refuses = None;

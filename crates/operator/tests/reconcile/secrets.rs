@@ -72,7 +72,7 @@ fn a_running_cluster_goes_over_to_tls_and_back() {
         world.edit(early);
         let told = said(&world).await;
         assert!(
-            told.contains("set its `clients` and `nodes` to Disabled"),
+            told.contains("set tls.clients and tls.nodes to Disabled"),
             "{told}"
         );
         world.edit(|store| {
@@ -149,9 +149,9 @@ fn nothing_is_made_before_its_secrets_are_there() {
         let pair = [("tls.crt", "c"), ("tls.key", "k")];
         let whole = [pair[0], pair[1], ("ca.crt", AUTHORITY)];
         for (lacking, name, entries) in [
-            ("there is no Secret tls yet", "tls", &pair[..]),
+            ("the Secret tls does not exist yet", "tls", &pair[..]),
             (
-                "there is no Secret gossip yet",
+                "the Secret gossip does not exist yet",
                 "gossip",
                 &[("gossip.key", "short")],
             ),

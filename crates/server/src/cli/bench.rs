@@ -18,40 +18,42 @@ use crate::client;
 use crate::output::{self, Failure};
 
 pub(super) const LONG_ABOUT: &str = "\
-Load a server and measure it: throughput, latency, processor time, and whether what is read is \
-right.
+Benchmark a server: measure throughput, latency and CPU time, and optionally verify reads.
 
-The target is any server of the Redis protocol, or the HTTP interface of a node. In a closed loop \
-(the default) each connection sends the next request when the last is answered: this finds out how \
-much a server can do. In an open loop (--rate) requests are sent at their times whatever the \
-server does, and latency counts from when a request was due: this finds out what users feel. \
-docs/bench.md tells how to measure honestly.";
+The target is any Redis-protocol server, or the HTTP API of a node. In a closed loop (the \
+default), each connection sends its next request after the previous reply. This measures maximum \
+throughput. In an open loop (--rate), requests follow a fixed schedule, and latency is measured \
+from the scheduled time. This measures the latency that users see. See docs/bench.md for the \
+method.";
 
 pub(super) const EXAMPLES: &str = "\
 Workloads:
-  a    half reads, half updates, zipfian        b    95 % reads, zipfian
-  c    only reads, zipfian                      d    95 % reads of the latest keys, 5 % inserts
-  f    half reads, half read-modify-writes      set, get   only that, uniform
-  YCSB's e, range scans, is left out: keys are placed by hash, so there is no order to scan in.
+  a    50 % reads, 50 % updates, zipfian
+  b    95 % reads, 5 % updates, zipfian
+  c    reads only, zipfian
+  d    95 % reads of the latest keys, 5 % inserts
+  f    50 % reads, 50 % read-modify-writes
+  set  writes only, uniform
+  get  reads only, uniform
+  YCSB workload e (range scans) is not supported, because keys are placed by hash.
 
 Examples, with a lab running:
-  mydatastore bench --load --workload a                       fill, then measure for ten seconds
-  mydatastore bench --workload b --rate 5000 --svg b.svg      what users feel at 5000 a second
-  mydatastore bench --workload a --load --verify --target \
-  127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103
+  mydatastore bench --load --workload a                       load the keys, then measure for 10 s
+  mydatastore bench --workload b --rate 5000 --svg b.svg      plot the latency at 5000 requests/s
+  mydatastore bench --workload a --load --verify --target 127.0.0.1:7101,127.0.0.1:7102
   mydatastore bench --workload set --pipeline 16 --json
   mydatastore bench --target http://127.0.0.1:8101 --workload get --read-quorum 1
   mydatastore bench --ca certs/ca.crt --user shop --key-prefix shop: --target localhost:7101
 
-CPU per request is that of all processes that listen on the targets and of the rest of their \
-cluster on this machine: processes of the same program that listen and are connected to them. \
---pid and --servers add others.
+CPU per request (Linux only) covers the local processes that listen on the targets, and the rest \
+of their cluster: listening processes of the same program that are connected to them. --pid and \
+--servers add other processes.
 
-Ctrl-C ends early, with the report of what was measured. The fields of --json are described in \
-docs/bench.md.
+Ctrl-C ends the run early and prints the results so far. docs/bench.md describes the fields of \
+--json.
 
-Exit codes: 0 measured (errors of requests are in the report), 1 --verify found violations, 2 used \
-wrongly, 3 nothing could be measured: a target is not there, loading failed, or not one request \
+Exit codes: 0 measured (the report lists failed requests), 1 --verify found violations, 2 usage \
+error, 3 nothing was measured because a target is unreachable, loading failed, or no request \
 succeeded.";
 
 /// Connections at most: each has buffers, and a port of this machine.
@@ -77,8 +79,8 @@ const OF_THE_MEASUREMENT: [&str; 14] = [
 /// Arguments of `bench`.
 #[derive(Args, Debug)]
 pub(super) struct BenchArgs {
-    /// Where to: HOST:PORT of Redis servers, or http://HOST:PORT; several with commas, connections
-    /// are dealt out
+    /// Comma-separated targets: HOST:PORT for Redis servers, or http://HOST:PORT; connections are
+    /// spread over them
     #[arg(
         long,
         default_value = "127.0.0.1:7101",
@@ -86,14 +88,14 @@ pub(super) struct BenchArgs {
         value_delimiter = ','
     )]
     target: Vec<String>,
-    /// What to do: a, b, c, d, f (of YCSB), set, get
+    /// Workload: a, b, c, d or f (from YCSB), set or get
     #[arg(long, default_value = "a", value_name = "NAME")]
     workload: String,
-    /// Instead of a workload: this share of reads, from 0 to 1, else updates
+    /// Use a custom workload with this fraction of reads, from 0 to 1; the rest are updates
     #[arg(long, value_name = "SHARE", conflicts_with = "workload")]
     read_share: Option<f64>,
-    /// How keys are chosen: uniform, zipfian, latest, or hot:SHARE (that share of requests at one
-    /// key) [default: the workload's]
+    /// Key distribution: uniform, zipfian, latest, or hot:SHARE (that fraction of requests goes to
+    /// one key) [default: set by the workload]
     #[arg(long, value_name = "NAME")]
     distribution: Option<Distribution>,
     /// Number of keys
@@ -104,7 +106,7 @@ pub(super) struct BenchArgs {
         value_parser = clap::value_parser!(u64).range(1..=KEYS_MAX)
     )]
     keys: u64,
-    /// Bytes of each key, the prefix included
+    /// Key length in bytes, including the prefix
     #[arg(
         long,
         default_value_t = 16,
@@ -112,47 +114,47 @@ pub(super) struct BenchArgs {
         value_parser = clap::value_parser!(u64).range(1..=KEY_BYTES_MAX)
     )]
     key_bytes: u64,
-    /// What keys begin with: letters, digits and :_.-
+    /// Key prefix; may contain letters, digits and :_.-
     #[arg(long, default_value = "key:", value_name = "TEXT")]
     key_prefix: String,
-    /// Bytes of each value, or MIN-MAX for lengths between
+    /// Value length in bytes, or a range MIN-MAX
     #[arg(long, default_value = "100", value_name = "BYTES")]
     value_bytes: ByteRange,
-    /// Replicas that must answer a read (R), and no more, whatever the connection has seen;
+    /// Read from exactly this many replicas (R), regardless of what the connection has seen;
     /// MyDataStore only
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u8).range(1..))]
     read_quorum: Option<u8>,
-    /// Replicas that must have a write on disk (W); MyDataStore only
+    /// Number of replicas that must store a write (W); MyDataStore only
     #[arg(long, value_name = "W", value_parser = clap::value_parser!(u8).range(1..))]
     write_quorum: Option<u8>,
-    /// Write all keys first
+    /// Write all keys before measuring
     #[arg(long)]
     load: bool,
-    /// Write all keys, and nothing else
+    /// Write all keys, then exit
     #[arg(long, conflicts_with_all = OF_THE_MEASUREMENT)]
     only_load: bool,
-    /// Open loop: so many requests a second over all connections
+    /// Run an open loop at this many requests per second, summed over all connections
     #[arg(long, value_name = "REQUESTS")]
     rate: Option<f64>,
-    /// How requests of an open loop follow each other
+    /// Arrival pattern of an open loop
     #[arg(long, value_enum, default_value_t = Arrivals::Even, requires = "rate")]
     arrivals: Arrivals,
-    /// Connections
+    /// Number of connections
     #[arg(long, short = 'c', default_value_t = 50, value_name = "COUNT")]
     connections: usize,
-    /// Requests on their way on each connection, at most; in a closed loop sent together
+    /// Maximum number of outstanding requests per connection; a closed loop sends them as one batch
     #[arg(long, short = 'P', default_value_t = 1, value_name = "REQUESTS")]
     pipeline: usize,
-    /// Threads of the generator
+    /// Number of load generator threads
     #[arg(long, default_value_t = 1, value_name = "COUNT")]
     threads: usize,
-    /// Seconds that are not counted, before those that are
+    /// Warm-up time, which is excluded from the results
     #[arg(long, default_value_t = 2.0, value_name = "SECONDS")]
     warmup: f64,
-    /// Seconds that are counted [default: 10]
+    /// Duration of the measurement [default: 10]
     #[arg(long, value_name = "SECONDS", conflicts_with = "requests")]
     seconds: Option<f64>,
-    /// Instead of seconds: operations that are counted
+    /// Measure this many operations instead of a fixed duration
     #[arg(
         long,
         short = 'n',
@@ -160,8 +162,8 @@ pub(super) struct BenchArgs {
         value_parser = clap::value_parser!(u64).range(1..)
     )]
     requests: Option<u64>,
-    /// Check every read: whole, written to that key by this run or a load, and (fresh) not older
-    /// than the last write acknowledged before
+    /// Check that every read returns an intact value that this run or a load wrote to that key;
+    /// `fresh` also checks that it is not older than the last acknowledged write
     #[arg(
         long, value_enum,
         num_args = 0..=1,
@@ -170,10 +172,10 @@ pub(super) struct BenchArgs {
         value_name = "WHAT"
     )]
     verify: Option<Verify>,
-    /// The same seed gives the same operations
+    /// Random seed; the same seed generates the same operations
     #[arg(long, default_value_t = 1, value_name = "NUMBER")]
     seed: u64,
-    /// Wait so long for an answer; then the connection is made again
+    /// Reply timeout; a connection that times out is reopened
     #[arg(
         long,
         default_value_t = 10_000,
@@ -181,20 +183,20 @@ pub(super) struct BenchArgs {
         value_parser = clap::value_parser!(u64).range(1..=3_600_000)
     )]
     timeout_ms: u64,
-    /// Tries to make a broken connection again, up to a second apart, before it is given up
+    /// Reconnect attempts, at most a second apart, before a connection is abandoned
     #[arg(long, default_value_t = 120, value_name = "TRIES")]
     reconnects: u32,
-    /// Processes whose processor time counts as well, with commas
+    /// Also count the CPU time of these comma-separated process IDs
     #[arg(long, value_name = "PIDS", value_delimiter = ',')]
     pid: Vec<u32>,
-    /// Processes whose processor time counts as well, by how their command lines begin, such as
+    /// Also count the CPU time of processes whose command line starts with this, such as
     /// `mydatastore serve`; may be repeated
     #[arg(long, value_name = "COMMAND")]
     servers: Vec<String>,
     /// Write a plot of latency and throughput to this file
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
-    /// Print JSON, for programs
+    /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -257,10 +259,10 @@ pub(super) fn bench(args: &BenchArgs) -> Result<ExitCode, Failure> {
 
 fn exit_code(report: &Report) -> Result<ExitCode, Failure> {
     match report.violations() {
-        0 if report.has_failed() => Err(Failure::unavailable("not one request succeeded")),
+        0 if report.has_failed() => Err(Failure::unavailable("no request succeeded")),
         0 => Ok(ExitCode::SUCCESS),
         count => Err(Failure::not_found(format!(
-            "{count} reads returned what they must not: see the report"
+            "{count} reads failed verification: see the report"
         ))),
     }
 }
@@ -329,7 +331,9 @@ impl BenchArgs {
     fn check_ranges(&self) -> Result<(), String> {
         let within = |name: &str, value: usize, max: usize| match (1..=max).contains(&value) {
             true => Ok(()),
-            false => Err(format!("--{name} is {value}: it has to be from 1 to {max}")),
+            false => Err(format!(
+                "--{name} is {value}: it must be between 1 and {max}"
+            )),
         };
         within("connections", self.connections, CONNECTIONS_MAX)?;
         within("threads", self.threads, THREADS_MAX)?;
@@ -340,25 +344,25 @@ impl BenchArgs {
         ];
         for (name, span, min) in spans {
             if span.is_some_and(|span| !(min..=SECONDS_MAX).contains(&span)) {
-                return Err(format!("--{name} has to be from {min} to {SECONDS_MAX}"));
+                return Err(format!("--{name} must be between {min} and {SECONDS_MAX}"));
             }
         }
         if self
             .rate
             .is_some_and(|rate| !(0.001..=RATE_MAX).contains(&rate))
         {
-            return Err(format!("--rate has to be from 0.001 to {RATE_MAX}"));
+            return Err(format!("--rate must be between 0.001 and {RATE_MAX}"));
         }
         if self
             .read_share
             .is_some_and(|share| !(0.0..=1.0).contains(&share))
         {
-            return Err("--read-share has to be from 0 to 1".to_owned());
+            return Err("--read-share must be between 0 and 1".to_owned());
         }
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || ":_.-".contains(letter);
         match self.key_prefix.chars().all(is_plain) {
             true => Ok(()),
-            false => Err("--key-prefix may have letters, digits and :_.- in it".to_owned()),
+            false => Err("--key-prefix may contain only letters, digits and :_.-".to_owned()),
         }
     }
 }
@@ -371,7 +375,7 @@ fn targets(texts: &[String], login: &client::Login) -> Result<(Protocol, Vec<Tar
     {
         0 => Protocol::Resp,
         count if count == texts.len() => Protocol::Http,
-        _ => return Err("--target: either all are http://HOST:PORT, or none".to_owned()),
+        _ => return Err("--target: HTTP and Redis targets cannot be mixed".to_owned()),
     };
     let scheme = match protocol {
         Protocol::Http => "http",

@@ -29,21 +29,21 @@ pub(super) struct CertArgs {
 
 #[derive(Subcommand, Debug)]
 enum What {
-    /// An authority for one cluster, and the key for its gossip
+    /// Create a certificate authority (CA) and a gossip key for one cluster
     Authority(Place),
-    /// A certificate for a node
+    /// Create a node certificate
     Node {
-        /// The node's name: it names the files
+        /// Node name, used as the name of the files
         name: String,
-        /// Names and addresses that clients and tools reach it by
+        /// Host names and IP addresses that clients and tools use to reach the node
         #[arg(value_name = "HOST")]
         hosts: Vec<String>,
         #[command(flatten)]
         place: Place,
     },
-    /// A certificate that says which user a client is, so that it needs no password
+    /// Create a client certificate, which authenticates a user without a password
     Client {
-        /// The user's name
+        /// User name
         user: String,
         #[command(flatten)]
         place: Place,
@@ -52,10 +52,10 @@ enum What {
 
 #[derive(Args, Debug)]
 struct Place {
-    /// Where the files are, and are put
+    /// Directory that holds the CA and receives the new files
     #[arg(long, value_name = "PATH", default_value = "certs")]
     dir: PathBuf,
-    /// How long it holds
+    /// Validity period in days
     #[arg(
         long,
         value_name = "DAYS",
@@ -119,7 +119,8 @@ fn sign(
 ) -> Result<Vec<PathBuf>, Failure> {
     if name.is_empty() || name.starts_with('.') || name.contains(['/', '\0']) {
         return Err(Failure::usage(format!(
-            "{name:?} cannot be the name of a file"
+            "`{}` is not a valid file name",
+            name.escape_default()
         )));
     }
     let signed = sign(&authority_in(&place.dir)?)?;
@@ -136,7 +137,7 @@ fn authority_in(dir: &Path) -> Result<Authority, Failure> {
         let path = dir.join(name);
         std::fs::read_to_string(&path).map_err(|error| {
             Failure::usage(format!(
-                "{}: {error}. `mydatastore cert authority` makes an authority, once for a cluster",
+                "{}: {error}. Run `mydatastore cert authority` once per cluster to create the CA",
                 path.display()
             ))
         })
@@ -149,7 +150,7 @@ fn authority_in(dir: &Path) -> Result<Authority, Failure> {
 fn write_all(files: Vec<(PathBuf, String)>) -> Result<Vec<PathBuf>, Failure> {
     if let Some((path, _)) = files.iter().find(|(path, _)| path.exists()) {
         return Err(Failure::usage(format!(
-            "{} is there already: delete it, or choose another --dir",
+            "{} already exists: delete it, or choose another --dir",
             path.display()
         )));
     }
@@ -204,7 +205,7 @@ mod tests {
             assert!(keyring.unwrap().to_nodes().is_some());
         }
         let again = run("node a", dir.path()).unwrap_err().to_string();
-        assert!(again.contains("a.key is there already"), "{again}");
+        assert!(again.contains("a.key already exists"), "{again}");
         assert!(run("authority", dir.path()).is_err(), "it is not replaced");
         assert!(run("client ../alice", dir.path()).is_err());
     }

@@ -27,25 +27,25 @@ const LOOK_PAUSE: Duration = Duration::from_secs(1);
 /// Arguments of `init`.
 #[derive(Args, Debug)]
 pub(super) struct InitArgs {
-    /// Nodes that form the first ring, at least [default: those known now]
+    /// Minimum number of nodes in the initial ring [default: the nodes currently known]
     #[arg(long, value_name = "NODES")]
     nodes: Option<u32>,
-    /// Replicas of each key (N) [default: 3, or as many as there are nodes]
+    /// Number of replicas of each key (N) [default: 3, or the number of nodes if that is lower]
     #[arg(long, value_name = "N")]
     n: Option<u8>,
-    /// Replicas that must answer a read (R) [default: the majority of N]
+    /// Number of replicas that must answer a read (R) [default: a majority of N]
     #[arg(long, value_name = "R")]
     r: Option<u8>,
-    /// Replicas that must have a write on disk (W) [default: the majority of N]
+    /// Number of replicas that must store a write (W) [default: a majority of N]
     #[arg(long, value_name = "W")]
     w: Option<u8>,
-    /// Partitions, a power of two [default: 256]
+    /// Number of partitions, a power of two [default: 256]
     #[arg(long, value_name = "PARTITIONS")]
     partitions: Option<u16>,
-    /// Succeed also if the node is part of a cluster already
+    /// Succeed without changes if the cluster is already initialized
     #[arg(long)]
     if_unborn: bool,
-    /// Try again for so many seconds while nodes are missing
+    /// Keep retrying for this many seconds while nodes are missing
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     wait_s: u64,
     #[command(flatten)]
@@ -78,8 +78,8 @@ pub(super) fn init(args: &InitArgs) -> Result<ExitCode, Failure> {
     let status = loop {
         let tried = match args.if_unborn && hears_no_seed(&client) {
             true => Tried::Not(Failure::unavailable(
-                "none of this node's seeds answers, and they may have a cluster: start one of \
-                them, or form a cluster without them by init without --if-unborn",
+                "none of this node's seeds responds, and they may already form a cluster: start \
+                 one of them, or run init without --if-unborn to create a cluster without them",
             )),
             false => try_init(&client, &body)?,
         };
@@ -106,7 +106,7 @@ pub(super) fn init(args: &InitArgs) -> Result<ExitCode, Failure> {
     match args.node.json {
         true => output::json(&status)?,
         false => output::line(format!(
-            "the cluster {} is born: {}",
+            "cluster {} initialized: {}",
             status.cluster,
             agreed(&status)
         ))?,
@@ -118,7 +118,7 @@ pub(super) fn init(args: &InitArgs) -> Result<ExitCode, Failure> {
 fn nothing_to_do(client: &Client, json: bool) -> Result<ExitCode, Failure> {
     match json {
         true => output::json(&client.get::<StatusBody>("/v1/status")?)?,
-        false => output::line("there is a cluster already: nothing to do")?,
+        false => output::line("the cluster is already initialized: nothing to do")?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -152,7 +152,7 @@ pub(super) fn agreed(status: &StatusBody) -> String {
             "N={} R={} W={}, {} partitions",
             config.n, config.r, config.w, config.partition_count
         ),
-        None => "not born yet: run `mydatastore init`".to_owned(),
+        None => "not initialized: run `mydatastore init`".to_owned(),
     }
 }
 
@@ -169,7 +169,7 @@ pub(super) fn ring(args: &RingArgs) -> Result<ExitCode, Failure> {
     let heads = [
         "node",
         "partitions",
-        "first in",
+        "primary for",
         "of fair share",
         "weight",
         "zone",
@@ -188,7 +188,7 @@ pub(super) fn ring(args: &RingArgs) -> Result<ExitCode, Failure> {
     });
     output::fitted(&heads, rows.collect())?;
     if args.partitions {
-        let mut table = output::table(&["partition", "replicas, first one first"]);
+        let mut table = output::table(&["partition", "replicas, primary first"]);
         for (partition, replicas) in ring.partitions.iter().enumerate() {
             let names: Vec<&str> = replicas
                 .iter()
@@ -303,7 +303,7 @@ fn digest_of(client: &Client, addr: &str, id: &str) -> Result<Vec<PartitionDiges
     let body: DigestBody = reply.json().map_err(|error| error.to_string())?;
     match body.node == id {
         true => Ok(body.partitions),
-        false => Err(format!("{addr} is another node: {}", body.node)),
+        false => Err(format!("{addr} belongs to a different node: {}", body.node)),
     }
 }
 
@@ -371,7 +371,7 @@ fn print_comparison(comparison: &Comparison) -> Result<(), Failure> {
             {
                 let (records, tombstones, hash) = match digest {
                     Some(one) => (one.records, one.tombstones, one.digest.as_str()),
-                    None => (0, 0, "nothing"),
+                    None => (0, 0, "empty"),
                 };
                 table.add_row([
                     difference.partition.to_string(),
@@ -399,11 +399,11 @@ fn summary(comparison: &Comparison) -> String {
     let verdict = match (is_equal, comparison.silent.is_empty()) {
         (false, _) => "different",
         (true, true) => "equal",
-        (true, false) => "not certain",
+        (true, false) => "inconclusive",
     };
     let extent = match comparison.uncompared {
-        0 => " on all replicas asked".to_owned(),
-        count => format!(", {count} not compared because a replica could not be asked"),
+        0 => " on all replicas queried".to_owned(),
+        count => format!(", {count} not compared because a replica could not be queried"),
     };
     format!(
         "{}: {} partitions equal{extent} ({} records, {} of them tombstones), {} different",
@@ -482,8 +482,8 @@ mod tests {
         let nobody = compare(&ring(), &BTreeMap::new(), silent);
         assert_eq!(
             summary(&nobody),
-            "not certain: 0 partitions equal, 2 not compared because a replica could not be asked \
-            (0 records, 0 of them tombstones), 0 different"
+            "inconclusive: 0 partitions equal, 2 not compared because a replica could not be \
+             queried (0 records, 0 of them tombstones), 0 different"
         );
     }
 }

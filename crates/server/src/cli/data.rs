@@ -26,10 +26,10 @@ const TIMEOUT_GRACE_MS: u64 = 3_000;
 pub(super) struct GetArgs {
     /// The key
     key: OsString,
-    /// Replicas that must answer (R)
+    /// Number of replicas that must answer (R)
     #[arg(long, value_name = "R")]
     r: Option<u8>,
-    /// How long to wait for replicas
+    /// Time to wait for replicas, in milliseconds
     #[arg(long, value_name = "MS")]
     timeout_ms: Option<u32>,
     #[command(flatten)]
@@ -41,13 +41,13 @@ pub(super) struct GetArgs {
 pub(super) struct PutArgs {
     /// The key
     key: OsString,
-    /// The value; left out, it is read from standard input
+    /// The value; read from standard input if omitted
     #[arg(allow_negative_numbers = true)]
     value: Option<OsString>,
     /// Time to live, such as 500ms, 30s, 15m, 2h or 7d
     #[arg(long, value_name = "TIME")]
     ttl: Option<String>,
-    /// With --retry-token: when the value expires, as the first attempt printed
+    /// With --retry-token: the expiry time that the first attempt printed
     #[arg(
         long,
         value_name = "MS",
@@ -55,11 +55,11 @@ pub(super) struct PutArgs {
         conflicts_with = "ttl"
     )]
     expires_at_ms: Option<u64>,
-    /// Only if the key does not exist; exit code 1 if it does
+    /// Write only if the key does not exist; otherwise exit with code 1
     #[arg(long, conflicts_with_all = ["if_version", "w", "retry_token"])]
     if_absent: bool,
-    /// Only if the key still has this version, as `get --json` or a write printed it; exit code 1
-    /// if not
+    /// Write only if the key has this version, as printed by `get --json` or by a write; otherwise
+    /// exit with code 1
     #[arg(long, value_name = "VERSION", conflicts_with_all = ["w", "retry_token"])]
     if_version: Option<Version>,
     #[command(flatten)]
@@ -73,8 +73,8 @@ pub(super) struct PutArgs {
 pub(super) struct DelArgs {
     /// The key
     key: OsString,
-    /// Only if the key still has this version, as `get --json` or a write printed it; exit code 1
-    /// if not
+    /// Delete only if the key has this version, as printed by `get --json` or by a write; otherwise
+    /// exit with code 1
     #[arg(long, value_name = "VERSION", conflicts_with_all = ["w", "retry_token"])]
     if_version: Option<Version>,
     #[command(flatten)]
@@ -86,13 +86,14 @@ pub(super) struct DelArgs {
 /// What all writes take.
 #[derive(Args, Debug)]
 struct WriteArgs {
-    /// Replicas that must have it on disk (W)
+    /// Number of replicas that must store the write (W)
     #[arg(long, value_name = "W")]
     w: Option<u8>,
-    /// How long to wait for replicas
+    /// Time to wait for replicas, in milliseconds
     #[arg(long, value_name = "MS")]
     timeout_ms: Option<u32>,
-    /// Send a write of unknown outcome again as the very same write: the token it printed
+    /// Retry a write whose outcome is unknown, using the token that it printed; the retry is
+    /// idempotent
     #[arg(long, value_name = "TOKEN")]
     retry_token: Option<String>,
 }
@@ -100,7 +101,7 @@ struct WriteArgs {
 /// Arguments of `scan`.
 #[derive(Args, Debug)]
 pub(super) struct ScanArgs {
-    /// Only keys that begin with this; a star behind it says nothing more
+    /// List only keys with this prefix; a trailing * is ignored
     #[arg(default_value = "")]
     prefix: OsString,
     /// Stop after this many records
@@ -109,7 +110,7 @@ pub(super) struct ScanArgs {
     /// Also print values
     #[arg(long)]
     values: bool,
-    /// Replicas that must answer (R)
+    /// Number of replicas that must answer (R)
     #[arg(long, value_name = "R")]
     r: Option<u8>,
     #[command(flatten)]
@@ -188,8 +189,8 @@ pub(super) fn put(args: &PutArgs) -> Result<ExitCode, Failure> {
         None => match read_value(std::io::stdin().lock())? {
             nothing if nothing.is_empty() => {
                 return Err(Failure::usage(
-                    "there is nothing on standard input, and no value is given: for an empty one \
-                     say `put KEY \"\"`",
+                    "no value was given and standard input is empty: to write an empty value, use \
+                     `put KEY \"\"`",
                 ));
             }
             value => value,
@@ -253,7 +254,7 @@ fn write(call: Call<'_>, args: &WriteArgs, node: &NodeArgs) -> Result<ExitCode, 
 fn write_reply(node: &NodeArgs, call: &Call<'_>) -> Result<Reply, Failure> {
     match node.client()?.call(call) {
         Err(error @ ClientError::NoAnswer { .. }) => Err(Failure::unknown(format!(
-            "{error}\nwhether the write happened is not known: read the key, or write it again"
+            "{error}\nthe outcome of the write is unknown: read the key, or repeat the write"
         ))),
         reply => Ok(reply?),
     }
@@ -365,7 +366,7 @@ pub(super) fn scan(args: &ScanArgs) -> Result<ExitCode, Failure> {
     }
     output::line(table)?;
     let more = match cursor {
-        Some(_) => "; there are more: raise --limit",
+        Some(_) => "; raise --limit to see more",
         None => "",
     };
     output::line(format!("{} records{more}", records.len()))?;

@@ -13,13 +13,14 @@ use crate::output::{self, Failure};
 /// Arguments of `database`.
 #[derive(Args, Debug)]
 pub(super) struct DatabaseArgs {
-    /// Its number, 0 to 15; without one all are shown
+    /// Database number, 0 to 15; omit it to show all databases
     #[arg(value_parser = clap::value_parser!(u8).range(0..=15))]
     number: Option<u8>,
-    /// Make it a cache of this size, such as 500MB or 1.5GiB: keys beyond that are deleted
+    /// Make the database a cache with this size limit, such as 500MB or 1.5GiB; it evicts keys
+    /// above the limit
     #[arg(long, value_name = "SIZE", requires = "number", value_parser = size)]
     bytes_max: Option<u64>,
-    /// Have it keep all keys again
+    /// Remove the size limit, so that the database keeps all keys
     #[arg(long, requires = "number", conflicts_with = "bytes_max")]
     unbounded: bool,
     #[command(flatten)]
@@ -28,7 +29,7 @@ pub(super) struct DatabaseArgs {
 
 fn size(text: &str) -> Result<u64, String> {
     let size = text.parse::<bytesize::ByteSize>().map(|size| size.as_u64());
-    size.map_err(|_| "a size is a number with a unit, such as 500MB or 1.5GiB".to_owned())
+    size.map_err(|_| "expected a number with a unit, such as 500MB or 1.5GiB".to_owned())
 }
 
 pub(super) fn database(args: &DatabaseArgs) -> Result<ExitCode, Failure> {
@@ -53,14 +54,14 @@ pub(super) fn database(args: &DatabaseArgs) -> Result<ExitCode, Failure> {
         output::json(&body)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let mut table = output::table(&["database", "bound", "evicts"]);
+    let mut table = output::table(&["database", "size limit", "evicts"]);
     for DatabaseBody {
         database,
         bytes_max,
     } in body.databases
     {
         let (bound, evicts) = match bytes_max {
-            Some(bytes) => (output::bytes(bytes), "keys not used for longest"),
+            Some(bytes) => (output::bytes(bytes), "least recently used keys"),
             None => ("none".to_owned(), "nothing"),
         };
         table.add_row([database.to_string(), bound, evicts.to_owned()]);

@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Arguments of `epochs`.
 #[derive(Args, Debug)]
 pub(super) struct EpochsArgs {
-    /// How many epochs, the latest ones
+    /// Number of recent epochs to show
     #[arg(
         long,
         value_name = "EPOCHS",
@@ -113,7 +113,7 @@ fn check_complete(whole: &ClusterEpochs, without_data: &[&str]) -> Result<(), Fa
     match missing.is_empty() {
         true => Ok(()),
         false => Err(Failure::unavailable(format!(
-            "the result is incomplete: {} could not be asked",
+            "the result is incomplete: {} could not be queried",
             missing.join(", ")
         ))),
     }
@@ -171,7 +171,7 @@ fn show(whole: &ClusterEpochs) -> Result<(), Failure> {
     }
     for silent in &whole.silent {
         let name = good_or_bad(false, &silent.name);
-        output::line(format!("{name}: not asked: {}", silent.reason))?;
+        output::line(format!("{name}: not queried: {}", silent.reason))?;
     }
     Ok(())
 }
@@ -210,7 +210,7 @@ fn show_tables(whole: &ClusterEpochs) -> Result<(), Failure> {
         "lag",
         "partitions",
         "copying",
-        "waits for",
+        "waiting for",
     ];
     let mut table = output::table(&heads);
     for node in &whole.nodes {
@@ -235,16 +235,13 @@ fn in_words(whole: &ClusterEpochs) -> String {
     let epoch = whole.epoch;
     let asked = match whole.silent.len() {
         0 => "all nodes".to_owned(),
-        silent => format!("the nodes that answer ({silent} did not)"),
+        silent => format!("the nodes that responded ({silent} did not)"),
     };
     match (whole.verified, whole.lag_epochs) {
-        _ if whole.nodes.is_empty() => "nothing is known: no member could be asked".to_owned(),
-        (None, _) => format!("epoch {epoch}; no node that answers holds a partition"),
+        _ if whole.nodes.is_empty() => "no member could be queried".to_owned(),
+        (None, _) => format!("epoch {epoch}; no responding node stores a partition"),
         (Some(verified), 0) => {
-            format!(
-                "epoch {epoch}; {asked} have verified all that is closed: every epoch up to \
-                {verified}"
-            )
+            format!("epoch {epoch}; {asked} have verified all closed epochs, up to {verified}")
         }
         (Some(verified), _) => format!(
             "epoch {epoch}; {asked} have verified every epoch up to {verified}; the next one has \
@@ -363,14 +360,11 @@ mod tests {
         let whole = added_up(vec![node("a", 3, 1, &a)], vec![Silent::default()]);
         assert_eq!(
             in_words(&whole),
-            "epoch 3; the nodes that answer (1 did not) have verified all that is closed: every \
-            epoch up to 1"
+            "epoch 3; the nodes that responded (1 did not) have verified all closed epochs, up \
+             to 1"
         );
         let nobody = added_up(Vec::new(), Vec::new());
-        assert_eq!(
-            in_words(&nobody),
-            "nothing is known: no member could be asked"
-        );
+        assert_eq!(in_words(&nobody), "no member could be queried");
         assert!(nobody.epochs.is_empty());
     }
 

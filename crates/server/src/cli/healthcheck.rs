@@ -19,10 +19,10 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// Arguments of `healthcheck`.
 #[derive(Args, Debug)]
 pub(super) struct HealthcheckArgs {
-    /// Only whether the process answers, not whether the node serves
+    /// Check only that the process responds (liveness), not that the node is ready
     #[arg(long)]
     live: bool,
-    /// Use TLS, and check the node's certificate against this authority
+    /// Use TLS, and verify the node's certificate with this CA certificate
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
     #[command(flatten)]

@@ -15,9 +15,9 @@ use crate::output::{self, Failure};
 /// Arguments of `incr`.
 #[derive(Args, Debug)]
 pub(super) struct IncrArgs {
-    /// The key; one that is absent counts as 0
+    /// The key; a missing key counts as 0
     key: OsString,
-    /// What to add: a whole number, or one with a fraction, such as 0.5; negative ones subtract
+    /// Amount to add: an integer or a decimal such as 0.5; may be negative
     #[arg(
         long,
         value_name = "NUMBER",
@@ -25,7 +25,7 @@ pub(super) struct IncrArgs {
         allow_hyphen_values = true
     )]
     by: String,
-    /// How long to wait for replicas
+    /// Time to wait for replicas, in milliseconds
     #[arg(long, value_name = "MS")]
     timeout_ms: Option<u32>,
     #[command(flatten)]
@@ -45,7 +45,7 @@ pub(super) fn incr(args: &IncrArgs) -> Result<ExitCode, Failure> {
         _ if args.node.json => output::print(&reply.body)?,
         Some(number) => output::line(number)?,
         None => {
-            let reason = format!("no number in `{}`", body.trim());
+            let reason = format!("expected a number in `{}`", body.trim());
             let addr = reply.addr;
             return Err(ClientError::Strange { addr, reason }.into());
         }

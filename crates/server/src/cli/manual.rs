@@ -13,14 +13,14 @@ use crate::output::{self, Failure};
 /// Arguments of `completion`.
 #[derive(Args, Debug)]
 pub(super) struct CompletionArgs {
-    /// The shell that is to complete
+    /// The shell to generate completions for
     shell: Shell,
 }
 
 /// Arguments of `man`.
 #[derive(Args, Debug)]
 pub(super) struct ManArgs {
-    /// Write a page for each command into this folder, instead of the first one to standard output
+    /// Write one page per command into this directory, instead of printing the main page
     #[arg(value_name = "FOLDER")]
     folder: Option<PathBuf>,
 }

@@ -50,7 +50,7 @@ pub(super) fn ask_node<T: OfNode>(
     patience: Duration,
 ) -> Result<T, String> {
     if addr.is_empty() {
-        return Err("nobody has told its address".to_owned());
+        return Err("its address is unknown".to_owned());
     }
     let call = Call::new(Method::GET, path).timeout(patience);
     let reply = client
@@ -62,6 +62,6 @@ pub(super) fn ask_node<T: OfNode>(
     let body: T = reply.json().map_err(|error| error.to_string())?;
     match body.id() == id {
         true => Ok(body),
-        false => Err(format!("{addr} is another node: {}", body.id())),
+        false => Err(format!("{addr} belongs to a different node: {}", body.id())),
     }
 }

@@ -42,20 +42,20 @@ pub use crate::output::Failure;
 const LONG_ABOUT: &str = "\
 MyDataStore, a leaderless replicated key-value database.
 
-Any node takes any request. A write is stored on N replicas and succeeds once W of them have it on \
-disk; a read asks R of them and the newest version wins. Redis clients, curl and this command can \
-all talk to it.";
+Any node accepts any request. A write goes to N replicas and succeeds when W of them have stored \
+it. A read queries R replicas and returns the newest version. You can use Redis clients, curl or \
+this command.";
 
 const EXAMPLES: &str = "\
 Start here:
-  mydatastore lab                      three real nodes on this machine; leave it running
-  mydatastore put greeting hello       in a second terminal: write, ...
-  mydatastore get greeting             ... read through any node
-  mydatastore status                   who is there, and how they are
-  mydatastore lab kill-node 2          then read and write on: two of three are a quorum
+  mydatastore lab                      start three nodes on this machine; leave it running
+  mydatastore put greeting hello       in a second terminal: write a key
+  mydatastore get greeting             read it through any node
+  mydatastore status                   show the members and the cluster's health
+  mydatastore lab kill-node 2          kill a node; the other two still form a quorum
 
-Exit codes: 0 done, 1 not found or changed meanwhile, 2 used wrongly, 3 unavailable, 4 outcome of \
-a write unknown.";
+Exit codes: 0 success, 1 not found or condition failed, 2 usage error, 3 unavailable, 4 write \
+outcome unknown.";
 
 /// The command line as a whole.
 #[derive(Parser, Debug)]
@@ -78,35 +78,35 @@ enum Command {
     /// Run a node until SIGTERM or Ctrl-C
     #[command(after_help = "\
 Examples:
-  mydatastore serve                                a node on the default ports, data in ./data
+  mydatastore serve                                use the default ports and ./data
   mydatastore serve --config /etc/mydatastore.toml
   MYDATASTORE_FSYNC=interval:10 mydatastore serve --data-dir /var/lib/mydatastore
 
-A flag is stronger than MYDATASTORE_* in the environment, that than the file, that than the \
-default. `mydatastore config` prints what came of it.")]
+Flags override MYDATASTORE_* environment variables, which override the file, which overrides the \
+defaults. `mydatastore config` prints the effective configuration.")]
     Serve(ConfigFlags),
-    /// Give birth to a cluster: once, on one node, when all first nodes run
+    /// Initialize a cluster; run it once, on one node, after starting the initial nodes
     #[command(long_about = "\
-Give birth to a cluster: once, on one node, when all first nodes run.
+Initialize a cluster; run it once, on one node, after starting the initial nodes.
 
-The number of partitions holds for the cluster's life; N, R and W can be changed by `quorums`. \
-Nodes find each other by their seeds; the ring is formed of as many as --nodes says, or of those \
-known now.")]
+Nodes discover each other through their seeds. The initial ring needs as many nodes as --nodes \
+says; without it, the ring consists of the nodes currently known. The number of partitions cannot \
+be changed later. Use `quorums` to change N, R and W.")]
     Init(cluster::InitArgs),
-    /// Ask the node of this machine whether it serves; exit code 0 if so
+    /// Check that the local node is ready; exit with code 0 if it is
     #[command(long_about = "\
-Ask the node of this machine whether it serves; exit code 0 if so.
+Check that the local node is ready; exit with code 0 if it is.
 
-For the HEALTHCHECK of a container: started with the same flags, environment or file as the node, \
-it asks its HTTP address, and needs no shell and no curl.")]
+Use it as a container's HEALTHCHECK, with the same flags, environment or file as the node. It \
+queries the node's HTTP address and needs neither a shell nor curl.")]
     Healthcheck(healthcheck::HealthcheckArgs),
-    /// Run a whole cluster of real processes on this machine, and break it on purpose
+    /// Run a local test cluster of real processes, and inject failures
     Lab(LabArgs),
-    /// Who is there, and how they are
+    /// Show the cluster's health and its members
     Status(NodeArgs),
-    /// Where data lives: members, their load, replica sets
+    /// Show the ring: members, their share of the data, and replica sets
     Ring(cluster::RingArgs),
-    /// Read a key; its bytes go to standard output as they are
+    /// Read a key and write its raw value to standard output
     Get(data::GetArgs),
     /// Write a key, from an argument or standard input
     #[command(after_help = "\
@@ -115,12 +115,12 @@ Examples:
   mydatastore put photo < photo.jpg
   mydatastore put session abc --ttl 30m
   mydatastore put greeting hello --w 3
-  mydatastore put leader node-1 --if-absent          of several at once, one succeeds
+  mydatastore put leader node-1 --if-absent          only one concurrent caller succeeds
   mydatastore put greeting hi --if-version 660ea9566460c000-d286dd933e7d2e38
-After exit code 4 the outcome is unknown: send the same write again with the printed \
---retry-token.")]
+
+Exit code 4 means that the outcome is unknown: repeat the write with the printed --retry-token.")]
     Put(data::PutArgs),
-    /// Delete a key; deleting an absent one is a success
+    /// Delete a key; succeeds even if the key does not exist
     #[command(
         visible_alias = "delete",
         after_help = "\
@@ -129,148 +129,152 @@ Examples:
   mydatastore del greeting --if-version 660ea9566460c000-d286dd933e7d2e38"
     )]
     Del(data::DelArgs),
-    /// Add to a number, and print what it is then
+    /// Atomically add to a number and print the result
     #[command(after_help = "\
 Examples:
-  mydatastore incr visits                            one more
+  mydatastore incr visits                            add 1
   mydatastore incr stock --by -3
   mydatastore incr balance --by 0.25
-Of several at once, each counts. After exit code 4 nobody knows whether this one did: read the \
-key.")]
+
+Concurrent increments are all applied. Exit code 4 means that the outcome is unknown: read the key \
+before you retry.")]
     Incr(incr::IncrArgs),
     /// List keys
     Scan(data::ScanArgs),
-    /// Load a server and measure it: throughput, latency, processor time, correctness
+    /// Benchmark a server: throughput, latency, CPU time and correctness
     #[command(long_about = bench::LONG_ABOUT, after_help = bench::EXAMPLES)]
     Bench(Box<bench::BenchArgs>),
-    /// Print the effective configuration of a node, with meanings, defaults and origins
+    /// Print a node's effective configuration, with descriptions, defaults and sources
     Config(settings::ConfigArgs),
-    /// Let waiting nodes come onto the ring
+    /// Add waiting nodes to the ring
     #[command(after_help = "\
-Start the new node first (`mydatastore serve`, with the peer address of a member among its seeds): \
-it becomes a member that waits, and `mydatastore status` shows it. It coordinates requests from \
-then on, and holds data once it has joined.
+Start the new node first with `mydatastore serve`, and give it the peer address of a member as a \
+seed. It appears in `mydatastore status` as a waiting member. A waiting member coordinates \
+requests, but stores no data until it has joined.
 
 Examples:
   mydatastore join node-4 --wait
-  mydatastore join node-4 node-5                     both in one change: data moves once
-  mydatastore transition                             how far it is")]
+  mydatastore join node-4 node-5                     add both in one change, so data moves once
+  mydatastore transition                             show the progress")]
     Join(ring::NodesArgs),
-    /// Let nodes hand over what they hold, and leave the ring
+    /// Decommission nodes: move their data to other nodes and take them off the ring
     #[command(after_help = "\
-Stop the node only when the change has ended. It then leaves the member list by itself, and its \
-data directory cannot come back: delete it to use the machine as a new node.
+Stop the node only after the ring change has finished. The cluster then removes it from the member \
+list. Its data directory cannot rejoin: delete the directory to use the machine as a new node.
 
 Example:
   mydatastore leave node-2 --wait")]
     Leave(ring::NodesArgs),
-    /// Put a waiting node in the place of one that is dead for good
+    /// Replace a permanently failed node with a waiting node
     #[command(after_help = "\
-The dead node is not waited for, and may never come back: its data is copied from the other \
-replicas.
+The new node copies the data from the other replicas. The ring change does not wait for the failed \
+node, which can never rejoin.
 
 Example:
   mydatastore replace node-2 --with node-4 --wait")]
     Replace(ring::ReplaceArgs),
-    /// Remove a node that is dead for good, without another in its place
+    /// Remove a permanently failed node without replacing it
     #[command(after_help = "\
-A node that lives should `leave` instead: it hands over what it holds. Refused where fewer than N \
-nodes would remain, or where a quorum of some partition's replicas would be gone (--force takes \
-that risk).
+For a running node, use `leave`, which hands over its data. The removal is refused if fewer than N \
+nodes would remain, or if a partition would lose a quorum of its replicas (--force accepts that \
+risk).
 
 Example:
   mydatastore remove node-2 --wait")]
     Remove(ring::DeadArgs),
-    /// Form the cluster anew from the nodes that are left, when too many are gone for good
+    /// Force a new cluster from the surviving nodes after losing the Raft majority
     #[command(
         long_about = "\
-Form the cluster anew from the nodes that are left, when too many are gone for good.
+Force a new cluster from the surviving nodes after losing the Raft majority.
 
-For when no leader can be had any more, because the disks of a majority of the voters are lost: \
-`replace` and `remove` have nobody to agree with then. All nodes that are left go on as a new \
-cluster, with their data and with the most advanced list of members that any of them has. The \
-others are given up for ever: one that comes back is refused, and has to begin with an empty \
-directory.
+Use this when the disks of a majority of the Raft voters are lost. No leader can be elected then, \
+so `replace` and `remove` cannot work. The surviving nodes form a new cluster with their data and \
+the most recent member list among them. The other nodes are removed permanently: if one returns, \
+it is refused and must start with an empty data directory.
 
-It shows who is left, who is given up and what may be lost, and asks. It is refused as long as a \
-majority lives. Ask any node that is left, once: the others follow by themselves.",
+The command lists the surviving nodes, the nodes to remove and the data at risk, then asks for \
+confirmation. It is refused while a majority is alive. Run it once, against any surviving node; \
+the others follow automatically.",
         after_help = "\
 Examples:
-  mydatastore reform --node node-3:8101              look, and decide
-  mydatastore reform --json                          only look
-  mydatastore reform --yes                           for scripts: never let it run at each start"
+  mydatastore reform --node node-3:8101              show the plan and ask for confirmation
+  mydatastore reform --json                          only show the plan
+  mydatastore reform --yes                           do not ask; never put this in a start script"
     )]
     Reform(reform::ReformArgs),
-    /// Change nodes' shares of the data
+    /// Change node weights, which determine each node's share of the data
     #[command(after_help = "\
 Example:
-  mydatastore reweigh node-1=200 node-2=50 --wait    100 is the norm, 0 holds no data")]
+  mydatastore reweigh node-1=200 node-2=50 --wait    the default is 100; 0 stores no data")]
     Reweigh(ring::ReweighArgs),
-    /// Change N, R and W
+    /// Change the replication factor N and the quorums R and W
     #[command(after_help = "\
 Example:
-  mydatastore quorums --n 5 --r 3 --w 3 --wait       what is left out stays as it is")]
+  mydatastore quorums --n 5 --r 3 --w 3 --wait       omitted values stay unchanged")]
     Quorums(ring::QuorumArgs),
-    /// Wait for a member no more, while the ring changes: it died and does not come back
+    /// Let a ring change continue without a permanently failed member
     #[command(after_help = "\
-For a node that a change waits for (`mydatastore transition` says which) and that is dead for \
-good. One that will come back is better waited for.
+Use this when a permanently failed node blocks a ring change; `mydatastore transition` shows the \
+blocking nodes. If the node will return, wait for it instead.
 
 Example:
   mydatastore exclude node-3")]
     Exclude(ring::DeadArgs),
-    /// How far a change of the ring is, and whom it waits for; or call it off
+    /// Show the progress of a ring change, or abort it
     #[command(after_help = "\
-Stages: prepare, write-both, stream, read-both, read-next, cleanup, stable. Up to stream a change \
-can be called off; later it finishes.
+Stages: prepare, write-both, stream, read-both, read-next, cleanup, stable. A change can be \
+aborted up to and including the stream stage. After that, it runs to completion.
 
 Examples:
-  mydatastore transition                             the present state
-  mydatastore transition --wait                      until it has ended
+  mydatastore transition                             show the current stage
+  mydatastore transition --wait                      follow the change until it finishes
   mydatastore transition abort")]
     Transition(ring::TransitionArgs),
-    /// How far the nodes have verified that all replicas have what was written
+    /// Show anti-entropy progress: which epochs the replicas have verified
     #[command(
         long_about = "\
-How far the nodes have verified that all replicas have what was written.
+Show anti-entropy progress: which epochs the replicas have verified.
 
-Time is cut into epochs. Once an epoch is closed, the replicas of each partition compare what was \
-written in it; when all are equal it is verified (settled) there, its tombstones are collected and \
-its index is dropped. Every node says this of the partitions it holds; this command asks all of \
-them and adds up.
+Time is divided into epochs. After an epoch closes, the replicas of each partition compare the \
+writes of that epoch. When they match, the epoch is verified (settled) for that partition: its \
+tombstones are garbage collected and its index is dropped. This command queries every node and \
+sums the results.
 
-Exit code 3 if a node that holds data could not be asked: the result then covers only the others.",
+The exit code is 3 if a node that stores data could not be queried. The result then covers only \
+the other nodes.",
         after_help = "\
 Examples:
-  mydatastore epochs                                 the latest ten epochs, and each node
+  mydatastore epochs                                 show the last ten epochs and each node's lag
   mydatastore epochs --limit 40 --json"
     )]
     Epochs(epochs::EpochsArgs),
-    /// Compare what the replicas of one partition have of one epoch
+    /// Compare the replicas of one partition for one epoch
     #[command(
         long_about = "\
-Compare what the replicas of one partition have of one epoch.
+Compare the replicas of one partition for one epoch.
 
-Asks each replica of the present ring for the root of its Merkle tree over the rows of that epoch: \
-of every key that was written in it, the greatest version. Equal roots are equal sets; of \
-different ones the leaves that differ are named. A settled epoch's rows are dropped: what is left \
-is the chain, a hash over the roots of all epochs up to the watermark; equal chains at equal \
-watermarks mean that the sets were equal in every epoch up to there. It compares what was written, \
-epoch by epoch, and not what lies on the disks now: that is `digest`.
+The command asks each replica in the current ring for the root of its Merkle tree for the epoch. \
+The tree covers the newest version of every key written in that epoch. Equal roots mean equal \
+writes; if the roots differ, the command lists the leaves that differ.
 
-Exit code: 0 equal, 1 different, 3 nothing certain: not closed yet, or a replica could not be \
-asked.",
+The tree of a settled epoch is dropped. The command then compares the chain, a hash over the roots \
+of all epochs up to the replica's watermark. Equal chains at the same watermark mean that the \
+replicas matched in all those epochs.
+
+This compares the recorded writes. To compare the data currently on disk, use `digest`.
+
+Exit codes: 0 equal, 1 different, 3 inconclusive (the epoch is not closed, or a replica could not \
+be queried).",
         after_help = "\
 Examples:
-  mydatastore verify 17 42                           partition 17, epoch 42 (`mydatastore epochs` \
-  lists epochs)
-  mydatastore verify key:greeting 42                 the partition that a key belongs to"
+  mydatastore verify 17 42                   partition 17, epoch 42 (see `mydatastore epochs`)
+  mydatastore verify key:greeting 42         the partition of the key `greeting`"
     )]
     Verify(verify::VerifyArgs),
-    /// What each replica has of a key, and who keeps writes for those that missed some
+    /// Show each replica's version of a key, and the pending hints for those replicas
     #[command(after_help = "\
-Each replica is asked by itself, and nothing is repaired: looking changes nothing. Exit code: 0 \
-equal, 1 different, 3 a replica could not be asked.
+The command queries each replica separately and does not trigger read repair. Exit codes: 0 equal, \
+1 different, 3 a replica could not be queried.
 
 Example:
   mydatastore replicas greeting")]
@@ -279,48 +283,47 @@ Example:
     #[command(long_about = "\
 Compare the contents of all replicas, partition by partition.
 
-Each replica hashes all its records, tombstones included, in key order: equal digests are equal \
-bytes. While writes go on, replicas differ for moments. Exit code 1 if any differ, or if a \
-replica could not be asked.")]
+Each replica hashes all its records in key order, including tombstones. Equal digests mean \
+identical data. Replicas can differ briefly while writes are in progress. The exit code is 1 if \
+any replicas differ, or if a replica could not be queried.")]
     Digest(NodeArgs),
-    /// Where a node's processor time goes: a flame graph
+    /// Record a CPU profile of a node as a flame graph
     #[command(after_help = "\
 Examples:
-  mydatastore profile                              ten seconds of the node on the default port, as \
-  profile.svg
+  mydatastore profile                              profile the default node for 10 s
   mydatastore profile --node 127.0.0.1:8102 --seconds 30 --out node-2.svg
-  mydatastore profile --collapsed --out -          stacks as text, for other tools
+  mydatastore profile --collapsed --out -          print collapsed stacks for other tools
 
-A node allows it if `profiling` is true in its configuration, as it is in the lab's. It costs the \
-node some 1 % meanwhile. Threads that wait are not seen: a profile says what costs, not what takes \
-long.")]
+The node must have `profiling = true`, as lab nodes do. Profiling adds about 1 % of CPU load. The \
+profile shows CPU time only, so blocked threads do not appear in it.")]
     Profile(profile::ProfileArgs),
-    /// A small simulated cluster in which happens what you say, as lines of JSON
+    /// Run a scenario on a simulated cluster and print its events as JSON lines
     #[cfg(feature = "simulator")]
     #[command(after_help = "\
-Nothing of it touches a cluster. The lab on a node's page shows the same as a picture.
+The simulation does not contact any real cluster. The lab on a node's web page animates the same \
+events.
 
 Examples:
   mydatastore simulate 'acts=60.put.2.cart.milk,200.kill.3,400.get.1.cart'
   mydatastore simulate 'seed=7&r=1&w=1&acts=10.cut.1.2,20.put.1.cart.milk,99.get.2.cart'
 
-docs/http.md lists parameters, acts and events (\"Simulations\").")]
+docs/internals/simulator-events.md lists the parameters, actions and events.")]
     Simulate(simulate::SimulateArgs),
-    /// Make a database of the single Redis a cache with a bound, or see which are
+    /// Show or set the size limits of the databases on the single-Redis port
     #[command(after_help = "\
-A database with a bound deletes the keys that were not used for longest, of any type, whenever it \
-holds more. All others keep what they are given: queues and sessions belong there.
+A database with a size limit is a cache: above the limit, it evicts the least recently used keys \
+of any type. A database without a limit never evicts, so use one of those for queues and sessions.
 
 Examples:
   mydatastore database
   mydatastore database 3 --bytes-max 10GB
   mydatastore database 3 --unbounded")]
     Database(database::DatabaseArgs),
-    /// Who may do what: users, their passwords and rules
+    /// Manage users, passwords and ACL rules
     #[command(after_help = "\
-Rules are Redis' own: `on` `off`; `~PATTERN` for keys, `%R~` to read only; `&PATTERN` for \
-channels; `+COMMAND` `-COMMAND` `+@CATEGORY`. Whoever does not log in is the user `default`, who \
-may do everything until it has a password.
+Rules use the Redis ACL syntax: `on`, `off`, `~PATTERN` for keys, `%R~PATTERN` for read-only keys, \
+`&PATTERN` for channels, `+COMMAND`, `-COMMAND` and `+@CATEGORY`. A client that does not log in is \
+the user `default`, which has all permissions and initially no password.
 
 Examples:
   mydatastore user set --new-password admin '~*' '&*' +@all
@@ -328,34 +331,36 @@ Examples:
   mydatastore user set default off
   mydatastore --user admin user list")]
     User(user::UserArgs),
-    /// Certificates for TLS: an authority, nodes, clients
+    /// Create TLS certificates for a CA, nodes and clients
     #[command(after_help = "\
 Examples:
-  mydatastore cert authority                         certs/ca.crt, ca.key and gossip.key; once
+  mydatastore cert authority                 create ca.crt, ca.key and gossip.key in certs/
   mydatastore cert node node-1 db1.example.org 10.0.0.1
-  mydatastore cert client alice                      says who alice is: she needs no password
-Keep ca.key away from the nodes: whoever has it can make more of them.")]
+  mydatastore cert client alice              let alice log in without a password
+
+Do not copy ca.key to the nodes: anyone who has it can issue node and client certificates.")]
     Cert(cert::CertArgs),
-    /// Have a shell complete this command line
+    /// Print a shell completion script
     #[command(after_help = "\
 Examples:
-  source <(mydatastore completion bash)              for this shell; for all: in ~/.bashrc
+  source <(mydatastore completion bash)              add this to ~/.bashrc to make it permanent
   mydatastore completion zsh > ~/.zfunc/_mydatastore
   mydatastore completion fish > ~/.config/fish/completions/mydatastore.fish
-The Debian package brings all three.")]
+
+The Debian package installs all three.")]
     Completion(manual::CompletionArgs),
-    /// The manual, as man reads it
+    /// Generate man pages
     #[command(after_help = "\
 Examples:
   mydatastore man | man -l -
-  mydatastore man ~/.local/share/man/man1            a page for each command")]
+  mydatastore man ~/.local/share/man/man1            write one page per command")]
     Man(manual::ManArgs),
 }
 
 /// Which node to talk to, and how to print.
 #[derive(Args, Clone, Debug)]
 struct NodeArgs {
-    /// HTTP address of a node, or several with commas: the next is tried when one is not there
+    /// HTTP address of a node, or a comma-separated list to try in order
     #[arg(
         long,
         env = "MYDATASTORE_NODE",
@@ -363,7 +368,7 @@ struct NodeArgs {
         value_name = "HOST:PORT"
     )]
     node: String,
-    /// Print JSON, for programs
+    /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -400,8 +405,8 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
             let effective = settings::load(&flags)?;
             if environment(PASSWORD_VARIABLE).is_some() {
                 crate::output::note(format!(
-                    "{PASSWORD_VARIABLE} is for clients and sets no password on this node: \
-                     `mydatastore user set --new-password default` does"
+                    "{PASSWORD_VARIABLE} is a client variable and does not set a password on this \
+                     node: use `mydatastore user set --new-password default`"
                 ));
             }
             crate::serve::main(effective).map_err(|error| Failure::unavailable(error.to_string()))

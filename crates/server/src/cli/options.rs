@@ -99,13 +99,13 @@ fn advice(path: &[&Command], option: &str) -> Option<String> {
                 .to_owned()
         }
         _ if sets_up_nodes && TLS_OPTIONS.contains(&option) => {
-            "It is an option of clients. For TLS on a node, use --tls-cert-file, --tls-key-file, \
+            "It is a client option. For TLS on a node, use --tls-cert-file, --tls-key-file, \
              --tls-ca-file and --tls-clients"
                 .to_owned()
         }
-        Some(0) => "It is for commands that log in to a node. Leave it out".to_owned(),
+        Some(0) => "It applies only to commands that log in to a node. Omit it".to_owned(),
         Some(owner) => format!(
-            "It is an option of `{}` without a subcommand. Leave it out",
+            "It applies only to `{}` without a subcommand. Omit it",
             name(&path[..=owner])
         ),
         None => return None,

@@ -17,17 +17,17 @@ const GRACE: Duration = Duration::from_secs(20);
 /// Arguments of `profile`.
 #[derive(Args, Debug)]
 pub(super) struct ProfileArgs {
-    /// For how long
+    /// Duration of the profile in seconds
     #[arg(
         long,
         default_value_t = 10,
         value_parser = clap::value_parser!(u32).range(1..=i64::from(SECONDS_MAX))
     )]
     seconds: u32,
-    /// The file that it is written to; `-`: standard output
+    /// Output file, or `-` for standard output
     #[arg(long, default_value = "profile.svg", value_name = "FILE")]
     out: PathBuf,
-    /// Stacks as lines of text, for other tools, instead of a picture
+    /// Write collapsed stacks as text instead of a flame graph
     #[arg(long)]
     collapsed: bool,
     /// HTTP address of the node

@@ -23,7 +23,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Arguments of `reform`.
 #[derive(Args, Debug)]
 pub(super) struct ReformArgs {
-    /// Do it without asking: for scripts, which should have looked before
+    /// Do not ask for confirmation; review the plan first
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -41,7 +41,7 @@ pub(super) fn reform(args: &ReformArgs) -> Result<ExitCode, Failure> {
         show(&outlook)?;
     }
     if !args.yes && !is_agreed()? {
-        output::line("nothing has been done")?;
+        output::line("cancelled; nothing was changed")?;
         return Ok(ExitCode::FAILURE);
     }
     let done = form_anew(&client, &outlook)?;
@@ -50,14 +50,14 @@ pub(super) fn reform(args: &ReformArgs) -> Result<ExitCode, Failure> {
     if args.node.json {
         output::json(&done)?;
     } else {
-        output::line(format!("the cluster goes on as {cluster}"))?;
+        output::line(format!("the new cluster ID is {cluster}"))?;
         output::line(after(&done))?;
     }
     match has_begun {
         true => Ok(ExitCode::SUCCESS),
         false => Err(Failure::unavailable(
-            "the nodes that are left have not found a leader yet: that goes on by itself, and \
-             `mydatastore status` shows it",
+            "the surviving nodes have not elected a leader yet; they keep trying, and `mydatastore \
+             status` shows the result",
         )),
     }
 }
@@ -91,10 +91,11 @@ fn wait_until_led(client: &Client, cluster: &str) -> bool {
 fn is_agreed() -> Result<bool, Failure> {
     if !std::io::stdin().is_terminal() {
         return Err(Failure::usage(
-            "nobody can be asked here: --yes does it without asking. Nothing has been done",
+            "cannot ask for confirmation, because standard input is not a terminal: use --yes. \
+             Nothing was changed",
         ));
     }
-    output::print(b"Type `yes` to give them up and go on: ")?;
+    output::print(b"Type `yes` to remove these nodes and continue: ")?;
     std::io::stdout().flush()?;
     let mut answer = String::new();
     std::io::stdin().lock().read_line(&mut answer)?;
@@ -102,11 +103,11 @@ fn is_agreed() -> Result<bool, Failure> {
 }
 
 fn show(outlook: &ReformBody) -> Result<(), Failure> {
-    output::line("These nodes are left, and form the cluster anew:")?;
-    let mut table = output::table(&["node", "id", "log ends at", "state"]);
+    output::line("These surviving nodes will form the new cluster:")?;
+    let mut table = output::table(&["node", "id", "end of Raft log", "state"]);
     for left in &outlook.left {
         let state = if left.chosen {
-            "all go on with this one"
+            "used by the new cluster"
         } else {
             ""
         };
@@ -114,56 +115,50 @@ fn show(outlook: &ReformBody) -> Result<(), Failure> {
         table.add_row([left.name.as_str(), &left.id, &end, state]);
     }
     output::line(table)?;
-    output::line("These are given up for ever. Each has to be dead, or switched off:")?;
+    output::line("These nodes will be removed permanently. Make sure that they are not running:")?;
     let mut table = output::table(&["node", "id"]);
     for lost in &outlook.lost {
         table.add_row([&lost.name, &lost.id]);
     }
     output::line(table)?;
     output::line(
-        "One that still runs somewhere out of reach will be stopped when it meets one of the \
-        others,\n\
-         and what only it has is lost. If one of them can be brought back, do that instead.",
+        "A removed node that is still running stops when it contacts the new cluster, and data \
+         that only\nit stores is lost. If you can recover one of these nodes, do that instead.",
     )?;
     output::line(what_is_lost(outlook))
 }
 
 fn what_is_lost(outlook: &ReformBody) -> String {
     let of = outlook.partitions;
-    let mut lines = vec!["What may be lost:".to_owned()];
+    let mut lines = vec!["Data that may be lost:".to_owned()];
     if outlook.partitions_gone > 0 {
         let gone = outlook.partitions_gone;
         lines.push(format!(
-            "  all data of {gone} of {of} partitions: no replica of them is left"
+            "  all data in {gone} of {of} partitions, which have no surviving replica"
         ));
     }
     if outlook.partitions_at_risk > 0 {
         let (some, w) = (outlook.partitions_at_risk, outlook.w);
         lines.push(format!(
-            "  the latest writes in {some} of {of} partitions: {w} or more of their replicas are \
-            gone, and only\n  these may have had them"
+            "  recent writes in {some} of {of} partitions, which have lost {w} or more replicas"
         ));
     }
-    lines.push(
-        "  writes that were acknowledged by fewer replicas than W, as their requests asked"
-            .to_owned(),
-    );
+    lines.push("  writes whose requests asked for fewer acknowledgements than W".to_owned());
     lines.join("\n")
 }
 
 /// What there is to do now.
 fn after(done: &ReformBody) -> String {
     let mut lines = vec![
-        "What the lost nodes held is copied among those that are left: `mydatastore transition`"
-            .to_owned(),
-        "shows it.".to_owned(),
+        "The surviving nodes are re-replicating the data of the lost nodes.".to_owned(),
+        "`mydatastore transition` shows the progress.".to_owned(),
     ];
     let (n, holders) = (done.n, done.holders);
     if u16::from(n) > holders {
         lines.push(format!(
-            "N is {n}, and data lies on {holders} node(s): a write is safe on as many disks, and \
-            no more. Start new\n\
-             nodes with one of these as seed, and let them `join`."
+            "N is {n}, but only {holders} node(s) store data, so a write has no more copies than \
+             that.\nStart new nodes with a surviving node as seed, and add them with `mydatastore \
+             join`."
         ));
     }
     lines.join("\n")
@@ -186,12 +181,12 @@ mod tests {
         };
         let lost = what_is_lost(&outlook);
         assert!(
-            lost.contains("latest writes") && !lost.contains("all data"),
+            lost.contains("recent writes") && !lost.contains("all data"),
             "{lost}"
         );
-        assert!(after(&outlook).contains("on 1 node(s)"));
+        assert!(after(&outlook).contains("only 1 node(s)"));
         (outlook.partitions_gone, outlook.holders) = (9, 3);
-        assert!(what_is_lost(&outlook).contains("all data of 9 of 256"));
+        assert!(what_is_lost(&outlook).contains("all data in 9 of 256"));
         assert!(!after(&outlook).contains("join"));
         for line in what_is_lost(&outlook)
             .lines()

@@ -42,7 +42,7 @@ fn verdict(found: &ReplicasBody) -> Result<ExitCode, Failure> {
     match asked.count() {
         asked if asked > 0 && asked == all => Ok(ExitCode::SUCCESS),
         asked => Err(Failure::unavailable(format!(
-            "the result is incomplete: only {asked} of {all} replicas could be asked"
+            "the result is incomplete: only {asked} of {all} replicas could be queried"
         ))),
     }
 }
@@ -79,18 +79,20 @@ fn show(found: &ReplicasBody) -> Result<(), Failure> {
         "state",
         "value",
         "version",
-        "stamped by",
+        "coordinator",
         "epoch",
     ];
     output::fitted(&heads, rows.collect())?;
     for hints in &found.hints {
         let (on, missed_by, count) = (&hints.on, &hints.missed_by, hints.count);
         output::line(format!(
-            "{on} keeps {count} write(s), of any keys, for {missed_by}"
+            "{on} has {count} hint(s) for {missed_by}, counting all keys"
         ))?;
     }
     match differ(found) {
-        true => output::line("they differ: a read repairs that, or the next verification"),
+        true => {
+            output::line("the replicas differ: read repair or anti-entropy will reconcile them")
+        }
         false => Ok(()),
     }
 }

@@ -17,11 +17,10 @@ use crate::output::{self, Failure, good_or_bad};
 /// How a change is asked for.
 #[derive(Args, Debug)]
 pub(super) struct AskArgs {
-    /// Stay until the change has ended, and print what it does
+    /// Wait for the ring change to finish, and print its progress
     #[arg(long)]
     wait: bool,
-    /// Names the request, up to 32 hexadecimal digits: repeated with it, it is the same request
-    /// [default: drawn at random]
+    /// Request ID of up to 32 hexadecimal digits; reuse it to retry idempotently [default: random]
     #[arg(long, value_name = "ID")]
     request: Option<String>,
     #[command(flatten)]
@@ -31,7 +30,7 @@ pub(super) struct AskArgs {
 /// Arguments of `join` and `leave`.
 #[derive(Args, Debug)]
 pub(super) struct NodesArgs {
-    /// Nodes, by name or id
+    /// Nodes, by name or ID
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
     #[command(flatten)]
@@ -41,10 +40,10 @@ pub(super) struct NodesArgs {
 /// Arguments of `remove` and `exclude`.
 #[derive(Args, Debug)]
 pub(super) struct DeadArgs {
-    /// The dead node, by name or id
+    /// The failed node, by name or ID
     #[arg(value_name = "NODE")]
     dead: String,
-    /// Even if it seems to live, or data may be lost with it
+    /// Proceed even if the node appears to be alive, or data may be lost
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -54,13 +53,13 @@ pub(super) struct DeadArgs {
 /// Arguments of `replace`.
 #[derive(Args, Debug)]
 pub(super) struct ReplaceArgs {
-    /// The dead node, by name or id
+    /// The failed node, by name or ID
     #[arg(value_name = "NODE")]
     dead: String,
-    /// The waiting node that takes its place
+    /// The waiting node that replaces it
     #[arg(long, value_name = "NODE")]
     with: String,
-    /// Even if the dead node seems to live, or data may be lost with it
+    /// Proceed even if the failed node appears to be alive, or data may be lost
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -80,13 +79,13 @@ pub(super) struct ReweighArgs {
 /// Arguments of `quorums`.
 #[derive(Args, Debug)]
 pub(super) struct QuorumArgs {
-    /// Replicas of each key (N) [default: as now]
+    /// Number of replicas of each key (N) [default: unchanged]
     #[arg(long, value_name = "N")]
     n: Option<u8>,
-    /// Replicas that must answer a read (R) [default: as now]
+    /// Number of replicas that must answer a read (R) [default: unchanged]
     #[arg(long, value_name = "R")]
     r: Option<u8>,
-    /// Replicas that must have a write on disk (W) [default: as now]
+    /// Number of replicas that must store a write (W) [default: unchanged]
     #[arg(long, value_name = "W")]
     w: Option<u8>,
     #[command(flatten)]
@@ -105,7 +104,7 @@ pub(super) struct TransitionArgs {
 /// Arguments of `transition status`, which is what `transition` does.
 #[derive(Args, Debug)]
 struct TransitionStatusArgs {
-    /// Stay until the change under way has ended, and print what it does
+    /// Wait for the current ring change to finish, and print its progress
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
@@ -114,19 +113,19 @@ struct TransitionStatusArgs {
 
 #[derive(Subcommand, Debug)]
 enum TransitionAction {
-    /// How far the change under way is, and whom it waits for: the same as without a word
+    /// Show the stage of the current ring change and the nodes that block it (the default)
     Status(TransitionStatusArgs),
-    /// Call the change under way off, while it is not past the point of no return
+    /// Abort the current ring change; possible up to and including the stream stage
     Abort(AskArgs),
 }
 
 fn weight_of(text: &str) -> Result<(String, u32), String> {
     let (node, weight) = text
         .split_once('=')
-        .ok_or("not NODE=WEIGHT, such as node-1=200")?;
+        .ok_or("expected NODE=WEIGHT, such as node-1=200")?;
     let weight = weight
         .parse()
-        .map_err(|_| format!("the weight `{weight}` is not a whole number"))?;
+        .map_err(|_| format!("the weight `{weight}` is not a non-negative integer"))?;
     Ok((node.to_owned(), weight))
 }
 
@@ -238,7 +237,10 @@ fn run(mut body: RingChangeBody, args: &AskArgs) -> Result<ExitCode, Failure> {
     }
     show(&now, args.node.json)?;
     if !args.node.json && now.stage != "stable" {
-        output::line("it goes on by itself: `mydatastore transition --wait` follows it")?;
+        output::line(
+            "the change continues in the background: follow it with `mydatastore transition \
+             --wait`",
+        )?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -256,14 +258,14 @@ fn done(client: &Client, ended: TransitionBody, json: bool) -> Result<ExitCode, 
 fn last_words(now: &TransitionBody) -> String {
     let version = now.version;
     if now.stage != "stable" {
-        return format!("done: ring version {version}; another change has begun since");
+        return format!("done: ring version {version}; another change has started since");
     }
     let done = format!("done: ring version {version}, stable");
     let late: Vec<&str> = now.blocked_by.iter().map(|one| one.name.as_str()).collect();
     match late.is_empty() {
         true => done,
         false => format!(
-            "the next change of the ring will wait for {} to acknowledge this one\n{done}",
+            "the next ring change will wait for {} to acknowledge this one\n{done}",
             late.join(", ")
         ),
     }
@@ -275,7 +277,7 @@ fn show(now: &TransitionBody, json: bool) -> Result<(), Failure> {
     }
     if now.stage == "stable" {
         output::line(format!(
-            "ring version {}: stable, no change under way",
+            "ring version {}: stable, no change in progress",
             now.version
         ))?;
     } else {
@@ -288,10 +290,10 @@ fn show(now: &TransitionBody, json: bool) -> Result<(), Failure> {
     }
     if !now.excluded.is_empty() {
         let names: Vec<&str> = now.excluded.iter().map(|node| node.name.as_str()).collect();
-        output::line(format!("without  {}", names.join(", ")))?;
+        output::line(format!("excluded {}", names.join(", ")))?;
     }
     if !now.blocked_by.is_empty() {
-        let heads = ["blocked by", "id", "alive", "since", "because it"];
+        let heads = ["blocked by", "id", "alive", "since", "because it is"];
         let mut table = output::table(&heads);
         for blocker in &now.blocked_by {
             table.add_row([
@@ -325,8 +327,8 @@ mod tests {
         });
         assert_eq!(
             last_words(&now),
-            "the next change of the ring will wait for node-3 to acknowledge this one\n\
-            done: ring version 8, stable"
+            "the next ring change will wait for node-3 to acknowledge this one\ndone: ring \
+             version 8, stable"
         );
         now.stage = "prepare".to_owned();
         assert!(last_words(&now).starts_with("done: "));

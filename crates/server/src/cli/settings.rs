@@ -18,10 +18,10 @@ const CLIENT_VARIABLES: [&str; 3] = [AUTHORITY_VARIABLE, PASSWORD_VARIABLE, USER
 /// Arguments of `config`.
 #[derive(Args, Debug)]
 pub(super) struct ConfigArgs {
-    /// Print JSON, for programs
+    /// Print JSON
     #[arg(long, conflicts_with = "toml")]
     json: bool,
-    /// Print a TOML file that says the same
+    /// Print the configuration as a TOML file
     #[arg(long)]
     toml: bool,
     #[command(flatten)]
@@ -43,7 +43,7 @@ pub(super) fn load(flags: &ConfigFlags) -> Result<Effective, Failure> {
         if flags.values.contains_key(name) {
             let flag = name.replace('_', "-");
             return Err(Failure::usage(format!(
-                "--{flag} has no effect without {needed}: set that too, or leave out the flag"
+                "--{flag} has no effect without {needed}: set that too, or omit the flag"
             )));
         }
         output::note(format!("{name} has no effect without {needed}"));
@@ -63,10 +63,16 @@ pub(super) fn config(args: &ConfigArgs) -> Result<ExitCode, Failure> {
         return Ok(ExitCode::SUCCESS);
     }
     let is_wide = output::columns().is_none_or(|columns| columns >= WIDE_COLUMNS);
-    let heads = ["field", "value", "from", "default", "meaning; if set badly"];
+    let heads = [
+        "field",
+        "value",
+        "source",
+        "default",
+        "description and caution",
+    ];
     let mut table = match is_wide {
         true => output::table(&heads),
-        false => output::table(&[heads[0], "value (from where); meaning; if set badly"]),
+        false => output::table(&[heads[0], "value (source), description and caution"]),
     };
     for (field, origin) in fields.iter().zip(&effective.origins) {
         let origin = match origin {
@@ -85,9 +91,8 @@ pub(super) fn config(args: &ConfigArgs) -> Result<ExitCode, Failure> {
     }
     output::line(table)?;
     output::line(
-        "Set by --flag, MYDATASTORE_FIELD or `field = ...` in a TOML file, the first the \
-        strongest.\n\
-         N, R, W and partitions belong to the cluster: see `mydatastore init --help`.",
+        "A --flag overrides MYDATASTORE_FIELD, which overrides `field = ...` in the TOML file.\nN, \
+         R, W and the number of partitions are cluster-wide: see `mydatastore init --help`.",
     )?;
     Ok(ExitCode::SUCCESS)
 }

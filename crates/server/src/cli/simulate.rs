@@ -11,7 +11,7 @@ use crate::output::Failure;
 /// Arguments of `simulate`.
 #[derive(Args, Debug)]
 pub(super) struct SimulateArgs {
-    /// What is to happen, as behind `/v1/simulate?`
+    /// The scenario, written as the query string of `/v1/simulate`
     #[arg(default_value = "")]
     address: String,
 }

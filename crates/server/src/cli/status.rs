@@ -45,7 +45,7 @@ pub(super) fn status(args: &NodeArgs) -> Result<ExitCode, Failure> {
         status.reason
     ))?;
     output::line(format!(
-        "ring     version {}, epoch {}; raft term {}, {} here, {} voters, applied {}",
+        "ring     version {}, epoch {}; Raft term {}, this node is {}, {} voters, applied index {}",
         status.ring_version,
         status.epoch,
         status.raft.term,
@@ -93,7 +93,7 @@ fn health(client: &Client, status: &StatusBody) -> Result<Health, String> {
     });
     assessed.ok_or_else(|| {
         let name = &status.node.name;
-        format!("{name} runs an older version, and no upgraded node answers")
+        format!("{name} runs an older version, and no upgraded node responds")
     })
 }
 

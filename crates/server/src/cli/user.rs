@@ -21,13 +21,13 @@ pub(super) struct UserArgs {
 
 #[derive(Subcommand, Debug)]
 enum Act {
-    /// All users, and what each may do
+    /// List all users and their permissions
     List(NodeArgs),
-    /// Make a user, or change what it may do
+    /// Create a user, or change its password or permissions
     Set(SetArgs),
-    /// Remove a user, and close its connections
+    /// Delete a user and close its connections
     Delete {
-        /// Its name
+        /// User name
         name: String,
         #[command(flatten)]
         node: NodeArgs,
@@ -38,15 +38,15 @@ enum Act {
 struct SetArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Ask for a new password at the terminal; the old ones are forgotten
+    /// Prompt for a new password, which replaces all existing ones
     #[arg(long)]
     new_password: bool,
-    /// A file whose first line is the new password; the old ones are forgotten
+    /// Read a new password from the first line of this file; it replaces all existing ones
     #[arg(long, value_name = "FILE", conflicts_with = "new_password")]
     new_password_file: Option<PathBuf>,
-    /// Its name; `default` is whoever does not log in
+    /// User name; clients that do not log in are the user `default`
     name: String,
-    /// What to change, in Redis' words: `on`, `off`, `~KEYS`, `+@read`, `-flushall`, ...
+    /// Redis ACL rules to apply, such as `on`, `off`, `~KEYS`, `+@read` or `-flushall`
     #[arg(allow_hyphen_values = true, trailing_var_arg = true)]
     rules: Vec<String>,
 }
@@ -60,7 +60,7 @@ pub(super) fn user(args: &UserArgs) -> Result<ExitCode, Failure> {
             let reply = node.client()?.call(&call)?;
             match reply.status.is_success() {
                 true if node.json => output::json(&serde_json::json!({ "deleted": name }))?,
-                true => output::line(format!("{name} is gone"))?,
+                true => output::line(format!("user {name} deleted"))?,
                 false => return Err(reply.failure()),
             }
             Ok(ExitCode::SUCCESS)
@@ -78,7 +78,7 @@ fn list(node: &NodeArgs) -> Result<ExitCode, Failure> {
         output::json(&body)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let mut table = output::table(&["user", "may log in", "password", "may do"]);
+    let mut table = output::table(&["user", "enabled", "password", "permissions"]);
     for user in &body.users {
         table.add_row(row(user));
     }
@@ -88,10 +88,10 @@ fn list(node: &NodeArgs) -> Result<ExitCode, Failure> {
 
 fn row(user: &UserBody) -> [String; 4] {
     let password = match user.passwords {
-        None => output::good_or_bad(false, "any will do"),
-        Some(0) => "has none yet".to_owned(),
+        None => output::good_or_bad(false, "not required"),
+        Some(0) => "not set".to_owned(),
         Some(1) => "yes".to_owned(),
-        Some(count) => format!("{count}, each will do"),
+        Some(count) => format!("{count} passwords"),
     };
     let may_log_in = if user.is_on { "yes" } else { "no" };
     [
@@ -111,13 +111,13 @@ fn change(args: &SetArgs) -> Result<ExitCode, Failure> {
     if let Some(secret) = rules.iter().find(|rule| rule.starts_with(['>', '<'])) {
         let sign = &secret[..1];
         return Err(Failure::usage(format!(
-            "`{sign}...`: whoever lists this machine's processes would see the password: use \
-             --new-password or --new-password-file"
+            "`{sign}...` would expose the password in the process list: use --new-password or \
+             --new-password-file"
         )));
     }
     if let Some(option) = rules.iter().find(|rule| rule.starts_with("--")) {
         return Err(Failure::usage(format!(
-            "{option} is not a rule: write options in front of the user's name"
+            "{option} is not a rule: put options before the user name"
         )));
     }
     let asks = args.new_password || options.iter().any(|option| option == "--new-password");
@@ -129,7 +129,7 @@ fn change(args: &SetArgs) -> Result<ExitCode, Failure> {
     let has_password = asks || args.new_password_file.is_some();
     if has_password && rules.iter().any(|rule| rule.eq_ignore_ascii_case("nopass")) {
         return Err(Failure::usage(
-            "the rule `nopass` would remove the new password: leave out one of the two",
+            "the rule `nopass` would remove the new password: omit one of the two",
         ));
     }
     let client = args.node.client()?;
@@ -160,7 +160,7 @@ fn change(args: &SetArgs) -> Result<ExitCode, Failure> {
     } else {
         let [name, may_log_in, password, rules] = row(&user);
         output::line(format!(
-            "{name}: may log in: {may_log_in}; password: {password}; may do: {rules}"
+            "{name}: enabled: {may_log_in}; password: {password}; permissions: {rules}"
         ))?;
     }
     Ok(ExitCode::SUCCESS)
@@ -176,11 +176,11 @@ fn is_new(client: &Client, name: &str) -> Result<bool, Failure> {
 }
 
 fn ask_twice(name: &str) -> Result<String, Failure> {
-    let password = ask(&format!("New password of {name}: "))?;
-    match password == ask("The same again: ")? && !password.is_empty() {
+    let password = ask(&format!("New password for {name}: "))?;
+    match password == ask("Repeat the password: ")? && !password.is_empty() {
         true => Ok(password),
         false => Err(Failure::usage(
-            "they are not the same, or empty: nothing was done",
+            "the passwords are empty or do not match; nothing was changed",
         )),
     }
 }

@@ -51,7 +51,7 @@ const KEY_MARK: &str = "key:";
 /// Arguments of `verify`.
 #[derive(Args, Debug)]
 pub(super) struct VerifyArgs {
-    /// The partition, by number, or as `key:KEY`: the one that a key belongs to
+    /// Partition number, or `key:KEY` for the partition of that key
     #[arg(value_name = "PARTITION")]
     partition: String,
     /// The epoch
@@ -248,10 +248,10 @@ fn state_in_words(state: &str) -> &str {
     match state {
         "not_closed" => "not closed yet",
         "closed" => "closed",
-        "settled" => "settled and dropped",
+        "settled" => "settled, index dropped",
         "copied" => "being copied",
-        "lost" => "rows dropped unverified",
-        "not_here" => "not here",
+        "lost" => "index dropped before verification",
+        "not_here" => "not stored on this node",
         other => other,
     }
 }
@@ -274,18 +274,17 @@ fn in_words(found: &Comparison) -> String {
             found.replicas.len()
         ),
         Verdict::Different if found.leaves.is_empty() => format!(
-            "{} {what}: replicas with the same watermark have different chains: their sets were \
-            not equal in some epoch up to it",
+            "{} {what}: replicas at the same watermark have different chains, so they differed in \
+             an epoch up to that watermark",
             good_or_bad(false, "different:")
         ),
         Verdict::Different => format!(
-            "{} {what}: in {}; replicas that missed a write differ until they have compared \
-            themselves",
+            "{} {what}: in {}; a replica that missed a write differs until anti-entropy repairs it",
             good_or_bad(false, "different:"),
             leaves_in_words(&found.leaves)
         ),
         Verdict::NotClosed => format!(
-            "not closed yet: {what}: writes of it may come still, so there is nothing to compare"
+            "not closed yet: {what}: the epoch can still receive writes, so it cannot be compared"
         ),
         Verdict::Undecided => format!("undecided: {what}: {}", seen_in_words(found)),
     }
@@ -311,13 +310,13 @@ fn seen_in_words(found: &Comparison) -> String {
     };
     let (closed, settled) = (count("closed"), count("settled"));
     match (closed, settled) {
-        (0, 0) => "no replica has anything to compare".to_owned(),
+        (0, 0) => "no replica has data to compare".to_owned(),
         (closed, 0) => format!(
-            "the same root at {closed} of {all} replicas, and nothing to compare with of the others"
+            "{closed} of {all} replicas have the same root; the others have no data to compare"
         ),
         (closed, settled) => format!(
-            "settled by {settled}, which a replica does only after it has seen all others equal, \
-            and not yet by {closed}; chains say it again only at the same watermark"
+            "{settled} replica(s) have settled the epoch after finding all replicas equal, and \
+             {closed} have not yet; chains are comparable only at the same watermark"
         ),
     }
 }
@@ -404,7 +403,7 @@ mod tests {
         let half = found(&[settled("a", 7, "x"), closed("b", &[1])]);
         assert_eq!(half.verdict, Verdict::Undecided);
         assert!(is_on_the_move(&half));
-        assert!(in_words(&half).contains("settled by 1,"));
+        assert!(in_words(&half).contains("1 replica(s) have settled"));
     }
 
     #[test]
@@ -425,7 +424,7 @@ mod tests {
             silent.clone(),
         );
         assert_eq!(alone.verdict, Verdict::Undecided, "one could not be asked");
-        assert!(in_words(&alone).contains("the same root at 2 of 3"));
+        assert!(in_words(&alone).contains("2 of 3 replicas have the same root"));
         let two = compare(3, 7, vec![closed("a", &[1]), closed("b", &[2])], silent);
         assert_eq!(two.verdict, Verdict::Different, "that is certain anyway");
     }

@@ -37,7 +37,8 @@ pub(crate) struct LoginArgs {
     /// terminal [env: MYDATASTORE_USER]
     #[arg(id = "login_user", long = "user", value_name = "NAME", help_heading = HEADING)]
     user: Option<String>,
-    /// A file whose first line is the password to log in with; without --user, that of `default`
+    /// Read the password from the first line of this file; the user is `default` unless --user is
+    /// given
     #[arg(
         id = "login_password_file",
         long = "password-file",
@@ -45,13 +46,13 @@ pub(crate) struct LoginArgs {
         help_heading = HEADING
     )]
     password_file: Option<PathBuf>,
-    /// Speak TLS, with nodes whose certificate is of this authority [env: MYDATASTORE_CA]
+    /// Use TLS, and verify nodes with this CA certificate [env: MYDATASTORE_CA]
     #[arg(id = "login_ca", long = "ca", value_name = "FILE", help_heading = HEADING)]
     ca: Option<PathBuf>,
-    /// Show this certificate, made out to a user
+    /// Authenticate with this client certificate
     #[arg(id = "login_cert", long = "cert", value_name = "FILE", help_heading = HEADING)]
     cert: Option<PathBuf>,
-    /// The certificate's private key
+    /// Private key of the client certificate
     #[arg(id = "login_cert_key", long = "cert-key", value_name = "FILE", help_heading = HEADING)]
     cert_key: Option<PathBuf>,
 }
@@ -141,11 +142,13 @@ impl Login {
         let bare = match (scheme, self.tls.is_some()) {
             (Some(("s", _)), false) => {
                 return Err(format!(
-                    "`{addr}` is spoken to by TLS: --ca FILE names the cluster's authority"
+                    "`{addr}` requires TLS: pass the cluster's CA certificate with --ca FILE"
                 ));
             }
             (Some(("", bare)), true) => {
-                output::note(format!("`{addr}` is spoken to by TLS, because of --ca"));
+                output::note(format!(
+                    "connecting to `{addr}` with TLS, because --ca is set"
+                ));
                 bare
             }
             (Some(("" | "s", bare)), _) => bare,
@@ -195,7 +198,7 @@ impl LoginArgs {
         let ca = ca.or_else(|| env(AUTHORITY_VARIABLE).map(PathBuf::from));
         if self.cert.is_some() != self.cert_key.is_some() || self.cert.is_some() && ca.is_none() {
             return Err(Failure::usage(
-                "--cert, --cert-key and --ca belong together",
+                "--cert and --cert-key must be given together, and require --ca",
             ));
         }
         let user = self.user.clone().or_else(|| env(USER_VARIABLE));
@@ -211,7 +214,7 @@ impl LoginArgs {
                 Some((DEFAULT_USER.to_owned(), password))
             }
             (Some(user), None) => {
-                let password = ask(&format!("Password of {user}: "))?;
+                let password = ask(&format!("Password for {user}: "))?;
                 Some((user, password))
             }
             (None, _) => None,
@@ -262,7 +265,7 @@ fn certificates(path: &PathBuf) -> Result<Vec<Certificate<'static>>, Failure> {
     let found: Vec<_> = found.collect();
     match found.is_empty() {
         true => Err(Failure::usage(format!(
-            "{}: no certificate in it, as PEM",
+            "{}: the file contains no PEM certificate",
             path.display()
         ))),
         false => Ok(found),
@@ -275,7 +278,7 @@ fn read(path: &PathBuf) -> Result<String, Failure> {
     let bytes = std::fs::read(path).map_err(|error| wrong(&error))?;
     match UTF_8.decode(&bytes) {
         (text, _, false) => Ok(text.into_owned()),
-        (_, encoding, true) => Err(wrong(&format!("it is no text in {}", encoding.name()))),
+        (_, encoding, true) => Err(wrong(&format!("the file is not valid {}", encoding.name()))),
     }
 }
 
@@ -284,7 +287,7 @@ pub(crate) fn first_line(path: &PathBuf) -> Result<String, Failure> {
     match read(path)?.lines().next() {
         Some(line) if !line.is_empty() => Ok(line.to_owned()),
         _ => Err(Failure::usage(format!(
-            "{}: its first line has to be the password",
+            "{}: the first line must contain the password",
             path.display()
         ))),
     }
@@ -294,7 +297,7 @@ pub(crate) fn first_line(path: &PathBuf) -> Result<String, Failure> {
 pub(crate) fn ask(question: &str) -> Result<String, Failure> {
     rpassword::prompt_password(question).map_err(|error| {
         Failure::usage(format!(
-            "no terminal to ask for a password ({error}): use --password-file or \
+            "cannot prompt for a password without a terminal ({error}): use --password-file or \
              {PASSWORD_VARIABLE}"
         ))
     })

@@ -39,10 +39,13 @@ const ANSWER_BYTES_MAX: u64 = 256 * 1024 * 1024;
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ClientError {
     /// No node could be reached: nothing was done.
-    #[error("no node answers at {0}: is it running? (`mydatastore lab` starts a cluster)")]
+    #[error(
+        "cannot connect to {0}: check that the node is running (`mydatastore lab` starts a \
+         cluster)"
+    )]
     Unreachable(String),
     /// The request went out and no answer came back.
-    #[error("{addr} did not answer: {reason}")]
+    #[error("{addr} did not respond: {reason}")]
     NoAnswer {
         /// The node.
         addr: String,
@@ -50,7 +53,7 @@ pub enum ClientError {
         reason: String,
     },
     /// What came back makes no sense.
-    #[error("{addr} does not answer like a MyDataStore node: {reason}")]
+    #[error("unexpected response from {addr}: {reason}")]
     Strange {
         /// The node.
         addr: String,
@@ -94,7 +97,7 @@ impl Reply {
     pub fn error(&self) -> ErrorBody {
         self.json().unwrap_or_else(|_| ErrorBody {
             error: format!(
-                "{} answered {}: {}",
+                "{} responded with {}: {}",
                 self.addr,
                 self.status,
                 String::from_utf8_lossy(&self.body[..self.body.len().min(200)]).trim()
@@ -118,7 +121,7 @@ impl Reply {
             StatusCode::GATEWAY_TIMEOUT if error.retry_token.is_some() => {
                 let token = error.retry_token.unwrap_or_default();
                 Failure::unknown(format!(
-                    "{}\nto make it certain, send the same write again with --retry-token {token}",
+                    "{}\nto complete the write, repeat it with --retry-token {token}",
                     error.error
                 ))
             }
@@ -203,13 +206,13 @@ impl Client {
                 .filter(|uri| uri.path() == "/" && uri.port().is_some());
             if whole.is_none() {
                 return Err(format!(
-                    "`{addr}` is not the HTTP address of a node: host:port"
+                    "`{addr}` is not a valid HTTP address: expected host:port"
                 ));
             }
             list.push(bare.to_owned());
         }
         if list.is_empty() {
-            return Err("no node is given: --node host:port".to_owned());
+            return Err("no node address was given: use --node host:port".to_owned());
         }
         let config = ureq::Agent::config_builder()
             .http_status_as_error(false)
@@ -334,7 +337,8 @@ fn classify(addr: &str, error: ureq::Error) -> ClientError {
     match unsent {
         _ if matches!(error, ureq::Error::Protocol(_)) => ClientError::Strange {
             addr: addr.to_owned(),
-            reason: "that is no HTTP. Redis clients and nodes have ports of their own".to_owned(),
+            reason: "it is not HTTP. Use the node's HTTP port, not its Redis or peer port"
+                .to_owned(),
         },
         true => ClientError::Unreachable(addr.to_owned()),
         false => ClientError::NoAnswer {

@@ -140,7 +140,7 @@ impl<'a> Waiting<'a> {
                         Some("finished") => return Ok(now),
                         Some("aborted") => {
                             return Err(Failure::unavailable(
-                                "the change was called off: the ring is as it was before it",
+                                "the ring change was aborted; the ring is unchanged",
                             ));
                         }
                         _ => self.tell(&mut now)?,
@@ -151,8 +151,8 @@ impl<'a> Waiting<'a> {
             }
             if patience.is_some_and(|patience| self.began.elapsed() > patience) {
                 return Err(Failure::unavailable(format!(
-                    "not ended after {} s; it goes on by itself: `mydatastore transition` shows \
-                    it. Last seen: {}",
+                    "the ring change has not finished after {} s and continues in the background: \
+                     see `mydatastore transition`. Last status: {}",
                     self.began.elapsed().as_secs(),
                     self.teller.told
                 )));
@@ -255,8 +255,8 @@ fn progress(now: &TransitionBody, left_s: &dyn Fn(&BlockerBody) -> Option<u64>) 
 
 fn because(blocker: &BlockerBody) -> &'static str {
     match blocker.waits_for.as_str() {
-        "ready" => "copies and verifies",
-        _ => "has not acknowledged",
+        "ready" => "copying and verifying",
+        _ => "yet to acknowledge",
     }
 }
 
@@ -268,12 +268,12 @@ pub(crate) fn missing(blocker: &BlockerBody, left_s: Option<u64>) -> String {
     if copying.left > 0 {
         let soon = left_s.map_or(String::new(), |left_s| {
             format!(
-                ", about {} to go",
+                ", about {} remaining",
                 output::for_long(left_s.saturating_mul(1_000))
             )
         });
         return format!(
-            "copies: {} of {} partitions left, {} done{soon}",
+            "copying: {} of {} partitions left, {} done{soon}",
             copying.left,
             copying.partitions,
             output::bytes(copying.bytes)
@@ -281,9 +281,9 @@ pub(crate) fn missing(blocker: &BlockerBody, left_s: Option<u64>) -> String {
     }
     match (copying.unverified, copying.bytes) {
         (0, _) => because(blocker).to_owned(),
-        (unverified, 0) => format!("verifies: {unverified} partitions left"),
+        (unverified, 0) => format!("verifying: {unverified} partitions left"),
         (unverified, bytes) => format!(
-            "verifies: {unverified} partitions left, {} copied",
+            "verifying: {unverified} partitions left, {} copied",
             output::bytes(bytes)
         ),
     }
@@ -395,12 +395,12 @@ mod tests {
         let now = copying(120);
         assert_eq!(
             progress(&now, &|_| Some(130)),
-            "ring version 7: stream, waiting for node-4 (copies: 120 of 192 partitions left, 3.0 \
-            MiB done, about 2 min to go)"
+            "ring version 7: stream, waiting for node-4 (copying: 120 of 192 partitions left, \
+             3.0 MiB done, about 2 min remaining)"
         );
         assert_eq!(
             progress(&copying(0), &|_| None),
-            "ring version 7: stream, waiting for node-4 (verifies: 12 partitions left, 3.0 MiB \
+            "ring version 7: stream, waiting for node-4 (verifying: 12 partitions left, 3.0 MiB \
             copied)"
         );
         let mut dead = copying(1);
@@ -408,7 +408,7 @@ mod tests {
         dead.blocked_by[0].waits_for = "ack".to_owned();
         assert_eq!(
             progress(&dead, &|_| None),
-            "ring version 7: stream, blocked by node-4, which is dead (has not acknowledged)"
+            "ring version 7: stream, blocked by node-4, which is dead (yet to acknowledge)"
         );
     }
 

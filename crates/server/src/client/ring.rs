@@ -19,7 +19,7 @@ const ASK_PATIENCE: Duration = Duration::from_secs(45);
 fn fresh_request() -> Result<String, Failure> {
     let bytes = random_bytes().map_err(|error| {
         Failure::unavailable(format!(
-            "no randomness from /dev/urandom: {error}; give --request"
+            "cannot read /dev/urandom: {error}; pass a request ID with --request"
         ))
     })?;
     Ok(format!("{:032x}", u128::from_le_bytes(bytes)))
@@ -40,7 +40,7 @@ pub(crate) fn change_ring(
         .body(&text)
         .timeout(ASK_PATIENCE);
     let again = match &body.request {
-        Some(request) => format!("\nto ask again for the same: --request {request}"),
+        Some(request) => format!("\nto retry this request, add --request {request}"),
         None => String::new(),
     };
     let reply = client

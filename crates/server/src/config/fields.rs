@@ -57,7 +57,7 @@ impl Field {
         let (range, number) = (self.range.as_ref()?, (self.number)(config)?);
         (!range.contains(&number)).then(|| {
             let (name, least, most) = (self.name, range.start(), range.end());
-            format!("{name} is {number}: it has to be {least} to {most}")
+            format!("{name} is {number}: it must be between {least} and {most}")
         })
     }
 
@@ -89,7 +89,7 @@ macro_rules! config_fields {
             $(
                 #[doc = $meaning]
                 #[doc = ""]
-                #[doc = concat!("Unit: ", $unit, ". If set badly: ", $breaks)]
+                #[doc = concat!("Unit: ", $unit, ". Caution: ", $breaks)]
                 pub $name: $type,
             )*
         }
@@ -132,229 +132,246 @@ const fn local(port: u16) -> SocketAddr {
 
 config_fields! {
     name: String = String::new(), "text",
-        "A name for people, in logs, tables and member lists. Empty: the host's name.",
-        "Two nodes of one name work, but nobody can tell them apart.";
+        "The node's name in logs, tables and member lists. Empty: the host name.",
+        "Duplicate names are allowed, but make nodes hard to tell apart.";
     data_dir: PathBuf = PathBuf::from("data"), "path",
-        "Where this node keeps its identity, log and data. Belongs to one process at a time. With \
-        `{slot}` as its last part, such as `/data/{slot}`: a numbered directory that no other \
-        process has, those with data first.",
-        "Another directory is another node: this one's data is not found there.";
+        "The directory for this node's identity, WAL and data. Only one process can use it at a \
+         time. If the last component is `{slot}`, as in `/data/{slot}`, the node picks a free \
+         numbered directory, and prefers one that has data.",
+        "With a different directory, the process is a different node and does not have this node's \
+         data.";
     engine: EngineKind = EngineKind::Fjall, "fjall|leveldb|memory",
-        "The storage engine. A data directory remembers the engine that made it.",
-        "Opening a directory with another engine is refused; `memory` keeps nothing over a \
-        restart.";
+        "The storage engine. A data directory records the engine that created it.",
+        "A directory cannot be opened with another engine. `memory` loses all data on restart.";
     fsync: FsyncPolicy = FsyncPolicy::Always, "always|interval:MS|os",
-        "When a write is on disk: before it is acknowledged, MS milliseconds later, or any time.",
-        "With other than `always`, a power failure can take acknowledged writes with it.";
+        "When the WAL is synced to disk: before each acknowledgement (`always`), within MS \
+         milliseconds, or when the operating system decides (`os`).",
+        "With any value but `always`, a power failure can lose acknowledged writes.";
     zone: String = "default".to_owned(), "text",
-        "Failure domain (rack, zone): replicas go to distinct zones while there are enough.",
-        "One zone name for all: a zone's failure can take all replicas of a key.";
+        "The node's failure domain, such as a rack or zone. Replicas go to different zones if \
+         there are enough.",
+        "If all nodes have the same zone name, one zone failure can affect all replicas of a key.";
     weight: u32 = 100, in 0..=10_000, "share",
-        "Share of the data relative to other nodes; 100 is the norm, 0 holds no data.",
-        "Too high for the disk: it fills up first.";
+        "The node's share of the data, relative to other nodes. 0: the node stores no data.",
+        "If it is too high for the disk, this node fills up first.";
     resp_listen: SocketAddr = local(7101), "ip:port",
-        "Where Redis clients connect.",
-        "A port in use ends the start; 0.0.0.0 opens the node to the network: see protected_mode \
-        and tls_clients.";
+        "The listen address for Redis and Redis Cluster clients (the Cluster port).",
+        "The node does not start if the port is in use. 0.0.0.0 exposes it to the network: see \
+         protected_mode and tls_clients.";
     single_listen: Option<SocketAddr> = None, "ip:port",
-        "Where clients of a single Redis connect: databases 0 to 15, any keys together, and \
-        Sentinel's questions. All nodes have it, as far from resp_listen as here. Empty: nowhere.",
-        "A port in use ends the start; 0.0.0.0 opens the node to the network: see protected_mode \
-        and tls_clients.";
+        "The listen address of the single-Redis port, which offers databases 0 to 15, multi-key \
+         commands on any keys, and Sentinel commands. Its port must have the same offset from \
+         resp_listen on every node. Empty: disabled.",
+        "The node does not start if the port is in use. 0.0.0.0 exposes it to the network: see \
+         protected_mode and tls_clients.";
     http_listen: SocketAddr = local(8101), "ip:port",
-        "Where HTTP clients, the command line and metrics scrapers connect.",
-        "A port in use ends the start; 0.0.0.0 opens the node to the network: see protected_mode \
-        and tls_clients.";
+        "The listen address for the HTTP API, the command line and metrics.",
+        "The node does not start if the port is in use. 0.0.0.0 exposes it to the network: see \
+         protected_mode and tls_clients.";
     peer_listen: SocketAddr = local(9101), "ip:port",
-        "Where other nodes connect: TCP for data and Raft, UDP for gossip.",
-        "Must not be reachable for strangers, unless tls_nodes is `required`: peers trust each \
-        other.";
+        "The listen address for other nodes: TCP for data and Raft, UDP for gossip.",
+        "Nodes trust each other. Keep this port off untrusted networks unless tls_nodes is \
+         `required`.";
     resp_advertise: String = String::new(), "host:port",
-        "The address Redis Cluster clients are told. Empty: resp_listen.",
-        "Wrong: Cluster clients are sent to an address they cannot reach.";
+        "The address advertised to Redis Cluster clients. Empty: resp_listen.",
+        "If it is wrong, Cluster clients are redirected to an address that they cannot reach.";
     http_advertise: String = String::new(), "host:port",
-        "The HTTP address others are told. Empty: http_listen.",
-        "Wrong: `mydatastore digest` and dashboards cannot reach this node.";
+        "The HTTP address advertised to tools and other nodes. Empty: http_listen.",
+        "If it is wrong, `mydatastore digest` and dashboards cannot reach this node.";
     peer_advertise: String = String::new(), "host:port",
-        "The address other nodes reach this one at. Empty: peer_listen. In it, as in the other \
-        two, `{host}` stands for the host's name.",
-        "Wrong: the other nodes hold this one for dead.";
+        "The address advertised to other nodes. Empty: peer_listen. In all three advertised \
+         addresses, `{host}` expands to the host name.",
+        "If it is wrong, the other nodes consider this node dead.";
     http_names: Vec<String> = Vec::new(), "name,...",
-        "Further names that browsers reach the HTTP address by, such as a balancer's. Addresses, \
-        names without a dot, and what this node and its seeds are called need not be named, and \
-        programs may use any.",
-        "A name that somebody else owns: its pages can read and change the data, if this node's \
-        users open them.";
+        "Additional host names that browsers may use for the HTTP address, such as a load \
+         balancer's. IP addresses, names without a dot, and the names of this node and its seeds \
+         are always allowed. Clients other than browsers may use any name.",
+        "If a third party owns a listed name, its web pages can read and change data through the \
+         browsers of this node's users.";
     protected_mode: ProtectedMode = ProtectedMode::Auto, "auto|on|off",
-        "Whether clients of other machines are refused as long as the default user needs no \
-        password. `auto`: yes, unless the cluster was born by a version that had none.",
-        "`off` without a password: whoever reaches the node may do everything.";
+        "Whether to refuse remote clients while the default user has no password. `auto`: on, \
+         unless the cluster was initialized by a version without protected mode.",
+        "With `off` and no password, any client that can reach the node has full access.";
     tls_cert_file: String = String::new(), "path",
-        "This node's certificate, as PEM, with those between it and the authority. Read again when \
-        it changes, as are the next three. Empty: no TLS.",
-        "Expired, or made out to other names: clients do not connect.";
+        "The node's PEM certificate, followed by any intermediate certificates. This file and the \
+         next three are reloaded when they change. Empty: no TLS.",
+        "Clients cannot connect if the certificate has expired or is not valid for the name that \
+         they use.";
     tls_key_file: String = String::new(), "path",
-        "The certificate's private key, as PEM.",
-        "Readable for others: they can pass for this node.";
+        "The PEM private key of the node's certificate.",
+        "Anyone who can read the file can impersonate this node.";
     tls_ca_file: String = String::new(), "path",
-        "The authority of the cluster, as PEM: other nodes' certificates have to be of it. A \
-        client may show one too, made out to the name of its user, and needs no password then.",
-        "An authority that signs for strangers: they can join.";
+        "The cluster's PEM CA certificate, which must have signed the certificates of all nodes. A \
+         client certificate from this CA authenticates the user that it names, without a password.",
+        "If the CA also signs certificates for third parties, they can join the cluster.";
     gossip_key_file: String = String::new(), "path",
-        "What seals gossip: one key a line, each of 64 hexadecimal digits. The first seals, all \
-        open.",
-        "Other keys than the other nodes have: they hold this one for dead.";
+        "A file of gossip encryption keys, one per line, each of 64 hexadecimal digits. The first \
+         key encrypts; all keys decrypt.",
+        "If the keys do not match those of the other nodes, they consider this node dead.";
     tls_clients: TlsMode = TlsMode::Off, "off|optional|required",
-        "TLS with clients, at the ports for Redis and HTTP. `optional`: each client chooses.",
-        "`required`: clients that do not speak it are refused.";
+        "TLS on the Redis and HTTP ports. `optional`: each client chooses.",
+        "`required` refuses clients that do not use TLS.";
     tls_nodes: TlsMode = TlsMode::Off, "off|optional|required",
-        "TLS among nodes, and sealed gossip. A node that has the files understands others that \
-        speak it; `optional`: it does so itself; `required`: it refuses who does not. A running \
-        cluster takes one step after the other, each on all nodes.",
-        "A step left out: nodes do not understand each other.";
+        "TLS between nodes, and gossip encryption. With `off`, a node that has the TLS files \
+         accepts encrypted traffic. With `optional`, it also sends encrypted traffic. With \
+         `required`, it refuses plain traffic. In a running cluster, apply each step to all nodes \
+         before the next.",
+        "If you skip a step, nodes cannot communicate.";
     moved_from: String = String::new(), "host:port",
-        "The peer address that this data directory was last in use at, if the node died there, has \
-        moved here, and nobody uses that original any more. Holds for that one move.",
-        "Said of a copy whose original is in use: the cluster goes on with the copy, and without \
-        what only the original has.";
+        "The previous peer address of this data directory. Set it when the node crashed at that \
+         address, its directory was moved here, and the original is no longer in use. It applies \
+         to that one move.",
+        "If the original is still in use, the cluster continues with the copy and loses data that \
+         only the original has.";
     seeds: Vec<String> = Vec::new(), "host:port,...",
-        "Peer addresses of some other nodes, to find the cluster by. Its own is ignored.",
-        "Empty on all: the nodes never find each other.";
+        "Peer addresses of other nodes, used to discover the cluster. The node ignores its own \
+         address.",
+        "If it is empty on all nodes, they cannot discover each other.";
     request_timeout_ms: u32 = 2_000, in 1..=600_000, "ms",
-        "How long a request waits for its quorum, unless it says otherwise itself.",
-        "Too short: slow disks make writes of unknown outcome. Too long: clients hang.";
+        "The default time that a request waits for its quorum.",
+        "Too short: writes to slow disks time out with an unknown outcome. Too long: clients hang.";
     hedge_delay_max_ms: u32 = 50, in 1..=600_000, "ms",
-        "After this long at most a read also asks the replicas it had spared; the latency of \
-        recent reads decides when exactly.",
-        "Too short: more work for each read. Too long: one slow node slows reads.";
+        "The longest delay before a read also queries the remaining replicas (a hedged read). The \
+         actual delay follows the latency of recent reads.",
+        "Too short: reads cause more work. Too long: one slow node delays reads.";
     value_bytes_max: u64 = VALUE_BYTES_MAX as u64, in 1..=VALUE_BYTES_MAX as u64, "bytes",
-        "The largest value that is accepted. At most 16 MiB.",
-        "Differing between nodes: a write is accepted or not by chance.";
+        "The maximum size of a value, at most 16 MiB.",
+        "If nodes have different limits, a write may succeed on one node and fail on another.";
     pending_requests_max: u32 = 65_536, in 1..=1 << 20, "requests",
-        "Requests being coordinated at a time; more are refused as overload.",
-        "Too low: load is shed for nothing. Too high: memory and waiting grow under overload.";
+        "The maximum number of requests that the node coordinates at once. It rejects further \
+         requests as overload.",
+        "Too low: the node sheds load unnecessarily. Too high: memory use and latency grow under \
+         overload.";
     pending_bytes_max: u64 = 256 * 1024 * 1024, in 1 << 20..=1 << 40, "bytes",
-        "Bytes of values among them; more writes are refused as overload.",
-        "Below value_bytes_max, large values are never accepted.";
+        "The maximum total size of the values in pending requests. The node rejects further writes \
+         as overload.",
+        "If it is below value_bytes_max, large values are always rejected.";
     resp_connections_max: u32 = 10_000, in 1..=1 << 20, "connections",
-        "Redis clients at a time; more are refused. Fewer where the process may not open as many \
-        files.",
-        "Too low: clients are shut out. Beyond what `ulimit -Hn` allows, it says nothing.";
+        "The maximum number of Redis client connections. The open-file limit may reduce it.",
+        "Too low: clients are refused. Values above what `ulimit -Hn` allows have no effect.";
     resp_idle_timeout_ms: u64 = 0, in 0..=365 * DAY_MS, "ms",
-        "A Redis connection on which nothing moves for so long is closed. 0: never.",
-        "Too short: pools of clients find their connections closed when they need them.";
+        "The node closes a Redis connection that has been idle for this long. 0: never.",
+        "Too short: connection pools find their connections closed.";
     resp_untaken_bytes_max: u64 = 1024 * 1024 * 1024, in 1 << 20..=1 << 40, "bytes",
-        "Memory for replies that Redis clients have not read yet, all together. Clients that write \
-        a whole pipeline before they read need as much as its replies.",
-        "Too low: long pipelines are ended with an error. Too high: clients that do not read can \
-        fill the memory.";
+        "The total memory for replies that Redis clients have not read yet. A client that sends a \
+         whole pipeline before reading needs room for all its replies.",
+        "Too low: long pipelines fail with an error. Too high: clients that do not read can \
+         exhaust the memory.";
     notify_keyspace_events: Events = Events::NONE, "letters",
-        "What Redis clients that listen are told of changes of keys, in Redis' letters: `Ex` tells \
-        which keys have expired. `CONFIG SET` chooses anew, for all nodes.",
-        "Differing between nodes: some changes are told, others not. More than is needed: each \
-        write also costs messages to all nodes.";
+        "Which keyspace notifications are published, in the Redis flag syntax: `Ex` publishes \
+         expirations. `CONFIG SET` changes the value on all nodes.",
+        "If nodes have different values, some events are missed. Each published event costs a \
+         message to every node.";
     http_connections_max: u32 = 1_024, in 1..=1 << 20, "connections",
-        "HTTP clients at a time; more wait to be accepted.",
-        "Too low: clients that keep connections open shut others out.";
+        "The maximum number of HTTP connections. Further connections wait to be accepted.",
+        "Too low: keep-alive connections block other clients.";
     http_requests_max: u32 = 512, in 1..=1 << 20, "requests",
-        "HTTP data requests at a time; more are answered 503. Health and metrics are not counted.",
-        "Too low: load is shed for nothing.";
+        "The maximum number of concurrent HTTP data requests. Further requests get status 503. \
+         Health and metrics requests are not counted.",
+        "Too low: the node sheds load unnecessarily.";
     cache_bytes_max: u64 = 48 * 1024 * 1024, "bytes",
-        "Memory for records that are on disk and are asked for often.",
-        "Too low: reads and writes of keys that were not written lately ask the storage engine.";
+        "The memory for caching frequently read records.",
+        "Too low: more reads and writes have to query the storage engine.";
     disk_reserve_bytes: u64 = 0, "bytes",
-        "Free disk space below which commands that add data are refused, so that deletes keep \
-        working. 0: 5 % of the disk, from 256 MiB to 2 GiB, and a quarter of it at most.",
-        "Too low: compaction lacks the room to free the space of deleted data.";
+        "The free disk space below which commands that add data are refused, so that deletes keep \
+         working. 0: 5 % of the disk, between 256 MiB and 2 GiB, and at most a quarter of the \
+         disk.",
+        "Too low: compaction has no room to reclaim the space of deleted data.";
     hint_bytes_max: u64 = 1024 * 1024 * 1024, "bytes",
-        "Disk for the writes that one unreachable replica missed. Full: no more are kept for it.",
-        "Too low: a returning replica needs read repair or sync to catch up.";
+        "The disk space for hinted handoff to one unreachable replica. When it is full, the node \
+         stores no more hints for that replica.",
+        "Too low: a returning replica needs read repair or anti-entropy to catch up.";
     hint_age_max_ms: u64 = 3 * 60 * 60 * 1_000, in 1_000..=30 * DAY_MS, "ms",
-        "How long a hint is kept for a replica that does not return.",
-        "Too short: a replica that was away longer needs sync to catch up.";
+        "How long a hint is kept for an unreachable replica.",
+        "Too short: a replica that was down for longer needs anti-entropy to catch up.";
     gossip_probe_ms: u32 = 1_000, in 10..=60_000, "ms",
-        "How often gossip probes another node.",
-        "Too long: a dead node is noticed late.";
+        "How often the failure detector probes another node.",
+        "Too long: failures are detected late.";
     gossip_suspect_ms: u32 = 2_500, in 10..=600_000, "ms",
-        "How long a node that does not answer probes is suspected before it is held for dead.",
-        "Too short: a busy node is held for dead. Too long: a dead one is asked in vain.";
+        "How long the failure detector suspects an unresponsive node before it declares the node \
+         dead.",
+        "Too short: a busy node is declared dead. Too long: requests keep going to a dead node.";
     raft_heartbeat_ms: u32 = 200, in 10..=60_000, "ms",
-        "How often the Raft leader says that it lives.",
-        "Has to be well below raft_election_timeout_ms.";
+        "How often the Raft leader sends heartbeats.",
+        "It must be at most a third of raft_election_timeout_ms.";
     raft_election_timeout_ms: u32 = 600, in 50..=600_000, "ms",
-        "After how long of silence, up to twice that, the leader is held for dead. Data requests \
-        do not wait for it.",
-        "Too short: elections without end on a slow network.";
+        "A Raft election starts after the leader has been silent for between this time and twice \
+         this time. Data requests do not depend on the leader.",
+        "Too short: a slow network causes repeated elections.";
     epoch_interval_ms: u64 = 15 * 60 * 1_000, in 100..=7 * DAY_MS, "ms",
-        "How often the Raft leader begins a new epoch, the unit of verification.",
-        "Too short: overhead. Too long: more to compare, later collection of tombstones.";
+        "How often the Raft leader starts a new epoch, the unit of anti-entropy.",
+        "Too short: more overhead. Too long: larger comparisons, and tombstones are collected \
+         later.";
     scrub_interval_ms: u64 = DAY_MS, in 0..=365 * DAY_MS, "ms",
-        "How often a node reads all it holds, compares it with the other replicas, and brings back \
-        what was lost on its disk. 0: never.",
-        "Too short: the disks are never idle. Too long, or never: what rots is found late, or by a \
-        reader.";
+        "How often the node scrubs its data: it reads everything, compares it with the other \
+         replicas, and repairs damage. 0: never.",
+        "Too short: the disks are never idle. Too long, or never: corruption is found late, or by \
+         a client's read.";
     scrub_rows_per_s: u32 = 20_000, in 1..=u32::MAX as u64, "rows/s",
-        "How fast it reads for that, at most, records and index rows together. The other replicas \
-        read as much to compare. One partition after another is read at this rate, spread over \
-        half of the interval.",
-        "Too high: requests wait for the disk. Too low: a pass takes longer than \
-        scrub_interval_ms.";
+        "The maximum read rate of the scrub, counting records and index rows. The other replicas \
+         read the same amount. Partitions are scrubbed one at a time at this rate, spread over \
+         half of the interval.",
+        "Too high: requests wait for the disk. Too low: a scrub takes longer than \
+         scrub_interval_ms.";
     ring_mode: RingModeKind = RingModeKind::Operator, "operator|auto",
-        "Who changes the ring: administrators alone, or also the leader, which lets waiting nodes \
-        join as they come. All nodes of a cluster should have the same.",
-        "`auto`: a node that was started by mistake is given data.";
+        "`operator`: only administrators change the ring. `auto`: the Raft leader also adds \
+         waiting nodes automatically. Use the same value on all nodes.",
+        "With `auto`, a node that was started by mistake receives data.";
     remove_after_ms: u64 = 0, in 0..=365 * DAY_MS, "ms",
-        "With ring_mode `auto`: a member that has been dead for so long without a break is removed \
-        for good, where nothing is lost by it. 0: never.",
-        "Too short: a machine that is only being mended is removed, and its data copied anew.";
+        "With ring_mode `auto`: a member that has been dead continuously for this long is removed \
+         permanently, if that loses no data. 0: never.",
+        "Too short: a machine under repair is removed, and its data is copied again.";
     stop_notice_ms: u64 = 1_000, in 0..=600_000, "ms",
-        "A node that is told to stop says so for this long, to balancers (`/ready`) and to Cluster \
-        clients, and goes on serving; then it lets its clients go and stops. It does not wait if \
-        nobody asks it anything.",
-        "Shorter than a balancer takes to notice: its clients get errors. Longer than what runs \
-        the node waits: it is killed.";
+        "After a stop signal, the node keeps serving for this long while it announces the shutdown \
+         to load balancers (`/ready`) and Cluster clients. Then it closes its connections and \
+         stops. An idle node does not wait.",
+        "Too short for a load balancer to notice: its clients get errors. Longer than the service \
+         manager's stop timeout: the node is killed.";
     on_stop: OnStop = OnStop::Stay, "stay|leave",
-        "What a node does on SIGTERM: keeps its place and stops, or leaves the ring first, for \
-        good.",
-        "`leave`: a restart costs a node its place, and its data directory cannot come back.";
+        "What the node does on SIGTERM. `stay`: it stops and stays on the ring. `leave`: it leaves \
+         the ring permanently, then stops.",
+        "With `leave`, even a restart takes the node off the ring, and its data directory cannot \
+         rejoin.";
     leave_timeout_ms: u64 = 120_000, in 1_000..=DAY_MS, "ms",
-        "With `on_stop = \"leave\"`: how long it may take; then the node stops all the same.",
-        "Too short: a node stops while it is on the ring. Longer than what runs the node waits: it \
-        is killed.";
+        "With `on_stop = \"leave\"`: the time allowed for leaving the ring. After it, the node \
+         stops anyway.",
+        "Too short: the node stops while it is still on the ring. Longer than the service \
+         manager's stop timeout: the node is killed.";
     on_removed: OnRemoved = OnRemoved::Stop, "stop|rejoin",
-        "What a node does whose directory the cluster has removed, because it left or was away for \
-        too long: says so and stops, or puts its data aside, in `removed-ID` within the directory, \
-        and joins as a new node.",
-        "`rejoin`: data that only a removed node has is looked for by nobody, and an older \
-        `removed-ID` is deleted.";
+        "What the node does if the cluster has removed it, after it left or was down for too long. \
+         `stop`: it logs an error and exits. `rejoin`: it moves its data to `removed-ID` in the \
+         data directory and joins as a new node.",
+        "With `rejoin`, data that only the removed node had is not recovered, and an older \
+         `removed-ID` is deleted.";
     max_clock_skew_ms: u64 = CLOCK_SKEW_US_MAX / 1_000, in 100..=CLOCK_SKEW_US_MAX / 1_000, "ms",
-        "How far a node's clock may be from the other members'. Beyond that it takes no writes, \
-        and stamps from further ahead are refused. At most 5000.",
-        "Below the real skew of the nodes' clocks, good writes are refused: run NTP.";
+        "The maximum clock offset from the other members, at most 5000. A node with a larger \
+         offset refuses writes, and timestamps further in the future are rejected.",
+        "If it is below the actual clock skew, valid writes are refused. Run NTP.";
     feature_level_max: Option<u32> = None, "level",
-        "The cluster's feature level does not rise above this while this node is a member. Set it \
-        to the level in force (the metric `mydatastore_feature_level`) during an upgrade, so that \
-        a rollback stays possible. It never lowers the level. Empty: no limit.",
-        "Left in place: features of later levels stay off. Below 2 in a new cluster: no users, and \
-        protected_mode `auto` stays off; at 0, no `INCR`, collections or transactions either.";
+        "The cluster's feature level does not rise above this while this node is a member. During \
+         an upgrade, set it to the current level (the metric `mydatastore_feature_level`) to keep \
+         a rollback possible. It never lowers the level. Empty: no limit.",
+        "While it is set, features of higher levels stay off. Below 2, a new cluster has no users \
+         and protected_mode `auto` is off. At 0, it also has no `INCR`, collections or \
+         transactions.";
     votes: bool = true, "true|false",
-        "`false` is the same as feature_level_max = 0. Paxos on keys, which `INCR`, `SET NX`, \
-        collections and transactions need, comes with level 1; once in force it stays on.",
-        "`false` in a new cluster: these commands are refused, and there are no users.";
+        "`false` is the same as feature_level_max = 0. Level 1 enables per-key Paxos, which \
+         `INCR`, `SET NX`, collections and transactions need. Once enabled, it stays on.",
+        "With `false`, a new cluster refuses these commands and has no users.";
     profiling: bool = false, "true|false",
-        "Whether a profile of processor time may be asked for (`mydatastore profile`).",
-        "`true`: whoever reaches the HTTP address can slow this node down a little.";
+        "Whether the node allows CPU profiling (`mydatastore profile`).",
+        "With `true`, clients that may use the profiling endpoint can slow the node down slightly.";
     simulator: bool = false, "true|false",
-        "Whether the page of this node may run small simulated clusters, to show how the database \
-        works (`GET /v1/simulate`). Programs that were built without the simulator have none.",
-        "`true`: whoever may administer the cluster can keep one processor of this node busy.";
+        "Whether the node's web page may run simulated clusters for teaching (`GET /v1/simulate`). \
+         It has no effect in builds without the simulator.",
+        "With `true`, a cluster administrator can keep one CPU core of this node busy.";
     log_level: String = "info".to_owned(), "filter",
-        "Which log lines are written: error, warn, info, debug or trace of this program, with \
-         warnings of its libraries; or a filter such as `warn,mds_cluster=debug,openraft=info`.",
-        "Below info, a node's life cannot be followed.";
+        "The log level: error, warn, info, debug or trace. Libraries log only warnings and errors. \
+         You can also give a filter such as `warn,mds_cluster=debug,openraft=info`.",
+        "`warn` and `error` hide startup, membership and ring events.";
     log_format: LogFormat = LogFormat::Text, "text|json",
-        "Log lines for people or for programs. They go to standard error.",
-        "Nothing breaks.";
+        "The format of the log, which is written to standard error.",
+        "Log collectors must expect the same format.";
 }
 
 impl NodeConfig {

@@ -60,7 +60,7 @@ impl Args for ConfigFlags {
                     .help_heading("Node configuration")
                     .help(format!("{}{default}", field.meaning))
                     .long_help(format!(
-                        "{}\nIf set badly: {}\n[env: {}]{default}",
+                        "{}\nCaution: {}\n[env: {}]{default}",
                         field.meaning,
                         field.breaks,
                         field.env()

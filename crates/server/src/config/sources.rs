@@ -47,7 +47,7 @@ pub enum ConfigError {
         source: std::io::Error,
     },
     /// The file is not TOML.
-    #[error("{path} is not TOML: {message}")]
+    #[error("{path} is not valid TOML: {message}")]
     Syntax {
         /// The file.
         path: PathBuf,
@@ -217,7 +217,7 @@ fn text_of(bytes: &[u8]) -> std::io::Result<String> {
     let line = sound.map_or(0, |sound| sound.matches('\n').count()) + 1;
     let name = encoding.name();
     Err(std::io::Error::other(format!(
-        "line {line} is no text in {name}: save the file as UTF-8"
+        "line {line} is not valid {name}: save the file as UTF-8"
     )))
 }
 
@@ -241,7 +241,7 @@ pub fn mistyped(variable: &str) -> Option<String> {
     let is_known = FIELDS.iter().any(|field| field.name == name);
     let hint = similar(&name);
     let is_mistyped = !is_known && variable != super::ENV_CONFIG_FILE && !hint.is_empty();
-    is_mistyped.then(|| format!("{variable} sets nothing{hint}"))
+    is_mistyped.then(|| format!("{variable} is not a known setting{hint}"))
 }
 
 /// Names a field that the writer may have meant.
@@ -320,15 +320,15 @@ mod tests {
         );
         assert_eq!(
             text(load(None, &[("MYDATASTORE_WEIGHT", "much")], &[])),
-            "MYDATASTORE_WEIGHT: `much` is not a whole number from 0 to 4294967295"
+            "MYDATASTORE_WEIGHT: `much` is not an integer from 0 to 4294967295"
         );
         assert_eq!(
             text(load(None, &[], &[("engine", "rocks")])),
-            "--engine: `rocks` is none of `fjall`, `leveldb`, `memory`"
+            "--engine: `rocks` is not one of `fjall`, `leveldb`, `memory`"
         );
         assert_eq!(
             mistyped("MYDATASTORE_SEED").as_deref(),
-            Some("MYDATASTORE_SEED sets nothing (did you mean `seeds`?)")
+            Some("MYDATASTORE_SEED is not a known setting (did you mean `seeds`?)")
         );
         for fine in [
             "MYDATASTORE_SEEDS",
@@ -338,7 +338,7 @@ mod tests {
             assert_eq!(mistyped(fine), None);
         }
         assert!(text(load(Some("name = {a = 1}"), &[], &[])).contains("a table is not expected"));
-        assert!(text(load(Some("name = "), &[], &[])).contains("is not TOML"));
+        assert!(text(load(Some("name = "), &[], &[])).contains("is not valid TOML"));
         assert!(
             text(load(
                 None,
@@ -379,7 +379,7 @@ mod tests {
         let latin = read(b"weight = 1\nname = \"K\xf6ln\"")
             .unwrap_err()
             .to_string();
-        assert!(latin.contains("line 2 is no text in UTF-8"), "{latin}");
+        assert!(latin.contains("line 2 is not valid UTF-8"), "{latin}");
         let env = [
             ("MYDATASTORE_NAME", "\"a\""),
             ("MYDATASTORE_PROFILING", "'True'"),

@@ -49,8 +49,8 @@ impl NodeConfig {
         listen.ip().is_loopback().then(|| {
             let port = listen.port();
             format!(
-                "peer_listen is {listen}, which only this machine reaches, but {seed} is among the \
-                 seeds: other machines will hold this node for dead. Set peer_listen to \
+                "peer_listen is {listen}, which is only reachable from this machine, but the seeds \
+                 include {seed}: other machines will consider this node dead. Set peer_listen to \
                  0.0.0.0:{port}, and peer_advertise to this host's name with that port"
             )
         })
@@ -80,20 +80,20 @@ impl NodeConfig {
     fn check_secrecy(&self, problems: &mut Vec<String>) {
         let has_pair = !self.tls_cert_file.is_empty() && !self.tls_key_file.is_empty();
         if !has_pair && self.tls_cert_file.is_empty() != self.tls_key_file.is_empty() {
-            problems.push("tls_cert_file and tls_key_file belong together: set both".to_owned());
+            problems.push("tls_cert_file and tls_key_file must be set together".to_owned());
         }
         if !has_pair && self.tls_clients != TlsMode::Off {
             problems.push(format!(
-                "tls_clients is `{}`: that needs tls_cert_file and tls_key_file (`mydatastore \
-                 cert` makes them)",
+                "tls_clients is `{}`, which requires tls_cert_file and tls_key_file (`mydatastore \
+                 cert` creates them)",
                 self.tls_clients
             ));
         }
         let has_all = has_pair && !self.tls_ca_file.is_empty() && !self.gossip_key_file.is_empty();
         if !has_all && self.tls_nodes != TlsMode::Off {
             problems.push(format!(
-                "tls_nodes is `{}`: that needs tls_cert_file, tls_key_file, tls_ca_file and \
-                 gossip_key_file (`mydatastore cert` makes them)",
+                "tls_nodes is `{}`, which requires tls_cert_file, tls_key_file, tls_ca_file and \
+                 gossip_key_file (`mydatastore cert` creates them)",
                 self.tls_nodes
             ));
         }
@@ -129,13 +129,13 @@ impl NodeConfig {
         for (which, listen, advertise) in addresses {
             if advertise.is_empty() && listen.ip().is_unspecified() {
                 problems.push(format!(
-                    "{which}_listen is {listen}, which nobody can connect to by that name: \
-                     set {which}_advertise to this host's address"
+                    "{which}_listen is {listen}, a wildcard address that cannot be advertised: set \
+                     {which}_advertise to this host's address"
                 ));
             }
             if !advertise.is_empty() && !is_host_port(advertise) {
                 problems.push(format!(
-                    "{which}_advertise is `{advertise}`, not `host:port`"
+                    "{which}_advertise is `{advertise}`: expected `host:port`"
                 ));
             }
             if listen.port() == 0 && advertise.is_empty() {
@@ -146,7 +146,7 @@ impl NodeConfig {
             let (a, b): (SocketAddr, SocketAddr) = (addresses[one].1, addresses[other].1);
             if a == b && a.port() != 0 {
                 problems.push(format!(
-                    "{}_listen and {}_listen are both {a}: each needs a port of its own",
+                    "{}_listen and {}_listen are both {a}: use different ports",
                     addresses[one].0, addresses[other].0
                 ));
             }
@@ -154,8 +154,7 @@ impl NodeConfig {
         for (which, listen, _) in addresses {
             if self.single_listen == Some(listen) {
                 problems.push(format!(
-                    "single_listen and {which}_listen are both {listen}: each needs a port of its \
-                     own"
+                    "single_listen and {which}_listen are both {listen}: use different ports"
                 ));
             }
         }
@@ -165,20 +164,20 @@ impl NodeConfig {
         for name in &self.http_names {
             if !is_host_name(name) {
                 problems.push(format!(
-                    "http_names has `{name}`, which is not the name of a host alone, such as \
-                    `db.example.org`"
+                    "http_names contains `{name}`: expected a host name without scheme or port, \
+                     such as `db.example.org`"
                 ));
             }
         }
         if !self.moved_from.is_empty() && !is_host_port(&self.moved_from) {
             problems.push(format!(
-                "moved_from is `{}`, not `host:port`",
+                "moved_from is `{}`: expected `host:port`",
                 self.moved_from
             ));
         }
         for seed in &self.seeds {
             if !is_host_port(seed) {
-                problems.push(format!("seeds has `{seed}`, which is not `host:port`"));
+                problems.push(format!("seeds contains `{seed}`: expected `host:port`"));
             }
         }
     }
@@ -187,28 +186,28 @@ impl NodeConfig {
         problems.extend(FIELDS.iter().filter_map(|field| field.problem(self)));
         if (1..REMOVE_AFTER_MS_MIN).contains(&self.remove_after_ms) {
             problems.push(format!(
-                "remove_after_ms is {}: it has to be 0 (never) or at least {REMOVE_AFTER_MS_MIN}, \
-                so that a restart does not cost a node its place",
+                "remove_after_ms is {}: it must be 0 (never) or at least {REMOVE_AFTER_MS_MIN}, so \
+                 that a restart does not remove a node",
                 self.remove_after_ms
             ));
         }
         if self.remove_after_ms > 0 && self.ring_mode == RingModeKind::Operator {
             problems.push(
-                "remove_after_ms is set, but ring_mode is `operator`, in which nothing is removed \
-                by itself: set ring_mode to `auto`, or leave remove_after_ms out"
+                "remove_after_ms is set, but ring_mode `operator` never removes nodes \
+                 automatically: set ring_mode to `auto`, or unset remove_after_ms"
                     .to_owned(),
             );
         }
         if !self.votes && self.feature_level_max.is_some_and(|max| max > 0) {
             problems.push(
                 "feature_level_max is above 0, but votes = false means feature_level_max = 0: \
-                 leave votes out"
+                 unset votes"
                     .to_owned(),
             );
         }
         if u64::from(self.raft_heartbeat_ms) * 3 > self.raft_election_timeout_ms.into() {
             problems.push(format!(
-                "raft_election_timeout_ms is {}: it has to be at least three times \
+                "raft_election_timeout_ms is {}: it must be at least three times \
                  raft_heartbeat_ms, which is {}",
                 self.raft_election_timeout_ms, self.raft_heartbeat_ms
             ));
@@ -263,7 +262,7 @@ mod tests {
             config.doubt().unwrap_or_default()
         };
         let here = "127.0.0.1:9101";
-        assert!(doubt(&[here, "b:9101"], here).contains("but b:9101 is among the seeds"));
+        assert!(doubt(&[here, "b:9101"], here).contains("but the seeds include b:9101"));
         assert_eq!(doubt(&["localhost:9102", "[::1]:9103"], here), "");
         assert_eq!(doubt(&["b:9101"], "192.0.2.1:9101"), "");
     }
@@ -272,24 +271,24 @@ mod tests {
     fn problems_name_the_field_and_the_way_out() {
         assert_eq!(
             problems(|config| config.http_listen = "0.0.0.0:8101".parse().unwrap()),
-            "http_listen is 0.0.0.0:8101, which nobody can connect to by that name: \
-             set http_advertise to this host's address"
+            "http_listen is 0.0.0.0:8101, a wildcard address that cannot be advertised: set \
+             http_advertise to this host's address"
         );
         assert_eq!(
             problems(|config| config.peer_listen = config.resp_listen),
-            "resp_listen and peer_listen are both 127.0.0.1:7101: each needs a port of its own"
+            "resp_listen and peer_listen are both 127.0.0.1:7101: use different ports"
         );
         assert_eq!(
             problems(|config| config.value_bytes_max = 1 << 30),
-            "value_bytes_max is 1073741824: it has to be 1 to 16777216"
+            "value_bytes_max is 1073741824: it must be between 1 and 16777216"
         );
         assert_eq!(
             problems(|config| config.seeds = vec!["nowhere".to_owned()]),
-            "seeds has `nowhere`, which is not `host:port`"
+            "seeds contains `nowhere`: expected `host:port`"
         );
         for name in ["http://db.example.org", "db.example.org:8101", "*.org", ""] {
             let told = problems(|config| config.http_names = vec![name.to_owned()]);
-            assert!(told.starts_with("http_names has"), "{name}: {told}");
+            assert!(told.starts_with("http_names contains"), "{name}: {told}");
         }
         assert!(problems(|config| config.raft_heartbeat_ms = 900).contains("three times"));
         assert!(
@@ -301,7 +300,7 @@ mod tests {
         });
         assert!(hasty.contains("at least 10000"), "{hasty}");
         let both = problems(|config| (config.votes, config.feature_level_max) = (false, Some(6)));
-        assert!(both.contains("leave votes out"), "{both}");
+        assert!(both.contains("unset votes"), "{both}");
         assert!(problems(|config| config.name = "x".repeat(129)).contains("at most 128"));
     }
 
@@ -309,7 +308,7 @@ mod tests {
     fn tls_needs_its_files() {
         let told = problems(|config| config.tls_clients = TlsMode::Optional);
         assert!(
-            told.starts_with("tls_clients is `optional`: that needs"),
+            told.starts_with("tls_clients is `optional`, which requires"),
             "{told}"
         );
         let told = problems(|config| {
@@ -317,7 +316,7 @@ mod tests {
             config.tls_nodes = TlsMode::Required;
         });
         assert!(
-            told.contains("belong together") && told.contains("gossip_key_file"),
+            told.contains("must be set together") && told.contains("gossip_key_file"),
             "{told}"
         );
     }

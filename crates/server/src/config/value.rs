@@ -34,7 +34,7 @@ macro_rules! number_value {
         impl ConfigValue for $int {
             fn parse(text: &str) -> Result<Self, String> {
                 text.parse().map_err(|_| {
-                    format!("`{text}` is not a whole number from 0 to {}", <$int>::MAX)
+                    format!("`{text}` is not an integer from 0 to {}", <$int>::MAX)
                 })
             }
 
@@ -117,7 +117,10 @@ impl<T: ConfigValue> ConfigValue for Option<T> {
 impl ConfigValue for Events {
     fn parse(text: &str) -> Result<Self, String> {
         Events::parse(text).ok_or_else(|| {
-            format!("`{text}` is none of Redis' choices, such as `Ex` or `KEA`: see docs/redis.md")
+            format!(
+                "`{text}` is not a valid set of keyspace notification flags, such as `Ex` or \
+                 `KEA`: see docs/reference/redis-compatibility.md"
+            )
         })
     }
 
@@ -129,11 +132,12 @@ impl ConfigValue for Events {
 impl ConfigValue for PathBuf {
     fn parse(text: &str) -> Result<Self, String> {
         if text.is_empty() {
-            return Err("a path may not be empty".to_owned());
+            return Err("the path must not be empty".to_owned());
         }
         if text == "~" || text.starts_with("~/") {
             return Err(format!(
-                "`{text}` is no path: only shells know what ~ is, and not within quotes"
+                "`{text}` starts with ~, which only a shell expands, and only outside quotes: use \
+                 an absolute path"
             ));
         }
         Ok(PathBuf::from(text))
@@ -183,7 +187,7 @@ macro_rules! word_value {
                 match text {
                     $($word => Ok($name::$case),)*
                     _ => Err(format!(
-                        "`{text}` is none of {}",
+                        "`{text}` is not one of {}",
                         [$(concat!("`", $word, "`")),*].join(", ")
                     )),
                 }
@@ -304,7 +308,7 @@ impl FromStr for FsyncPolicy {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let wrong =
-            || format!("`{text}` is none of `always`, `interval:MS` (MS from 1 to 60000) and `os`");
+            || format!("`{text}` is not one of `always`, `interval:MS` (MS from 1 to 60000), `os`");
         match text {
             "always" => Ok(FsyncPolicy::Always),
             "os" => Ok(FsyncPolicy::Os),
@@ -354,7 +358,7 @@ mod tests {
         }
         assert_eq!(
             EngineKind::parse("badger").unwrap_err(),
-            "`badger` is none of `fjall`, `leveldb`, `memory`"
+            "`badger` is not one of `fjall`, `leveldb`, `memory`"
         );
     }
 

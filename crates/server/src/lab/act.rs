@@ -59,7 +59,7 @@ impl Target {
     fn running(&self) -> Result<&Process, Failure> {
         self.process.as_ref().ok_or_else(|| {
             Failure::unavailable(format!(
-                "node {0} is not running: `mydatastore lab start-node {0}` starts it",
+                "node {0} is not running: start it with `mydatastore lab start-node {0}`",
                 self.node
             ))
         })
@@ -74,7 +74,7 @@ impl Target {
         match process.wait(KILL_PATIENCE) {
             true => Ok(()),
             false => Err(Failure::unavailable(format!(
-                "node {} (process {}) was killed, but the system has not ended it yet",
+                "node {} (process {}) was sent SIGKILL, but has not exited yet",
                 self.node,
                 process.pid()
             ))),
@@ -87,7 +87,7 @@ pub(super) fn existing(dir: &Path) -> Result<(LabDir, State), Failure> {
     match State::read(&open)? {
         Some(state) => Ok((open, state)),
         None => Err(Failure::usage(format!(
-            "there is no lab in {}: `mydatastore lab` makes one; --dir says where",
+            "there is no lab in {}: create one with `mydatastore lab`, or choose another --dir",
             dir.display()
         ))),
     }
@@ -124,14 +124,14 @@ pub(super) fn pause(dir: &Path, node: u32) -> Result<(), Failure> {
     let target = Target::find(dir, node)?;
     signal(target.running()?, libc::SIGSTOP, node)?;
     output::line(format!(
-        "node {node} paused: `mydatastore lab resume-node {node}` lets it go on"
+        "node {node} paused: resume it with `mydatastore lab resume-node {node}`"
     ))
 }
 
 pub(super) fn resume(dir: &Path, node: u32) -> Result<(), Failure> {
     let target = Target::find(dir, node)?;
     signal(target.running()?, libc::SIGCONT, node)?;
-    output::line(format!("node {node} goes on"))
+    output::line(format!("node {node} resumed"))
 }
 
 fn signal(process: &Process, signal: i32, node: u32) -> Result<(), Failure> {
@@ -144,20 +144,21 @@ pub(super) fn start(dir: &Path, node: u32) -> Result<(), Failure> {
     if let Some(process) = &target.process {
         return match process.is_paused() {
             true => Err(Failure::unavailable(format!(
-                "node {node} runs, but is paused: `mydatastore lab resume-node {node}`"
+                "node {node} is paused: resume it with `mydatastore lab resume-node {node}`"
             ))),
-            false => output::line(format!("node {node} is running already")),
+            false => output::line(format!("node {node} is already running")),
         };
     }
     if target.has_left {
         return Err(Failure::usage(format!(
-            "node {node} has left the cluster and its data cannot come back: `mydatastore lab \
-            wipe-node {node}` makes it a new node, `lab add-node` starts another one"
+            "node {node} has left the cluster and cannot rejoin with its data: run `mydatastore \
+             lab wipe-node {node}` to make it a new node, or `mydatastore lab add-node` to add \
+             another"
         )));
     }
     if !Supervision::is_taken(&target.dir) {
         return Err(Failure::unavailable(format!(
-            "the lab in {} is not running: `mydatastore lab` resumes it, with all its nodes",
+            "the lab in {} is not running: resume it with `mydatastore lab`",
             target.dir.path().display()
         )));
     }
@@ -188,8 +189,11 @@ pub(super) fn wipe(dir: &Path, node: u32) -> Result<(), Failure> {
 pub(super) fn status(dir: &Path) -> Result<(), Failure> {
     let (dir, state) = existing(dir)?;
     let supervised = match Supervision::is_taken(&dir) {
-        true => format!("runs, process {}", state.supervisor.unwrap_or_default()),
-        false => "does not run: `mydatastore lab` resumes it".to_owned(),
+        true => format!(
+            "is running as process {}",
+            state.supervisor.unwrap_or_default()
+        ),
+        false => "is not running: resume it with `mydatastore lab`".to_owned(),
     };
     let settings = &state.settings;
     output::line(format!("the lab in {} {supervised}", dir.path().display()))?;
@@ -198,7 +202,13 @@ pub(super) fn status(dir: &Path) -> Result<(), Failure> {
         settings.nodes, settings.engine, settings.n, settings.r, settings.w, settings.fsync
     ))?;
     let mut table = output::table(&[
-        "node", "process", "is", "standing", "redis", "http", "peers",
+        "node",
+        "process",
+        "state",
+        "membership",
+        "redis",
+        "http",
+        "peers",
     ]);
     for node in 1..=settings.nodes {
         let process = state.process(&dir, node);
@@ -244,6 +254,6 @@ fn standing(settings: &Settings, node: u32) -> Result<String, Failure> {
     let status = reply.and_then(|reply| reply.json::<StatusBody>());
     Ok(match status {
         Ok(status) => status.standing,
-        Err(_) => "does not answer".to_owned(),
+        Err(_) => "not responding".to_owned(),
     })
 }

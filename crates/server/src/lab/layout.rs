@@ -132,7 +132,7 @@ impl Settings {
     fn check_unchanged(&self, asked: &SettingArgs) -> Result<(), Failure> {
         let differs = |flag: &str, asked: Option<String>, made: String| match asked {
             Some(asked) if asked != made => Err(Failure::usage(format!(
-                "this lab was made with --{flag} {made}, not {asked}: leave the flag out to resume \
+                "this lab was created with --{flag} {made}, not {asked}: omit the flag to resume \
                  it, or choose another --dir"
             ))),
             _ => Ok(()),
@@ -151,29 +151,29 @@ impl Settings {
     fn check(&self) -> Result<(), Failure> {
         if self.nodes == 0 || self.nodes > NODES_MAX {
             return Err(Failure::usage(format!(
-                "--nodes has to be 1 to {NODES_MAX}"
+                "--nodes must be between 1 and {NODES_MAX}"
             )));
         }
         if self.n == 0 || u32::from(self.n) > self.nodes {
             return Err(Failure::usage(format!(
-                "--n has to be 1 to the number of nodes, which is {}",
+                "--n must be between 1 and the number of nodes, which is {}",
                 self.nodes
             )));
         }
         for (flag, quorum) in [("r", self.r), ("w", self.w)] {
             if quorum == 0 || quorum > self.n {
                 return Err(Failure::usage(format!(
-                    "--{flag} has to be 1 to n, which is {}",
+                    "--{flag} must be between 1 and N, which is {}",
                     self.n
                 )));
             }
         }
         if self.epoch_interval_ms == 0 {
-            return Err(Failure::usage("--epoch-interval-ms has to be at least 1"));
+            return Err(Failure::usage("--epoch-interval-ms must be at least 1"));
         }
         if self.port_offset > PORT_OFFSET_MAX {
             return Err(Failure::usage(format!(
-                "--port-offset has to be 0 to {PORT_OFFSET_MAX}"
+                "--port-offset must be between 0 and {PORT_OFFSET_MAX}"
             )));
         }
         self.engine()?;
@@ -268,10 +268,9 @@ impl Addrs {
             if let Some(error) = error {
                 let port = addr.port();
                 return Err(Failure::unavailable(format!(
-                    "port {port} on {}, which node {node} needs for {what}, cannot be used: \
-                    {error}\n\
-                     see who has it with `ss -tulpn | grep :{port}`, or choose other ports with \
-                     --port-offset",
+                    "cannot bind port {port} on {}, which node {node} needs for {what}: \
+                     {error}\nfind the process that uses it with `ss -tulpn | grep :{port}`, or \
+                     choose other ports with --port-offset",
                     addr.ip()
                 )));
             }
@@ -301,7 +300,7 @@ impl LabDir {
         match dir.canonicalize() {
             Ok(dir) => Ok(LabDir(dir)),
             Err(_) => Err(Failure::usage(format!(
-                "there is no lab in {}: `mydatastore lab` makes one; --dir says where",
+                "there is no lab in {}: create one with `mydatastore lab`, or choose another --dir",
                 dir.display()
             ))),
         }
@@ -386,7 +385,9 @@ mod tests {
         };
         let failure = Settings::new(&asked, Some(&made)).unwrap_err();
         assert!(
-            failure.to_string().contains("made with --nodes 3, not 5"),
+            failure
+                .to_string()
+                .contains("created with --nodes 3, not 5"),
             "{failure}"
         );
         let asked = SettingArgs {
@@ -476,7 +477,7 @@ mod tests {
         };
         let failure = addrs.check_free(2).unwrap_err().to_string();
         let named = format!(
-            "port {} on 127.0.0.1, which node 2 needs for HTTP",
+            "cannot bind port {} on 127.0.0.1, which node 2 needs for HTTP",
             addr.port()
         );
         assert!(failure.starts_with(&named), "{failure}");

@@ -32,29 +32,29 @@ use crate::output::Failure;
 
 const EXAMPLES: &str = "\
 Examples:
-  mydatastore lab                          three nodes; Ctrl-C stops them and keeps the data
-  mydatastore lab                          ... again: the same cluster goes on
+  mydatastore lab                          start three nodes; Ctrl-C stops them and keeps the data
+  mydatastore lab                          run it again to resume the same cluster
   mydatastore lab --nodes 5 --n 3 --dir /tmp/five
 
-In a second terminal, while it runs:
-  mydatastore lab kill-node 2              SIGKILL, as a crash; two of three still serve
-  mydatastore lab start-node 2             it comes back and catches up
-  mydatastore lab pause-node 3             SIGSTOP, as a hung machine; resume-node lets it go on
-  mydatastore lab wipe-node 1              a lost disk: it comes back as a new node
-  mydatastore lab add-node                 a fourth node joins, data moves to it
-  mydatastore lab remove-node 4            it hands its data over, leaves and stops
+In a second terminal, while the lab is running:
+  mydatastore lab kill-node 2              crash a node (SIGKILL); the other two keep serving
+  mydatastore lab start-node 2             restart it; it catches up
+  mydatastore lab pause-node 3             freeze a node (SIGSTOP) until resume-node
+  mydatastore lab wipe-node 1              delete a node's data; it restarts as a new node
+  mydatastore lab add-node                 add a fourth node and move data to it
+  mydatastore lab remove-node 4            move its data away, then stop it
   mydatastore lab status
-  mydatastore digest                       are all replicas equal, byte for byte?
+  mydatastore digest                       check that all replicas are identical
 
-Node i (from 1) serves Redis clients on 127.0.0.1:7100+i, HTTP on 8100+i, other nodes on 9100+i.
-Each has a directory DIR/node-I with its data, its configuration (node.toml) and its log \
-(node.log).";
+Node I (from 1) listens on 127.0.0.1: port 7100+I for Redis, 8100+I for HTTP, 9100+I for peers.
+DIR/node-I holds its data, its configuration (node.toml) and its log (node.log).
+The lab runs only on Linux.";
 
 /// Arguments of `lab`.
 #[derive(Args, Debug)]
 #[command(args_conflicts_with_subcommands = false, after_help = EXAMPLES)]
 pub struct LabArgs {
-    /// Where the lab keeps everything
+    /// Directory for the lab's data, configuration and logs
     #[arg(
         long,
         global = true,
@@ -74,39 +74,37 @@ pub struct LabArgs {
 /// What a new lab is made of; a resumed one goes on with what it was made of.
 #[derive(Args, Debug, Default)]
 pub(crate) struct SettingArgs {
-    /// How many nodes [default: 3]
+    /// Number of nodes [default: 3]
     #[arg(long, value_name = "NODES")]
     nodes: Option<u32>,
-    /// Storage engine: fjall, leveldb or memory (whose nodes cannot be started again) [default:
-    /// fjall]
+    /// Storage engine: fjall, leveldb or memory (memory nodes cannot be restarted) [default: fjall]
     #[arg(long, value_name = "ENGINE")]
     engine: Option<String>,
-    /// Replicas of each key (N) [default: 3, or as many as there are nodes]
+    /// Number of replicas of each key (N) [default: 3, or the number of nodes if that is lower]
     #[arg(long, value_name = "N")]
     n: Option<u8>,
-    /// Replicas that must answer a read (R) [default: the majority of N]
+    /// Number of replicas that must answer a read (R) [default: a majority of N]
     #[arg(long, value_name = "R")]
     r: Option<u8>,
-    /// Replicas that must have a write on disk (W) [default: the majority of N]
+    /// Number of replicas that must store a write (W) [default: a majority of N]
     #[arg(long, value_name = "W")]
     w: Option<u8>,
-    /// When a write is on disk: always, interval:MS or os; may change at each start [default:
+    /// When the WAL is synced: always, interval:MS or os; can be changed at each start [default:
     /// always]
     #[arg(long, value_name = "POLICY")]
     fsync: Option<String>,
-    /// Added to all ports, so that a second lab can run beside the first [default: 0]
+    /// Offset added to all ports, to run a second lab next to the first [default: 0]
     #[arg(long, value_name = "PORTS")]
     port_offset: Option<u16>,
-    /// How often the epoch advances; may change at each start [default: 10000; a real cluster's:
-    /// 900000]
+    /// Length of an epoch; can be changed at each start [default: 10000; outside the lab: 900000]
     #[arg(long, value_name = "MS")]
     epoch_interval_ms: Option<u64>,
-    /// Who changes the ring: operator (only you do) or auto (waiting nodes join by themselves, and
-    /// wiped ones come back); may change at each start [default: operator]
+    /// operator (ring changes are manual) or auto (waiting and wiped nodes join automatically); can
+    /// be changed at each start [default: operator]
     #[arg(long, value_name = "MODE")]
     ring_mode: Option<String>,
-    /// With --ring-mode auto: how long a node has to be dead before it is taken off the ring for
-    /// good; 0: never; may change at each start [default: 0]
+    /// With --ring-mode auto: remove a node permanently after it has been dead for this long; 0:
+    /// never; can be changed at each start [default: 0]
     #[arg(long, value_name = "MS")]
     remove_after_ms: Option<u64>,
 }
@@ -114,34 +112,34 @@ pub(crate) struct SettingArgs {
 /// What to do to a running lab.
 #[derive(Subcommand, Debug)]
 enum Action {
-    /// Stop a node in order (SIGTERM)
+    /// Stop a node gracefully (SIGTERM)
     StopNode(NodeNumber),
-    /// Kill a node (SIGKILL): a crash of the process
+    /// Kill a node to simulate a crash (SIGKILL)
     KillNode(NodeNumber),
-    /// Freeze a node (SIGSTOP): a machine that hangs
+    /// Pause a node to simulate a hung machine (SIGSTOP)
     PauseNode(NodeNumber),
-    /// Let a frozen node go on (SIGCONT)
+    /// Resume a paused node (SIGCONT)
     ResumeNode(NodeNumber),
     /// Start a node that is not running
     StartNode {
         #[command(flatten)]
         node: NodeNumber,
-        /// Use TLS to see that it has started, with this authority [env: MYDATASTORE_CA]
+        /// CA certificate for checking over TLS that the node has started [env: MYDATASTORE_CA]
         #[arg(long, value_name = "FILE")]
         ca: Option<PathBuf>,
     },
-    /// Kill a node and delete its data: a lost disk
+    /// Kill a node and delete its data to simulate a lost disk
     WipeNode(NodeNumber),
-    /// Start a further node and let it join the ring
+    /// Start an additional node and add it to the ring
     AddNode(LoginArgs),
-    /// Let a node hand over what it holds, leave the ring, and stop
+    /// Move a node's data to the other nodes, take it off the ring, and stop it
     RemoveNode {
         #[command(flatten)]
         node: NodeNumber,
         #[command(flatten)]
         login: LoginArgs,
     },
-    /// Which nodes run
+    /// Show which nodes are running
     Status(LoginArgs),
 }
 
@@ -156,7 +154,7 @@ struct NodeNumber {
 fn number_of(text: &str) -> Result<u32, String> {
     let number = text.strip_prefix("node-").unwrap_or(text);
     let number = number.parse();
-    number.map_err(|_| "a node of the lab is called by its number, such as 2 or node-2".to_owned())
+    number.map_err(|_| "expected a node number or name, such as 2 or node-2".to_owned())
 }
 
 /// Runs `lab` and its subcommands.
@@ -164,6 +162,12 @@ fn number_of(text: &str) -> Result<u32, String> {
 /// # Errors
 /// A [`Failure`] that says what to do.
 pub fn main(args: &LabArgs) -> Result<ExitCode, Failure> {
+    if !cfg!(target_os = "linux") {
+        return Err(Failure::unavailable(
+            "`mydatastore lab` requires Linux: start nodes with `mydatastore serve`, then run \
+             `mydatastore init`",
+        ));
+    }
     let dir = &args.dir;
     match &args.action {
         None => {
@@ -200,9 +204,9 @@ fn log_in(dir: &Path, login: &LoginArgs) -> Result<(), Failure> {
     let is_resumed = layout::LabDir::open(dir).is_ok_and(|dir| dir.state_file().exists());
     if !is_resumed && login.names_a_user() {
         return Err(Failure::usage(
-            "--user, --password-file and --cert log in to a lab that is resumed; a new lab has no \
-             users. To require a password, start it without them and run `mydatastore user set \
-             --new-password default`",
+            "--user, --password-file and --cert apply only when resuming a lab, because a new lab \
+             has no users. To require a password, start it without them and run `mydatastore user \
+             set --new-password default`",
         ));
     }
     login.choose(&|name| variable(name, is_resumed))

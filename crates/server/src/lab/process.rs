@@ -1,9 +1,9 @@
 //! Processes, by pidfd: a handle that means one process for ever, even after its number was given
-//! to another.
+//! to another. Only Linux has pidfds; on other systems no process is found.
 
 use std::fs::OpenOptions;
 use std::io;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
@@ -56,6 +56,13 @@ impl Process {
     }
 
     /// Sends a signal.
+    #[cfg(not(target_os = "linux"))]
+    pub(super) fn signal(&self, _signal: i32) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Sends a signal.
+    #[cfg(target_os = "linux")]
     pub(super) fn signal(&self, signal: i32) -> io::Result<()> {
         // SAFETY: the descriptor is ours and open; no memory is handed over.
         let result = unsafe {
@@ -113,7 +120,15 @@ impl Process {
     }
 }
 
+#[cfg(not(target_os = "linux"))]
+fn open(_pid: i32) -> io::Result<OwnedFd> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(target_os = "linux")]
 fn open(pid: i32) -> io::Result<OwnedFd> {
+    use std::os::fd::FromRawFd;
+
     // SAFETY: numbers in, a descriptor or an error out.
     let fd = unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) };
     match i32::try_from(fd) {
@@ -147,10 +162,10 @@ pub(super) fn in_words(status: Option<ExitStatus>) -> String {
     match status {
         Some(status) => match (status.code(), status.signal()) {
             (Some(code), _) => format!("with exit code {code}"),
-            (None, Some(signal)) => format!("by signal {signal}{}", signal_name(signal)),
-            (None, None) => "in an unknown way".to_owned(),
+            (None, Some(signal)) => format!("on signal {signal}{}", signal_name(signal)),
+            (None, None) => "with an unknown status".to_owned(),
         },
-        None => "(how is not known: another process started it)".to_owned(),
+        None => "with an unknown status".to_owned(),
     }
 }
 
@@ -165,6 +180,7 @@ fn signal_name(signal: i32) -> &'static str {
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
 
@@ -197,7 +213,7 @@ mod tests {
             Process::find(pid, &arguments).is_none(),
             "ended, though not collected"
         );
-        assert_eq!(in_words(Process::collect(pid)), "by signal 9 (SIGKILL)");
+        assert_eq!(in_words(Process::collect(pid)), "on signal 9 (SIGKILL)");
         assert!(process.signal(libc::SIGKILL).is_err());
     }
 

@@ -42,8 +42,8 @@ pub(super) fn add(dir: &Path) -> Result<(), Failure> {
     })?;
     let Some((node, settings)) = noted else {
         return Err(Failure::usage(format!(
-            "this lab has had {NODES_MAX} nodes, which is as many as a lab can number: begin \
-            another one"
+            "this lab has reached its limit of {NODES_MAX} nodes, including removed ones: create \
+             another lab"
         )));
     };
     if let Err(failure) = start::spawn(&dir, &settings, node) {
@@ -60,7 +60,7 @@ pub(super) fn add(dir: &Path) -> Result<(), Failure> {
     output::progress(format!("node {node} started"));
     wait_member(&settings, node)?;
     output::progress(format!(
-        "node {node} is a member that waits; it joins the ring"
+        "node {node} is a waiting member; adding it to the ring"
     ));
     match settings.ring_mode()? {
         RingModeKind::Auto => wait_active(&settings, node)?,
@@ -80,9 +80,9 @@ pub(super) fn remove(dir: &Path, node: u32) -> Result<(), Failure> {
     }
     let Some(process) = state.process(&dir, node) else {
         return Err(Failure::unavailable(format!(
-            "node {node} does not run, so it cannot hand over what it holds: `mydatastore lab \
-            start-node {node}` first; one that is lost for good is removed by `mydatastore remove \
-            node-{node}`"
+            "node {node} is not running, so it cannot hand over its data: run `mydatastore lab \
+             start-node {node}` first, or `mydatastore remove node-{node}` if it is permanently \
+             lost"
         )));
     };
     let client = others(&dir, node)?;
@@ -101,7 +101,7 @@ fn check_supervised(dir: &LabDir) -> Result<(), Failure> {
     match Supervision::is_taken(dir) {
         true => Ok(()),
         false => Err(Failure::unavailable(format!(
-            "the lab in {} is not running: `mydatastore lab` resumes it",
+            "the lab in {} is not running: resume it with `mydatastore lab`",
             dir.path().display()
         ))),
     }
@@ -124,7 +124,7 @@ fn others(dir: &LabDir, node: u32) -> Result<Client, Failure> {
         })
         .collect();
     match addrs.is_empty() {
-        true => Err(Failure::unavailable("no other node runs")),
+        true => Err(Failure::unavailable("no other node is running")),
         false => Client::new(&addrs.join(",")).map_err(Failure::usage),
     }
 }
@@ -176,7 +176,8 @@ fn wait_settled(client: &Client) -> Result<(), Failure> {
     wait_until(SETTLE_PATIENCE, || {
         let now: TransitionBody = client.get("/v1/transition")?;
         let names: Vec<String> = now.blocked_by.into_iter().map(|one| one.name).collect();
-        Ok((!names.is_empty()).then(|| format!("the ring waits for {}", names.join(", "))))
+        Ok((!names.is_empty())
+            .then(|| format!("waiting for {} to acknowledge the ring", names.join(", "))))
     })
 }
 
@@ -195,7 +196,7 @@ fn wait_until(
         if began.elapsed() > patience {
             let waited_s = patience.as_secs();
             return Err(Failure::unavailable(format!(
-                "after {waited_s} s: {reason}"
+                "timed out after {waited_s} s: {reason}"
             )));
         }
         std::thread::sleep(LOOK_PAUSE);

@@ -28,8 +28,8 @@ pub(super) fn run(dir: &Path, asked: &SettingArgs) -> Result<ExitCode, Failure> 
     let Some(_supervision) = Supervision::take(&dir)? else {
         let by = State::read(&dir)?.and_then(|state| state.supervisor);
         return Err(Failure::usage(format!(
-            "a lab is already running in {} (process {}): `mydatastore lab status` shows it, \
-             another --dir and --port-offset make a second one",
+            "a lab is already running in {} (process {}): see `mydatastore lab status`, or start a \
+             second lab with another --dir and --port-offset",
             dir.path().display(),
             by.unwrap_or_default()
         )));
@@ -122,7 +122,7 @@ async fn supervise(
             starting.await
         }
     };
-    started.map_err(|error| Failure::unavailable(format!("starting failed: {error}")))??;
+    started.map_err(|error| Failure::unavailable(format!("cannot start the lab: {error}")))??;
     if cancel.load(Ordering::Relaxed) {
         return Err(start::cancelled());
     }
@@ -137,7 +137,7 @@ async fn supervise(
             () = signals.stop.any() => return Ok(()),
             _ = signals.changed.recv() => {
                 for (node, pid) in watched.look(dir)? {
-                    output::progress(format!("node {node} was started, process {pid}"));
+                    output::progress(format!("node {node} was started as process {pid}"));
                 }
             }
             (node, pid) = watched.next_end() => report_end(dir, node, pid)?,
@@ -168,7 +168,7 @@ fn start_all(dir: &LabDir, settings: &Settings, cancel: &Cancel) -> Result<(), F
                     }
                 })?;
                 output::progress(format!(
-                    "node {node} runs already, process {}",
+                    "node {node} is already running as process {}",
                     process.pid()
                 ));
             }
@@ -271,13 +271,13 @@ fn report_end(dir: &LabDir, node: u32, pid: i32) -> Result<(), Failure> {
     let asked =
         State::read(dir)?.and_then(|mut state| state.node_mut(node).map(|entry| entry.asked));
     output::progress(match asked {
-        Some(Asked::Stop) => format!("node {node} was stopped, and ended {how}"),
-        Some(Asked::Kill) => format!("node {node} was killed, as asked"),
-        Some(Asked::Leave) => format!("node {node} has left the ring and was stopped, as asked"),
-        Some(Asked::Wipe) => format!("node {node} was killed and its data deleted, as asked"),
+        Some(Asked::Stop) => format!("node {node} was stopped and exited {how}"),
+        Some(Asked::Kill) => format!("node {node} was killed on request"),
+        Some(Asked::Leave) => format!("node {node} has left the ring and was stopped"),
+        Some(Asked::Wipe) => format!("node {node} was killed and its data deleted on request"),
         Some(Asked::Run) | None => format!(
-            "node {node} (process {pid}) DIED unexpectedly, {how}; its log is {}; \
-             `mydatastore lab start-node {node}` starts it again",
+            "node {node} (process {pid}) DIED unexpectedly, {how}; its log is {}; restart it with \
+             `mydatastore lab start-node {node}`",
             dir.log(node).display()
         ),
     });
@@ -329,12 +329,13 @@ fn stop(dir: &LabDir) -> Result<(), Failure> {
     })?;
     match killed.is_empty() {
         true => {
-            output::progress("no node runs any more; `mydatastore lab` resumes them");
+            output::progress("all nodes stopped; resume them with `mydatastore lab`");
             Ok(())
         }
         false => Err(Failure::unavailable(format!(
-            "these nodes did not stop within {} s and were killed: {killed:?}",
-            STOP_PATIENCE.as_secs()
+            "these nodes did not stop within {} s and were killed: {}",
+            STOP_PATIENCE.as_secs(),
+            Vec::from_iter(killed.iter().map(u32::to_string)).join(", ")
         ))),
     }
 }
@@ -350,15 +351,15 @@ fn how_to_talk(dir: &LabDir, settings: &Settings) -> String {
         .unwrap_or_else(|| "mydatastore".to_owned());
     format!(
         "
-Talk to any node; node i is one port further:
+Connect to any node. These are the ports of node 1; add 1 for each further node:
   redis-cli -p {resp} set greeting hello          a Redis client
   redis-cli -c -p {resp} get greeting             a Redis Cluster client
   curl -X PUT --data-binary hello http://{http}/v1/kv/greeting
   curl http://{http}/v1/kv/greeting
   {program} get greeting --node {http}
-Software made for a single Redis has databases of its own there:
+For software that expects a single Redis, use the single-Redis port and its databases:
   redis-cli -p {single} -n 3 set greeting hello
-In another terminal, break something:
+In another terminal, inject a failure:
   {program} lab kill-node {some} --dir {dir}
   {program} lab start-node {some} --dir {dir}
   (also stop-node, pause-node, resume-node, wipe-node, add-node, remove-node, status)

@@ -50,11 +50,13 @@ pub(super) fn spawn(dir: &LabDir, settings: &Settings, node: u32) -> Result<(), 
         Failure::unavailable(format!("node {node}: cannot {what}: {error}"))
     };
     settings.addrs(node).check_free(node)?;
-    std::fs::create_dir_all(dir.node(node)).map_err(|error| cannot("make its directory", error))?;
+    std::fs::create_dir_all(dir.node(node))
+        .map_err(|error| cannot("create its directory", error))?;
     let config = settings.node_config(dir, node)?;
     write_whole(&dir.config(node), config.to_toml().as_bytes())
         .map_err(|error| cannot("write its configuration", error))?;
-    let program = std::env::current_exe().map_err(|error| cannot("find this program", error))?;
+    let program = std::env::current_exe()
+        .map_err(|error| cannot("find the mydatastore executable", error))?;
     let mut command = Command::new(program);
     command
         .args(node_arguments(dir, node))
@@ -181,7 +183,7 @@ fn wait_until(
             .is_none_or(|process| process.wait(POLL_PAUSE));
         if ended {
             return Err(Failure::unavailable(format!(
-                "node {node} ended instead of serving; the end of its log {}:\n{}",
+                "node {node} exited during startup; the end of its log {}:\n{}",
                 dir.log(node).display(),
                 log_tail(&dir.log(node))
             )));
@@ -211,7 +213,7 @@ fn log_tail(path: &Path) -> String {
         file.take(LOG_TAIL_BYTES).read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     };
-    let text = tail().unwrap_or_else(|error| format!("(cannot be read: {error})"));
+    let text = tail().unwrap_or_else(|error| format!("(cannot read the log: {error})"));
     let lines: Vec<String> = text.lines().map(|line| format!("  {line}")).collect();
     lines.join("\n")
 }

@@ -77,8 +77,8 @@ impl State {
         let path = dir.state_file();
         let unusable = |reason: String| {
             Failure::unavailable(format!(
-                "{} cannot be used: {reason}; if nothing of this lab runs, delete the file (data \
-                is kept) and give the same settings again",
+                "cannot use {}: {reason}; if no process of this lab is running, delete the file \
+                 (the data is kept) and start the lab with the same settings",
                 path.display()
             ))
         };
@@ -100,7 +100,7 @@ impl State {
             serde_json::from_slice(&text).map_err(|error| unusable(error.to_string()))?;
         if state.nodes.len() != state.settings.nodes as usize {
             return Err(unusable(
-                "it contradicts itself about the number of nodes".to_owned(),
+                "its node list does not match its node count".to_owned(),
             ));
         }
         Ok(Some(state))
@@ -125,7 +125,7 @@ impl State {
         let _lock = lock(dir)?;
         let Some(mut state) = State::read(dir)? else {
             return Err(Failure::usage(format!(
-                "there is no lab in {}: `mydatastore lab` makes one; --dir says where",
+                "there is no lab in {}: create one with `mydatastore lab`, or choose another --dir",
                 dir.path().display()
             )));
         };
@@ -277,7 +277,8 @@ mod tests {
         for text in ["", "{}", "{\"format\": 1}"] {
             std::fs::write(dir.state_file(), text).unwrap();
             let failure = State::read(&dir).unwrap_err().to_string();
-            assert!(failure.contains("lab.json cannot be used"), "{failure}");
+            let expected = format!("cannot use {}: ", dir.state_file().display());
+            assert!(failure.starts_with(&expected), "{failure}");
         }
         std::fs::write(dir.state_file(), "{\"format\": 2, \"more\": []}").unwrap();
         let failure = State::read(&dir).unwrap_err().to_string();

@@ -36,14 +36,14 @@ pub(super) async fn leave(
     let too_late = |what: &str| format!("{what} within {} s", timeout.as_secs());
     tokio::time::timeout_at(until, ask(handle, RequestId(name)))
         .await
-        .map_err(|_| too_late("the cluster did not take the request up"))??;
+        .map_err(|_| too_late("the cluster did not accept the request"))??;
     tokio::time::timeout_at(until, async {
         while !has_left(&handle.view()) && handle.fatal().is_none() {
             tokio::time::sleep(LOOK_PAUSE).await;
         }
     })
     .await
-    .map_err(|_| too_late("the ring did not change"))?;
+    .map_err(|_| too_late("the ring change did not finish"))?;
     match handle.fatal() {
         Some(reason) if !has_left(&handle.view()) => Err(reason),
         _ => Ok(()),
@@ -83,15 +83,15 @@ async fn ask(handle: &NodeHandle, request: RequestId) -> Result<(), String> {
 /// Why there is no point in asking.
 fn hindrance(view: &ClusterView) -> Option<String> {
     let Some(config) = &view.config else {
-        return Some("this node is part of no cluster".to_owned());
+        return Some("this node is not part of a cluster".to_owned());
     };
     let members = view.topology.members.len();
     if !is_on_ring(view) {
-        return Some("this node holds no data".to_owned());
+        return Some("this node stores no data".to_owned());
     }
     (members <= usize::from(config.replicas)).then(|| {
         format!(
-            "the ring has {members} members and N is {}: none can leave",
+            "the ring has {members} members and N is {}, so no member can leave",
             config.replicas
         )
     })
@@ -117,7 +117,7 @@ mod tests {
     fn a_ring_as_small_as_n_is_not_left() {
         let view = three_members();
         let reason = hindrance(&view).unwrap_or_default();
-        assert!(reason.contains("none can leave"), "{reason}");
+        assert!(reason.contains("no member can leave"), "{reason}");
         let mut larger = view.clone();
         larger.config.as_mut().unwrap().replicas = 2;
         assert_eq!(hindrance(&larger), None);

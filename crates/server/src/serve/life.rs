@@ -3,7 +3,7 @@
 //! Whatever the cause, a reader of the log sees in one place when this node became part of the
 //! cluster, who came and went, who leads, and when the ring changed.
 
-use mds_cluster::{ClusterView, Standing};
+use mds_cluster::{ClusterView, MemberStage, Standing};
 use mds_node::shell::NodeHandle;
 use mds_types::NodeId;
 
@@ -27,29 +27,45 @@ pub(super) async fn tell(mut handle: NodeHandle) {
 
 fn tell_standing(view: &ClusterView) {
     supervisor::status(match &view.standing {
-        Standing::Unborn => "waits for a cluster: `mydatastore init` forms one",
-        Standing::Joining => "waits for its cluster",
-        Standing::Waiting => "serves, without data of its own: `mydatastore join` gives it some",
-        Standing::Active => "serves",
-        standing if standing.goes_over() => "begins anew with what is left of its cluster",
+        Standing::Unborn => "waiting for initialization: run `mydatastore init`",
+        Standing::Joining => "waiting for the cluster",
+        Standing::Waiting => "serving, but storing no data: run `mydatastore join`",
+        Standing::Active => "serving",
+        standing if standing.goes_over() => {
+            "restarting in the cluster created by `mydatastore reform`"
+        }
         Standing::Refused(reason) => reason,
     });
     match &view.standing {
         Standing::Unborn => tracing::info!(
-            "not part of a cluster: `mydatastore init` forms one, or a member in reach takes this \
-             node in"
+            "not part of a cluster: waiting for `mydatastore init`, or for a member to admit this \
+             node"
         ),
         Standing::Joining => tracing::info!(
             cluster = %view.cluster,
-            "part of a cluster, waiting for it to acknowledge this start; serving nothing yet"
+            "not serving yet: waiting for the cluster to acknowledge this start"
         ),
         Standing::Waiting => tracing::info!(
             cluster = %view.cluster,
-            "a member that holds no data: coordinates requests, waits for a ring change"
+            "waiting member: coordinating requests, but storing no data until this node joins the \
+             ring"
         ),
         Standing::Active => tracing::info!(cluster = %view.cluster, "on the ring: serving"),
         standing if standing.goes_over() => {}
-        Standing::Refused(reason) => tracing::error!(reason, "refused by the cluster for good"),
+        Standing::Refused(reason) => {
+            tracing::error!(reason, "the cluster permanently refused this node")
+        }
+    }
+}
+
+/// A stage, to follow "is now".
+fn stage_name(stage: MemberStage) -> &'static str {
+    match stage {
+        MemberStage::Active => "active",
+        MemberStage::Waiting => "waiting",
+        MemberStage::Joining => "joining",
+        MemberStage::Leaving => "leaving",
+        MemberStage::Left => "off the ring",
     }
 }
 
@@ -62,9 +78,13 @@ fn changes(last: &ClusterView, next: &ClusterView) -> Vec<String> {
     };
     for (&node, member) in &next.members {
         match last.members.get(&node) {
-            None => events.push(format!("{} is a member now", name(node))),
+            None => events.push(format!("{} became a member", name(node))),
             Some(before) if before.stage != member.stage => {
-                events.push(format!("{} is {:?} now", name(node), member.stage));
+                events.push(format!(
+                    "{} is now {}",
+                    name(node),
+                    stage_name(member.stage)
+                ));
             }
             Some(_) => {}
         }
@@ -74,7 +94,7 @@ fn changes(last: &ClusterView, next: &ClusterView) -> Vec<String> {
         .keys()
         .filter(|node| !next.members.contains_key(node))
     {
-        events.push(format!("{} is a member no more", name(node)));
+        events.push(format!("{} is no longer a member", name(node)));
     }
     for (&node, peer) in &next.peers {
         let was_alive = last.peers.get(&node).is_some_and(|before| before.alive);
@@ -82,15 +102,19 @@ fn changes(last: &ClusterView, next: &ClusterView) -> Vec<String> {
             let how = if peer.alive {
                 "is alive"
             } else {
-                "does not answer: held for dead"
+                "does not respond and is considered dead"
             };
             events.push(format!("{} {how}", name(node)));
         }
     }
     if last.raft.leader != next.raft.leader {
         events.push(match next.raft.leader {
-            Some(leader) => format!("{} leads raft, term {}", name(leader), next.raft.term),
-            None => "raft has no leader; data requests do not wait for one".to_owned(),
+            Some(leader) => format!(
+                "{} is the Raft leader in term {}",
+                name(leader),
+                next.raft.term
+            ),
+            None => "Raft has no leader; data requests do not need one".to_owned(),
         });
     }
     if last.topology.version != next.topology.version {
@@ -121,9 +145,9 @@ mod tests {
         assert_eq!(
             told,
             [
-                "node-3 (0000000000000003) is a member no more",
-                "node-2 (0000000000000002) does not answer: held for dead",
-                "node-1 (0000000000000001) leads raft, term 0",
+                "node-3 (0000000000000003) is no longer a member",
+                "node-2 (0000000000000002) does not respond and is considered dead",
+                "node-1 (0000000000000001) is the Raft leader in term 0",
                 "epoch 1",
             ]
         );
@@ -132,6 +156,6 @@ mod tests {
             back.contains(&"node-2 (0000000000000002) is alive".to_owned()),
             "{back:?}"
         );
-        assert!(back.contains(&"node-3 (0000000000000003) is a member now".to_owned()));
+        assert!(back.contains(&"node-3 (0000000000000003) became a member".to_owned()));
     }
 }

@@ -28,7 +28,7 @@ const LIMITED: &[&str] = &[
 pub(super) fn open(config: &NodeConfig) -> Result<(), ServeError> {
     let filter = EnvFilter::try_new(directives(&config.log_level)).map_err(|error| {
         ServeError(format!(
-            "log_level is `{}`, not a filter: {error}",
+            "log_level `{}` is not a valid level or filter: {error}",
             config.log_level
         ))
     })?;
@@ -50,7 +50,7 @@ pub(super) fn open(config: &NodeConfig) -> Result<(), ServeError> {
             .with(limit)
             .try_init(),
     };
-    opened.map_err(|error| ServeError(format!("the log cannot be opened: {error}")))
+    opened.map_err(|error| ServeError(format!("cannot initialize logging: {error}")))
 }
 
 /// How the names of the crates begin whose life a bare level is about.

@@ -139,10 +139,11 @@ fn run(effective: Effective, roams: bool) -> Result<Ended, ServeError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| ServeError::new("the runtime cannot be built", error))?;
+        .map_err(|error| ServeError::new("cannot create the async runtime", error))?;
     let _entered = runtime.enter();
     // Before anything is opened: a signal from now on means an orderly end.
-    let signals = Signals::new().map_err(|error| ServeError::new("cannot catch signals", error))?;
+    let signals =
+        Signals::new().map_err(|error| ServeError::new("cannot install signal handlers", error))?;
     let clients = share_open_files(config);
     let tls = secrecy::open(config)?;
     let listener = bind_http(config)?;
@@ -185,7 +186,7 @@ fn run(effective: Effective, roams: bool) -> Result<Ended, ServeError> {
         ));
         let end = tokio::select! {
             end = wait_for_end(signals, &node, &handle, (leaving, notice), rejoin) => end,
-            () = &mut serving => return Err(ServeError("HTTP ended by itself".to_owned())),
+            () = &mut serving => return Err(ServeError("the HTTP server failed".to_owned())),
         };
         supervisor::stopping();
         drop(close);
@@ -208,8 +209,9 @@ fn run(effective: Effective, roams: bool) -> Result<Ended, ServeError> {
         End::Failure(reason) => Err(ServeError(reason)),
         End::Removed => {
             // Before all else: should a thread hang, the next start begins anew.
-            datadir::note_removal(&data_dir, handle.view().me)
-                .map_err(|error| ServeError::new("cannot begin anew", error))?;
+            datadir::note_removal(&data_dir, handle.view().me).map_err(|error| {
+                ServeError::new("cannot record the removal of this node", error)
+            })?;
             stopped?;
             Ok(Ended::Removed)
         }
@@ -222,7 +224,7 @@ fn run(effective: Effective, roams: bool) -> Result<Ended, ServeError> {
                 // The next start would find out by itself, but who chooses a directory for it
                 // cannot ask the cluster.
                 datadir::note_removal(&data_dir, handle.view().me).map_err(|error| {
-                    ServeError::new("cannot note that this node has left", error)
+                    ServeError::new("cannot record that this node has left", error)
                 })?;
             }
             stopped?;
@@ -240,7 +242,7 @@ fn start(
     clients: ClientShares,
     tls: Tls,
 ) -> Result<Node, ServeError> {
-    let no_entropy = |error| ServeError::new("no randomness from /dev/urandom", error);
+    let no_entropy = |error| ServeError::new("cannot read /dev/urandom", error);
     let settings = shell::NodeConfig {
         roams,
         clients_max: clients.resp as usize,
@@ -273,7 +275,7 @@ fn share_open_files(config: &NodeConfig) -> ClientShares {
             limit,
             resp_clients = shares.resp,
             http_clients = shares.http,
-            "the limit of open files allows fewer clients than configured: raise it (`ulimit -n`)"
+            "the open-file limit allows fewer clients than configured: raise it with `ulimit -n`"
         );
     }
     shares
@@ -291,8 +293,8 @@ fn bind_http(config: &NodeConfig) -> Result<TcpListener, ServeError> {
     bound.map_err(|error| {
         let addr = config.http_listen;
         let what = format!(
-            "cannot listen on {addr} (http_listen): is another process using the port? \
-             `ss -tulpn | grep :{}` shows it",
+            "cannot listen on {addr} (http_listen); `ss -tulpn | grep :{}` shows whether another \
+             process uses the port",
             addr.port()
         );
         ServeError::new(what, error)
@@ -339,7 +341,7 @@ async fn wait_for_end(
             break End::Failure(reason);
         }
         if node.has_failed() {
-            let reason = "a thread of this node ended by itself: see the log lines above";
+            let reason = "a thread of this node exited unexpectedly: see the preceding log lines";
             break End::Failure(reason.to_owned());
         }
     };
@@ -352,18 +354,20 @@ async fn wait_for_end(
             tracing::info!(signal = name, "stopping");
             tokio::select! {
                 () = handle.take_leave(notice) => {}
-                name = signals.next() => tracing::warn!(signal = name, "stopping at once"),
+                name = signals.next() => tracing::warn!(signal = name, "stopping immediately"),
             }
             if has_left {
                 return End::Left;
             }
         }
         End::Left => {}
-        End::Removed => tracing::info!("this node is off the ring for good: it begins anew"),
-        End::GoesOver => {
-            tracing::info!("this node begins again, in the cluster that is formed anew")
+        End::Removed => {
+            tracing::info!("this node was removed from the ring: restarting as a new node")
         }
-        End::Failure(_) => tracing::error!("stopping, as this node cannot go on"),
+        End::GoesOver => {
+            tracing::info!("restarting in the cluster created by `mydatastore reform`")
+        }
+        End::Failure(_) => tracing::error!("stopping after a fatal error"),
     }
     end
 }
@@ -383,7 +387,7 @@ impl Leaving {
         }
         let request = shell::random_bytes().map(u128::from_le_bytes);
         let request =
-            request.map_err(|error| ServeError::new("no randomness from /dev/urandom", error))?;
+            request.map_err(|error| ServeError::new("cannot read /dev/urandom", error))?;
         let timeout = Duration::from_millis(config.leave_timeout_ms);
         Ok(Some(Leaving { request, timeout }))
     }
@@ -392,7 +396,7 @@ impl Leaving {
     async fn leave(self, signal: &str, signals: &mut Signals, handle: &NodeHandle) -> bool {
         tracing::info!(
             signal,
-            "leaving the ring before stopping; a second signal stops at once"
+            "leaving the ring before stopping; a second signal stops the node immediately"
         );
         tokio::select! {
             left = leave::leave(handle, self.request, self.timeout) => match left {
@@ -400,11 +404,11 @@ impl Leaving {
                     tracing::info!("left the ring");
                     return true;
                 }
-                Err(reason) => tracing::warn!(reason, "this node stays on the ring"),
+                Err(reason) => tracing::warn!(reason, "cannot leave the ring"),
             },
             name = signals.next() => {
                 tracing::warn!(signal = name,
-                    "stopping at once: this node may still be on the ring");
+                    "stopping immediately: this node may still be on the ring");
             }
         }
         false
@@ -440,8 +444,8 @@ impl Stopping {
         match self.result.recv_timeout(left) {
             Ok(result) => result.map_err(|error| ServeError(error.to_string())),
             Err(_) => Err(ServeError(format!(
-                "the node did not stop within {} ms and was cut off; its log is replayed at the \
-                 next start",
+                "the node did not stop within {} ms and was terminated; the next start replays the \
+                 WAL",
                 STOP_TIMEOUT.as_millis()
             ))),
         }

@@ -27,7 +27,7 @@ fn path(text: &str) -> Option<PathBuf> {
 pub(super) fn misconfiguration(config: &NodeConfig) -> Option<ServeError> {
     let error = keyring(config).err();
     let error = error.filter(|error| !matches!(error, TlsError::File { .. }))?;
-    Some(ServeError::new("cannot speak TLS", error))
+    Some(ServeError::new("cannot set up TLS", error))
 }
 
 fn keyring(config: &NodeConfig) -> Result<Option<Keyring>, TlsError> {
@@ -49,13 +49,13 @@ fn keyring(config: &NodeConfig) -> Result<Option<Keyring>, TlsError> {
 
 /// How the node speaks, as it is configured.
 pub(super) fn open(config: &NodeConfig) -> Result<Tls, ServeError> {
-    let keyring = keyring(config).map_err(|error| ServeError::new("cannot speak TLS", error))?;
+    let keyring = keyring(config).map_err(|error| ServeError::new("cannot set up TLS", error))?;
     let seal = match path(&config.gossip_key_file) {
         Some(path) => {
             let salt = random_bytes()
-                .map_err(|error| ServeError::new("no randomness from /dev/urandom", error))?;
+                .map_err(|error| ServeError::new("cannot read /dev/urandom", error))?;
             let seal = Seal::open(path, salt);
-            Some(seal.map_err(|error| ServeError::new("cannot seal gossip", error))?)
+            Some(seal.map_err(|error| ServeError::new("cannot set up gossip encryption", error))?)
         }
         None => None,
     };
@@ -96,10 +96,7 @@ pub(super) async fn follow(tls: Tls) {
         });
         let seal = tls.seal.iter().map(|seal| {
             let refreshed = seal.refresh();
-            (
-                refreshed.map_err(|error| error.to_string()),
-                "keys for gossip",
-            )
+            (refreshed.map_err(|error| error.to_string()), "gossip keys")
         });
         let mut reason = String::new();
         for (refreshed, what) in keyring.chain(seal) {
@@ -110,7 +107,10 @@ pub(super) async fn follow(tls: Tls) {
             }
         }
         if reason != last_reason && !reason.is_empty() {
-            tracing::warn!(reason, "new files cannot be used: the old ones stay in use");
+            tracing::warn!(
+                reason,
+                "cannot load the new TLS files; keeping the old ones"
+            );
         }
         last_reason = reason;
         let doubt = tls
@@ -118,7 +118,7 @@ pub(super) async fn follow(tls: Tls) {
             .as_ref()
             .and_then(|keyring| keyring.doubt(EXPIRES_SOON));
         if let Some(reason) = doubt.as_ref().filter(|_| doubt != last_doubt) {
-            tracing::warn!(reason, "this node's certificate has to be replaced");
+            tracing::warn!(reason, "this node's certificate must be replaced");
         }
         last_doubt = doubt;
     }
@@ -157,16 +157,17 @@ fn openness(config: &NodeConfig, view: &ClusterView) -> Option<String> {
         && !protection(config).refuses(view, stranger)
     {
         return Some(format!(
-            "whoever reaches {addr} may read, change and delete everything: the default user has \
-             no password. `mydatastore user set default --new-password` gives it one"
+            "any client that can reach {addr} can read, change and delete all data, because the \
+             default user has no password. Set one with `mydatastore user set default \
+             --new-password`"
         ));
     }
     let is_peer_open =
         !config.peer_listen.ip().is_loopback() && config.tls_nodes != TlsMode::Required;
     is_peer_open.then(|| {
         format!(
-            "whoever reaches {} may speak as a node, and do everything: set tls_nodes to \
-             `required`, or keep that port to the nodes",
+            "any host that can reach {} can act as a node with full access: set tls_nodes to \
+             `required`, or restrict that port to the nodes",
             config.peer_listen
         )
     })
@@ -188,11 +189,11 @@ mod tests {
         assert_eq!(openness(&config, &view), None, "there is nothing yet");
         view.cluster = ClusterId(1);
         let said = |config: &NodeConfig| openness(config, &view).unwrap_or_default();
-        assert!(said(&config).contains("whoever reaches 0.0.0.0:8101 may read"));
+        assert!(said(&config).contains("any client that can reach 0.0.0.0:8101 can read"));
         config.protected_mode = ProtectedMode::On;
         assert_eq!(said(&config), "", "nobody else is served");
         config.peer_listen = "192.0.2.1:9101".parse().unwrap();
-        assert!(said(&config).contains("may speak as a node"));
+        assert!(said(&config).contains("can act as a node"));
         config.tls_nodes = TlsMode::Required;
         assert_eq!(said(&config), "");
     }

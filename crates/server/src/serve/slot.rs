@@ -24,14 +24,14 @@ const SLOTS_MAX: u32 = 1_024;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SlotError {
     #[error(
-        "data_dir is {}: `{SLOT}` has to be the whole of its last part, such as \
-        /data/{SLOT}", .0.display()
+        "data_dir is {}: `{SLOT}` must be the entire last path component, as in /data/{SLOT}",
+        .0.display()
     )]
     Misplaced(PathBuf),
     #[error("data_dir is {}, and all {SLOTS_MAX} of these directories are in use", .0.display())]
     Full(PathBuf),
-    #[error("no data directory can be had in {} ({source}): is it writable for this \
-        user?", path.display())]
+    #[error("cannot create or lock a data directory in {} ({source}): check that this user can \
+        write to it", path.display())]
     Io { path: PathBuf, source: io::Error },
 }
 

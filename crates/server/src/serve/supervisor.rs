@@ -22,6 +22,6 @@ pub(super) fn status(text: &str) {
 /// Where nobody has asked to be told, this does nothing.
 fn tell(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
-        tracing::debug!(%error, "the supervisor cannot be told");
+        tracing::debug!(%error, "cannot notify the service manager");
     }
 }

@@ -158,7 +158,7 @@ fn a_node_that_is_told_to_stop_leaves_if_it_is_to_and_can_and_begins_anew_when_s
     // Three are as few as N: the next one keeps its place, and may come back.
     load.set_up(3, false);
     tell_to_stop(&lab, 3);
-    assert!(lab.has_logged(3, "none can leave"), "{}", lab.log(3));
+    assert!(lab.has_logged(3, "no member can leave"), "{}", lab.log(3));
     assert_eq!(settled_ring(&lab, 1), Some(rest));
     lab.act("start-node", 3);
     lab.wait_ready(3);

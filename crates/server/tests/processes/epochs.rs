@@ -82,7 +82,7 @@ fn what_was_written_is_verified_on_all_replicas_and_everybody_can_see_it() {
     let said = lab.client(&[1], &["verify", "key:greeting", &last.to_string()]);
     let said = String::from_utf8(said.stdout).unwrap();
     assert!(
-        said.contains("equal:") && said.contains("settled and dropped"),
+        said.contains("equal:") && said.contains("settled, index dropped"),
         "{said}"
     );
     let to_come = (last + 1_000_000).to_string();

@@ -14,7 +14,7 @@ fn nothing_acknowledged_is_lost_whatever_happens_to_a_node() {
     assert_eq!(lab.get(&[3], "first"), "1");
 
     lab.act("kill-node", 2);
-    lab.says("node 2 was killed, as asked");
+    lab.says("node 2 was killed on request");
     lab.put(&[1], "while 2 is dead", "2");
     assert_eq!(lab.get(&[3], "while 2 is dead"), "2");
     // A client that knows several nodes goes to one that lives.

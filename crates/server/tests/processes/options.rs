@@ -13,7 +13,7 @@ fn variables_of_clients_do_not_stop_nodes() {
     lab.act("stop-node", 1);
     lab.act("start-node", 1);
     lab.wait_writable(1);
-    assert!(!lab.has_logged(1, "sets nothing"));
+    assert!(!lab.has_logged(1, "is not a known setting"));
     lab.stop();
 }
 

@@ -13,38 +13,38 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - description: Nodes asked for
+    - description: Desired number of nodes
       jsonPath: .spec.size
       name: Size
       type: integer
-    - description: Nodes that serve
+    - description: Number of ready nodes
       jsonPath: .status.readyReplicas
       name: Serving
       type: integer
-    - description: Whether all is as it was asked for, and all nodes serve
+    - description: Whether the cluster matches the spec and all nodes are ready
       jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
-    - description: What is being done, or why it waits, or what is wrong
+    - description: The current action, the reason for waiting, or the error
       jsonPath: .status.conditions[?(@.type=="Ready")].message
       name: Status
       type: string
-    - description: Nodes that hold data
+    - description: Number of nodes that store data
       jsonPath: .status.ringMembers
       name: Ring
       priority: 1
       type: integer
-    - description: 'Stage of the ring: stable, or that of the change under way'
+    - description: Stage of the ring change in progress, or stable
       jsonPath: .status.stage
       name: Stage
       priority: 1
       type: string
-    - description: The present epoch
+    - description: The current epoch
       jsonPath: .status.epoch
       name: Epoch
       priority: 1
       type: integer
-    - description: Closed epochs that are not verified everywhere
+    - description: Closed epochs that some node has not verified
       jsonPath: .status.watermarkLagEpochs
       name: Lag
       priority: 1
@@ -58,7 +58,7 @@ spec:
         description: 'A MyDataStore cluster: a leaderless, replicated key-value database.'
         properties:
           spec:
-            description: What is asked for.
+            description: The desired state of the cluster.
             properties:
               affinity:
                 description: Affinity of the pods.
@@ -68,25 +68,25 @@ spec:
                 additionalProperties:
                   type: string
                 description: |-
-                  Further settings of the nodes, as in the configuration file: `request_timeout_ms: "1000"`.
-                  They are checked before any node is restarted for them.
+                  Additional node settings, named as in the configuration file, such as `request_timeout_ms:
+                  "1000"`. The operator validates them before it restarts any node.
                 type: object
               credentialsSecretName:
                 description: |-
-                  Name of a Secret with `username` and `password`: who the operator is to the database. It
-                  makes this user itself. While the password changes, `previous-password` is the one before.
+                  Name of a Secret with the `username` and `password` of the operator's database user. The
+                  operator creates this user. To rotate the password, put the old one in `previous-password`.
                 nullable: true
                 type: string
               epochInterval:
                 default: 15m
-                description: 'How often a new epoch begins, the unit of verification: `15m`, `10s`, `500ms`.'
+                description: 'Length of an epoch, the unit of anti-entropy. Examples: `15m`, `10s`, `500ms`.'
                 pattern: ^[1-9][0-9]{0,8}(ms|s|m|h)$
                 type: string
               failureDomain:
                 default: Auto
                 description: |-
-                  What may fail as a whole: replicas of a key are in different ones while there are enough.
-                  Holds for the cluster's life.
+                  The unit of failure. Replicas of a key are placed in different failure domains if there are
+                  enough. Immutable.
                 enum:
                 - Auto
                 - Zone
@@ -94,44 +94,42 @@ spec:
                 type: string
               fsync:
                 default: always
-                description: 'When a write is on disk: `always`, `interval:MS` or `os`.'
+                description: 'When the write-ahead log is synced to disk: `always`, `interval:MS` or `os`.'
                 pattern: ^(always|os|interval:[0-9]{1,5})$
                 type: string
               image:
-                description: The database's image, with its tag.
+                description: Container image of the database, including its tag.
                 minLength: 1
                 type: string
               imagePullPolicy:
-                description: Always, IfNotPresent or Never.
+                description: 'Image pull policy: Always, IfNotPresent or Never.'
                 nullable: true
                 type: string
               imagePullSecrets:
-                description: Names of secrets to pull the image with.
+                description: Names of the Secrets used to pull the image.
                 items:
                   type: string
                 type: array
               'n':
                 default: 3
-                description: |-
-                  The older name of `replicationFactor`. In YAML it has to be quoted: `n` alone means `false`
-                  there.
+                description: An alias of `replicationFactor`. Quote the key in YAML, where a bare `n` means `false`.
                 format: uint32
                 maximum: 9.0
                 minimum: 1.0
                 type: integer
               network:
-                description: Who may reach the nodes. Only nodes reach the port that nodes speak at.
+                description: Which pods may connect to the nodes. The peer port is only open to other nodes.
                 properties:
                   httpFrom:
                     description: |-
-                      By HTTP, which is also the way of administration and metrics. Left out: everybody. The
-                      operator always may.
+                      Sources allowed on the HTTP port, which also serves administration and metrics. Defaults to
+                      all. The operator is always allowed.
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     type: array
                   redisFrom:
-                    description: 'By Redis'' protocol. Left out: everybody.'
+                    description: Sources allowed on the Redis ports. Defaults to all.
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -140,31 +138,31 @@ spec:
               nodeSelector:
                 additionalProperties:
                   type: string
-                description: Labels that a host has to have.
+                description: 'Node selector of the pods: labels that a host must have.'
                 type: object
               partitionCount:
                 default: 256
-                description: Partitions, a power of two. Holds for the cluster's life.
+                description: Number of partitions, a power of two. Immutable.
                 format: uint32
                 maximum: 16384.0
                 minimum: 1.0
                 type: integer
               paused:
                 default: false
-                description: 'True: the operator changes nothing, but goes on telling the status.'
+                description: If true, the operator makes no changes but still updates the status.
                 type: boolean
               pods:
-                description: What pods have besides their node. A change restarts one node at a time.
+                description: Additional pod settings. A change causes a rolling restart.
                 properties:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations.
+                    description: Pod annotations.
                     type: object
                   env:
                     description: |-
-                      Variables of the node's environment, as in a container's `env`. What nodes are set by
-                      belongs into `config`.
+                      Environment variables of the node's container, in the format of a container's `env`. Node
+                      settings belong in `config`.
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -172,23 +170,23 @@ spec:
                   labels:
                     additionalProperties:
                       type: string
-                    description: Further labels.
+                    description: Additional pod labels.
                     type: object
                   sidecars:
-                    description: Further containers.
+                    description: Additional containers.
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     type: array
                   terminationGracePeriodSeconds:
-                    description: How long a pod has to stop. It is never less than its node needs.
+                    description: How long a pod may take to stop. The operator raises it to the time that the node needs.
                     format: uint32
                     maximum: 3600.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   volumes:
-                    description: Volumes for these.
+                    description: Additional volumes for the sidecars.
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -199,33 +197,35 @@ spec:
                 nullable: true
                 type: string
               r:
-                description: 'R: replicas that answer a read, unless it says otherwise. Left out: the majority of N.'
+                description: 'R: the default number of replicas that must answer a read. Defaults to a majority of N.'
                 format: uint32
                 maximum: 9.0
                 minimum: 1.0
                 nullable: true
                 type: integer
               replicationFactor:
-                description: 'N: replicas of each key. Can be changed while clients work. Left out: n.'
+                description: 'N: the number of replicas of each key. Can be changed without downtime. Defaults to `n`.'
                 format: uint32
                 maximum: 9.0
                 minimum: 1.0
                 nullable: true
                 type: integer
               resources:
-                description: CPU and memory of each node. A HorizontalPodAutoscaler by utilisation needs `requests.cpu`.
+                description: |-
+                  CPU and memory of each node. A HorizontalPodAutoscaler based on utilization needs
+                  `requests.cpu`.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               service:
-                description: The Service that clients come by.
+                description: The Service that clients connect to.
                 properties:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations, which tell a cloud what kind of balancer is wanted.
+                    description: Annotations of the Service, for example to configure a cloud load balancer.
                     type: object
                   type:
-                    description: From where a Service can be reached.
+                    description: The type of a Service.
                     enum:
                     - ClusterIP
                     - NodePort
@@ -235,7 +235,7 @@ spec:
                 type: object
               size:
                 default: 3
-                description: 'Nodes. Changing it is a ring change: data moves while clients work.'
+                description: Number of nodes. Changing it starts a ring change, which moves data without downtime.
                 format: uint32
                 maximum: 256.0
                 minimum: 1.0
@@ -243,38 +243,42 @@ spec:
               storage:
                 default:
                   size: 10Gi
-                description: The volume of each node.
+                description: The persistent volume of each node.
                 properties:
                   className:
-                    description: 'Storage class. Left out: the default one.'
+                    description: Name of the storage class. Defaults to the cluster's default class.
                     nullable: true
                     type: string
                   size:
                     default: 10Gi
-                    description: 'Its size: `10Gi`. It may grow later, where the storage class allows that.'
+                    description: |-
+                      Size of the volume, such as `10Gi`. It can be increased if the storage class allows
+                      expansion.
                     type: string
                 type: object
               tls:
                 description: |-
-                  TLS with clients and among nodes. Left out: none. A running cluster goes over to it, and
-                  back, by as many restarts of one node at a time as that takes.
+                  TLS for clients and between nodes. Disabled by default. The operator enables or disables it
+                  on a running cluster through a series of rolling restarts.
                 nullable: true
                 properties:
                   clients:
                     default: Required
-                    description: With clients, by Redis' protocol and HTTP.
+                    description: TLS mode for Redis and HTTP clients.
                     enum:
                     - Disabled
                     - Optional
                     - Required
                     type: string
                   gossipSecretName:
-                    description: 'Name of the Secret that has the key for gossip in `gossip.key`. Left out: the same.'
+                    description: |-
+                      Name of the Secret that holds the gossip key in `gossip.key`. Defaults to the Secret with
+                      the certificates.
                     nullable: true
                     type: string
                   nodes:
                     default: Required
-                    description: Among nodes.
+                    description: TLS mode between nodes.
                     enum:
                     - Disabled
                     - Optional
@@ -282,46 +286,48 @@ spec:
                     type: string
                   secretName:
                     description: |-
-                      Name of the Secret: `tls.crt`, made out to `node.mydatastore` besides the names that clients
-                      use, `tls.key`, and the authority in `ca.crt`. cert-manager makes such. Left out: the
-                      operator makes all of it, and the key for gossip, in the Secret `NAME-tls`, which stays
-                      when the cluster goes.
+                      Name of a Secret with `tls.crt`, `tls.key` and the CA certificate `ca.crt`, as cert-manager
+                      creates it. The certificate must be valid for `node.mydatastore` and for the names that
+                      clients use. If omitted, the operator generates the certificates and the gossip key in the
+                      Secret `NAME-tls`, which is kept when the cluster is deleted.
                     nullable: true
                     type: string
                 type: object
               tolerations:
-                description: Taints of hosts that are tolerated.
+                description: Tolerations of the pods.
                 items:
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                 type: array
               topologySpread:
-                description: 'Over which zones and hosts pods are spread. Left out: over both as well as can be.'
+                description: |-
+                  Topology spread constraints of the pods. By default, pods are spread over zones and hosts
+                  where possible.
                 items:
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                 type: array
               users:
-                description: Users of the database, which are kept as they are described here. Others are left alone.
+                description: Database users that the operator creates and keeps up to date. Other users are not changed.
                 items:
                   description: A user of the database.
                   properties:
                     enabled:
                       default: true
-                      description: Whether it may log in.
+                      description: Whether the user may log in.
                       type: boolean
                     name:
-                      description: Its name. `default` is whoever does not log in.
+                      description: The user name. Clients that do not log in are the user `default`.
                       pattern: ^[A-Za-z0-9._@-]{1,64}$
                       type: string
                     passwords:
-                      description: 'Where its passwords are: each will do.'
+                      description: Secret keys that hold the user's passwords. Any of the passwords is accepted.
                       items:
-                        description: One entry of a Secret.
+                        description: A reference to one key of a Secret.
                         properties:
                           key:
                             default: password
-                            description: The entry's.
+                            description: The key within the Secret.
                             type: string
                           name:
                             description: The Secret's name.
@@ -332,8 +338,8 @@ spec:
                       type: array
                     rules:
                       description: |-
-                        What it may do, in the words of Redis' access control lists: `~shop:*`, `+@read`. A new user
-                        may do nothing.
+                        Permissions as Redis ACL rules, such as `~shop:*` and `+@read`. A user without rules has no
+                        permissions.
                       items:
                         type: string
                       type: array
@@ -345,11 +351,11 @@ spec:
                 default:
                   whenDeleted: Retain
                   whenScaled: Retain
-                description: What becomes of volumes that are not needed any more.
+                description: Whether unused volumes are retained or deleted.
                 properties:
                   whenDeleted:
                     default: Retain
-                    description: Of all nodes, when the resource is deleted.
+                    description: Applies to all volumes when the resource is deleted.
                     enum:
                     - Retain
                     - Delete
@@ -357,8 +363,8 @@ spec:
                   whenScaled:
                     default: Retain
                     description: |-
-                      Of a node that has left the ring. It cannot be used again: if one was retained, it goes when
-                      its number is needed again.
+                      Applies to the volume of a node that has left the ring. Such a volume cannot be reused: a
+                      retained one is deleted when its pod ordinal is needed again.
                     enum:
                     - Retain
                     - Delete
@@ -366,8 +372,8 @@ spec:
                 type: object
               w:
                 description: |-
-                  W: replicas that have a write on disk before it is acknowledged. Left out: the majority of
-                  N.
+                  W: the number of replicas that must store a write before it is acknowledged. Defaults to a
+                  majority of N.
                 format: uint32
                 maximum: 9.0
                 minimum: 1.0
@@ -377,61 +383,61 @@ spec:
             - image
             type: object
             x-kubernetes-validations:
-            - message: 'size is below replicationFactor: each key needs so many nodes'
+            - message: size must be at least replicationFactor, because each replica needs its own node
               rule: 'self.size >= (has(self.replicationFactor) ? self.replicationFactor : self.n)'
-            - message: 'r is above replicationFactor: a read cannot ask more replicas than there are'
+            - message: r must not exceed replicationFactor
               rule: '!has(self.r) || self.r <= (has(self.replicationFactor) ? self.replicationFactor : self.n)'
-            - message: 'w is above replicationFactor: a write cannot wait for more replicas than there are'
+            - message: w must not exceed replicationFactor
               rule: '!has(self.w) || self.w <= (has(self.replicationFactor) ? self.replicationFactor : self.n)'
-            - message: partitionCount holds for the cluster's life
+            - message: partitionCount is immutable
               rule: self.partitionCount == oldSelf.partitionCount
-            - message: failureDomain holds for the cluster's life
+            - message: failureDomain is immutable
               rule: self.failureDomain == oldSelf.failureDomain || self.failureDomain == 'Auto'
-            - message: storage.className holds for the cluster's life
+            - message: storage.className is immutable
               rule: '(has(self.storage.className) ? self.storage.className : '''') == (has(oldSelf.storage.className) ? oldSelf.storage.className : '''')'
-            - message: partitionCount has to be a power of two
+            - message: partitionCount must be a power of two
               rule: '[1,2,4,8,16,32,64,128,256,512,1024,2048,4096,8192,16384].exists(p, p == self.partitionCount)'
           status:
-            description: What the operator has seen last, and does.
+            description: The state that the operator last observed, and its current action.
             nullable: true
             properties:
               blockedBy:
                 default: []
-                description: Whom a change of the ring or verification waits for.
+                description: Nodes that block a ring change or anti-entropy.
                 items:
                   type: string
                 type: array
               clusterId:
                 description: |-
-                  The cluster's id, once it is born. While it stands here, the operator gives birth to no
-                  other.
+                  The cluster ID, set after initialization. While it is set, the operator does not initialize
+                  another cluster.
                 nullable: true
                 type: string
               conditions:
                 default: []
                 description: '`Ready`, `Available`, `Progressing`, `Degraded`.'
                 items:
-                  description: A condition, as Kubernetes has them.
+                  description: A standard Kubernetes condition.
                   properties:
                     lastTransitionTime:
-                      description: When `status` changed last, RFC 3339.
+                      description: When `status` last changed, in RFC 3339 format.
                       type: string
                     message:
-                      description: In a sentence.
+                      description: A human-readable explanation.
                       type: string
                     observedGeneration:
                       default: 0
-                      description: The generation of the resource that it speaks of.
+                      description: The generation of the resource that this condition describes.
                       format: int64
                       type: integer
                     reason:
-                      description: In one word.
+                      description: A machine-readable reason.
                       type: string
                     status:
                       description: '`True`, `False` or `Unknown`.'
                       type: string
                     type:
-                      description: Its name.
+                      description: The type of the condition.
                       type: string
                   required:
                   - lastTransitionTime
@@ -443,24 +449,24 @@ spec:
                 type: array
               epoch:
                 default: 0
-                description: The present epoch.
+                description: The current epoch.
                 format: uint64
                 minimum: 0.0
                 type: integer
               members:
                 default: []
-                description: The members.
+                description: The members of the cluster.
                 items:
                   description: One member of the cluster.
                   properties:
                     alive:
-                      description: Whether the others hold it for alive.
+                      description: Whether the failure detector considers the node alive.
                       type: boolean
                     id:
-                      description: Its node id.
+                      description: The node ID.
                       type: string
                     name:
-                      description: Its pod.
+                      description: The name of the pod.
                       type: string
                     stage:
                       description: '`active`, `waiting`, `joining`, `leaving` or `left`.'
@@ -474,38 +480,38 @@ spec:
                 type: array
               message:
                 default: ''
-                description: What is being done, or why it waits.
+                description: The operator's current action, or the reason why it is waiting.
                 type: string
               observedGeneration:
                 default: 0
-                description: The generation of the resource that this answers.
+                description: The generation of the resource that this status describes.
                 format: int64
                 type: integer
               readyReplicas:
                 default: 0
-                description: Pods that serve.
+                description: Number of ready pods.
                 format: uint32
                 minimum: 0.0
                 type: integer
               replicas:
                 default: 0
-                description: Pods there are.
+                description: Number of pods.
                 format: uint32
                 minimum: 0.0
                 type: integer
               ringMembers:
                 default: 0
-                description: Nodes on the ring.
+                description: Number of nodes on the ring.
                 format: uint32
                 minimum: 0.0
                 type: integer
               selector:
                 default: ''
-                description: Selects the pods, for autoscalers.
+                description: Label selector of the pods, for autoscalers.
                 type: string
               stage:
                 default: ''
-                description: '`stable`, or the stage of the change under way.'
+                description: The stage of the ring change in progress, or `stable`.
                 type: string
               topologyVersion:
                 default: 0
@@ -514,15 +520,15 @@ spec:
                 minimum: 0.0
                 type: integer
               users:
-                description: The users that are kept as the resource describes them.
+                description: The users that the operator manages.
                 items:
-                  description: A user that the operator has made or changed.
+                  description: A user that the operator has created or changed.
                   properties:
                     name:
-                      description: Its name.
+                      description: The user name.
                       type: string
                     version:
-                      description: Changes with what it was made from, and with what the database shows of it.
+                      description: A hash that changes when the user's spec, Secrets or state in the database change.
                       type: string
                   required:
                   - name
@@ -531,7 +537,7 @@ spec:
                 type: array
               watermarkLagEpochs:
                 default: 0
-                description: Closed epochs that are not verified everywhere.
+                description: Number of closed epochs that some node has not verified.
                 format: uint64
                 minimum: 0.0
                 type: integer

@@ -174,7 +174,7 @@ fn an_option_that_another_makes_meaningless_is_refused() {
             "put k v --ttl 1s --retry-token t --expires-at-ms 5",
             "cannot be used with",
         ),
-        ("user set a on --node x:1", "in front of the user's name"),
+        ("user set a on --node x:1", "before the user name"),
         (
             "user set --new-password-file f a on --new-password",
             "only one of",
