@@ -124,6 +124,7 @@ async fn connection(
     // Without these the connection works, only less well.
     let _ = stream.set_nodelay(true);
     let socket = SockRef::from(&stream);
+    #[cfg(target_os = "linux")]
     let _ = socket.set_tcp_user_timeout(Some(limits::SEND_STALL_TIMEOUT));
     // ... and this is for a client whose machine vanishes while it waits for a long answer.
     let keepalive = TcpKeepalive::new()
