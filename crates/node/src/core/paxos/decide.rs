@@ -6,6 +6,8 @@
 //! 2. So does a round with a command that was taken over after a provisional reply, and a round
 //!    whose own earlier attempt is lost. A replica that holds the old result must not bring it
 //!    back.
+//! 3. A write is acknowledged only when W replicas hold it, or a later record. A chosen attempt is
+//!    only known to be on a majority, so the round writes its keys again if W is greater.
 
 use bytes::Bytes;
 use mds_protocol::quorum::{PrepareQuorum, Resolution};
@@ -73,7 +75,14 @@ impl Round {
         let attempts = self.attempts.iter().filter(|_| !self.commands.is_empty());
         let attempts = attempts.map(|it| (it, self.resolve(preparing, &it.0)));
         let attempts: Vec<_> = attempts.collect();
+        let earlier = self.earlier(preparing);
+        let is_chosen = |it: &Earlier| matches!(it, Earlier::Chosen { .. });
+        let was_chosen = attempts.iter().any(|(_, it)| *it == Resolution::Chosen)
+            || earlier.iter().any(is_chosen);
+        let may_lack_w = was_chosen
+            && cx.rings.result_needs(&self.acceptors, 0) != cx.rings.vote_needs(&self.acceptors);
         let copies_all = preparing.had_intent
+            || may_lack_w
             || self.commands.iter().any(is_taken_over)
             || attempts.iter().any(|(_, it)| *it == Resolution::Lost);
         // Unchanged records that are written again. Otherwise the next reader could find another
@@ -116,7 +125,6 @@ impl Round {
                 Resolution::Unknown => is_uncertain = true,
             }
         }
-        let earlier = self.earlier(preparing);
         if is_uncertain || is_waiting && earlier.iter().any(|it| matches!(it, Earlier::Unknown)) {
             return Decision::Wait;
         }

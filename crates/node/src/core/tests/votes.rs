@@ -816,3 +816,35 @@ fn keys_that_are_too_long_to_be_used_together_stay_free() {
         );
     }
 }
+
+/// One acceptor rejects the value, which the next prepare finds chosen on the other two.
+#[test]
+fn a_chosen_result_is_acknowledged_only_when_w_replicas_have_it() {
+    for op in [update("INCR k"), put("k", "2")] {
+        let mut trio = voting();
+        for number in 1..=3 {
+            let core = &mut trio.node(number).core;
+            let mut view = ClusterView::clone(&core.view);
+            let rings = Arc::make_mut(&mut view.rings);
+            rings.current.config.write_quorum = 3;
+            rings.version.0 += 1;
+            core.on_view(Arc::new(view));
+        }
+        let [first, _, third] = replicas(&mut trio, "k");
+        assert_eq!(trio.command(first, "INCR k"), Ok(Reply::Integer(1)));
+        let prepare = Prepare {
+            keys: vec!["k".into()],
+            ballot: Version {
+                hlc: Hlc::from_physical_us(trio.now.wall_us + 1_000),
+                node: id(third),
+            },
+            epoch: Epoch(1),
+            wants_lineage: false,
+        };
+        trio.node(third).io.store().prepare(&[prepare]).unwrap();
+        let what = format!("{op:?}");
+        let tag = trio.submit(first, op, RequestOptions::default());
+        trio.wait_for(tag, &what).unwrap();
+        assert_eq!(trio.stored("k"), same("2"), "{what}");
+    }
+}
