@@ -58,6 +58,10 @@ impl Table {
 
     /// When the next timer of an operation in flight is due.
     pub(super) fn next_ns(&mut self) -> Option<u64> {
+        // This runs in every turn, also on nodes that propose nothing.
+        if self.len() == 0 {
+            return None;
+        }
         let is_live = |id| self.entries.contains(id ^ ID_BIT);
         self.deadlines.prune(is_live);
         self.wakeups.prune(is_live);
