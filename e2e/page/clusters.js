@@ -68,7 +68,7 @@ const finding = (level, title, why, todo = [], nodes = []) => ({
 
 const WELL = finding(
   'well',
-  'All is well: 5 nodes serve.',
+  'All is well: 5 nodes are serving.',
   'Every partition has 3 replicas. Any one node may be restarted.',
 )
 
@@ -102,7 +102,7 @@ const down = (level, title, away) => ({
     finding(level, title, `${away.join(' and ')} cannot be reached.`, [
       [`Start ${away.join(' and ')}.`],
       [
-        'If the disk is lost, start an empty node and let it take over:',
+        'If the disk is lost, start an empty node and replace it:',
         `mydatastore replace ${away[0]} --with NEW --wait`,
       ],
       ['Until then, stop no other node.'],
@@ -227,7 +227,7 @@ export const STATES = {
   well: {},
   away: {
     nodes: named(5, ['oslo', 'riga', 'wien']),
-    ...down('warning', '4 of 5 nodes alive: all requests are served, with less in reserve.', ['riga-1']),
+    ...down('warning', '4 of 5 nodes alive: all requests are served, with reduced redundancy.', ['riga-1']),
   },
   quorum: {
     nodes: named(5, ['oslo', 'riga', 'wien']),
@@ -247,7 +247,7 @@ export const STATES = {
         'node-3 (000000) is down. 256 of 256 partitions lack a replica.',
         [
           [
-            'Let the new node-3 take over from the old one:',
+            'Replace the old node-3 with the new one:',
             `mydatastore replace ${id(2)} --with ab00000000000000 --wait`,
           ],
         ],
@@ -271,7 +271,7 @@ export const STATES = {
     findings: [
       finding(
         'critical',
-        'node-3 does not serve.',
+        'node-3 is not serving requests.',
         CLOCK,
         [['Fix its time synchronization (NTP).']],
         [id(2)],
@@ -285,7 +285,7 @@ export const STATES = {
     findings: [
       finding(
         'critical',
-        'node-2 does not serve.',
+        'node-2 is not serving requests.',
         'The disk is full.',
         [['Delete data or enlarge its disk.']],
         [id(1)],
@@ -296,7 +296,7 @@ export const STATES = {
         trouble(
           node,
           'store_hindered',
-          'the disk is full: this node reads, and refuses writes that find no room; free some space, and it goes on by itself',
+          'the disk is full: this node serves reads and refuses writes that do not fit; free some space, and it recovers automatically',
         )
     },
   },
@@ -341,12 +341,12 @@ export const STATES = {
   },
   upgrade: {
     findings: [
-      finding('warning', 'The health of 4 nodes is unknown.', 'They could not be asked.', [
+      finding('warning', 'The health of 4 nodes is unknown.', 'This node could not query them.', [
         ['Upgrade all nodes.'],
       ]),
     ],
     all: (document) => {
-      const reason = 'some node is of an older version: upgrade it'
+      const reason = 'some node runs an older version: upgrade it'
       for (const name of ['node-2', 'node-3', 'node-4', 'node-5']) {
         delete document.nodes[name]
         document.away[name] = { reason }

@@ -94,10 +94,10 @@ test('what one does by hand happens, and values are text', async () => {
     .click()
   await page
     .locator('.story button')
-    .filter({ hasText: `writes ${value} through node 2` })
+    .filter({ hasText: `writes “${value}” through node 2` })
     .waitFor()
   await page.keyboard.press('End')
-  await page.locator('.story button').filter({ hasText: 'hears: done' }).waitFor()
+  await page.locator('.story button').filter({ hasText: 'receives: OK' }).waitFor()
   assert.equal(await page.locator('main img').count(), 0)
 
   // A run from a file is the same run.
@@ -108,8 +108,17 @@ test('what one does by hand happens, and values are text', async () => {
   await page.locator('.file input').setInputFiles(file)
   await page.locator('h1').filter({ hasText: 'run.ndjson' }).waitFor()
   await page.locator('.transport .play').click()
-  await page.locator('.story button').filter({ hasText: 'hears: done' }).waitFor()
+  await page.locator('.story button').filter({ hasText: 'receives: OK' }).waitFor()
   quiet()
+  await close()
+})
+
+test('on a phone an experiment opens with its title and its question', async () => {
+  const phone = { viewport: { width: 390, height: 740 } }
+  const { page, close } = await open(browser, `${site}#/lab/quorum`, phone)
+  const top = async (/** @type {string} */ part) => (await page.locator(part).boundingBox())?.y ?? NaN
+  assert.ok((await top('.guide h1')) < (await top('.scene')))
+  assert.ok((await top('.guide > .why')) < (await top('.scene')))
   await close()
 })
 

@@ -104,10 +104,10 @@ test('the lab lists its experiments, and the one that needs no node is played to
   await page.waitForSelector('.trees')
   for (const [said, cost] of [
     [/roots differ/, /: 1 hash,/],
-    [/Eight hashes below/, /: 9 hashes,/],
+    [/eight children/, /: 9 hashes,/],
     [/of 64 differs/, /: 17 hashes,/],
-    [/keys are told/, /: 17 hashes, .* rows/],
-    [/is proved/, /: 17 hashes, .* rows/],
+    [/exchange keys and versions/, /: 17 hashes, .* rows/],
+    [/is verified/, /: 17 hashes, .* rows/],
   ]) {
     await page.click('.acts .main')
     assert.match((await texts('.why'))[0] ?? '', said)
@@ -169,7 +169,7 @@ test('time moves once there is a run, and a run from a file is played to its end
   await page.waitForSelector('.transport .play')
   await page.click('.transport .play')
   await page.waitForFunction(() => document.querySelector('.transport .play')?.textContent === 'Play')
-  assert.deepEqual(await texts('.story li.done span'), ['The client at node 4 hears: done.'])
+  assert.deepEqual(await texts('.story li.done span'), ['The client at node 4 receives: OK.'])
   await rm(folder, { recursive: true })
   assert.match((await texts('.peer.replica .what')).join(), /<b>/)
   await fits('run')

@@ -29,7 +29,9 @@ const told = ({ level, title, why, todo }) =>
   ].map(typed)
 
 test('findings are shown as the node has written them', () => {
-  assert.deepEqual(told(findings(seen(STATES.clock))[0]).slice(0, 1), ['stop: node-3 does not serve.'])
+  assert.deepEqual(told(findings(seen(STATES.clock))[0]).slice(0, 1), [
+    'stop: node-3 is not serving requests.',
+  ])
   assert.deepEqual(
     findings(seen(STATES.behind)).map((one) => one.level),
     ['well', 'note'],
@@ -60,8 +62,8 @@ test('slow writes are seen at first sight, and take the place of "all is well"',
   assert.deepEqual(findings(seen(STATES.slow)).map(told), [
     [
       'watch: Writes are slow.',
-      'Half of the writes take longer than 420 ms.',
-      '- Look below for the node whose requests take longest: its disk or its processor has too much to do. What its processor does: $ mydatastore profile',
+      'The median latency of writes is 420 ms.',
+      '- Find the node with the highest latency in the table below: its disk or CPU is overloaded. To profile its CPU: $ mydatastore profile',
     ],
   ])
 })
@@ -79,7 +81,7 @@ test('the gravest comes first', () => {
     findings(seen(both)).map((one) => one.level),
     ['stop', 'watch'],
   )
-  assert.match(findings(seen(both))[0].title, /^node-2 does not serve/)
+  assert.match(findings(seen(both))[0].title, /^node-2 is not serving requests/)
 })
 
 test('requests that became slow are told from those that always were', () => {
@@ -92,10 +94,7 @@ test('requests that became slow are told from those that always were', () => {
   for (let s = 0; s < 30; s++) model(cluster(at(2), s), history)
   let now = model(cluster(at(40), 30), history)
   for (let s = 31; s < 36; s++) now = model(cluster(at(40), s), history)
-  assert.equal(
-    typed(findings(now)[0].why),
-    'Half of the reads take longer than 40 ms, and took 2.0 ms before.',
-  )
+  assert.equal(typed(findings(now)[0].why), 'The median latency of reads is 40 ms, up from 2.0 ms.')
   assert.equal(findings(seen(at(40), 40))[0].level, 'well')
 })
 
@@ -113,8 +112,8 @@ test('requests that fail without a lost quorum are told, with their reason', () 
   let now = model(overloaded(0), history)
   for (let s = 1; s < 8; s++) now = model(overloaded(s), history)
   assert.deepEqual(told(findings(now)[0]).slice(0, 2), [
-    'watch: Some requests fail.',
-    'About 50 a second. There is too much to do. More nodes help, or fewer requests at a time.',
+    'watch: Some requests are failing.',
+    'About 50 per second. A node is overloaded. Add nodes, or send fewer concurrent requests.',
   ])
 })
 
@@ -122,19 +121,16 @@ test('a change of the ring as a sentence', () => {
   assert.equal(changing('join a, join b, leave c d'), 'a joins, b joins and c d leaves.')
   assert.equal(
     changing('weigh node-1 50, n 5 r 3 w 3'),
-    'node-1 gets the weight 50 and N, R and W become 5, 3 and 3.',
+    'the weight of node-1 becomes 50 and N, R and W become 5, 3 and 3.',
   )
   assert.equal(changing(''), '')
 })
 
 test('how far replicas are proved equal', () => {
-  assert.equal(
-    proof(seen(STATES.well))?.words,
-    'All replicas are proved equal up to epoch 810. Nobody is waited for.',
-  )
+  assert.equal(proof(seen(STATES.well))?.words, 'All replicas are verified equal up to epoch 810.')
   assert.match(
     typed(proof(seen(STATES.away))?.words ?? ''),
-    /^Epoch 810 has been closed for 72 s and waits for riga-1\. /,
+    /^Epoch 810 was closed 72 s ago, and its verification is waiting for riga-1\. /,
   )
   assert.equal(proof(seen(STATES.unborn)), null)
 })

@@ -47,11 +47,11 @@ async function same(page) {
 
 test('what breaks is told, and the advice mends it', async () => {
   const { page, quiet, close } = await open(browser, lab.url(1))
-  await says(page, 'h1', /^All is well: 5 nodes serve\.$/)
-  assert.equal(await same(page), 'All is well: 5 nodes serve.')
+  await says(page, 'h1', /^All is well: 5 nodes are serving\.$/)
+  assert.equal(await same(page), 'All is well: 5 nodes are serving.')
 
   await lab.lab('kill-node', '4')
-  await says(page, 'h1', /^4 of 5 nodes alive: all requests are served, with less in reserve\.$/)
+  await says(page, 'h1', /^4 of 5 nodes alive: all requests are served, with reduced redundancy\.$/)
   await same(page)
   assert.match(
     (await page.locator('.nodes td.restart').allTextContents()).join(),
@@ -61,7 +61,10 @@ test('what breaks is told, and the advice mends it', async () => {
   await says(page, 'h1', /^3 of 5 nodes alive: reads and writes of some keys fail\.$/)
   await same(page)
 
-  for (const then of [/^4 of 5 nodes alive: all requests are served/, /^All is well: 5 nodes serve\.$/]) {
+  for (const then of [
+    /^4 of 5 nodes alive: all requests are served/,
+    /^All is well: 5 nodes are serving\.$/,
+  ]) {
     const [, node] = /Start node-(\d)/.exec(await says(page, '.todo li', /^Start node-/)) ?? []
     await lab.lab('start-node', node)
     await says(page, 'h1', then)
@@ -75,15 +78,15 @@ test('a node that returns with an empty disk is told from its old self, and the 
   await lab.lab('wipe-node', '5')
   await lab.lab('start-node', '5')
   await says(page, 'h1', /^node-5 came back with an empty data directory: keys have 2 of 3 replicas\.$/)
-  await says(page, '.nodes tr', /^node-5 \(\w{6}\)waits, holds no data/)
-  await says(page, '.nodes tr', /^node-5 \(\w{6}\)away/)
+  await says(page, '.nodes tr', /^node-5 \(\w{6}\)waiting, holds no data/)
+  await says(page, '.nodes tr', /^node-5 \(\w{6}\)down/)
   assert.equal(await page.locator('.ring .node').count(), 6)
   if (process.env.SHOTS) await page.screenshot({ path: `${process.env.SHOTS}/lost-disk.png` })
   const [replace] = /replace \w{16} --with \w{16} --wait/.exec(await says(page, '.todo li', /replace/)) ?? [
     '',
   ]
   await lab.command(replace.split(' '))
-  await says(page, 'h1', /^All is well: 5 nodes serve\.$/)
+  await says(page, 'h1', /^All is well: 5 nodes are serving\.$/)
   quiet()
   await close()
 })
@@ -111,7 +114,7 @@ test('a key is written, changed and deleted by keyboard alone, and no write of o
     await page.getByRole('button', { name: button, exact: true }).focus()
     await page.keyboard.press('Enter')
   }
-  await page.getByLabel('A key, or how it begins').focus()
+  await page.getByLabel('Key or prefix').focus()
   await page.keyboard.type('plan')
   await page.keyboard.press('Enter')
   await page.getByRole('link', { name: 'plan', exact: true }).focus()
@@ -130,15 +133,15 @@ test('a key is written, changed and deleted by keyboard alone, and no write of o
   await page.keyboard.press('Control+A')
   await page.keyboard.type('two')
   await press('Save')
-  await says(page, '.editor', /somebody else has changed the key meanwhile/)
+  await says(page, '.editor', /another client changed the key/)
   await says(page, 'pre', /^of somebody else$/)
   assert.equal(await lab.command(['get', 'plan']), 'of somebody else')
   await press('Save')
   await says(page, 'pre', /^two$/)
 
   await press('Delete')
-  await press('Delete it')
-  await says(page, '.standing', /It is deleted/)
+  await press('Delete the key')
+  await says(page, '.standing', /The key is deleted/)
   quiet(/412/)
   await close()
 })
@@ -159,7 +162,7 @@ test('when its node dies, the page says so, keeps what it knows, and goes on whe
   await lab.lab('kill-node', '2')
   await says(page, '#notice', /^node-2 does not answer/)
   assert.equal(await page.locator('#notice a').first().getAttribute('href'), lab.url(1))
-  assert.match((await page.locator('h1').textContent()) ?? '', /^At [\d:]+ it said: All is well/)
+  assert.match((await page.locator('h1').textContent()) ?? '', /^Last report, at [\d:]+: All is well/)
   await lab.lab('start-node', '2')
   await says(page, 'h1', /^All is well/)
   assert.equal(await page.locator('#notice').textContent(), '')
@@ -183,12 +186,12 @@ test('with users one logs in, and may do what the rules say', async () => {
   assert.deepEqual(await barriers(page), [])
 
   const enter = async (/** @type {string} */ name, /** @type {string} */ password) => {
-    await page.getByLabel('Name').fill(name)
+    await page.getByLabel('User name').fill(name)
     await page.getByLabel('Password').fill(password)
     await page.keyboard.press('Enter')
   }
   await enter('admin', 'wrong')
-  await says(page, '.login', /This name and password do not go together/)
+  await says(page, '.login', /Wrong user name or password/)
   await enter('admin', 'correct horse')
   await says(page, 'h1', /^All is well/)
   await says(page, '#via', /as admin/)
@@ -200,7 +203,7 @@ test('with users one logs in, and may do what the rules say', async () => {
   await enter('guest', 'battery')
   await says(page, '#via', /as guest/)
   await page.goto(`${lab.url(1)}#/key/plan`)
-  await says(page, '.editor', /You may look at it, and not change it/)
+  await says(page, '.editor', /You have read-only access/)
   assert.equal(await page.getByRole('button', { name: 'Write a value' }).isDisabled(), true)
   assert.equal(page.url().includes('battery'), false)
   quiet(/401/)

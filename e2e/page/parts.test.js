@@ -120,20 +120,20 @@ test('whether replicas agree, and who mends them', () => {
   assert.deepEqual(judged(replicas('2-a', '1-a', '')), [
     'newest older none',
     'b and c are behind.',
-    'A read asks 2 replicas, finds the newest, and mends what is behind. If nobody reads, the comparison of epoch 12 mends them.',
+    'A read asks 2 replicas, returns the newest version, and updates the stale ones (read repair). Without a read, anti-entropy for epoch 12 will repair them.',
   ])
   assert.deepEqual(
     judged(replicas('2-a', '1-a', '2-a'), [{ on: 'a', for: 'b' }])[2],
-    'A read asks 2 replicas, finds the newest, and mends what is behind. If nobody reads, what a kept for it, or the comparison of epoch 12 mends it.',
+    'A read asks 2 replicas, returns the newest version, and updates the stale ones (read repair). Without a read, hinted handoff from a or anti-entropy for epoch 12 will repair it.',
   )
   assert.deepEqual(judged(replicas('2-a', null, '2-a')), [
     'newest away newest',
-    'All that answer agree.',
-    'b does not answer: what it has is not known.',
+    'All reachable replicas agree.',
+    'b is unreachable, so its version is unknown.',
   ])
   assert.deepEqual(judged(replicas('', '', '')).slice(1), [
     'There is no such key.',
-    'No replica has anything of it.',
+    'No replica has a record of it.',
   ])
   assert.deepEqual(judged(replicas(null, null, null))[1], 'No replica answers.')
 })

@@ -1,10 +1,12 @@
 // The lab's parts that draw nothing: acts as text, folded time, and what events say about a moment.
 
 import assert from 'node:assert/strict'
+import { existsSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { align } from '../../crates/http/page/js/lab/align.js'
 import { parse, query, read, write } from '../../crates/http/page/js/lab/acts.js'
 import { fits, fill, parts } from '../../crates/http/page/js/lab/experiments.js'
+import { label } from '../../crates/http/page/js/lab/flights.js'
 import { Folds } from '../../crates/http/page/js/lab/folds.js'
 import { Moments } from '../../crates/http/page/js/lab/state.js'
 import { sentence } from '../../crates/http/page/js/lab/story.js'
@@ -206,8 +208,32 @@ test('a real request is told like one of the simulator', () => {
   assert.deepEqual(
     happened.map((event) => [event.at, event.key, sentence(event, '')]),
     [
-      [0, 'a b', 'A client writes <b> through node 2.'],
-      [3, 'a b', 'The client at node 2 hears: done.'],
+      [0, 'a b', 'A client writes “<b>” through node 2.'],
+      [3, 'a b', 'The client at node 2 receives: OK.'],
     ],
   )
+})
+
+test('an acknowledgement is not told as a stored value, and the surplus is counted', () => {
+  assert.equal(
+    sentence({ at: 1, kind: 'counted', from: 5, got: 3, need: 1, of: 3 }, ''),
+    'The acknowledgement from node 5 arrives: 3 of 3, 2 more than needed.',
+  )
+})
+
+test('the messages of Paxos have their usual names', () => {
+  const named = (/** @type {string} */ what) => label(/** @type {any} */ ({ layer: 'data', what }))
+  assert.deepEqual(['do it', 'promise?', 'decided', 'over', 'did it'].map(named), [
+    'forward',
+    'prepare',
+    'commit',
+    'abort',
+    'result',
+  ])
+})
+
+test('each experiment leads to a chapter of the course', () => {
+  const at = (/** @type {string} */ path) => new URL(`../../${path}`, import.meta.url)
+  for (const { id, course } of JSON.parse(readFileSync(at('crates/http/page/experiments.json'), 'utf8')))
+    assert.ok(existsSync(at(`docs/learn/${course}`)), id)
 })

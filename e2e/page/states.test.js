@@ -62,7 +62,7 @@ test('names of nodes stay text, in whatever they are written', async () => {
   await page.locator('.nodes tbody a').first().click()
   assert.match(
     (await page.locator('.onenode h1').textContent()) ?? '',
-    /^<img src=x onerror=alert\(1\)> serves\.$/,
+    /^<img src=x onerror=alert\(1\)>: serving$/,
   )
   quiet()
   await close()

@@ -14,10 +14,10 @@ function outcome(error) {
   const status = /** @type {import('./session.js').Refusal} */ (error).status
   const said = /** @type {Error} */ (error).message
   if (status === 412)
-    return 'Nothing was written: somebody else has changed the key meanwhile. What you typed is still here; look at the new value above, and decide anew.'
+    return 'Nothing was written: another client changed the key in the meantime. Your text is still here: check the new value above before you save again.'
   if (status === 504)
-    return 'The outcome is unknown: it may have been written, or may be later. Look at the value above, and save again if it is the old one.'
-  if (status === 403) return `You may not do this: ${said}.`
+    return 'The outcome is unknown: the write may have been applied, or may still be applied. Check the value above, and save again if it is still the old one.'
+  if (status === 403) return `Permission denied: ${said}.`
   return `Nothing was written: ${said}.`
 }
 
@@ -30,7 +30,7 @@ export function editor(key, done) {
   let draft = null
   const said = h('p', { class: 'said', role: 'status' })
   const body = h('div', { class: 'controls' })
-  const root = h('section', { class: 'editor', 'aria-label': 'Change it' }, body, said)
+  const root = h('section', { class: 'editor', 'aria-label': 'Edit the key' }, body, said)
   const button = (/** @type {string} */ text, /** @type {() => void} */ onclick, kind = '') =>
     h('button', { type: 'button', class: kind || null, onclick, disabled: !allowed }, text)
   const tell = (/** @type {string} */ text) => {
@@ -49,8 +49,8 @@ export function editor(key, done) {
       : button('Write a value', () => open({ text: '', version: '', expires: null }))
     body.replaceChildren(
       ...[write, seen.exists && button('Delete', ask)].filter((b) => b instanceof Element),
-      ...(seen.type ? [h('span', { class: 'dim' }, 'Its elements are changed by Redis’ commands.')] : []),
-      ...(allowed ? [] : [h('span', { class: 'dim' }, 'You may look at it, and not change it.')]),
+      ...(seen.type ? [h('span', { class: 'dim' }, 'Use Redis commands to change its elements.')] : []),
+      ...(allowed ? [] : [h('span', { class: 'dim' }, 'You have read-only access to this key.')]),
     )
   }
 
@@ -62,7 +62,7 @@ export function editor(key, done) {
       const text = bytes.length <= MOST_BYTES ? textOf(bytes) : null
       if (text === null || /[\0\r]/.test(text))
         return tell(
-          'This value is too long or no plain text: a text field would damage it. Use `mydatastore put`, or curl.',
+          'This value is too long or is not plain text, so it cannot be edited here. Use `mydatastore put` or curl.',
         )
       open({
         text,
@@ -70,7 +70,7 @@ export function editor(key, done) {
         expires: answer.headers.get('x-mds-expires-at-ms'),
       })
     } catch (error) {
-      tell(`No answer: ${/** @type {Error} */ (error).message}.`)
+      tell(`The request failed: ${/** @type {Error} */ (error).message}.`)
     }
   }
 
@@ -96,7 +96,7 @@ export function editor(key, done) {
       h('label', { for: 'draft' }, 'New value'),
       field,
       button('Save', save, 'main'),
-      button('Keep the old one', leave),
+      button('Cancel', leave),
     )
     field.focus()
   }
@@ -106,17 +106,13 @@ export function editor(key, done) {
     tell('')
     const { version } = seen
     const sure = button(
-      'Delete it',
+      'Delete the key',
       async () => {
         if (await send('DELETE', version)) tell('Deleted.')
       },
       'grave-act',
     )
-    body.replaceChildren(
-      h('span', null, 'Delete this key from all replicas?'),
-      sure,
-      button('Keep it', leave),
-    )
+    body.replaceChildren(h('span', null, 'Delete this key from all replicas?'), sure, button('Cancel', leave))
     sure.focus()
   }
 

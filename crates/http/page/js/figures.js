@@ -41,19 +41,19 @@ const figure = (label, value, note, values, kind = '') =>
 /** How long requests take, of all nodes or one. @param {Did[]} dids */
 function times(dids) {
   const asked = dids.filter((did) => did.p50 !== null && did.p99 !== null)
-  if (!asked.length) return 'nobody asks'
+  if (!asked.length) return 'no requests'
   const all = asked.reduce((sum, did) => sum + did.perSecond, 0)
   const half = asked.reduce((sum, did) => sum + did.perSecond * /** @type {number} */ (did.p50), 0) / all
   const most = Math.max(...asked.map((did) => /** @type {number} */ (did.p99)))
-  return [h('span', null, `half in ${span(half)},`), ' ', h('span', null, `99\u00a0% in ${span(most)}`)]
+  return [h('span', null, `p50 ${span(half)},`), ' ', h('span', null, `p99 ${span(most)}`)]
 }
 
 /** Why requests fail, by the names of outcomes. @type {Record<string, string>} */
 const WHY = {
   unavailable: 'too few replicas answer',
-  overloaded: 'there is too much to do',
-  not_ready: 'asked where nobody serves',
-  uncertain: 'their outcome is unknown',
+  overloaded: 'a node is overloaded',
+  not_ready: 'sent to a node that is not ready',
+  uncertain: 'outcome unknown',
 }
 
 /** What is asked of these nodes together. @param {Node[]} nodes */
@@ -73,16 +73,11 @@ export function figures(nodes) {
   const now = failed.at(-1) ?? 0
   const worst = nodes.reduce((a, b) => (b.did.failed > a.did.failed ? b : a), nodes[0])
   return [
-    figure('Reads a second', reads.at(-1) ?? 0, times(nodes.map((n) => n.did.reads)), reads),
-    figure('Writes a second', writes.at(-1) ?? 0, times(nodes.map((n) => n.did.writes)), writes),
+    figure('Reads per second', reads.at(-1) ?? 0, times(nodes.map((n) => n.did.reads)), reads),
+    figure('Writes per second', writes.at(-1) ?? 0, times(nodes.map((n) => n.did.writes)), writes),
     now >= 0.5
-      ? figure('Failures a second', now, WHY[worst.did.why], failed, 'bad')
-      : figure(
-          'Failures a second',
-          0,
-          'no request has failed just now',
-          failed.some((f) => f >= 0.5) ? failed : null,
-        ),
+      ? figure('Errors per second', now, WHY[worst.did.why], failed, 'bad')
+      : figure('Errors per second', 0, 'no recent errors', failed.some((f) => f >= 0.5) ? failed : null),
   ]
 }
 
@@ -91,5 +86,5 @@ export function kept(nodes) {
   const missed = nodes.filter((n) => n.missed)
   const whom = missed.length > 3 ? `${count(missed.length)} nodes` : list(missed.map((n) => n.label))
   const waiting = missed.reduce((sum, n) => sum + n.missed, 0)
-  return figure('Writes kept for others', waiting, whom ? `for ${whom}` : 'nobody missed any', null)
+  return figure('Pending hints', waiting, whom ? `for ${whom}` : 'no missed writes', null)
 }

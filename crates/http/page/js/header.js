@@ -19,7 +19,7 @@ export function who(root, { model }) {
   const name = (/** @type {string} */ before, /** @type {string} */ name) =>
     h('span', null, before, h('strong', null, name))
   root.replaceChildren(
-    ...(via ? [name('through ', via)] : []),
+    ...(via ? [name('via ', via)] : []),
     ...(user ? [name('as ', user), button('Log out', () => session.forget())] : []),
     ...(!user && via && !isFree && !session.refused ? [button('Log in', () => session.refuse(true))] : []),
   )
@@ -29,7 +29,7 @@ export function who(root, { model }) {
 export function notice(root, { model, error }) {
   const text =
     error && !session.refused
-      ? `${model?.via ?? 'The node'} ${error}. ${model ? 'Below is what it said last. ' : ''}`
+      ? `${model?.via ?? 'The node'} ${error}. ${model ? 'The page shows its last report. ' : ''}`
       : ''
   if (root.dataset.text === text) return
   root.dataset.text = text
@@ -38,7 +38,7 @@ export function notice(root, { model, error }) {
     ' ',
     h('a', { href: `${location.protocol}//${n.http}/`, rel: 'noreferrer' }, n.name),
   ])
-  const more = others.length ? h('span', null, 'Ask another:', links) : 'It is asked again and again.'
+  const more = others.length ? h('span', null, 'Try another node:', links) : 'The page keeps retrying.'
   root.replaceChildren(...(text ? [h('strong', null, text), more] : []))
   document.body.classList.toggle('stale', Boolean(text && model))
 }

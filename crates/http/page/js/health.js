@@ -20,7 +20,7 @@ const GRAVITY = Object.values(LEVELS)
 const UNKNOWN = {
   level: 'watch',
   title: 'Health is unknown.',
-  why: 'This node runs another version than the page.',
+  why: 'This node runs a different version than the page.',
   todo: [{ text: 'Reload the page.' }],
 }
 
@@ -40,7 +40,7 @@ export function changing(change) {
     const [, what, who, to] = /^(join|leave|remove|weigh) (.+?)(?: (\d+))?$/.exec(part) ?? []
     if (what === 'join' || what === 'leave') return `${part.slice(what.length + 1)} ${what}s`
     if (what === 'remove') return `${part.slice(7)} is removed`
-    if (what) return `${who} gets the weight ${to}`
+    if (what) return `the weight of ${who} becomes ${to}`
     return part.replace(/^n (\d+) r (\d+) w (\d+)$/, 'N, R and W become $1, $2 and $3')
   })
   return change ? `${list(parts)}.` : ''

@@ -11,7 +11,7 @@ const AGAIN_MS = 3000
 
 /** @typedef {import('./replicas.js').Replica} Replica @typedef {import('./replicas.js').Replicas} Replicas */
 
-const STATES = { value: '', tombstone: 'deleted', absent: 'has nothing', away: 'does not answer' }
+const STATES = { value: '', tombstone: 'deleted', absent: 'no record', away: 'unreachable' }
 
 /** @param {Replica} replica @param {string} kind */
 const card = (replica, kind) =>
@@ -36,7 +36,7 @@ const card = (replica, kind) =>
           h(
             'span',
             { class: 'dim' },
-            replica.stamped_by ? ` through ${replica.stamped_by}` : '',
+            replica.stamped_by ? ` via ${replica.stamped_by}` : '',
             replica.epoch ? `, epoch ${replica.epoch}` : '',
           ),
         ),
@@ -48,25 +48,27 @@ const card = (replica, kind) =>
 
 /** @param {Replica} replica */
 function value(replica) {
-  if (replica.type) return h('p', { class: 'state' }, `a ${kindOf(replica.type)} of ${replica.length}`)
+  if (replica.type) return h('p', { class: 'state' }, `a ${kindOf(replica.type)} of length ${replica.length}`)
   const found = decode(replica.value ?? '')
   const size = replica.value_bytes ?? found.length
   return [
     readable(found, size > found.length),
     size > found.length &&
-      h('p', { class: 'dim small' }, `These are the first ${bytes(found.length)} of ${bytes(size)}.`),
+      h('p', { class: 'dim small' }, `Showing the first ${bytes(found.length)} of ${bytes(size)}.`),
   ]
 }
 
 /** @param {Replica} replica @param {boolean} expired */
 function facts({ type, length, value_bytes, expires_at_ms }, expired) {
-  const ends = expires_at_ms && `${expired ? 'expired' : 'until'} ${clock(expires_at_ms)}`
-  return [type && `${kindOf(type)} of ${length}`, bytes(value_bytes ?? 0), ends].filter(Boolean).join(', ')
+  const ends = expires_at_ms && `${expired ? 'expired' : 'expires'} ${clock(expires_at_ms)}`
+  return [type && `${kindOf(type)} of length ${length}`, bytes(value_bytes ?? 0), ends]
+    .filter(Boolean)
+    .join(', ')
 }
 
 /** What is in a collection. One replica is asked, so that none is mended by it. @param {string} key @param {Replica} replica */
 function collection(key, replica) {
-  const root = h('div', null, h('p', { class: 'dim' }, 'Asking for its elements.'))
+  const root = h('div', null, h('p', { class: 'dim' }, 'Loading elements…'))
   session
     .ask(`/v1/kv/${key}?r=1`)
     .then(async (answer) => {
@@ -74,10 +76,18 @@ function collection(key, replica) {
       const older = answer.headers.get('x-mds-version') !== replica.version
       root.replaceChildren(
         shown,
-        ...(older ? [h('p', { class: 'dim small' }, 'Of another version, as one replica has it.')] : []),
+        ...(older
+          ? [
+              h(
+                'p',
+                { class: 'dim small' },
+                'These elements are from another version, read from one replica.',
+              ),
+            ]
+          : []),
       )
     })
-    .catch((error) => root.replaceChildren(h('p', { class: 'dim' }, `No answer: ${error.message}.`)))
+    .catch((error) => root.replaceChildren(h('p', { class: 'dim' }, `The request failed: ${error.message}.`)))
   return root
 }
 
@@ -85,7 +95,7 @@ function collection(key, replica) {
 export function key(parts, address) {
   const key = pathOf(address)
   if (/^\.\.?$/.test(key)) {
-    const why = 'Browsers take it for a folder, and ask for something else. A terminal can:'
+    const why = 'Browsers treat this key as a directory in a URL, so the page cannot load it. Use a terminal:'
     return {
       root: h(
         'div',
@@ -114,7 +124,7 @@ export function key(parts, address) {
         h(
           'p',
           { class: 'empty' },
-          `No answer: ${/** @type {Error} */ (error).message}. It is asked again by itself.`,
+          `The request failed: ${/** @type {Error} */ (error).message}. The page keeps retrying.`,
         ),
       )
     }

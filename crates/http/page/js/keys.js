@@ -22,7 +22,7 @@ export function keys(parts, prefix) {
     location.hash = `#/keys${field.value ? `/${encodeURIComponent(field.value)}` : ''}`
   }
   const rows = h('tbody')
-  const said = h('p', { class: 'dim', role: 'status' }, 'Asking for keys.')
+  const said = h('p', { class: 'dim', role: 'status' }, 'Loading keys…')
   const more = h('button', { type: 'button', hidden: true, onclick: () => next() }, 'More')
   const leaving = new AbortController()
   let cursor = ''
@@ -31,7 +31,7 @@ export function keys(parts, prefix) {
   /** One page of the screen, which may take several of the node's. */
   async function next() {
     more.hidden = true
-    said.textContent = 'Asking for keys.'
+    said.textContent = 'Loading keys…'
     const until = shown + PAGE
     try {
       for (let asked = 0; asked < ASKS && shown < until; asked++) {
@@ -48,19 +48,19 @@ export function keys(parts, prefix) {
         if (cursor === null) break
       }
       more.hidden = cursor === null
-      more.textContent = shown < until ? 'Search on' : 'More'
-      const none = `There is no key${prefix ? ' that begins so' : ''}.`
+      more.textContent = shown < until ? 'Continue searching' : 'More'
+      const none = prefix ? 'No key has this prefix.' : 'There are no keys.'
       said.textContent =
         cursor !== null
-          ? `${plural(shown, 'key')} so far, in the order of partitions.`
+          ? `${plural(shown, 'key')} so far, in partition order.`
           : shown
-            ? `${plural(shown, 'key')} in all.`
+            ? `${plural(shown, 'key')} in total.`
             : none
     } catch (error) {
       if (leaving.signal.aborted) return
       more.hidden = false
       more.textContent = 'Try again'
-      said.textContent = `No answer: ${/** @type {Error} */ (error).message}.`
+      said.textContent = `The request failed: ${/** @type {Error} */ (error).message}.`
     }
   }
   next()
@@ -73,7 +73,7 @@ export function keys(parts, prefix) {
       h(
         'form',
         { class: 'find', onsubmit: find },
-        h('label', { for: 'find' }, 'A key, or how it begins'),
+        h('label', { for: 'find' }, 'Key or prefix'),
         field,
         h('button', { class: 'main' }, 'Find'),
       ),
@@ -81,7 +81,7 @@ export function keys(parts, prefix) {
         h(
           'p',
           null,
-          'Exactly this key: ',
+          'Open the exact key: ',
           h('a', { href: `#/key/${prefix}` }, h('code', null, keyText(prefix))),
         ),
       h(
@@ -117,7 +117,7 @@ const row = (record) =>
       'td',
       null,
       moment(writtenAt(record.version)),
-      record.expires_at_ms && h('span', { class: 'dim' }, ` until ${clock(record.expires_at_ms)}`),
+      record.expires_at_ms && h('span', { class: 'dim' }, ` expires ${clock(record.expires_at_ms)}`),
     ),
     h('td', { class: 'figure' }, bytes(record.value_bytes)),
   )

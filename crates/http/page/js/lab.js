@@ -23,7 +23,7 @@ export async function lab([id = '']) {
         'div',
         null,
         h('h1', null, 'There is no such experiment.'),
-        h('p', null, h('a', { href: '#/lab' }, 'To the experiments')),
+        h('p', null, h('a', { href: '#/lab' }, 'All experiments')),
       ),
     }
   return (await import('./lab/experiment.js')).experiment(experiment, experiments)

@@ -10,10 +10,10 @@ const sentence = (text) => `${text.charAt(0).toUpperCase()}${text.slice(1)}.`
 
 /** @type {Record<string, string>} */
 const FAILURES = {
-  unavailable: 'Replicas do not answer in time: some cannot be reached from everywhere, or are too slow.',
-  overloaded: 'There is too much to do. More nodes help, or fewer requests at a time.',
-  not_ready: 'Clients ask a node that does not serve.',
-  uncertain: 'Their outcome is unknown: replicas took them, and did not answer in time.',
+  unavailable: 'Replicas do not answer in time: they are too slow, or unreachable from some nodes.',
+  overloaded: 'A node is overloaded. Add nodes, or send fewer concurrent requests.',
+  not_ready: 'Clients send requests to a node that is not ready.',
+  uncertain: 'Their outcome is unknown: they were sent to replicas that did not answer in time.',
 }
 
 /** Requests that fail although no partition lacks its quorum. @param {Model} model @returns {Finding | null} */
@@ -25,9 +25,9 @@ export function failing(model) {
   const worst = latest.sort((a, b) => b.failed - a.failed)[0]
   return {
     level: 'watch',
-    title: 'Some requests fail.',
-    why: `${sentence(`${about(failed)} a second`)} ${FAILURES[worst.why] ?? ''}`,
-    todo: [{ text: 'Look below for the node whose requests take longest.' }],
+    title: 'Some requests are failing.',
+    why: `${sentence(`${about(failed)} per second`)} ${FAILURES[worst.why] ?? ''}`,
+    todo: [{ text: 'Find the node with the highest latency in the table below.' }],
   }
 }
 
@@ -67,15 +67,15 @@ export function slow({ nodes, transition }) {
   if (!found.length) return null
   const why = found.map(
     ({ what, now, before }) =>
-      `Half of the ${what} take longer than ${span(now)}${before ? `, and took ${span(before)} before` : ''}.`,
+      `The median latency of ${what} is ${span(now)}${before ? `, up from ${span(before)}` : ''}.`,
   )
   return {
     level: 'watch',
     title: sentence(`${list(found.map((one) => one.what))} are slow`),
-    why: `${why.join(' ')}${transition ? ' The ring is changing: that copies data, and ends by itself.' : ''}`,
+    why: `${why.join(' ')}${transition ? ' A ring change is copying data, which adds load until it finishes.' : ''}`,
     todo: [
       {
-        text: 'Look below for the node whose requests take longest: its disk or its processor has too much to do. What its processor does:',
+        text: 'Find the node with the highest latency in the table below: its disk or CPU is overloaded. To profile its CPU:',
         command: 'mydatastore profile',
       },
     ],

@@ -21,7 +21,7 @@ export function login() {
   const said = h('p', { class: 'said', role: 'alert' })
   if (session.login) {
     name.value = session.login.name
-    said.textContent = 'The login of before is not good any more.'
+    said.textContent = 'Your saved login was refused. Log in again.'
   }
 
   async function submit(/** @type {Event} */ event) {
@@ -41,19 +41,20 @@ export function login() {
     'form',
     { class: 'login', onsubmit: submit },
     h('h1', null, 'Log in'),
-    h('p', { class: 'dim' }, 'This cluster has users. They are the same as for Redis clients.'),
-    h('label', { for: 'user' }, 'Name', name),
+    h('p', { class: 'dim' }, 'Use the same user name and password as for a Redis client.'),
+    h('label', { for: 'user' }, 'User name', name),
     h('label', { for: 'password' }, 'Password', password),
     said,
     enter,
-    session.isChoice && h('button', { type: 'button', onclick: () => session.forget() }, 'Go on without'),
+    session.isChoice &&
+      h('button', { type: 'button', onclick: () => session.forget() }, 'Continue without logging in'),
     h(
       'p',
       { class: 'dim small' },
-      'Kept until this tab is closed. ',
+      'The login is stored until you close this tab. ',
       location.protocol === 'https:'
         ? ''
-        : 'This connection is not encrypted: others on the way could read the password.',
+        : 'This connection is not encrypted: the password could be read on the network.',
     ),
   )
 }

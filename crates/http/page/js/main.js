@@ -45,8 +45,8 @@ const decoded = (/** @type {string} */ part) => {
 /** @param {string} name @param {string} address @returns {Promise<Screen>} */
 async function open(name, address) {
   if (!Object.hasOwn(ROUTES, name)) {
-    const back = h('a', { href: '#/' }, 'To the overview')
-    return { root: h('div', null, h('h1', null, 'There is nothing at this address.'), h('p', null, back)) }
+    const back = h('a', { href: '#/' }, 'Back to the overview')
+    return { root: h('div', null, h('h1', null, 'Page not found.'), h('p', null, back)) }
   }
   const module = await import(`./${name}.js`)
   return module[name](address ? address.split('/').map(decoded) : [], address)
@@ -64,7 +64,7 @@ async function show(moved) {
   try {
     screen = await open(route, rest.join('/'))
   } catch (error) {
-    const again = h('button', { type: 'button', onclick: () => location.reload() }, 'Load again')
+    const again = h('button', { type: 'button', onclick: () => location.reload() }, 'Reload')
     screen = {
       root: h('div', null, h('p', { class: 'empty' }, `This screen could not be loaded: ${error}. `), again),
     }
@@ -100,8 +100,7 @@ function tell() {
 function fill() {
   const screen = shown?.screen
   if (!screen) return
-  if (screen.waits && !watch.model)
-    return main.replaceChildren(h('p', { class: 'empty' }, 'Asking the node.'))
+  if (screen.waits && !watch.model) return main.replaceChildren(h('p', { class: 'empty' }, 'Loading…'))
   if (watch.model) screen.update?.(watch.model)
   if (!screen.root.isConnected) main.replaceChildren(screen.root)
   document.title = `${main.querySelector('h1')?.textContent || 'MyDataStore'} · MyDataStore`

@@ -4,10 +4,10 @@ import { h, s } from './dom.js'
 
 /** @type {Record<string, string>} */
 const WORDS = {
-  newest: 'has the newest',
-  older: 'has an older one',
-  none: 'has nothing',
-  away: 'cannot be reached',
+  newest: 'has the newest version',
+  older: 'has an older version',
+  none: 'has no record',
+  away: 'is unreachable',
   asked: 'has not answered',
 }
 
@@ -56,9 +56,9 @@ export const quorum = (here, of, r) =>
 /** @type {Record<string, {word: string, solid: boolean, d: string}>} */
 const LEVELS = {
   well: { word: 'All is well', solid: false, d: 'M3 8.5L6.5 12L13 4.5' },
-  note: { word: 'Good to know', solid: true, d: 'M8 3.5a4.5 4.5 0 1 1 0 9a4.5 4.5 0 1 1 0-9Z' },
+  note: { word: 'Note', solid: true, d: 'M8 3.5a4.5 4.5 0 1 1 0 9a4.5 4.5 0 1 1 0-9Z' },
   watch: { word: 'Needs attention', solid: true, d: 'M8 1.5L15 14H1Z' },
-  stop: { word: 'Something does not work', solid: true, d: 'M5 1H11L15 5V11L11 15H5L1 11V5Z' },
+  stop: { word: 'Critical', solid: true, d: 'M5 1H11L15 5V11L11 15H5L1 11V5Z' },
 }
 
 /** How grave something is: a shape and a word, never a colour alone. @param {string} level */

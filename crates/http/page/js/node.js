@@ -12,15 +12,15 @@ import { forHere } from './session.js'
 /** The answer to the question at night. @param {Node} node @returns {[import('./health.js').Level, string]} */
 function answer(node) {
   const may = node.restart
-  if (!may) return ['note', 'It is not a member of the cluster.']
-  if (may.answer === 'down') return ['stop', 'What is below is what the others know of it.']
-  if (may.answer === 'no') return ['watch', `Do not stop it now: ${may.reason}.`]
-  if (may.answer === 'later') return ['watch', `Restart it later: ${may.reason}.`]
+  if (!may) return ['note', 'This node is not a member of the cluster.']
+  if (may.answer === 'down') return ['stop', 'The details below come from the other nodes.']
+  if (may.answer === 'no') return ['watch', `Do not stop this node now: ${may.reason}.`]
+  if (may.answer === 'later') return ['watch', `Wait before you restart this node: ${may.reason}.`]
   return [
     'well',
     node.ring
-      ? 'You may restart it: each partition keeps a quorum without it.'
-      : 'You may stop it: it holds no data.',
+      ? 'You can restart this node: every partition keeps a quorum without it.'
+      : 'You can stop this node: it holds no data.',
   ]
 }
 
@@ -45,39 +45,39 @@ function facts(node) {
     group(
       'Data',
       fact('Partitions', count(node.ring?.partitions ?? 0)),
-      fact('Its share', node.ring && `${Math.round(node.ring.load_milli / 10)} % of fair`),
+      fact('Load', node.ring && `${Math.round(node.ring.load_milli / 10)} % of its fair share`),
       fact('On disk', node.here && bytes(n.store_engine_bytes ?? 0)),
       fact(
-        'Writes that it missed',
-        node.missed ? `${count(node.missed)}, kept by others` : node.here && 'none',
+        'Hints for this node',
+        node.missed ? `${count(node.missed)}, stored on other nodes` : node.here && 'none',
       ),
-      fact('Writes that it keeps', node.here && (keeps.length ? list(keeps) : 'none')),
+      fact('Hints stored here', node.here && (keeps.length ? list(keeps) : 'none')),
     ),
     node.here &&
       group(
-        'Healing',
-        fact('Reads that disagreed', count(n.read_disagreements ?? 0)),
-        fact('Replicas mended by them', count(n.read_repairs ?? 0)),
-        fact('Proved equal up to', `epoch ${node.epochs?.settled ?? '–'}`),
-        fact('Waits for', waits.length ? waits.join(', ') : 'nobody'),
+        'Replication',
+        fact('Reads with a mismatch', count(n.read_disagreements ?? 0)),
+        fact('Read repairs', count(n.read_repairs ?? 0)),
+        fact('Verified up to', `epoch ${node.epochs?.settled ?? '–'}`),
+        fact('Verification waits for', waits.length ? waits.join(', ') : 'no node'),
         fact(
-          'Its clock',
+          'Clock',
           ahead !== undefined &&
-            `${span(Math.abs(ahead) * 1000)} ${ahead < 0 ? 'behind' : 'ahead of'} the others’`,
+            `${span(Math.abs(ahead) * 1000)} ${ahead < 0 ? 'behind' : 'ahead of'} the other nodes`,
         ),
       ),
     group(
-      'Who it is',
+      'Identity',
       fact(
-        'Its own page',
+        'Web page',
         node.here &&
           node.http &&
           h('a', { href: `${location.protocol}//${node.http}/`, rel: 'noreferrer' }, node.http),
       ),
-      fact('Redis', code(node.resp)),
-      fact('Other nodes', code(node.peer)),
+      fact('Redis address', code(node.resp)),
+      fact('Peer address', code(node.peer)),
       fact('Zone', node.zone),
-      fact('Id', code(node.id)),
+      fact('Node id', code(node.id)),
       fact('Starts', count(node.boot)),
       fact('Raft', node.raft && `${node.raft.role}, term ${node.raft.term}`),
     ),
@@ -104,7 +104,7 @@ export function node([name = '']) {
     /** @param {Model} model */
     update(model) {
       const node = model.nodes.find((n) => n.id === name) ?? model.nodes.find((n) => n.name === name)
-      const now = node ? `${node.label} ${state(node, model.at).text}.` : `The cluster has no node ${name}.`
+      const now = node ? `${node.label}: ${state(node, model.at).text}` : `The cluster has no node ${name}.`
       write(title, now)
       if (!node) return
       const [level, text] = answer(node)

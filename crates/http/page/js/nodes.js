@@ -9,23 +9,23 @@ const MANY = 12
 /** Each column, and its class. What is asked at night comes first: a narrow screen cuts off the end. */
 const COLUMNS = [
   ['State', 'state'],
-  ['May I restart it?', 'restart'],
-  ['Requests a second', 'did'],
-  ['Reads, 99\u00a0%', 'figure'],
-  ['Writes, 99\u00a0%', 'figure'],
+  ['Safe to restart?', 'restart'],
+  ['Requests per second', 'did'],
+  ['Read p99', 'figure'],
+  ['Write p99', 'figure'],
   ['Partitions', 'figure'],
 ]
 
 /** A member that answers, in a word; the rest is on its own screen. @param {Node} node @param {number} at */
 export function state(node, at) {
-  if (!node.here) return { kind: 'away', text: `away${since(node, at)}` }
-  if (node.silent) return { kind: '', text: 'lives' }
-  if (!node.ready) return { kind: 'away', text: 'does not serve' }
-  if (node.stage === 'joining') return { kind: 'new', text: 'joins' }
-  if (node.stage === 'leaving') return { kind: 'new', text: 'leaves' }
-  if (node.stage === 'left') return { kind: '', text: 'has left' }
-  if (!node.ring) return { kind: 'new', text: 'waits, holds no data' }
-  return node.missed ? { kind: 'new', text: 'catches up' } : { kind: '', text: 'serves' }
+  if (!node.here) return { kind: 'away', text: `down${since(node, at)}` }
+  if (node.silent) return { kind: '', text: 'up, no report' }
+  if (!node.ready) return { kind: 'away', text: 'not serving' }
+  if (node.stage === 'joining') return { kind: 'new', text: 'joining' }
+  if (node.stage === 'leaving') return { kind: 'new', text: 'leaving' }
+  if (node.stage === 'left') return { kind: '', text: 'left the ring' }
+  if (!node.ring) return { kind: 'new', text: 'waiting, holds no data' }
+  return node.missed ? { kind: 'new', text: 'catching up' } : { kind: '', text: 'serving' }
 }
 
 /** @param {Node} node @param {number} at */
@@ -90,7 +90,7 @@ export function nodes() {
             update(model)
           },
         },
-        everybody ? 'Only those that differ' : `All ${count(model.nodes.length)} nodes`,
+        everybody ? 'Show fewer nodes' : `Show all ${count(model.nodes.length)} nodes`,
       )
     root.replaceChildren(
       h('table', null, h('thead', null, h('tr', null, heads)), h('tbody', null, body)),

@@ -35,8 +35,8 @@ function verdict() {
     root: h('section', { class: 'verdict' }, mark.root, title, why, todo.root, others.root),
     /** @param {Finding[]} found @param {string} when what it said when it was heard last, if that was before */
     update([first, ...more], when) {
-      mark.say([first.level, when], () => (when ? signs(['asked'], 'not known', 15) : grave(first.level)))
-      write(title, when ? `At ${when} it said: ${first.title}` : first.title)
+      mark.say([first.level, when], () => (when ? signs(['asked'], 'unknown', 15) : grave(first.level)))
+      write(title, when ? `Last report, at ${when}: ${first.title}` : first.title)
       write(why, first.why)
       todo.say(
         first,
@@ -76,13 +76,13 @@ const FEW = 3 // nodes with a bar each; of more there is one for all
 function copied(nodes) {
   const all = nodes.flatMap(({ name, transition }) => {
     const { partitions, left } = transition?.copying ?? {}
-    return partitions ? [{ who: `${name} has`, partitions, left }] : []
+    return partitions ? [{ who: `${name} has copied`, partitions, left }] : []
   })
   const sum = (/** @type {'partitions' | 'left'} */ what) => all.reduce((sum, one) => sum + one[what], 0)
   const bars =
     all.length <= FEW
       ? all
-      : [{ who: `${count(all.length)} nodes have`, partitions: sum('partitions'), left: sum('left') }]
+      : [{ who: `${count(all.length)} nodes have copied`, partitions: sum('partitions'), left: sum('left') }]
   return bars.map(({ who, partitions, left }) => {
     const done = partitions - left
     const said = `${who} ${count(done)} of ${plural(partitions, 'partition')}`
@@ -95,8 +95,8 @@ function changes({ transition, nodes }) {
   const now = Object.keys(STAGES).indexOf(transition.stage)
   const waits = [...new Set((transition.blocked_by ?? []).map((/** @type {any} */ b) => b.name))]
   return [
-    h('h2', null, 'The ring is changing.'),
-    h('p', null, `${changing(transition.change ?? '')} All requests are served meanwhile.`),
+    h('h2', null, 'A ring change is in progress.'),
+    h('p', null, `${changing(transition.change ?? '')} The cluster keeps serving requests.`),
     h(
       'ol',
       { class: 'stages' },
@@ -112,14 +112,16 @@ function changes({ transition, nodes }) {
     h(
       'p',
       { class: 'dim' },
-      waits.length > 5 ? `Waits for ${count(waits.length)} nodes.` : `Waits for ${list(waits) || 'nobody'}.`,
+      waits.length > 5
+        ? `Waiting for ${count(waits.length)} nodes.`
+        : `Waiting for ${list(waits) || 'the next stage'}.`,
     ),
   ]
 }
 
 /** Before there is a cluster: who is in reach. @param {Model} model */
 const strangers = ({ nodes }) => [
-  h('h2', null, 'Who is here'),
+  h('h2', null, 'Nodes found'),
   h(
     'dl',
     null,
@@ -129,9 +131,9 @@ const strangers = ({ nodes }) => [
 
 /** @param {NonNullable<ReturnType<typeof proof>>} found */
 function epochs({ epochs, words }) {
-  const said = { present: 'now', open: 'open', closed: 'waits', equal: 'equal' }
+  const said = { present: 'now', open: 'open', closed: 'closed', equal: 'equal' }
   return [
-    h('h2', null, 'Proof that replicas are equal'),
+    h('h2', null, 'Anti-entropy: epoch verification'),
     h(
       'ol',
       { class: 'row' },
@@ -157,9 +159,9 @@ function census(model) {
   const many = { full: 0, moves: 0, thin: 0, lost: 0 }
   for (const partition of model.partitions) many[stateOf(partition)]++
   return [
-    { kind: 'full', here: n, words: n > 1 ? 'all replicas' : 'there' },
-    { kind: 'moves', here: n, words: 'all, and moving' },
-    { kind: 'thin', here: need, words: need === n - 1 ? 'just a quorum' : 'a quorum' },
+    { kind: 'full', here: n, words: n > 1 ? 'all replicas' : 'available' },
+    { kind: 'moves', here: n, words: 'all, being moved' },
+    { kind: 'thin', here: need, words: need === n - 1 ? 'quorum only' : 'quorum' },
     { kind: 'lost', here: need - 1, words: 'no quorum' },
   ]
     .filter(({ kind }) => many[kind] || !(kind === 'moves' || (kind === 'thin' && need === n)))

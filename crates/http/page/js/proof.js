@@ -34,7 +34,7 @@ export function proof({ nodes }) {
 
 /** @param {number} settled @param {number} closed @param {number} lag_ms @param {string[]} blockers */
 function words(settled, closed, lag_ms, blockers) {
-  if (settled >= closed) return `All replicas are proved equal up to epoch ${settled}. Nobody is waited for.`
-  if (!blockers.length) return `Epoch ${settled + 1} is being compared.`
-  return `Epoch ${settled + 1} has been closed for ${span(Math.max(1000, lag_ms))} and waits for ${list(blockers)}. Deleted data is kept until then.`
+  if (settled >= closed) return `All replicas are verified equal up to epoch ${settled}.`
+  if (!blockers.length) return `Epoch ${settled + 1} is being verified.`
+  return `Epoch ${settled + 1} was closed ${span(Math.max(1000, lag_ms))} ago, and its verification is waiting for ${list(blockers)}. Tombstones are kept until it is verified.`
 }

@@ -29,7 +29,7 @@ export function judge({ replicas, hints, r, epoch }) {
   const gone = replicas.find((replica) => replica.version === newest)?.state === 'tombstone'
   const one = behind.length === 1
   const unknown = away.length
-    ? `${list(away)} ${away.length === 1 ? 'does' : 'do'} not answer: what ${away.length === 1 ? 'it has' : 'they have'} is not known.`
+    ? `${list(away)} ${away.length === 1 ? 'is' : 'are'} unreachable, so ${away.length === 1 ? 'its version is' : 'their versions are'} unknown.`
     : ''
   const say = (/** @type {string} */ title, /** @type {string} */ why) => ({
     kinds,
@@ -40,20 +40,20 @@ export function judge({ replicas, hints, r, epoch }) {
   })
   if (behind.length) {
     const keepers = [...new Set(hints.filter((hint) => behind.includes(hint.for)).map((hint) => hint.on))]
-    const kept = keepers.length ? `what ${list(keepers)} kept for ${one ? 'it' : 'them'}, or ` : ''
-    const mends = `If nobody reads, ${kept}the comparison of epoch ${epoch} mends ${one ? 'it' : 'them'}.`
+    const kept = keepers.length ? `hinted handoff from ${list(keepers)} or ` : ''
+    const mends = `Without a read, ${kept}anti-entropy for epoch ${epoch} will repair ${one ? 'it' : 'them'}.`
     return say(
       `${list(behind)} ${one ? 'is' : 'are'} behind.`,
-      `A read asks ${r} replicas, finds the newest, and mends what is behind. ${mends}`,
+      `A read asks ${r} replicas, returns the newest version, and updates the stale ones (read repair). ${mends}`,
     )
   }
   if (away.length === replicas.length) return say('No replica answers.', '')
-  if (!newest) return say('There is no such key.', away.length ? '' : 'No replica has anything of it.')
-  if (away.length) return say('All that answer agree.', '')
+  if (!newest) return say('There is no such key.', away.length ? '' : 'No replica has a record of it.')
+  if (away.length) return say('All reachable replicas agree.', '')
   return gone
     ? say(
-        'It is deleted, and all replicas know it.',
-        'The trace of it stays until it is proved that all have it.',
+        'The key is deleted on all replicas.',
+        'Its tombstone stays until anti-entropy has verified that every replica has it.',
       )
     : say('All replicas agree.', 'They have the same version, byte for byte.')
 }

@@ -246,11 +246,11 @@ export function ring() {
     const small = (/** @type {string} */ text) => h('span', { class: 'small' }, text)
     let text
     if (chosen) {
-      text = `partition ${partition}: ${list(ids(chosen.set).map(label))}; ${chosen.alive} of ${n} are there`
+      text = `partition ${partition}: ${list(ids(chosen.set).map(label))}; ${chosen.alive} of ${n} replicas are up`
       write('partition', String(partition), quorum(chosen.alive, n))
     } else if (over) {
       const holds = count(nodeOf(over)?.ring?.partitions ?? 0)
-      text = `${label(over)} keeps ${holds} partitions`
+      text = `${label(over)} holds ${holds} partitions`
       write(label(over), holds, small('partitions'))
     } else {
       text = `${good} of ${total} partitions have a quorum`

@@ -97,7 +97,7 @@ class Session extends EventTarget {
       credentials: 'omit',
       cache: 'no-store',
     })
-    if (answer.status === 401) throw new Refusal(401, { error: 'This name and password do not go together.' })
+    if (answer.status === 401) throw new Refusal(401, { error: 'Wrong user name or password.' })
     this.login = { name, authorization }
     kept('sessionStorage', KEPT, JSON.stringify(this.login))
     this.refused = false

@@ -7,7 +7,7 @@ import { forHere, session } from './session.js'
 
 /** Where a setting came from. @type {Record<string, string>} */
 const ORIGINS = {
-  default: 'by default',
+  default: 'default',
   file: 'set in the file',
   environment: 'set by the environment',
   flag: 'set by a flag',
@@ -60,7 +60,7 @@ export function settings() {
     oninput: () => draw(),
   })
   const found = h('p', { class: 'heard', role: 'status' })
-  const body = h('div', { class: 'fields' }, h('p', { class: 'empty' }, 'Asking the node.'))
+  const body = h('div', { class: 'fields' }, h('p', { class: 'empty' }, 'Loading…'))
   /** @type {Field[]} */
   let fields = []
 
@@ -73,14 +73,14 @@ export function settings() {
       these.length ? [h('h2', null, title), h('dl', null, these.map(row))] : []
     body.replaceChildren(
       ...part(
-        'Set here',
+        'Set on this node',
         hits.filter((f) => f.origin !== 'default'),
       ),
       ...part(
-        'As they are by default',
+        'Defaults',
         hits.filter((f) => f.origin === 'default'),
       ),
-      ...(hits.length ? [] : [h('p', { class: 'empty' }, 'No setting has this word.')]),
+      ...(hits.length ? [] : [h('p', { class: 'empty' }, 'No setting matches.')]),
     )
     found.textContent = word ? `${count(hits.length)} settings` : ''
   }
@@ -94,22 +94,24 @@ export function settings() {
       const cluster = config.cluster
       if (cluster) {
         agreed.replaceChildren(
-          h('h2', null, 'Agreed by the cluster'),
+          h('h2', null, 'Cluster-wide settings'),
           h(
             'p',
             null,
-            `Each key is on N = ${cluster.n} nodes; R = ${cluster.r} of them answer a read, W = ${cluster.w} have a write on disk before it is done. ${count(cluster.partition_count)} partitions, for ever.`,
+            `Each key has N = ${cluster.n} replicas. A read needs R = ${cluster.r} answers, and a write is acknowledged when W = ${cluster.w} replicas have it on disk. The number of partitions is fixed at ${count(cluster.partition_count)}.`,
           ),
           h(
             'p',
             null,
-            'To change them for all: ',
+            'To change N, R and W: ',
             command(forHere(`mydatastore quorums --n ${cluster.n} --r ${cluster.r} --w ${cluster.w}`)),
           ),
         )
       }
     })
-    .catch((error) => body.replaceChildren(h('p', { class: 'empty' }, `No answer: ${error.message}.`)))
+    .catch((error) =>
+      body.replaceChildren(h('p', { class: 'empty' }, `The request failed: ${error.message}.`)),
+    )
 
   const title = h('h1', null, 'Settings')
   return {
@@ -121,7 +123,7 @@ export function settings() {
       h(
         'p',
         { class: 'why dim' },
-        'A node takes its settings from flags, the environment or its file when it is started. Change them there, and restart it.',
+        'A node reads its settings at startup from flags, environment variables and its configuration file. To change a setting, edit it there and restart the node.',
       ),
       h('label', { for: 'find' }, 'Find a setting', find),
       found,

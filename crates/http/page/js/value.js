@@ -93,7 +93,7 @@ const table = (/** @type {string[]} */ heads, /** @type {any[][]} */ rows) =>
 export function elements(type, value) {
   // Of a large one only the length is told. What is in a hash is text, and no number.
   if (typeof value.length === 'number' && !Array.isArray(value))
-    return h('p', { class: 'state' }, `${count(value.length)} elements: too many to be shown here`)
+    return h('p', { class: 'state' }, `${count(value.length)} elements: too many to show here`)
   if (type === 'hash') return table(['Field', 'Value'], Object.entries(value))
   const rows = (/** @type {(one: any) => any[]} */ cells) => value.map(cells)
   if (type === 'zset')

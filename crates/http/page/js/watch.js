@@ -53,7 +53,7 @@ export class Watch {
     let timer
     const alive = () => {
       clearTimeout(timer)
-      timer = setTimeout(() => reading.abort(new Error(`nothing for ${SILENCE_MS / 1000} s`)), SILENCE_MS)
+      timer = setTimeout(() => reading.abort(new Error(`no data for ${SILENCE_MS / 1000} s`)), SILENCE_MS)
     }
     try {
       alive()
@@ -66,7 +66,7 @@ export class Watch {
       let document = null
       for (;;) {
         const { done, value } = await reader.read()
-        if (done) throw new Error('it has ended the connection')
+        if (done) throw new Error('it closed the connection')
         alive()
         for (const { event, data } of events.take(value)) {
           if (event !== 'whole' && event !== 'patch') continue
@@ -98,7 +98,7 @@ export class Watch {
 
 /** What the node does, as the end of a sentence. @param {unknown} error */
 function said(error) {
-  if (error instanceof Refusal) return `refuses to tell: ${error.message}`
+  if (error instanceof Refusal) return `refused the request: ${error.message}`
   // Browsers say "Failed to fetch" or "NetworkError when ..." for the same.
-  return `does not answer: ${error instanceof TypeError ? 'the connection broke' : /** @type {Error} */ (error).message}`
+  return `does not answer: ${error instanceof TypeError ? 'the connection failed' : /** @type {Error} */ (error).message}`
 }

@@ -1,7 +1,7 @@
 // All experiments, each by the question that it answers.
 
 import { h } from '../dom.js'
-import { address } from './experiments.js'
+import { address, BOOK } from './experiments.js'
 import { finished } from './guide.js'
 
 /** @param {import('./experiments.js').Experiment[]} all */
@@ -13,11 +13,11 @@ export function contents(all) {
     root: h(
       'div',
       { class: 'contents' },
-      h('h1', null, 'Watch the database think'),
+      h('h1', null, 'Replication experiments'),
       h(
         'p',
         { class: 'why' },
-        'Each experiment runs the real code of this database on simulated machines. You guess, break something, see each message, and learn a concept of “Designing Data-Intensive Applications”.',
+        `Each experiment runs the real code of this database on simulated machines. You predict the outcome, inject a fault, and follow each message. Chapter numbers refer to ${BOOK}.`,
       ),
       h(
         'ol',
@@ -47,8 +47,8 @@ export function contents(all) {
         { class: 'others' },
         more(
           '#/lab/free',
-          'No experiment',
-          'Choose a seed and quorums, break what you like. Or open a run that failed.',
+          'Sandbox',
+          'Choose a seed and quorums and inject your own faults, or open a recorded simulator run.',
         ),
       ),
     ),

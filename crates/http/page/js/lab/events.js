@@ -20,11 +20,11 @@ export function parse(text) {
       event = null
     }
     if (typeof event?.at !== 'number' || typeof event.kind !== 'string')
-      throw new Error(`line ${i + 1} is no event`)
+      throw new Error(`line ${i + 1} is not an event`)
     events.push(event)
   }
   linked(events)
-  if (events[0]?.kind !== 'cluster') throw new Error('the first line does not say what the cluster is like')
+  if (events[0]?.kind !== 'cluster') throw new Error('the first line does not describe the cluster')
   return events
 }
 

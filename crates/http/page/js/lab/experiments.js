@@ -8,7 +8,7 @@ import { parse } from './acts.js'
  * What an event has to be like: its fields, a dot leading further in. @typedef {Record<string, any>} Pattern
  * @typedef {{do: string, acts: string[], watch_ms: number, see: string, shows?: Pattern[], never?: Pattern[]}} Step
  * @typedef {{
- *   id: string, title: string, chapter: string, question: string, given?: string, key: string, quorum: [number, number, number], layer: string,
+ *   id: string, title: string, chapter: string, course: string, question: string, given?: string, key: string, quorum: [number, number, number], layer: string,
  *   guess: {ask: string, options: string[], right: number}, steps: Step[], learnt: string, from_ms?: number,
  *   again?: {do: string, quorum: [number, number, number], learnt: string, shows: Pattern[]},
  * }} Experiment
@@ -16,6 +16,12 @@ import { parse } from './acts.js'
  */
 
 export const NODES = 5
+
+export const BOOK = 'Designing Data-Intensive Applications (Martin Kleppmann, first edition, 2017)'
+
+/** Where to read more about an experiment. @param {Experiment} e */
+export const reading = (e) =>
+  `Further reading: docs/learn/${e.course} in the repository, and ${BOOK}, chapter ${e.chapter}.`
 
 /** @type {Promise<Experiment[]> | undefined} */
 let loaded

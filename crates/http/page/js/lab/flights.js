@@ -14,7 +14,9 @@ export const short = (text, most) => {
 export const held = (record) => (!record ? '–' : record.value === null ? 'deleted' : record.value)
 
 const wish = (/** @type {Flight} */ m) =>
-  /** @type {Record<string, string>} */ ({ get: '?', delete: 'delete', incr: '+1' })[m.op] ?? m.value ?? 'ask'
+  /** @type {Record<string, string>} */ ({ get: '?', delete: 'delete', incr: '+1' })[m.op] ??
+  m.value ??
+  'request'
 const carried = (/** @type {Flight} */ m) => (m.record === undefined ? '' : held(m.record))
 const yes = () => '✓'
 const no = () => '✗'
@@ -26,21 +28,21 @@ const no = () => '✗'
  */
 const LOOKS = {
   ask: ['client', wish],
-  told: ['client', (m) => (m.outcome !== 'ok' ? '!' : m.op === 'get' ? held(m.record) : 'done'), true],
-  'do it': ['client', () => 'do it'],
-  done: ['client', () => 'done', true],
+  told: ['client', (m) => (m.outcome !== 'ok' ? '!' : m.op === 'get' ? held(m.record) : 'OK'), true],
+  'do it': ['client', () => 'forward'],
+  'did it': ['client', () => 'result', true],
   write: ['client', carried],
   read: ['client', () => '?'],
   ack: ['client', yes, true],
   value: ['client', (m) => held(m.record), true],
   repair: ['heal', carried],
   hint: ['heal', carried],
-  'promise?': ['ballot', () => 'promise?'],
+  'promise?': ['ballot', () => 'prepare'],
   promise: ['ballot', yes, true],
   'accept?': ['ballot', carried],
   accepted: ['ballot', yes, true],
-  decided: ['ballot', () => 'decided'],
-  over: ['ballot', () => 'over'],
+  decided: ['ballot', () => 'commit'],
+  over: ['ballot', () => 'abort'],
   no: ['client', no, true],
   outvoted: ['client', no, true],
   'epoch closed': ['client', no, true],

@@ -89,13 +89,13 @@ export async function free() {
       { class: 'file' },
       'Open a run: ',
       choose,
-      h('small', null, 'written by ', h('code', null, 'mds-sim replay SEED --page FILE')),
+      h('small', null, 'recorded by ', h('code', null, 'mds-sim replay SEED --page FILE')),
     )
     if (file) {
       panel.replaceChildren(
         h('p', { class: 'chapter' }, h('a', { href: '#/lab' }, 'Experiments')),
         h('h1', null, file),
-        h('p', { class: 'why' }, 'A run from a file. It can be looked at, not changed.'),
+        h('p', { class: 'why' }, 'This run was loaded from a file. You can replay it, but not change it.'),
         files,
       )
       return
@@ -132,11 +132,11 @@ export async function free() {
     })
     panel.replaceChildren(
       h('p', { class: 'chapter' }, h('a', { href: '#/lab' }, 'Experiments')),
-      h('h1', null, 'Break it yourself'),
+      h('h1', null, 'Sandbox'),
       h(
         'p',
         { class: 'why' },
-        'Choose a node in the picture: write through it, or break it. Going back and doing something else makes another future.',
+        'Select a node in the diagram to send it a request or to inject a fault. If you rewind and do something else, the run continues differently from there.',
       ),
       h(
         'div',
@@ -151,7 +151,7 @@ export async function free() {
         ? h(
             'section',
             null,
-            h('h2', null, plural(recipe.acts.length, 'act')),
+            h('h2', null, plural(recipe.acts.length, 'action')),
             h(
               'ol',
               { class: 'done' },
@@ -165,7 +165,7 @@ export async function free() {
                     'button',
                     {
                       type: 'button',
-                      'aria-label': 'Undo this',
+                      'aria-label': 'Undo this action',
                       onclick: () => {
                         recipe.acts = recipe.acts.filter((other) => other !== one)
                         again(one.at)
@@ -187,8 +187,8 @@ export async function free() {
     const { n, r, w } = recipe
     if (!meets()) return `${r} + ${w} ≤ ${n}: a read may miss an acknowledged write.`
     return 2 * r > n && 2 * w > n
-      ? 'Both are majorities: each key is linearizable.'
-      : `${r} + ${w} > ${n}: each read meets each acknowledged write.`
+      ? 'R and W are both majorities: each key is linearizable.'
+      : `${r} + ${w} > ${n}: every read quorum overlaps every write quorum.`
   }
 
   scene.player.at = scene.seen = start.at

@@ -1,7 +1,7 @@
 // The way through an experiment: guess, do, see, understand.
 
 import { h, span } from '../dom.js'
-import { address, fill, shown } from './experiments.js'
+import { address, fill, shown, reading } from './experiments.js'
 
 /**
  * @typedef {import('./experiments.js').Experiment} Experiment @typedef {import('./experiments.js').Cast} Cast
@@ -53,8 +53,8 @@ export function guide() {
         ? h(
             'p',
             { class: 'strays' },
-            'You have done something else: what is written here may not fit any more. ',
-            h('button', { type: 'button', onclick: view.restart }, 'Begin again'),
+            'You have added your own actions, so this text may not match the run. ',
+            h('button', { type: 'button', onclick: view.restart }, 'Start over'),
           )
         : '',
     )
@@ -120,7 +120,7 @@ export function guide() {
                       {
                         type: 'button',
                         class: 'moment',
-                        'aria-label': `See it at ${span(at)}`,
+                        'aria-label': `Go to ${span(at)}`,
                         onclick: () => go(at),
                       },
                       span(at),
@@ -136,19 +136,23 @@ export function guide() {
   function learnt({ experiment: e, all, restart, other, isOther }, text) {
     const next = all[(all.indexOf(e) + 1) % all.length]
     const title =
-      guess === null ? 'What it means' : guess === e.guess.right ? 'You were right' : 'Not what you thought'
+      guess === null
+        ? 'Conclusion'
+        : guess === e.guess.right
+          ? 'Your prediction was right'
+          : 'Your prediction was wrong'
     return h(
       'div',
       { class: 'learnt' },
       h('h2', null, title),
       h('p', null, text(isOther && e.again ? e.again.learnt : e.learnt)),
       e.again && !isOther && h('button', { type: 'button', onclick: other }, e.again.do),
-      h('p', { class: 'chapter' }, `Read on: chapter ${e.chapter}.`),
+      h('p', { class: 'chapter' }, reading(e)),
       h(
         'div',
         { class: 'acts' },
         h('a', { class: 'button main', href: address(next) }, `Next: ${next.title}`),
-        h('button', { type: 'button', onclick: restart }, 'Again'),
+        h('button', { type: 'button', onclick: restart }, 'Start over'),
       ),
     )
   }

@@ -60,27 +60,27 @@ export function hands(act, closed) {
     root.replaceChildren(
       h('h2', null, `Node ${id}`),
       row(
-        'Ask it',
+        'Request',
         value,
         h('button', { type: 'button', onclick: put('put') }, 'Write'),
         button('Read', 'get', id, key),
         button('Delete', 'delete', id, key),
       ),
       row(
-        'Put to a vote',
-        button('Add one', 'incr', id, key),
+        'Paxos',
+        button('Increment', 'incr', id, key),
         h('button', { type: 'button', onclick: put('add') }, 'Write if absent'),
       ),
       row(
-        'Break it',
+        'Fault',
         node.is === 'down' ? button('Start', 'start', id) : button('Kill', 'kill', id),
-        node.is === 'paused' ? button('Thaw', 'thaw', id) : up && button('Freeze', 'freeze', id),
-        node.slow > 0 ? button('Mend disk', 'disk', id, 0) : button('Slow disk', 'disk', id, SLOW_MS),
+        node.is === 'paused' ? button('Resume', 'thaw', id) : up && button('Freeze', 'freeze', id),
+        node.slow > 0 ? button('Restore disk', 'disk', id, 0) : button('Slow disk', 'disk', id, SLOW_MS),
       ),
       row(
         'Clock',
         node.offset
-          ? button('Right', 'clock', id, 0)
+          ? button('Correct', 'clock', id, 0)
           : CLOCKS_MS.map((ms) => button(`${ms < 0 ? '−' : '+'}${span(Math.abs(ms))}`, 'clock', id, ms)),
       ),
       row(
@@ -89,7 +89,7 @@ export function hands(act, closed) {
           const cut = state.cuts.has(`${Math.min(id, o.id)}-${Math.max(id, o.id)}`)
           const one = button(String(o.id), cut ? 'mend' : 'cut', id, o.id)
           one.setAttribute('aria-pressed', String(!cut))
-          one.setAttribute('aria-label', `${cut ? 'Mend' : 'Cut'} the link to node ${o.id}`)
+          one.setAttribute('aria-label', `${cut ? 'Restore' : 'Cut'} the link to node ${o.id}`)
           return one
         }),
       ),

@@ -31,7 +31,7 @@ export async function living() {
   const said = trouble()
   const scene = new Scene({})
   const guide = h('section', { class: 'guide' })
-  const recent = h('ol', { class: 'recent', 'aria-label': 'Requests, the latest first' })
+  const recent = h('ol', { class: 'recent', 'aria-label': 'Requests, latest first' })
   const latest = h('input', {
     type: 'checkbox',
     checked: true,
@@ -123,9 +123,9 @@ export async function living() {
         ),
       ),
       done === tasks.length ? h('div', { class: 'learnt' }, h('p', null, hands.learnt)) : '',
-      h('label', { class: 'follow' }, latest, 'Show the latest'),
+      h('label', { class: 'follow' }, latest, 'Follow the latest request'),
       recent,
-      requests.length ? '' : h('p', { class: 'dim' }, 'Nobody has asked for anything yet.'),
+      requests.length ? '' : h('p', { class: 'dim' }, 'No requests yet.'),
     )
   }
 

@@ -32,7 +32,7 @@ export function merkle(all) {
     viewBox: `0 0 ${WIDE} 372`,
     class: 'trees',
     role: 'img',
-    'aria-label': 'Two trees of hashes. What is compared is told above.',
+    'aria-label': 'Two Merkle trees. The text above describes the comparison.',
   })
   const said = h('p', { class: 'why', 'aria-live': 'polite' }),
     cost = h('p', { class: 'dim' }),
@@ -95,15 +95,15 @@ export function merkle(all) {
     // The trees are equal once it is mended: what it took is what was said before.
     if (!isMended)
       cost.textContent = step
-        ? `So far: ${plural(hashes, 'hash', 'hashes')}, ${bytes(hashes * HASH_BYTES)}${step >= ROWS ? `, and ${plural(inside.length, 'row')}` : ''}. All rows would have been ${count(KEYS)}.`
+        ? `Transferred so far: ${plural(hashes, 'hash', 'hashes')}, ${bytes(hashes * HASH_BYTES)}${step >= ROWS ? `, and ${plural(inside.length, 'row')}` : ''}. A full comparison would send ${count(KEYS)} rows.`
         : '\u00a0'
     next.textContent = [
       'Compare the roots',
-      'Ask for the level below',
-      'And the next',
-      'Exchange the rows of what differs',
-      'Fetch what is missing',
-      'Miss another, and again',
+      'Compare the next level',
+      'Compare the buckets',
+      'Exchange the rows of the differing buckets',
+      'Fetch the missing records',
+      'Repeat with another missed write',
     ][step]
     back.disabled = step === 0 || isMended
     more.disabled = isMended
@@ -119,12 +119,12 @@ export function merkle(all) {
 function tell(step, differ, inside) {
   const [, below, found] = differ.map((level) => level.length)
   return [
-    'Nothing has been asked yet.',
-    'The roots differ. So the sets differ, somewhere.',
-    `Eight hashes below it: ${below} ${below === 1 ? 'differs' : 'differ'}. Everything below the others is equal, unseen.`,
-    `Eight more below each: ${plural(found, 'bucket')} of 64 ${found === 1 ? 'differs' : 'differ'}.`,
-    `Only now keys are told: the ${inside} of ${found === 1 ? 'that bucket' : 'those buckets'}.`,
-    'The missing records travel, and the roots are equal. This epoch is proved.',
+    'Nothing has been compared yet.',
+    'The root hashes differ, so at least one record differs.',
+    `Of the root’s eight children, ${below} ${below === 1 ? 'differs' : 'differ'}. The other subtrees are equal and are skipped.`,
+    `One level down, ${plural(found, 'bucket')} of 64 ${found === 1 ? 'differs' : 'differ'}.`,
+    `The nodes now exchange keys and versions, but only the ${inside} in ${found === 1 ? 'that bucket' : 'those buckets'}.`,
+    'Node 3 fetches the missing records, and the roots match. The epoch is verified.',
   ][step]
 }
 

@@ -7,8 +7,8 @@ import { calm } from '../dom.js'
 export const PACES = [
   [2400, 'very slow'],
   [1000, 'slow'],
-  [350, 'quick'],
-  [0, 'as it is'],
+  [350, 'fast'],
+  [0, 'real time'],
 ]
 
 const STILL_MS = 1100 // how long each event stands for who wants no movement

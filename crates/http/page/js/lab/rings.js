@@ -57,10 +57,10 @@ export function rings(all) {
     )
     return { select, root: h('label', null, label, select) }
   }
-  const writes = pick('Who writes knows', (i) => {
+  const writes = pick('Writer’s stage', (i) => {
       writer = i
     }),
-    reads = pick('Who reads knows', (i) => {
+    reads = pick('Reader’s stage', (i) => {
       reader = i
     })
 
@@ -70,8 +70,8 @@ export function rings(all) {
     const found = worst(stages[writer], stages[reader])
     const { wrote, asked, both } = found
     said.textContent = both.length
-      ? `They always meet. At worst in ${both.length === 1 ? `node ${both[0]} alone` : `nodes ${both.join(' and ')}`}.`
-      : `They can miss each other: written to ${wrote.join(' and ')}, read from ${asked.join(' and ')}.`
+      ? `The quorums always overlap, in the worst case on ${both.length === 1 ? `node ${both[0]} alone` : `nodes ${both.join(' and ')}`}.`
+      : `The quorums may not overlap: the write goes to nodes ${wrote.join(' and ')}, and the read to nodes ${asked.join(' and ')}.`
     more.textContent = explain(stages, writer, reader, !both.length)
     picture.setAttribute('aria-label', said.textContent)
     picture.replaceChildren(...drawn(found))
@@ -100,8 +100,8 @@ function explain(stages, writer, reader, misses) {
   if (Math.abs(writer - reader) < 2)
     return `${writer === reader ? 'The same stage' : 'Neighbouring stages'}: this can happen, and it is safe. ${stages[Math.max(writer, reader)].does}`
   if (misses && writer < reader)
-    return 'It cannot happen at the same time: a stage begins only when everybody knows the one before. And what was written long ago has been copied by then.'
-  return 'It cannot happen: a stage begins only when everybody knows the one before.'
+    return 'These stages never coexist: a stage begins only when every node has acknowledged the previous one. Older writes have been copied by then.'
+  return 'These stages never coexist: a stage begins only when every node has acknowledged the previous one.'
 }
 
 /** @param {ReturnType<typeof worst>} found */
@@ -112,7 +112,7 @@ function drawn({ wrote, asked }) {
     s('text', { class: 'note', x: x(ring[1]), y: y < 99 ? y - 9 : y + 21 }, text),
   ]
   return [
-    ...bracket(RINGS.current, 28, 'ring now'),
+    ...bracket(RINGS.current, 28, 'current ring'),
     ...bracket(RINGS.next, 222, 'next ring'),
     ...NODES.map((i) => {
       const w = wrote.includes(i),
@@ -129,7 +129,7 @@ function drawn({ wrote, asked }) {
         g.append(mark)
       }
       if (r) g.append(s('text', { class: 'ask', x: w ? 12 : 0, y: 8 }, '?'))
-      g.append(s('text', { class: 'note', y: 26 }, w && r ? 'meet' : w ? 'written' : r ? 'read' : ''))
+      g.append(s('text', { class: 'note', y: 26 }, w && r ? 'overlap' : w ? 'written' : r ? 'read' : ''))
       return g
     }),
   ]
@@ -153,14 +153,14 @@ function table(stages, writer, reader, choose) {
           type: 'button',
           'aria-pressed': String(i === writer && j === reader),
           onclick: () => choose(i, j),
-          'aria-label': `writer ${row.name}, reader ${column.name}: ${meets ? 'meet' : 'can miss'}`,
+          'aria-label': `writer ${row.name}, reader ${column.name}: ${meets ? 'overlap' : 'may not overlap'}`,
         },
         meets ? '●' : '×',
       ),
     )
   }
   return [
-    h('caption', null, 'Who writes, by row; who reads, by column. Only the shaded pairs can happen.'),
+    h('caption', null, 'Rows are the writer’s stage, columns the reader’s. Only the shaded pairs can occur.'),
     h(
       'thead',
       null,

@@ -91,7 +91,7 @@ export class Scene {
       onchange: () => this.look(this.keys.value, this.layer),
     })
     this.readout = h('output', { class: 'readout' })
-    this.story = h('ol', { class: 'story', 'aria-label': 'What has happened, the latest first', tabindex: 0 })
+    this.story = h('ol', { class: 'story', 'aria-label': 'Events, latest first', tabindex: 0 })
     this.aloud = h('p', { class: 'heard', 'aria-live': 'polite' })
     this.scene = h('div', { class: 'scene' }, this.picture.root, legend(), this.hands.root)
     const hop = (/** @type {number} */ way, /** @type {string} */ text, /** @type {string} */ label) =>
@@ -99,9 +99,9 @@ export class Scene {
     this.bar = h(
       'div',
       { class: 'transport', role: 'group', 'aria-label': 'Time' },
-      hop(-1, '‹', 'One event back'),
+      hop(-1, '‹', 'Previous event'),
       this.playing,
-      hop(1, '›', 'One event on'),
+      hop(1, '›', 'Next event'),
       this.pace,
       this.readout,
       h('span', { class: 'gap' }),
@@ -166,7 +166,7 @@ export class Scene {
     this.owner.moved?.()
   }
 
-  /** One event on, or back. @param {number} way */
+  /** Next event, or back. @param {number} way */
   hop(way) {
     this.player.hop(way)
     this.owner.moved?.()
@@ -271,7 +271,7 @@ function link(stop) {
       (await navigator.clipboard?.writeText(location.href).then(
         () => 'Copied',
         () => '',
-      )) || 'See the address'
+      )) || 'Copy it from the address bar'
     setTimeout(() => (button.textContent = 'Copy link'), LINK_MS)
   })
   return button

@@ -1,7 +1,7 @@
 // The frame around the two experiments that are drawn, not run: their title, question, and where to read on.
 
 import { h } from '../dom.js'
-import { address } from './experiments.js'
+import { address, reading } from './experiments.js'
 
 /** @typedef {import('./experiments.js').Experiment} Experiment */
 
@@ -22,11 +22,6 @@ export function page(all, id, ...children) {
     h('p', { class: 'intro' }, e.given, ' ', h('strong', null, e.question)),
     ...children,
     h('p', { class: 'intro' }, e.learnt),
-    h(
-      'p',
-      { class: 'chapter' },
-      `Read on: chapter ${e.chapter}. `,
-      h('a', { href: address(next) }, `Next: ${next.title}`),
-    ),
+    h('p', { class: 'chapter' }, `${reading(e)} `, h('a', { href: address(next) }, `Next: ${next.title}`)),
   )
 }

@@ -42,7 +42,7 @@ export function spacetime(seek) {
       class: 'spacetime',
       tabindex: 0,
       role: 'slider',
-      'aria-label': 'Moment',
+      'aria-label': 'Time',
       'aria-valuemin': 0,
       'aria-valuenow': 0,
     },

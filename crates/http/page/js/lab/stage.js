@@ -35,7 +35,7 @@ export function stage(choose) {
       viewBox: '-276 -268 552 536',
       class: 'stage',
       role: 'group',
-      'aria-label': 'The cluster. What happens is told beside it.',
+      'aria-label': 'Diagram of the cluster. The event list describes what happens in it.',
     },
     still,
     moving,
@@ -191,11 +191,11 @@ function notes(node, { state, layer }) {
   const dead = doubts.filter((o) => o.believes[node.id] === 'dead').length
   const hinted = [...new Set(node.hints.map((x) => x.for))]
   return [
-    { down: 'dead', paused: 'frozen', left: 'has left' }[node.is],
+    { down: 'down', paused: 'frozen', left: 'has left' }[node.is],
     layer === 'raft' &&
       up &&
       (node.leader === node.id
-        ? `leads, term ${node.term}`
+        ? `leader, term ${node.term}`
         : node.leader
           ? `follows ${node.leader}`
           : 'no leader'),
@@ -205,8 +205,8 @@ function notes(node, { state, layer }) {
       `${node.hints.length === 1 ? 'a hint' : `${node.hints.length} hints`} for ${hinted.join(', ')}`,
     layer === 'gossip' &&
       doubts.length &&
-      (dead ? `${dead} hold it for dead` : `${doubts.length} suspect it`),
-    layer === 'epochs' && up && `epoch ${node.epoch}, proved ${node.settled}`,
+      (dead ? `declared dead by ${dead}` : `suspected by ${doubts.length}`),
+    layer === 'epochs' && up && `epoch ${node.epoch}, verified ${node.settled}`,
   ].filter((note) => typeof note === 'string')
 }
 
@@ -283,12 +283,12 @@ const nobody = () => s('g', { class: 'asker' }, frame(), s('text', { class: 'not
 
 /** Who asked, what, and what he heard. @param {Asked} q @param {Point} at */
 function client(q, at) {
-  const does = { put: 'write', get: 'read', delete: 'delete', incr: 'add', add: 'if absent' }[q.op] ?? q.op
+  const does = { put: 'write', get: 'read', delete: 'delete', incr: 'incr', add: 'if absent' }[q.op] ?? q.op
   const said = !q.outcome
     ? '…'
     : q.outcome === 'ok'
       ? heard({ ...q, kind: 'done', record: q.result })
-      : ({ unavailable: 'no quorum', silence: 'silence' }[q.outcome] ?? q.outcome)
+      : ({ unavailable: 'no quorum', silence: 'no reply' }[q.outcome] ?? q.outcome)
   const reads = q.op === 'get'
   return s(
     'g',
@@ -312,8 +312,8 @@ export const legend = () =>
     [
       ['newest', 'newest'],
       ['older', 'older'],
-      ['none', 'nothing'],
-      ['asked', 'not answered'],
+      ['none', 'no record'],
+      ['asked', 'no answer yet'],
     ].map(([kind, words]) =>
       h(
         'li',
@@ -330,6 +330,6 @@ export const legend = () =>
         { width: 8, height: 14, viewBox: '-4 -7 8 14', 'aria-hidden': 'true' },
         s('path', { class: 'enough', d: 'M0 -7V7' }),
       ),
-      'enough from here',
+      'quorum',
     ),
   )

@@ -4,9 +4,12 @@ import { list, plain, span } from '../dom.js'
 
 /** @typedef {import('./types.js').Happening} Happening @typedef {import('./types.js').Stored} Stored */
 
+/** A value in a sentence, where a bare number could be taken for a node. @param {string} value */
+const quoted = (value) => `“${plain(value)}”`
+
 /** What somebody has under a key. @param {Stored | null | undefined} record */
 export const name = (record) =>
-  !record ? 'nothing' : record.value === null ? 'a tombstone' : plain(record.value)
+  !record ? 'nothing' : record.value === null ? 'a tombstone' : quoted(record.value)
 
 const Node = (/** @type {number} */ id) => `Node ${id}`
 const nodes = (/** @type {number[]} */ ids) =>
@@ -15,81 +18,83 @@ const who = (/** @type {number} */ id) => (id ? `node ${id}` : 'the client')
 
 /** What a client asks for, in a sentence. @type {Record<string, (e: Happening) => string>} */
 const ASKS = {
-  put: (e) => `writes ${plain(e.value)}`,
+  put: (e) => `writes ${quoted(e.value)}`,
   get: () => 'reads',
   delete: () => 'deletes',
-  incr: () => 'adds one',
-  add: (e) => `writes ${plain(e.value)}, if there is nothing yet,`,
+  incr: () => 'increments the key',
+  add: (e) => `writes ${quoted(e.value)}, if the key does not exist,`,
 }
 
 /** What a client hears in the end. @param {Happening} e */
 export function heard(e) {
   if (e.outcome !== 'ok') return OUTCOMES[e.outcome] ?? plain(e.outcome)
-  if (e.op === 'add') return e.reply === 'OK' ? 'done' : 'there is something already'
+  if (e.op === 'add') return e.reply === 'OK' ? 'OK' : 'key exists'
   if (e.reply !== undefined && e.reply !== null) return plain(e.reply)
-  return e.op === 'get' ? (e.record && e.record.value !== null ? name(e.record) : 'no such key') : 'done'
+  return e.op === 'get' ? (e.record && e.record.value !== null ? plain(e.record.value) : 'no such key') : 'OK'
 }
 
 /** @type {Record<string, string>} */
 const OUTCOMES = {
   unavailable: 'no quorum, nothing was done',
   refused: 'refused, nothing was done',
-  unknown: 'unknown, it may have been done',
-  silence: 'nothing at all',
+  unknown: 'unknown, it may have been applied',
+  silence: 'no reply',
 }
 
 /** @type {Record<string, Record<string, string>>} */
 const WORDS = {
-  node: { down: 'is dead', up: 'runs', paused: 'is frozen', left: 'has left' },
-  believes: { alive: 'alive', suspect: 'silent, and suspects it', dead: 'dead' },
+  node: { down: 'is down', up: 'is running', paused: 'is frozen', left: 'has left' },
+  believes: { alive: 'alive', suspect: 'suspect', dead: 'dead' },
 }
 
 /** What each stage of a change of the ring means. @type {Record<string, string>} */
 const STAGES = {
-  prepare: 'all learn of the next ring',
+  prepare: 'all nodes learn the next ring',
   'write-both': 'new writes go to both rings',
-  stream: 'the new replicas copy what is older',
+  stream: 'the new replicas copy the older data',
   'read-both': 'reads ask both rings',
-  'read-next': 'nobody reads the old ring any more',
-  cleanup: 'nobody writes it any more',
+  'read-next': 'reads use only the next ring',
+  cleanup: 'writes go only to the next ring',
   stable: 'there is one ring again',
 }
 
 /** What is counted in a vote. @type {Record<string, (e: any) => string>} */
 const COUNTS = {
-  promise: (e) => `${Node(e.from)} promises to take nothing older, and has ${name(e.record)}`,
-  accepted: (e) => `${Node(e.from)} has stored the result`,
+  promise: (e) => `${Node(e.from)} promises to reject lower ballots, and reports ${name(e.record)}`,
+  accepted: (e) => `${Node(e.from)} accepts the proposal`,
 }
 
 /** @type {Record<string, (e: any) => string | null>} */
 const TELL = {
   request: (e) => `A client ${ASKS[e.op]?.(e) ?? e.op} through node ${e.by}.`,
   stamped: (e) =>
-    `Node ${e.node} stamps ${name(e.record)} with ${e.record.stamp.toFixed(1)}, and sends it to the replicas.`,
+    `Node ${e.node} gives ${name(e.record)} the timestamp ${e.record.stamp.toFixed(1)} and sends it to the replicas.`,
   holds: (e) =>
     ({
-      repair: `${Node(e.node)} is mended: it has ${name(e.record)} now.`,
-      hint: `The hint arrives: node ${e.node} has ${name(e.record)} now.`,
-      sync: `Comparing epochs brings ${name(e.record)} to node ${e.node}.`,
+      repair: `Read repair: node ${e.node} stores ${name(e.record)}.`,
+      hint: `Hinted handoff: node ${e.node} stores ${name(e.record)}.`,
+      sync: `Anti-entropy: node ${e.node} stores ${name(e.record)}.`,
       copy: `Node ${e.node} has copied ${name(e.record)}.`,
     })[/** @type {string} */ (e.how)] ?? `${Node(e.node)} has ${name(e.record)} on disk.`,
-  older: (e) => `${Node(e.node)} keeps what it has: ${name(e.record)} has a smaller stamp.`,
+  older: (e) =>
+    `${Node(e.node)} discards ${name(e.record)}, because its stored version has a later timestamp.`,
   refused: (e) => `${Node(e.node)} refuses ${name(e.record)}${e.why ? `: ${e.why}` : ''}.`,
   counted: (e) => {
     const rest =
       e.got < e.need
         ? `${e.need} are needed`
         : e.got === e.need
-          ? 'and that is enough'
-          : 'one more than needed'
-    return `${COUNTS[e.what]?.(e) ?? (e.record === undefined ? `${Node(e.from)} has it on disk` : `${Node(e.from)} says ${name(e.record)}`)}: ${e.got} of ${e.of}, ${rest}.`
+          ? 'which is a quorum'
+          : `${e.got - e.need} more than needed`
+    return `${COUNTS[e.what]?.(e) ?? (e.record === undefined ? `The acknowledgement from node ${e.from} arrives` : `${Node(e.from)} returns ${name(e.record)}`)}: ${e.got} of ${e.of}, ${rest}.`
   },
-  disagree: (e) => `They differ. The newer is ${name(e.record)}: it goes to ${nodes(e.behind)}.`,
-  vote: (e) => `Node ${e.node} puts it to a vote of the replicas.`,
-  done: (e) => `The client at node ${e.by} hears: ${heard(e)}.`,
+  disagree: (e) =>
+    `The answers differ. Read repair sends the newest version, ${name(e.record)}, to ${nodes(e.behind)}.`,
+  vote: (e) => `Node ${e.node} starts a Paxos round as the proposer.`,
+  done: (e) => `The client at node ${e.by} receives: ${heard(e)}.`,
   hint: (e) =>
     ({
-      kept: `Node ${e.node} keeps a hint for node ${e.for}.`,
+      kept: `Node ${e.node} stores a hint for node ${e.for}.`,
       delivered: `Node ${e.node} has delivered its hint to node ${e.for}.`,
       dropped: `Node ${e.node} drops its hint for node ${e.for}.`,
     })[/** @type {string} */ (e.is)] ?? null,
@@ -99,22 +104,22 @@ const TELL = {
   clock: (e) =>
     e.offset
       ? `${Node(e.node)}’s clock is ${span(Math.abs(e.offset))} ${e.offset < 0 ? 'behind' : 'ahead'}.`
-      : `${Node(e.node)}’s clock is right.`,
-  link: (e) => `The link between ${e.from} and ${e.to} is ${e.is}.`,
+      : `${Node(e.node)}’s clock is correct.`,
+  link: (e) => `The link between nodes ${e.from} and ${e.to} is ${e.is === 'cut' ? 'cut' : 'restored'}.`,
   lost: (e) => (e.layer === 'data' ? `A message from ${who(e.from)} to ${who(e.to)} is lost.` : null),
-  believes: (e) => `Node ${e.node} holds node ${e.of} for ${WORDS.believes[e.is] ?? e.is}.`,
+  believes: (e) => `Node ${e.node} marks node ${e.of} as ${WORDS.believes[e.is] ?? e.is}.`,
   raft: (e) =>
     ({
-      candidate: `Node ${e.node} asks for votes in term ${e.term}.`,
-      leader: `Node ${e.node} leads, in term ${e.term}.`,
+      candidate: `Node ${e.node} requests votes in term ${e.term}.`,
+      leader: `Node ${e.node} is the Raft leader in term ${e.term}.`,
     })[/** @type {string} */ (e.role)] ?? null,
-  epoch: (e) => `Epoch ${e.epoch} begins. Up to epoch ${e.closed} no write comes in any more.`,
+  epoch: (e) => `Epoch ${e.epoch} begins. Epochs up to ${e.closed} are closed to new writes.`,
   compared: (e) => (e.equal ? null : `Nodes ${e.node} and ${e.with} differ in epoch ${e.epoch}.`),
-  settled: (e) => `Node ${e.node} has proof: up to epoch ${e.epoch} all replicas are equal.`,
-  collected: (e) => `Node ${e.node} throws the tombstone away.`,
-  stage: (e) => `The ring changes, ${e.stage}: ${STAGES[e.stage] ?? ''}.`,
+  settled: (e) => `Node ${e.node} has verified that all replicas are equal up to epoch ${e.epoch}.`,
+  collected: (e) => `Node ${e.node} garbage-collects the tombstone.`,
+  stage: (e) => `Ring change, stage ${e.stage}: ${STAGES[e.stage] ?? ''}.`,
   copied: (e) => `Node ${e.node ?? e.to} has copied a partition from node ${e.from}.`,
-  broken: (e) => `A promise is broken: ${e.invariant}. ${e.detail}`,
+  broken: (e) => `Invariant violated: ${e.invariant}. ${e.detail}`,
   error: (e) => `The run ended early: ${e.error}.`,
 }
 
