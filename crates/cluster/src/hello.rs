@@ -44,10 +44,10 @@ pub struct Hello {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum HelloRefusal {
     /// Not the bytes of a hello.
-    #[error("the other side does not speak this protocol: is the port right?")]
+    #[error("the other side does not speak the peer protocol: check the port")]
     Malformed,
     /// Another protocol version.
-    #[error("protocol version {theirs} is spoken, this node speaks {ours}: upgrade the older one")]
+    #[error("the peer speaks protocol {theirs}, this node speaks {ours}: upgrade the older one")]
     Protocol {
         /// The speaker's.
         theirs: u16,
@@ -55,10 +55,10 @@ pub enum HelloRefusal {
         ours: u16,
     },
     /// This node does not know its cluster yet. Worth another try.
-    #[error("this node has not learnt its cluster's configuration yet")]
+    #[error("this node has not received the cluster configuration yet")]
     NotReady,
     /// Another cluster.
-    #[error("node {from} is of cluster {theirs}, this node of {ours}: its address is wrong")]
+    #[error("wrong address: node {from} is in cluster {theirs}, this node in {ours}")]
     Cluster {
         /// The speaker.
         from: NodeId,
@@ -68,7 +68,7 @@ pub enum HelloRefusal {
         ours: ClusterId,
     },
     /// Meant for somebody else: an address has changed hands. Worth another try.
-    #[error("meant for node {meant}, but this is {me}: the address has changed hands")]
+    #[error("expected node {meant} at this address, but it now belongs to node {me}")]
     NotMe {
         /// Whom the speaker wanted.
         meant: NodeId,
@@ -76,14 +76,15 @@ pub enum HelloRefusal {
         me: NodeId,
     },
     /// Not a member, as far as this node knows. Worth another try.
-    #[error("node {0} is not a member as far as this node knows")]
+    #[error("this node does not know node {0} as a member")]
     NotAMember(NodeId),
     /// A member's node id with another directory.
-    #[error("node {0} does not have the data directory that it is a member with")]
+    #[error("node {0} runs on a different data directory than the one it joined with")]
     Incarnation(NodeId),
     /// An older start, or another copy of the directory.
     #[error(
-        "start {boot} of node {from} is over: another start of its data directory has been seen"
+        "start {boot} of node {from} is superseded: another start of the same data directory has \
+         been seen"
     )]
     Superseded {
         /// The speaker.

@@ -134,6 +134,18 @@ pub(crate) enum Proposed {
     Unknown,
 }
 
+impl std::fmt::Display for Proposed {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Proposed::Applied(Response::Done) => f.write_str("applied"),
+            Proposed::Applied(Response::Refused(reason)) => write!(f, "refused: {reason}"),
+            Proposed::Applied(Response::NotYet(reason)) => write!(f, "deferred: {reason}"),
+            Proposed::NotLeader(_) => f.write_str("this node is not the leader"),
+            Proposed::Unknown => f.write_str("unknown"),
+        }
+    }
+}
+
 impl Envelope {
     pub(crate) fn encode(&self) -> Result<Vec<u8>, postcard::Error> {
         postcard::to_extend(self, vec![ENVELOPE_FORMAT_2])

@@ -74,14 +74,14 @@ fn obstacles(cluster: &Cluster) -> Vec<Obstacle> {
         let (label, state) = (&node.label, node.state());
         let Some(report) = node.report() else {
             match state {
-                NodeState::Unknown => add(None, false, format!("{label} could not be asked")),
+                NodeState::Unknown => add(None, false, format!("{label} could not be queried")),
                 _ if node.holds_data => add(None, true, format!("{label} is down")),
                 _ => {}
             }
             continue;
         };
         if !report.ready || !report.troubles.is_empty() {
-            let reason = format!("{label} does not serve all requests");
+            let reason = format!("{label} is not serving all requests");
             add(Some(node.id), !node.is_voter, reason);
         } else if node.partitions_missing > 0 {
             add(
@@ -95,7 +95,7 @@ fn obstacles(cluster: &Cluster) -> Vec<Obstacle> {
         if report.ring_version != version {
             // If it is ahead, the ring that everything here was counted in is out of date.
             let except = (report.ring_version < version).then_some(node.id);
-            add(except, false, format!("{label} knows another ring version"));
+            add(except, false, format!("{label} has another ring version"));
         }
         if node.is_voter && leader.is_some() && report.leader != leader {
             let reason = format!("{label} does not follow the Raft leader");
@@ -106,7 +106,7 @@ fn obstacles(cluster: &Cluster) -> Vec<Obstacle> {
         add(None, false, "Raft has no leader".to_owned());
     }
     if cluster.is_changing() {
-        add(None, false, "the ring is changing".to_owned());
+        add(None, false, "a ring change is in progress".to_owned());
     }
     for (from, to) in cluster.broken_links() {
         let reason = format!("{} cannot reach {}", from.label, to.label);

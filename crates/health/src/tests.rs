@@ -158,8 +158,11 @@ impl Scene {
 fn a_healthy_cluster_is_well_and_any_node_may_be_restarted() {
     let health = Scene::three().health();
     assert_eq!(health.level, Level::Well);
-    assert_eq!(health.summary, "all is well: 3 nodes serve");
-    assert_eq!(health.findings[0].title, "All is well: 3 nodes serve.");
+    assert_eq!(health.summary, "all is well: 3 nodes are serving");
+    assert_eq!(
+        health.findings[0].title,
+        "All is well: 3 nodes are serving."
+    );
     assert_eq!(
         health.findings[0].why,
         "Every partition has 3 replicas. Any one node may be restarted."
@@ -167,7 +170,7 @@ fn a_healthy_cluster_is_well_and_any_node_may_be_restarted() {
     assert_eq!(health.partitions.map, ".".repeat(256));
     assert_eq!(Scene::three().restarts(), [Yes; 3]);
     let single = Scene::new(1, (1, 1, 1));
-    assert_eq!(single.summary(), "all is well: 1 node serves");
+    assert_eq!(single.summary(), "all is well: 1 node is serving");
 }
 
 #[test]
@@ -175,7 +178,7 @@ fn a_node_that_does_not_answer_is_down_although_gossip_says_it_is_alive() {
     let scene = Scene::three().down(&[3]);
     assert_eq!(
         scene.summary(),
-        "2 of 3 nodes alive: all requests are served, with less in reserve; start node-3, or \
+        "2 of 3 nodes alive: all requests are served, with reduced redundancy; start node-3, or \
          check it if it is running"
     );
     assert_eq!(scene.restarts(), [No, No, Down]);
@@ -283,7 +286,7 @@ fn another_node_that_does_not_serve_is_reported_in_its_own_words() {
     let scene = Scene::three().troubled(2, "clock_wrong", false, "this node's clock is ahead");
     assert_eq!(
         scene.summary(),
-        "node-2 does not serve; node-2's clock is ahead"
+        "node-2 is not serving requests; node-2's clock is ahead"
     );
     assert_eq!(scene.health().level, Level::Critical);
     assert_eq!(scene.restarts(), [Later, Yes, Later]);

@@ -72,8 +72,8 @@ pub(super) async fn guard(State(app): Shared, mut request: Request, next: Next) 
                 let is_administrative = asked.command.entry().categories.names().any(is_admin);
                 if is_administrative && *request.method() != Method::GET {
                     let (method, path) = (request.method(), request.uri().path());
-                    let from = peer.map(|peer| peer.addr);
-                    tracing::info!(target: "mds_audit", user = user.name, ?from, %method, path,
+                    let from = peer.map(|peer| tracing::field::display(peer.addr));
+                    tracing::info!(target: "mds_audit", user = user.name, from, %method, path,
                         "administration by HTTP");
                 }
                 let from = peer.map(|peer| peer.addr.ip());
@@ -86,8 +86,8 @@ pub(super) async fn guard(State(app): Shared, mut request: Request, next: Next) 
                 reply::error(StatusCode::FORBIDDEN, why)
             }
         },
-        Err(Stranger::Unknown) => unauthorized("this needs a user and a password"),
-        Err(Stranger::Wrong) => unauthorized("wrong user or password"),
+        Err(Stranger::Unknown) => unauthorized("a user name and a password are required"),
+        Err(Stranger::Wrong) => unauthorized("wrong user name or password"),
         Err(Stranger::Malformed) => {
             unauthorized("the Authorization header is neither `Basic` nor `Bearer NAME.PASSWORD`")
         }

@@ -43,14 +43,14 @@ MyDataStore, a leaderless replicated key-value database.
   curl '/v1/list?prefix=&limit=&values=true'    list;  /v1/scan?partition= for one partition
   curl /v1/status /v1/ring /v1/members /v1/config /v1/digest
   curl /v1/health                               the health of the whole cluster
-  curl /v1/epochs                               how far epochs are verified here
-  curl '/v1/verify?partition=P&epoch=E'         what this replica has of one of them
-  curl -X POST -d '{\"nodes\":3}' /v1/init        give birth to a cluster
-  curl /v1/transition                           how far a change of the ring is
+  curl /v1/epochs                               how far this node has verified epochs
+  curl '/v1/verify?partition=P&epoch=E'         this replica's state for one epoch
+  curl -X POST -d '{\"nodes\":3}' /v1/init        initialize a cluster
+  curl /v1/transition                           the progress of a ring change
   curl -X POST -d '{\"action\":\"join\",\"nodes\":[\"node-4\"]}' /v1/transition      change the ring
-  curl /v1/reform                               what forming the cluster anew would come to
-  curl '/set?key=K&value=V'  '/get?key=K'       as the system this one descends from
-  curl '/v1/simulate?acts=60.put.2.cart.milk'    play with a simulated cluster, if it is allowed
+  curl /v1/reform                               preview recovery after a lost majority
+  curl '/set?key=K&value=V'  '/get?key=K'       write and read with plain GET requests
+  curl '/v1/simulate?acts=60.put.2.cart.milk'   run a simulated cluster, if enabled
   curl /health /ready /metrics
 ";
 
@@ -72,7 +72,7 @@ pub(super) async fn ready(State(app): Shared) -> Response {
 pub(super) fn reason(view: &ClusterView, condition: &Condition) -> String {
     match (&view.standing, condition.troubles.is_empty()) {
         (Standing::Waiting, true) => {
-            "ready: coordinates requests, holds no data until a ring change takes it in".to_owned()
+            "ready: coordinates requests, but holds no data until it joins the ring".to_owned()
         }
         _ => condition.to_string(),
     }
@@ -172,7 +172,7 @@ pub(super) async fn digest(State(app): Shared) -> Response {
             reply::json(StatusCode::OK, &DigestBody { node, partitions })
         }
         Ok(Err(error)) => reply::admin_refused(&error),
-        Err(_) => reply::error(StatusCode::GATEWAY_TIMEOUT, "the digest took too long"),
+        Err(_) => reply::error(StatusCode::GATEWAY_TIMEOUT, "the digest timed out"),
     }
 }
 
@@ -186,7 +186,8 @@ pub(super) async fn init(State(app): Shared, body: Body) -> Response {
         Ok(Err(error)) => reply::admin_refused(&error),
         Err(_) => reply::error(
             StatusCode::GATEWAY_TIMEOUT,
-            "the cluster was not born in time; it may still be: look at /v1/status",
+            "the cluster was not initialized in time, but initialization may still complete: see \
+             /v1/status",
         ),
     }
 }
@@ -200,9 +201,9 @@ pub(super) async fn json_body(body: Body) -> Result<Bytes, Refusal> {
     .await
     {
         Ok(Ok(bytes)) => Ok(bytes),
-        Ok(Err(error)) => Err(bad_request(format!("the body could not be read: {error}"))),
+        Ok(Err(error)) => Err(bad_request(format!("cannot read the body: {error}"))),
         Err(_) => {
-            let message = "the body did not arrive in time";
+            let message = "the request body did not arrive in time";
             Err(Box::new(reply::error(StatusCode::REQUEST_TIMEOUT, message)))
         }
     }
@@ -229,8 +230,9 @@ async fn init_asked(app: &Arc<App>, body: Body) -> Result<Init, Refusal> {
     let bytes = json_body(body).await?;
     let asked = match bytes.is_empty() {
         true => InitBody::default(),
-        false => serde_json::from_slice(&bytes)
-            .map_err(|error| bad_request(format!("the body is not what init takes: {error}")))?,
+        false => serde_json::from_slice(&bytes).map_err(|error| {
+            bad_request(format!("the body is not a valid init request: {error}"))
+        })?,
     };
     if asked.nodes.is_none() {
         listen_for_seeds(app).await;
@@ -244,7 +246,7 @@ async fn init_asked(app: &Arc<App>, body: Body) -> Result<Init, Refusal> {
 fn init_of(asked: &InitBody, known: u32) -> Result<Init, String> {
     let nodes = asked.nodes.unwrap_or(known);
     if nodes == 0 {
-        return Err("nodes is 0: a cluster needs at least one".to_owned());
+        return Err("nodes is 0: a cluster needs at least one node".to_owned());
     }
     let usual = ClusterConfig::default();
     let most = u8::try_from(nodes).unwrap_or(u8::MAX);
@@ -260,8 +262,8 @@ fn init_of(asked: &InitBody, known: u32) -> Result<Init, String> {
     config.validate().map_err(|error| error.to_string())?;
     if u32::from(replicas) > nodes {
         return Err(format!(
-            "n is {replicas}, but the ring is formed of {nodes} node(s): start more nodes first, \
-             or choose a smaller n"
+            "n is {replicas}, but the ring would have {nodes} node(s): start more nodes first, or \
+             choose a smaller n"
         ));
     }
     Ok(Init { nodes, config })
@@ -409,7 +411,7 @@ mod tests {
         assert_eq!(of(&five, 5).unwrap().config.write_quorum, 3);
         assert_eq!(
             of(&five, 3).unwrap_err(),
-            "n is 5, but the ring is formed of 3 node(s): start more nodes first, or choose a \
+            "n is 5, but the ring would have 3 node(s): start more nodes first, or choose a \
              smaller n"
         );
         let odd = InitBody {

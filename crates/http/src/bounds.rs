@@ -49,19 +49,23 @@ pub(super) async fn list(State(app): Shared) -> Response {
 
 pub(super) async fn set(State(app): Shared, Path(number): Path<String>, body: Bytes) -> Response {
     let Some(database) = number.parse().ok().filter(|it| *it < DATABASE_COUNT) else {
-        let why = format!("there is no database {number:?}: they are 0 to 15");
+        let why = format!(
+            "there is no database `{}`: the databases are 0 to 15",
+            number.escape_debug()
+        );
         return reply::error(StatusCode::NOT_FOUND, why);
     };
     let bytes_max = match serde_json::from_slice(&body) {
         Ok(Wanted { bytes_max }) => bytes_max,
         Err(error) => {
             let form = r#"{"bytes_max": 1000000000} or {"bytes_max": null}"#;
-            return *reply::bad_request(format!("the body has to be like {form}: {error}"));
+            return *reply::bad_request(format!("the body must have the form {form}: {error}"));
         }
     };
     if let Some(bytes @ ..BOUND_BYTES_MIN) = bytes_max {
         return *reply::bad_request(format!(
-            "a bound of {bytes} bytes would evict nearly all: the least is {BOUND_BYTES_MIN}"
+            "a limit of {bytes} bytes would evict almost every key: the minimum is \
+             {BOUND_BYTES_MIN}"
         ));
     }
     match app

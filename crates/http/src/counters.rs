@@ -31,14 +31,12 @@ async fn add_asked(app: &App, request: Request) -> Result<Response, Refusal> {
     let (key, options, query) = asked(&parts, PATH, &["by", "timeout_ms"], false)?;
     if parts.headers.contains_key(&IDEMPOTENCY_KEY) {
         return Err(bad_request(
-            "Idempotency-Key does not go with this: if the outcome is unknown, read the key",
+            "this route does not support Idempotency-Key: if the outcome is unknown, read the key",
         ));
     }
     // `curl -d by=5` would else add 1.
     if !matches!(to_bytes(body, 0).await, Ok(body) if body.is_empty()) {
-        return Err(bad_request(
-            "the body has to be empty: write `?by=` in the URL",
-        ));
+        return Err(bad_request("the body must be empty: put `?by=` in the URL"));
     }
     let by = query.bytes("by").unwrap_or(b"1");
     let is_whole = by.iter().all(|byte| matches!(byte, b'-' | b'0'..=b'9'));
@@ -50,7 +48,7 @@ async fn add_asked(app: &App, request: Request) -> Result<Response, Refusal> {
     let words = [Bytes::from(name), own_key, Bytes::copy_from_slice(by)];
     if !is_valid {
         return Err(bad_request(format!(
-            "by is `{}`: it has to be a number, such as 1, -20 or 0.5",
+            "by is `{}`: it must be a number, such as 1, -20 or 0.5",
             String::from_utf8_lossy(by)
         )));
     }

@@ -48,8 +48,8 @@ pub(super) async fn epochs(State(app): Shared, RawQuery(query): RawQuery) -> Res
         ),
         None => reply::error(
             StatusCode::SERVICE_UNAVAILABLE,
-            "not ready: the store is not open: the cluster is not born yet, or this node has just \
-            started",
+            "not ready: the store is not open: the cluster is not initialized yet, or this node \
+             has just started",
         ),
     }
 }
@@ -132,7 +132,7 @@ async fn verify_asked(app: &App, query: Option<&str>) -> Result<Response, Refusa
     let epoch = query
         .number("epoch", 1, u64::MAX)
         .map_err(bad_request)?
-        .ok_or_else(|| bad_request("epoch is missing: /v1/epochs lists the latest"))?;
+        .ok_or_else(|| bad_request("epoch is missing: /v1/epochs lists the latest epochs"))?;
     let (partition, epoch) = (PartitionId(partition), Epoch(epoch));
     let read = app.database.epoch_set(partition, epoch);
     Ok(match tokio::time::timeout(VERIFY_TIMEOUT, read).await {
@@ -143,7 +143,7 @@ async fn verify_asked(app: &App, query: Option<&str>) -> Result<Response, Refusa
         Ok(Err(error)) => reply::admin_refused(&error),
         Err(_) => reply::error(
             StatusCode::GATEWAY_TIMEOUT,
-            "reading the rows of that epoch took too long",
+            "reading the index rows of that epoch timed out",
         ),
     })
 }

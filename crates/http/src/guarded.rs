@@ -40,11 +40,11 @@ pub(super) fn conditions(
         return Ok(None);
     }
     let objection = if options.stamp.is_some() || options.request_id.is_some() {
-        "Idempotency-Key does not go with a condition: if the outcome is unknown, read the key, \
-         and write on condition of the version that it has then"
+        "Idempotency-Key cannot be combined with a condition: if the outcome is unknown, read the \
+         key, and make the next write conditional on its current version"
     } else if options.write_quorum.is_some() {
-        "w does not go with a condition: what is written has a majority of the replicas, and the \
-         cluster's W"
+        "w cannot be combined with a condition: a conditional write always needs a majority of the \
+         replicas, and at least the cluster's W"
     } else {
         return Ok(Some(words));
     };
@@ -57,8 +57,7 @@ fn tag_word(name: &HeaderName, tag: &str) -> Result<Bytes, String> {
         Some(version) => Ok(version.to_string().into()),
         None if tag == "*" => Ok("*".into()),
         None => Err(format!(
-            "{name} has `{tag}`: it has to be `*` or an ETag as this server gives it, quotes \
-             included"
+            "{name} is `{tag}`: it must be `*` or an ETag from this server, including the quotes"
         )),
     }
 }

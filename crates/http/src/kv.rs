@@ -67,7 +67,7 @@ pub(super) async fn get(State(app): Shared, request: Request) -> Response {
                 (Some(value), Some(Wanted::NotModified)) => not_modified(value, expires_at_ms),
                 (Some(_), Some(Wanted::Another)) => reply::error(
                     StatusCode::PRECONDITION_FAILED,
-                    "the value is not of the version that If-Match names",
+                    "the key's version does not match If-Match",
                 ),
                 (Some(value), _) => match collection {
                     None => found(value, expires_at_ms),
@@ -149,7 +149,7 @@ async fn delete_asked(app: &Arc<App>, request: Request) -> Result<Response, Refu
 pub(super) async fn no_key() -> Response {
     reply::error(
         StatusCode::BAD_REQUEST,
-        "the key is empty: it has to be 1 byte or more",
+        "the key is empty: it needs at least 1 byte",
     )
 }
 
@@ -236,7 +236,7 @@ pub(super) fn asked(
 /// A key within its limits.
 pub(super) fn checked_key(key: Vec<u8>) -> Result<Bytes, Refusal> {
     if key.is_empty() {
-        return Err(bad_request("the key is empty: it has to be 1 byte or more"));
+        return Err(bad_request("the key is empty: it needs at least 1 byte"));
     }
     if key.len() > KEY_BYTES_MAX {
         let error = RequestError::TooLarge {
@@ -270,7 +270,7 @@ fn version_header(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Versi
     match version {
         Some(version) => Ok(Some(version)),
         None => Err(bad_request(format!(
-            "{name} is not a version: two groups of 16 hexadecimal digits with `-` between them"
+            "{name} is not a version: expected two groups of 16 hexadecimal digits, joined by `-`"
         ))),
     }
 }
@@ -310,7 +310,8 @@ fn check_own_headers(headers: &HeaderMap) -> Result<(), String> {
     let is_strange = |name: &&HeaderName| name.as_str().starts_with("x-mds-") && *name != SEEN;
     if let Some(name) = headers.keys().find(is_strange) {
         return Err(format!(
-            "{name} is no header of a request: {SEEN} is one, and all else goes into the query"
+            "{name} is not a request header: the only one is {SEEN}, and all other options go in \
+             the query string"
         ));
     }
     let is_twice = |name: &&&HeaderName| headers.get_all(**name).iter().count() > 1;
@@ -329,8 +330,8 @@ fn expiry(query: &Query, options: &RequestOptions) -> Result<Option<u64>, Refusa
     match (ttl_ms, at_ms) {
         (Some(_), Some(_)) => Err(bad_request("give either ttl_ms or expires_at_ms, not both")),
         (Some(_), None) if options.stamp.is_some() => Err(bad_request(
-            "with a retry token give expires_at_ms (the first answer's X-MDS-Expires-At-Ms): \
-             counted from now, ttl_ms would make it another write",
+            "with a retry token, give expires_at_ms (X-MDS-Expires-At-Ms of the first response): \
+             ttl_ms counts from now, so it would make this a different write",
         )),
         (Some(ttl_ms), None) => {
             let at_ms = shell::now().wall_ms().checked_add(ttl_ms);
@@ -371,14 +372,14 @@ async fn read_body<'a>(
     let kib = u32::try_from(expected.div_ceil(1024)).unwrap_or(u32::MAX);
     let Ok(permit) = app.body_budget.try_acquire_many(kib) else {
         return Err(Box::new(reply::overloaded(
-            "too many bytes of values are on their way",
+            "too many bytes of values are being uploaded",
         )));
     };
     match tokio::time::timeout(limits::BODY_READ_TIMEOUT, to_bytes(body, limit)).await {
         Ok(Ok(value)) => Ok((value, permit)),
         // Only a chunked body can still turn out too large.
         Ok(Err(_)) if length.is_none() => Err(too_large(limit.saturating_add(1))),
-        Ok(Err(error)) => Err(bad_request(format!("the value could not be read: {error}"))),
+        Ok(Err(error)) => Err(bad_request(format!("cannot read the value: {error}"))),
         Err(_) => Err(Box::new(reply::error(
             StatusCode::REQUEST_TIMEOUT,
             "the value did not arrive in time; nothing was done",

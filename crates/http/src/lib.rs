@@ -252,7 +252,7 @@ pub fn router(app: Arc<App>) -> Router {
 async fn shed(State(app): Shared, request: Request, next: Next) -> Response {
     let Ok(_permit) = app.gate.try_acquire() else {
         app.metrics.shed();
-        return reply::overloaded("too many HTTP requests at a time");
+        return reply::overloaded("too many concurrent HTTP requests");
     };
     next.run(request).await
 }

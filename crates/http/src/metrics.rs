@@ -118,7 +118,7 @@ impl Metrics {
         let seconds = Histogram::new(exponential_buckets(1e-4, 2.0, 18));
         registry.register(
             "http_request_duration_seconds",
-            "From a request's head to the head of its answer",
+            "Time from the request headers to the response headers",
             seconds.clone(),
         );
         let shed: Counter = Counter::default();
@@ -160,8 +160,8 @@ impl Metrics {
 pub(super) async fn metrics(State(app): Shared) -> Response {
     let mut text = String::new();
     if let Err(error) = encode(&mut text, &app.metrics.registry) {
-        tracing::error!(%error, "metrics could not be written");
-        let message = "metrics could not be written";
+        tracing::error!(%error, "cannot encode the metrics");
+        let message = "cannot encode the metrics";
         return reply::error(StatusCode::INTERNAL_SERVER_ERROR, message);
     }
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";

@@ -27,7 +27,7 @@ pub(super) async fn set(
         .find(|&&name| headers.contains_key(name))
     {
         // Passed over, it would be another write than the client counts on.
-        let why = format!("{name} has no meaning for /set: use PUT /v1/kv/KEY");
+        let why = format!("/set does not support {name}: use PUT /v1/kv/KEY");
         return refused(
             &app,
             None,

@@ -84,7 +84,7 @@ fn read(path: &str) -> Option<Cow<'static, [u8]>> {
 
 fn answer(path: &str, asked: &HeaderMap) -> Response {
     let Some(content) = read(path) else {
-        let message = "this build has no page: look at /v1/status";
+        let message = "this build has no web page: see /v1/status";
         return reply::error(StatusCode::NOT_FOUND, message);
     };
     // Weak, since it is the same for the compressed form.

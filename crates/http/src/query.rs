@@ -20,7 +20,7 @@ impl Query {
             .find(|(name, _)| !known.contains(&name.as_str()));
         match stranger {
             Some((name, _)) => Err(format!(
-                "unknown parameter `{name}`: expected are {}",
+                "unknown parameter `{name}`: expected {}",
                 known.join(", ")
             )),
             None => Ok(query),
@@ -64,7 +64,7 @@ impl Query {
         match text.parse::<T>() {
             Ok(number) if number >= least && number <= most => Ok(Some(number)),
             _ => Err(format!(
-                "{name} is `{text}`: it has to be a number from {least} to {most}"
+                "{name} is `{text}`: it must be a number from {least} to {most}"
             )),
         }
     }
@@ -74,7 +74,7 @@ impl Query {
         match self.bytes(name) {
             None | Some(b"false") => Ok(false),
             Some(b"true") => Ok(true),
-            Some(_) => Err(format!("{name} has to be `true` or `false`")),
+            Some(_) => Err(format!("{name} must be `true` or `false`")),
         }
     }
 }
@@ -94,7 +94,7 @@ mod tests {
         let wrong = |text, known: &[&str]| Query::strict(Some(text), known).err().unwrap();
         assert_eq!(
             wrong("ttl=5", &["r", "ttl_ms"]),
-            "unknown parameter `ttl`: expected are r, ttl_ms"
+            "unknown parameter `ttl`: expected r, ttl_ms"
         );
         assert_eq!(wrong("r=1&r=2", &["r"]), "parameter `r` is given twice");
         assert_eq!(

@@ -39,7 +39,7 @@ async fn answer(asked: impl Future<Output = Result<Reformed, AdminError>>) -> Re
         Ok(Err(error)) => reply::admin_refused(&error),
         Err(_) => reply::error(
             StatusCode::GATEWAY_TIMEOUT,
-            "no answer in time: look at /v1/status before you ask again",
+            "the request timed out: check /v1/status before you repeat it",
         ),
     }
 }
@@ -48,14 +48,14 @@ async fn given_up(body: Body) -> Result<BTreeSet<NodeId>, Refusal> {
     let bytes = admin::json_body(body).await?;
     let asked: ReformAskBody = serde_json::from_slice(&bytes).map_err(|error| {
         bad_request(format!(
-            "the body is not {{\"lost\": [ids]}}, with the ids that GET /v1/reform names: {error}"
+            "the body must be {{\"lost\": [ids]}}, with the ids that GET /v1/reform lists: {error}"
         ))
     })?;
     let id_of = |text: &String| {
         let id = text.parse().ok().filter(|_| text.len() == 16);
         id.ok_or_else(|| {
             bad_request(format!(
-                "`{text}` is no id of a node: 16 hexadecimal digits"
+                "`{text}` is not a node id: expected 16 hexadecimal digits"
             ))
         })
     };

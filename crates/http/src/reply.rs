@@ -20,7 +20,7 @@ pub(super) fn json(status: StatusCode, document: &impl Serialize) -> Response {
         Ok(text) => (status, text),
         // Only maps with keys that are not text fail, and none of our documents has such a map.
         Err(error) => {
-            tracing::error!(%error, "a JSON answer could not be written");
+            tracing::error!(%error, "cannot encode a JSON response");
             (
                 StatusCode::INTERNAL_SERVER_ERROR,
                 b"{\"error\":\"internal\"}".to_vec(),
@@ -129,7 +129,7 @@ pub(super) fn admin_refused(error_: &AdminError) -> Response {
 
 /// What the database answered is not an answer to what it was asked: a defect, named as such.
 pub(super) fn wrong_outcome() -> Response {
-    tracing::error!("the database answered something else than it was asked");
+    tracing::error!("the database's answer does not match the request");
     error(
         StatusCode::INTERNAL_SERVER_ERROR,
         "internal error: unexpected answer",
@@ -142,7 +142,7 @@ pub(super) async fn no_such_path(uri: Uri) -> Response {
     let shown: String = path.chars().take(80).collect();
     error(
         StatusCode::NOT_FOUND,
-        format!("no such path: {shown}; GET / lists all"),
+        format!("no such path: {shown}; GET / lists the routes"),
     )
     .into_response()
 }
@@ -150,6 +150,6 @@ pub(super) async fn no_such_path(uri: Uri) -> Response {
 pub(super) async fn no_such_method() -> Response {
     error(
         StatusCode::METHOD_NOT_ALLOWED,
-        "this path does not take this method; GET / lists all",
+        "this path does not support this method; GET / lists the routes",
     )
 }

@@ -51,7 +51,7 @@ async fn scan_asked(
     let partition = query
         .number("partition", 0, partitions - 1)
         .map_err(bad_request)?
-        .ok_or_else(|| bad_request("partition is missing; /v1/list goes through all"))?;
+        .ok_or_else(|| bad_request("partition is missing; use /v1/list to list all partitions"))?;
     let after = query.bytes("after").map(Bytes::copy_from_slice);
     let (records, next) = page
         .ask(app, PartitionId(partition), after, page.limit)
@@ -86,8 +86,9 @@ async fn list_asked(
     let prefix = query.bytes("prefix").unwrap_or_default();
     let mut at = match query.bytes("cursor") {
         None => Cursor::begin(0, prefix),
-        Some(text) => Cursor::parse(text, partitions)
-            .ok_or_else(|| bad_request("cursor is not one that was given out"))?,
+        Some(text) => Cursor::parse(text, partitions).ok_or_else(|| {
+            bad_request("cursor is not valid: use the cursor of the previous response")
+        })?,
     };
     let deadline = Instant::now() + limits::LIST_TIME_BUDGET;
     let mut records = Vec::new();
@@ -214,7 +215,7 @@ pub(super) fn partition_count(app: &App) -> Result<u16, Refusal> {
         Some(config) => Ok(config.partition_count.max(1)),
         None => Err(Box::new(reply::error(
             StatusCode::SERVICE_UNAVAILABLE,
-            "not ready: the cluster is not born yet: run `mydatastore init`",
+            "not ready: the cluster is not initialized yet: run `mydatastore init`",
         ))),
     }
 }

@@ -70,7 +70,7 @@ pub async fn serve_with(
         let left = connections_max as usize - connections.available_permits();
         tracing::warn!(
             left,
-            "HTTP connections were still busy at shutdown and are cut"
+            "closing HTTP connections that were still busy at shutdown"
         );
     }
 }
@@ -147,9 +147,11 @@ async fn connection(
     let stream = match tokio::time::timeout(limits::FIRST_WORD_TIMEOUT, accepted).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::InvalidData => {
-            return tracing::info!(%peer, %error, "a TLS handshake for HTTP has failed");
+            return tracing::info!(%peer, %error, "HTTP TLS handshake failed");
         }
-        Ok(Err(error)) => return tracing::debug!(%peer, %error, "no HTTP connection"),
+        Ok(Err(error)) => {
+            return tracing::debug!(%peer, %error, "HTTP connect failed");
+        }
         Err(_) => return,
     };
     let who = Peer {

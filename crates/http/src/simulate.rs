@@ -93,13 +93,13 @@ pub(super) async fn simulate(State(app): Shared, RawQuery(query): RawQuery) -> R
         Simulator::Off => return reply::error(StatusCode::NOT_FOUND, OFF),
     };
     let Ok(Ok(permit)) = tokio::time::timeout(WAIT, RUNS.acquire()).await else {
-        return reply::overloaded("another simulation is under way");
+        return reply::overloaded("another simulation is running");
     };
     let (sender, mut pieces) = channel(PIECES_MAX);
     let run = move || run(perform, &query.unwrap_or_default(), &sender, permit);
     let thread = std::thread::Builder::new().name("simulator".to_owned());
     if let Err(error) = thread.spawn(run) {
-        let why = format!("the simulator does not start: {error}");
+        let why = format!("cannot start the simulator: {error}");
         return reply::error(StatusCode::SERVICE_UNAVAILABLE, why);
     }
     let first = match pieces.recv().await {

@@ -59,18 +59,18 @@ enum Sender {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 enum Objection {
     #[error(
-        "this node is not known as `{0}`, so a page of another site may be behind this request. If \
-        the name is this node's, or that of a balancer before it, add it to http_names"
+        "this node is not known as `{0}`, so the request may come from a page of another site. If \
+         this is the name of this node or of its load balancer, add it to http_names"
     )]
     StrangeName(String),
     #[error(
-        "refused: the request was made by a page of another site ({0}), and those may neither read \
-        nor change anything here"
+        "refused: the request comes from a page of another site ({0}), and cross-site requests are \
+         not allowed"
     )]
     OtherSite(String),
     #[error(
-        "refused: the browser does not say which page asks, and any could write like this. Use a \
-        program such as curl, or `localhost`"
+        "refused: the browser did not say which site made this request, so it may be a cross-site \
+         write. Use a program such as curl, or `localhost`"
     )]
     Unsaid,
 }
@@ -83,7 +83,7 @@ pub(super) async fn guard(State(app): Shared, request: Request, next: Next) -> R
         Ok(Sender::Program) => next.run(request).await,
         Ok(Sender::Browser) => kept_to_itself(next.run(request).await),
         Err(objection) => {
-            tracing::debug!(%objection, "refused a browser's request");
+            tracing::debug!(%objection, "refused a browser request");
             let refusal = reply::error(StatusCode::FORBIDDEN, objection.to_string());
             kept_to_itself(refusal)
         }

@@ -45,7 +45,7 @@ pub(super) async fn ask(State(app): Shared, body: Body) -> Response {
         Ok(Err(error)) => reply::admin_refused(&error),
         Err(_) => reply::error(
             StatusCode::GATEWAY_TIMEOUT,
-            "no answer in time: repeat it with the same request id",
+            "the request timed out: repeat it with the same request id",
         ),
     }
 }
@@ -53,24 +53,24 @@ pub(super) async fn ask(State(app): Shared, body: Body) -> Response {
 async fn asked(view: &ClusterView, body: Body) -> Result<(RequestId, RingRequest), Refusal> {
     let bytes = admin::json_body(body).await?;
     let asked: RingChangeBody = serde_json::from_slice(&bytes)
-        .map_err(|error| bad_request(format!("the body is not a change of the ring: {error}")))?;
+        .map_err(|error| bad_request(format!("the body is not a valid ring change: {error}")))?;
     let change = change_of(view, &asked).map_err(bad_request)?;
     let change_id = match (&asked.request, &change) {
         (Some(text), _) => text.parse().map_err(|_| {
             bad_request(format!(
-                "request is `{text}`, not up to 32 hexadecimal digits"
+                "request is `{text}`: it must be 1 to 32 hexadecimal digits"
             ))
         })?,
         (None, RingRequest::Abort | RingRequest::Exclude { .. }) => {
             view.transition.request.ok_or_else(|| {
-                let message = "no change of the ring is under way, as far as this node knows";
+                let message = "this node knows of no ring change in progress";
                 Box::new(reply::error(StatusCode::CONFLICT, message))
             })?
         }
         (None, _) => {
             return Err(bad_request(
-                "request is missing: choose up to 32 random hexadecimal digits, and repeat the \
-                request with the same ones if its answer is lost",
+                "request is missing: choose up to 32 random hexadecimal digits as the request id, \
+                 and use the same id if you repeat the request",
             ));
         }
     };
@@ -82,7 +82,10 @@ fn change_of(view: &ClusterView, asked: &RingChangeBody) -> Result<RingRequest, 
     check_fields(asked)?;
     let nodes = || -> Result<BTreeSet<NodeId>, String> {
         match asked.nodes.is_empty() {
-            true => Err(format!("`{}` needs nodes: one or more", asked.action)),
+            true => Err(format!(
+                "`{}` needs a non-empty list in nodes",
+                asked.action
+            )),
             false => asked.nodes.iter().map(|text| node_of(view, text)).collect(),
         }
     };
@@ -99,7 +102,7 @@ fn change_of(view: &ClusterView, asked: &RingChangeBody) -> Result<RingRequest, 
         "leave" => RingRequest::Leave { nodes: nodes()? },
         "replace" => {
             let with = asked.with.as_ref();
-            let with = with.ok_or("`replace` needs with: the node that takes the place")?;
+            let with = with.ok_or("`replace` needs the field with: the replacement node")?;
             RingRequest::Replace {
                 dead: one()?,
                 with: node_of(view, with)?,
@@ -128,8 +131,8 @@ fn change_of(view: &ClusterView, asked: &RingChangeBody) -> Result<RingRequest, 
         "abort" => RingRequest::Abort,
         other => {
             return Err(format!(
-                "action is `{other}`: it has to be join, leave, replace, remove, reweigh, quorums, \
-                abort or exclude"
+                "action is `{other}`: it must be join, leave, replace, remove, reweigh, quorums, \
+                 abort or exclude"
             ));
         }
     })
@@ -151,7 +154,7 @@ fn check_fields(asked: &RingChangeBody) -> Result<(), String> {
         ),
     ];
     match unused.iter().find(|(_, is_unused)| *is_unused) {
-        Some((field, _)) => Err(format!("`{action}` takes no {field}")),
+        Some((field, _)) => Err(format!("`{action}` does not take {field}")),
         None => Ok(()),
     }
 }
@@ -162,7 +165,7 @@ fn quorums(view: &ClusterView, asked: &RingChangeBody) -> Result<Quorums, String
         return Err("`quorums` needs n, r or w".to_owned());
     }
     let config = view.config.as_ref();
-    let config = config.ok_or("the cluster has not been formed yet")?;
+    let config = config.ok_or("the cluster is not initialized yet")?;
     Ok(Quorums {
         replicas: asked.n.unwrap_or(config.replicas),
         read: asked.r.unwrap_or(config.read_quorum),
@@ -191,7 +194,7 @@ fn node_of(view: &ClusterView, text: &str) -> Result<NodeId, String> {
                 })
                 .collect();
             return Err(format!(
-                "several members are called `{text}`: say which by its id: {}",
+                "several members are named `{text}`: use one of their ids: {}",
                 ids.join(", ")
             ));
         }
@@ -202,8 +205,8 @@ fn node_of(view: &ClusterView, text: &str) -> Result<NodeId, String> {
         return Ok(node);
     }
     Err(format!(
-        "`{text}` is no member: `mydatastore status` lists all, and a node that was just started \
-        appears there as `waiting` once the cluster has taken it up"
+        "`{text}` is not a member: `mydatastore status` lists the members, and shows a new node as \
+         `waiting` once the cluster has added it"
     ))
 }
 

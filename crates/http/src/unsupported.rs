@@ -46,23 +46,24 @@ fn objection_to(name: &HeaderName, value: &HeaderValue) -> Option<(StatusCode, &
     Some(match name.as_str() {
         "content-range" | "range" | "upload-offset" => (
             StatusCode::BAD_REQUEST,
-            "a value is written and deleted as a whole, never in part: send all of it, without \
-            this header",
+            "partial writes and deletes are not supported: send the whole value, without this \
+             header",
         ),
         // `If` is WebDAV's.
         name if name == "if" || name.starts_with("if-") => (
             StatusCode::NOT_IMPLEMENTED,
-            "the only conditions of a write are If-Match and If-None-Match, of PUT and DELETE of \
-            /v1/kv/{key}",
+            "only If-Match and If-None-Match are supported as conditions, on PUT and DELETE of \
+             /v1/kv/{key}",
         ),
         "content-encoding" if !matches!(&*value, "" | "identity") => (
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            "a value is kept as it is sent, and readers would not hear that it is encoded: send it \
-            as it is, or leave this header out and have the readers know",
+            "a value is stored as it is sent, and readers would not be told of its encoding: send \
+             it unencoded, or omit this header and decode the value in the readers",
         ),
         "transfer-encoding" if value != "chunked" => (
             StatusCode::NOT_IMPLEMENTED,
-            "only `chunked` is undone here, and the value would be kept as it was encoded",
+            "only the `chunked` transfer encoding is supported, so the value would be stored in \
+             its encoded form",
         ),
         "content-type"
             if value.starts_with("multipart/form-data")
@@ -70,25 +71,25 @@ fn objection_to(name: &HeaderName, value: &HeaderValue) -> Option<(StatusCode, &
         {
             (
                 StatusCode::UNSUPPORTED_MEDIA_TYPE,
-                "the body has to be the value alone, not a form or parts of it: with curl use `-T \
-                FILE` or `--data-binary @FILE` instead of `-F`",
+                "the body must be the value alone, not a form or multipart data: with curl, use \
+                 `-T FILE` or `--data-binary @FILE` instead of `-F`",
             )
         }
         "expires" | "ttl" | "x-ttl" | "x-delete-after" | "x-delete-at" => (
             StatusCode::BAD_REQUEST,
-            "no value expires by it: give ttl_ms or expires_at_ms in the query",
+            "this header does not set an expiry: give ttl_ms or expires_at_ms in the query string",
         ),
         "cache-control" if has_age(&value) => (
             StatusCode::BAD_REQUEST,
-            "no value expires by its max-age: give ttl_ms or expires_at_ms in the query",
+            "max-age does not set an expiry: give ttl_ms or expires_at_ms in the query string",
         ),
         "expect" if value != "100-continue" => (
             StatusCode::EXPECTATION_FAILED,
-            "only `100-continue` can be expected",
+            "only the expectation `100-continue` is supported",
         ),
         "x-http-method-override" | "x-http-method" | "x-method-override" => (
             StatusCode::BAD_REQUEST,
-            "a request does what its own method says",
+            "method overrides are not supported: use the HTTP method itself",
         ),
         _ => return None,
     })

@@ -62,12 +62,12 @@ pub(super) async fn show(State(app): Shared, Path(name): Path<String>) -> Respon
 
 pub(super) async fn set(State(app): Shared, Path(name): Path<String>, body: Bytes) -> Response {
     let Ok(words) = serde_json::from_slice::<Vec<String>>(&body) else {
-        let why = "the body has to be a JSON list of words, such as [\"on\", \">password\", \
-                   \"~*\", \"+@all\"]";
+        let why = "the body must be a JSON array of ACL rules, such as [\"on\", \">password\", \
+             \"~*\", \"+@all\"]";
         return *reply::bad_request(why);
     };
     if name.is_empty() || name.contains(|letter: char| letter.is_whitespace() || letter == '\0') {
-        return *reply::bad_request("the name of a user has at least one letter, and no spaces");
+        return *reply::bad_request("a user name must have at least one character and no spaces");
     }
     let words = words.into_iter().map(Bytes::from).collect();
     let name = Bytes::from(name);
@@ -100,5 +100,6 @@ async fn changed(app: &App, errand: Errand) -> Response {
 }
 
 fn no_such_user(name: &str) -> Response {
-    reply::error(StatusCode::NOT_FOUND, format!("there is no user {name:?}"))
+    let why = format!("there is no user `{}`", name.escape_debug());
+    reply::error(StatusCode::NOT_FOUND, why)
 }

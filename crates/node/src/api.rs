@@ -335,7 +335,7 @@ pub enum RequestError {
         stamp: Stamp,
     },
     /// An update may have been carried out, or may yet be: nobody can say. To be certain, read.
-    #[error("outcome unknown: the command may have been carried out, or may be yet")]
+    #[error("outcome unknown: the command may have been applied, or may still be applied")]
     Undecided,
     /// A read did not get its quorum in time.
     #[error("timed out: needed {needed}, got {got} of {of}")]

@@ -155,7 +155,7 @@ impl StoreIo {
                 // The old mark stands, so no stamp is given out that it does not cover; a disk that
                 // is full may have room later.
                 Err(error) => {
-                    tracing::error!(%error, "the clock's mark cannot be made durable");
+                    tracing::error!(%error, "cannot sync the clock's upper bound to disk");
                     done.mark_refused = true;
                 }
             }
@@ -170,7 +170,7 @@ impl StoreIo {
             && let Err(error) = self.store.enable_acceptor(nothing_above)
         {
             // The next start knows less of what was here; this one knows all.
-            tracing::warn!(%error, "the log does not say yet that there are votes");
+            tracing::warn!(%error, "cannot record in the WAL that Paxos is enabled");
         }
         self.end_votes(group.take_ended());
         let asked = self.ask(std::mem::take(&mut group.asks), &mut done);
@@ -254,12 +254,12 @@ impl StoreIo {
     fn note_failure(&mut self, error: StoreError, done: &mut StoreDone) {
         match error {
             error if is_passing(&error) => {
-                tracing::debug!(%error, "an order about epochs has to wait");
+                tracing::debug!(%error, "an epoch operation is deferred");
             }
             error if self.store.reader().stats().poisoned => {
                 done.failed = Some(error.to_string());
             }
-            error => tracing::error!(%error, "an order about epochs failed"),
+            error => tracing::error!(%error, "an epoch operation failed"),
         }
     }
 
@@ -310,7 +310,7 @@ impl StoreIo {
     /// The store's, if its last sync fails.
     pub fn close(mut self) -> Result<(), StoreError> {
         if let Err(error) = self.hints.sync() {
-            tracing::warn!(%error, "hints could not be synced while closing");
+            tracing::warn!(%error, "cannot sync hints at shutdown");
         }
         self.store.close()
     }
@@ -329,7 +329,7 @@ impl StoreIo {
             Ok(answers) => answers.into_iter().map(Some).collect(),
             Err(error) => {
                 if !is_passing(&error) {
-                    tracing::error!(%error, "votes cannot be answered");
+                    tracing::error!(%error, "cannot answer Paxos prepare requests");
                 }
                 if self.store.reader().stats().poisoned {
                     done.failed = Some(error.to_string());
@@ -513,7 +513,7 @@ impl StoreIo {
                 }
             }
             Err(error) => {
-                tracing::error!(%error, "a record cannot be merged");
+                tracing::error!(%error, "cannot merge a record into the store");
                 let refused = |ticket| (ticket, MergeResult::Refused);
                 let all = tickets.into_iter().chain(joint_tickets);
                 done.merges.extend(all.map(refused));

@@ -373,7 +373,7 @@ fn closed_tree(
     let leaves = match reader.leaves(epoch, partition) {
         // Like rows that were lost: no tree is equal to it, and other partitions go on.
         Err(error) if error.is_damage() => {
-            tracing::error!(%error, %partition, %epoch, "an epoch's index cannot be read");
+            tracing::error!(%error, %partition, %epoch, "cannot read the index of an epoch");
             None
         }
         leaves => leaves?,

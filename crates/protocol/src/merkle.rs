@@ -102,7 +102,7 @@ pub struct Walk {
 
 /// What a remote tree answered makes no sense.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{got} hashes were answered where {asked} were asked for")]
+#[error("the reply has {got} hashes, but {asked} were requested")]
 pub struct WrongAnswer {
     asked: usize,
     got: usize,

@@ -121,8 +121,8 @@ impl LogStore {
         let Some(newest) = numbers.pop() else {
             if mode == OpenMode::MustExist {
                 return Err(invalid(format!(
-                    "the directory {RAFT_DIR}/ has no log, and with it this node's votes are lost. \
-                    {KEEP}"
+                    "the directory {RAFT_DIR}/ has no Raft log, so this node's Raft votes are \
+                     lost. {KEEP}"
                 )));
             }
             return Log::create(disk, salt_seed).map(LogStore::shared);
@@ -246,9 +246,9 @@ impl Log {
         match end {
             End::Clean => {}
             End::Torn { at } => {
-                tracing::warn!(file = name, at, "cutting the torn end of raft's log");
+                tracing::warn!(file = name, at, "truncating the Raft log's torn tail");
             }
-            End::Corrupt { at } => return Err(invalid(damage(&name, at, "its checksum is wrong"))),
+            End::Corrupt { at } => return Err(invalid(damage(&name, at, "checksum mismatch"))),
         }
         let mut log = Log {
             disk,
@@ -269,7 +269,7 @@ impl Log {
                 .map_err(|error| match error {
                     Unreplayable::Unknown(what) => invalid(format!("{name} holds {what}, {NEWER}")),
                     Unreplayable::Hole(index) => {
-                        let what = format!("entry {index} leaves a hole");
+                        let what = format!("there is a gap before entry {index}");
                         invalid(damage(&name, frame.offset, &what))
                     }
                 })?;
@@ -334,7 +334,7 @@ impl Log {
     fn write(&mut self, frames: &FrameEncoder) -> io::Result<()> {
         if let Some(reason) = &self.failed {
             return Err(io::Error::other(format!(
-                "raft's log has failed before: {reason}"
+                "the Raft log failed earlier: {reason}"
             )));
         }
         self.is_synced = false;
@@ -345,7 +345,7 @@ impl Log {
     fn sync(&mut self) -> io::Result<()> {
         if let Some(reason) = &self.failed {
             return Err(io::Error::other(format!(
-                "raft's log has failed before: {reason}"
+                "the Raft log failed earlier: {reason}"
             )));
         }
         let result = self.file.sync();
@@ -389,7 +389,7 @@ impl Log {
 
 fn damage(name: &str, at: usize, what: &str) -> String {
     format!(
-        "{name} is damaged at byte {at}: {what}. This node cannot know its votes any more. {KEEP}"
+        "{name} is damaged at byte {at}: {what}. This node cannot recover its Raft votes. {KEEP}"
     )
 }
 

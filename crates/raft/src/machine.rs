@@ -98,7 +98,7 @@ fn decode(data: &[u8]) -> io::Result<(ClusterState, Option<Chain>)> {
         Some((&DATA_WITH_CHAIN, rest)) => {
             let (chain, state) = rest
                 .split_first_chunk::<CHAIN_BYTES>()
-                .ok_or_else(|| invalid("it ends within its chain"))?;
+                .ok_or_else(|| invalid("the snapshot ends inside its hash chain"))?;
             (Some(Chain(u128::from_le_bytes(*chain))), state)
         }
         // Empty, unknown or of a later version: the state says so.

@@ -259,7 +259,7 @@ impl Client {
 
 fn unexpected() -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::from_string(
-        "the answer is of another kind than asked for",
+        "the reply type does not match the request",
     ))
 }
 
@@ -290,7 +290,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 let index = had.map_or(0, |had| had.index);
                 tracing::error!(
                     node = %self.target, boot = start.boot, addr = start.addr, index,
-                    "a follower has lost entries that it had acknowledged: its directory is a copy"
+                    "a Raft follower has lost entries that it had acknowledged: its data directory \
+                     is a copy"
                 );
                 self.post.log_reverted(self.target, start, index);
                 let reason = "its log has lost entries that it had acknowledged";

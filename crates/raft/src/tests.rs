@@ -421,6 +421,6 @@ fn a_snapshot_without_a_chain_is_read_and_leaves_it_unknown() {
     assert!(
         cut.unwrap_err()
             .to_string()
-            .contains("ends within its chain")
+            .contains("ends inside its hash chain")
     );
 }

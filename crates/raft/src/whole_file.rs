@@ -58,14 +58,14 @@ pub fn read(disk: &dyn Disk, dir: &str, name: &str) -> io::Result<Option<Vec<u8>
 
 fn checked_payload(bytes: &[u8]) -> Result<&[u8], String> {
     if bytes.len() < HEADER_BYTES || bytes[..4] != MAGIC || bytes[4] < FORMAT_1 {
-        return Err("it does not begin as it should".to_owned());
+        return Err("its header is not valid".to_owned());
     }
     if bytes[4] > FORMAT_1 {
         return Err(format!("it has format {}, {NEWER}", bytes[4]));
     }
     let (header, payload) = bytes.split_at(HEADER_BYTES);
     if header[5..] != xxh3_64(payload).to_le_bytes() {
-        return Err("its checksum is wrong".to_owned());
+        return Err("checksum mismatch".to_owned());
     }
     Ok(payload)
 }

@@ -28,8 +28,9 @@ impl World {
             }
             Action::LeaderLoss { down_ns } => {
                 self.env.leader_loss = Some(down_ns);
-                self.env
-                    .line(|| "the next leader that sends what it has not synced dies".to_owned());
+                self.env.line(|| {
+                    "the next Raft leader that sends unsynced entries loses power".to_owned()
+                });
             }
             Action::LeaderRestart {
                 after_ns,
@@ -51,12 +52,7 @@ impl World {
             } => {
                 self.plan_on_disk(node, down_ns, |disk| disk.fail_after_ops(operations));
                 let left = operations + 1;
-                let say = || {
-                    format!(
-                        "node {} will lose its power in {left} disk writes",
-                        node + 1
-                    )
-                };
+                let say = || format!("node {} will lose power after {left} disk writes", node + 1);
                 self.env.line(say);
             }
             Action::Cut {
@@ -100,7 +96,8 @@ impl World {
             Action::Pause { node, for_ns } => self.pause(node, for_ns),
             Action::RetryStorm { for_ns } => {
                 self.env.counts.count("retry storm");
-                self.env.line(|| "the clients lose patience".to_owned());
+                self.env
+                    .line(|| "the clients start to retry aggressively".to_owned());
                 self.clients.storm_until(self.env.now_ns + for_ns);
             }
             Action::ClockJump { .. } | Action::ClockFreeze { .. } => self.act_on_clock(&action),
@@ -261,7 +258,7 @@ impl World {
 
     /// The end of a large fault.
     pub(crate) fn undo(&mut self, undo: Undo) {
-        self.env.line(|| format!("over: {}", over(&undo)));
+        self.env.line(|| format!("fault ended: {}", over(&undo)));
         match undo {
             Undo::Cut(traffic, pairs) => self.env.mend(traffic, &pairs),
             Undo::SlowLink(pair) => self.env.network.slow_link(pair, 0),
@@ -341,7 +338,7 @@ impl World {
         };
         self.env.counts.count("clone started");
         self.env
-            .line(|| format!("a copy of node {} starts beside it", node + 1));
+            .line(|| format!("a copy of node {} starts next to the original", node + 1));
         self.machines[spare].take_in_copy(copy);
         self.env.after(0, Event::Start { node: spare });
         self.env.after(for_ns, Event::Undo(Undo::Clone));
@@ -372,7 +369,7 @@ impl World {
 
     fn reset_streams(&mut self, one: usize, other: usize) {
         self.env
-            .line(|| format!("streams of nodes {} and {} break", one + 1, other + 1));
+            .line(|| format!("reset between nodes {} and {}", one + 1, other + 1));
         for conn in self.env.network.conns_between(one, other) {
             self.env.counts.count("stream reset");
             self.env
@@ -386,7 +383,7 @@ impl World {
         let machine = &mut self.machines[node];
         if machine.process.is_some() && machine.held_back.is_none() {
             self.env.counts.count("process paused");
-            self.env.line(|| format!("node {} stands still", node + 1));
+            self.env.line(|| format!("node {} is paused", node + 1));
             let life = machine.life;
             self.stand_still(node);
             self.env.after(for_ns, Event::Resume { node, life });
@@ -414,7 +411,7 @@ impl World {
     /// Ends all faults, those to come included, and starts what does not run. Who stands still goes
     /// on by itself, soon.
     pub(crate) fn heal(&mut self) {
-        self.env.line(|| "the world heals".to_owned());
+        self.env.line(|| "all faults end".to_owned());
         self.env.network.heal();
         self.env.drop_planned_faults();
         self.remove_clone();
@@ -460,7 +457,7 @@ fn over(undo: &Undo) -> String {
         Undo::Cut(traffic, pairs) => format!("{traffic:?} flows again, {}", arrows(pairs)),
         Undo::SlowLink(pair) => format!("the slow link, {}", arrows(&[*pair])),
         Undo::SlowConsumer(pair) => format!("not reading, {}", arrows(&[*pair])),
-        Undo::Clone => "the copy beside its original is removed".to_owned(),
+        Undo::Clone => "the cloned node is removed".to_owned(),
         Undo::SlowDisk(node) => of("the slow disk", node),
         Undo::DiskFull(node) => of("the full disk", node),
         Undo::ReadError(node) => of("the read errors", node),

@@ -150,7 +150,7 @@ impl Counters {
             Some(Turn::Ended(number, answer)) => {
                 let question = &mut self.questions[number];
                 (question.heard, question.ended_ns) = (heard(answer), env.now_ns);
-                env.line(|| format!("counting client: #{number} {question:?}"));
+                env.line(|| format!("counter client: #{number} {question:?}"));
             }
             None => {}
         }
@@ -208,7 +208,7 @@ impl Counters {
                     && let Some(other) = given.insert((key, number), index)
                 {
                     return Some(format!(
-                        "{number} was given out twice: {:?}, {question:?}",
+                        "{number} was returned twice: {:?}, {question:?}",
                         self.questions[other]
                     ));
                 }
@@ -219,7 +219,7 @@ impl Counters {
                 let own = i64::from(question.is_increment);
                 let (least, most) = (least.max(answered) + own, begun + own);
                 if !(least..=most).contains(&number) {
-                    return Some(format!("it has to be from {least} to {most}: {question:?}"));
+                    return Some(format!("expected {least} to {most}: {question:?}"));
                 }
             }
             if let [one, other] = question.keys[..]
@@ -229,8 +229,8 @@ impl Counters {
                 let (less, more) = self.added(question, |it| it.has(other) && !it.has(one));
                 if !(least - more..=most - less).contains(&(first - second)) {
                     return Some(format!(
-                        "half of a transaction was seen: {question:?}; from {least} to {most} were \
-                         added to the first alone, from {less} to {more} to the second"
+                        "a read saw half of a transaction: {question:?}; {least} to {most} were \
+                         added to the first counter alone, and {less} to {more} to the second"
                     ));
                 }
             }

@@ -35,7 +35,7 @@ impl Answer {
                 | RequestError::TimedOut { .. },
             ) => Answer::None,
             Err(error @ (RequestError::BadRequest(_) | RequestError::TooLarge { .. })) => {
-                let invariant = "a correct request is never refused as wrong";
+                let invariant = "a valid request is never refused as invalid";
                 env.violated(invariant, error.to_string());
                 Answer::Refused
             }

@@ -225,7 +225,7 @@ impl Lists {
             Some(Turn::Ended(number, answer)) => {
                 let question = &mut self.questions[number];
                 (question.heard, question.ended_ns) = (heard(answer), env.now_ns);
-                env.line(|| format!("client of lists: #{number} {question:?}"));
+                env.line(|| format!("list client: #{number} {question:?}"));
                 if self.is_looking && !self.have_looked() {
                     self.ask(0, env);
                 }
@@ -337,7 +337,8 @@ impl Lists {
     /// what is left.
     pub(crate) fn wrong(&self) -> Option<String> {
         let nonsense = self.questions.iter().find_map(|question| {
-            matches!(question.heard, Heard::Nonsense(_)).then(|| format!("nonsense: {question:?}"))
+            matches!(question.heard, Heard::Nonsense(_))
+                .then(|| format!("unexpected reply: {question:?}"))
         });
         nonsense
             .or_else(|| self.invented())
@@ -376,7 +377,7 @@ impl Lists {
         self.ends().find_map(|(element, question)| {
             let before = ends.insert(element, question)?;
             Some(format!(
-                "{element} was there twice: {before:?}, {question:?}"
+                "{element} appeared twice: {before:?}, {question:?}"
             ))
         })
     }
@@ -403,9 +404,8 @@ impl Lists {
             _ => 0,
         });
         let unknown: usize = unknown.sum();
-        (lost.len() > unknown).then(|| {
-            format!("{lost:?} were lost, and only {unknown} can have been taken unnoticed")
-        })
+        (lost.len() > unknown)
+            .then(|| format!("{lost:?} were lost, but only {unknown} pops had an unknown outcome"))
     }
 
     fn called_empty(&self) -> Option<String> {
@@ -435,7 +435,7 @@ impl Lists {
                     && !moved.contains(element)
             };
             let (element, _) = ends.iter().filter(|_| is_empty).find(lay_there)?;
-            Some(format!("{element} lay there all the time: {question:?}"))
+            Some(format!("{element} was there the whole time: {question:?}"))
         })
     }
 }
@@ -484,13 +484,13 @@ mod tests {
         assert_eq!(after_both((TAKE, Heard::Nothing), &[]), None);
         assert_eq!(after_both((Deed::Move, had(&[0])), &[0]), None);
         for (third, left, why) in [
-            ((TAKE, had(&[0])), &[0][..], "there twice"),
+            ((TAKE, had(&[0])), &[0][..], "appeared twice"),
             ((TAKE, had(&[0])), &[2], "[3] were lost"),
             ((TAKE, Heard::Refused), &[], "[0] were lost"),
             ((Deed::Move, Heard::Nothing), &[], "[0] were lost"),
-            ((TAKE, had(&[])), &[0], "lay there"),
+            ((TAKE, had(&[])), &[0], "the whole time"),
             ((TAKE, had(&[4])), &[0], "never pushed"),
-            ((TAKE, Heard::Nonsense(String::new())), &[0], "nonsense"),
+            ((TAKE, Heard::Nonsense(String::new())), &[0], "unexpected"),
         ] {
             let wrong = after_both(third, left).unwrap();
             assert!(wrong.contains(why), "{wrong}");

@@ -3,6 +3,8 @@
 #[path = "main/page.rs"]
 mod page;
 
+use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
@@ -22,7 +24,7 @@ const NODES_MIN: u64 = 3;
 /// At most. What is exchanged at birth grows with their square: two hundred take minutes.
 const NODES_MAX: u64 = 200;
 
-/// Whole clusters in one deterministic process: every fault, one seed to replay.
+/// Simulates whole clusters with injected faults in one process. A seed determines a run.
 #[derive(Parser)]
 #[command(version)]
 struct Args {
@@ -34,35 +36,35 @@ struct Args {
 enum Command {
     /// Runs many seeds. Exits with 1 if one fails.
     Run {
-        /// How many.
+        /// Number of seeds.
         #[arg(long, default_value_t = 100)]
         seeds: u64,
-        /// The first.
+        /// First seed.
         #[arg(long, default_value_t = 1)]
         start: u64,
-        /// Seeds at a time. Default: as many as the machine has cores.
+        /// Seeds to run in parallel. Default: the number of CPU cores.
         #[arg(long)]
         jobs: Option<NonZeroUsize>,
         #[command(flatten)]
         cluster: ClusterArgs,
     },
-    /// Runs many seeds of three cores alone: what coordinators and replicas say to each other,
-    /// without Raft, gossip and disks. Exits with 1 if one fails.
+    /// Runs many seeds of the data path alone: coordinators and replicas of three nodes, without
+    /// Raft, gossip and disks. Exits with 1 if one fails.
     Cores {
-        /// How many.
+        /// Number of seeds.
         #[arg(long, default_value_t = 10_000)]
         seeds: u64,
-        /// The first.
+        /// First seed.
         #[arg(long, default_value_t = 1)]
         start: u64,
-        /// Seeds at a time. Default: as many as the machine has cores.
+        /// Seeds to run in parallel. Default: the number of CPU cores.
         #[arg(long)]
         jobs: Option<NonZeroUsize>,
     },
-    /// Measures how fast the simulator is: five nodes under the load of five clients, first in
-    /// peace, then under faults, one seed at a time.
+    /// Measures the speed of the simulator: five nodes and five clients, first without faults and
+    /// then with faults, one seed at a time.
     Speed {
-        /// Seeds of each kind.
+        /// Number of seeds for each of the two measurements.
         #[arg(long, default_value_t = 5)]
         seeds: u64,
     },
@@ -70,19 +72,19 @@ enum Command {
     Replay {
         /// The seed.
         seed: u64,
-        /// What nodes say to each other on data connections, too.
+        /// Also prints the messages on data connections between nodes.
         #[arg(long)]
         messages: bool,
-        /// Every single event, too.
+        /// Also prints every event.
         #[arg(long)]
         events: bool,
-        /// Only what a smaller schedule needs to fail as this seed does: looks for one first.
+        /// Searches for a smaller fault schedule that fails in the same way, and replays that.
         #[arg(long)]
         shrink: bool,
-        /// With this bug planted, by its name. Needs a build with the feature `mutations`.
+        /// Enables the planted bug of this name. Needs a build with the feature `mutations`.
         #[arg(long)]
         bug: Option<String>,
-        /// The nodes' own logs, too: a filter such as `info` or `mds_cluster=debug`.
+        /// Also prints the nodes' logs, with a filter such as `info` or `mds_cluster=debug`.
         #[arg(long)]
         logs: Option<String>,
         #[command(flatten)]
@@ -90,27 +92,27 @@ enum Command {
         #[command(flatten)]
         cluster: ClusterArgs,
     },
-    /// Performs a play: a small cluster in which happens what its address says. Prints each event
-    /// as a line of JSON.
+    /// Runs a scripted scenario on a small cluster, and prints each event as a line of JSON.
     Play {
-        /// As behind `GET /v1/simulate?`, such as `seed=1&acts=60.put.2.cart.milk,200.kill.3`.
+        /// The query string of `GET /v1/simulate`, such as
+        /// `seed=1&acts=60.put.2.cart.milk,200.kill.3`.
         #[arg(default_value = "")]
         address: String,
     },
-    /// Runs the planted bugs and says which seed caught each. Needs a build with the feature
+    /// Runs the planted bugs and prints which seed caught each. Needs a build with the feature
     /// `mutations`. Exits with 1 if one is not caught.
     Mutations {
-        /// Seeds for each, at most.
+        /// Maximum number of seeds for each bug.
         #[arg(long, default_value_t = 1_000)]
         seeds: u64,
-        /// The first.
+        /// First seed.
         #[arg(long, default_value_t = 1)]
         start: u64,
-        /// Only these, by their names. Default: all.
+        /// Runs only the bug of this name. May be repeated. Default: all bugs.
         #[arg(long)]
         bug: Vec<String>,
     },
-    /// Runs one seed and prints the hash of all that happened, the same for the same run.
+    /// Runs one seed and prints a hash of all its events. Identical runs have the same hash.
     Trace {
         /// The seed.
         seed: u64,
@@ -118,39 +120,59 @@ enum Command {
 }
 
 /// What the cluster of each seed is like.
-#[derive(ClapArgs)]
+#[derive(ClapArgs, Default, PartialEq, Debug)]
 struct ClusterArgs {
-    /// Without changes of the ring.
+    /// Runs without ring changes.
     #[arg(long)]
     steady: bool,
-    /// The ring is always looked after by the leader itself, where it changes. Default: in a share
-    /// of the seeds.
+    /// The Raft leader always makes the ring changes automatically. Default: in some seeds.
     #[arg(long, conflicts_with_all = ["steady", "operator"])]
     auto: bool,
-    /// The ring is never looked after by the leader itself.
+    /// Only the simulated administrator makes ring changes.
     #[arg(long)]
     operator: bool,
-    /// Nodes that the cluster is born with, 3 to 200. Default: three, or five in a share of the
-    /// seeds.
+    /// Initial number of nodes, 3 to 200. Default: three, or five in some seeds.
     #[arg(long, value_parser = clap::value_parser!(u64).range(NODES_MIN..=NODES_MAX))]
     nodes: Option<u64>,
-    /// Nodes always hold votes on keys, and some clients count. Default: in most of the seeds.
+    /// Always enables Paxos, and adds clients that increment counters. Default: in most seeds.
     #[arg(long)]
     votes: bool,
-    /// Nodes never hold votes, as those of the first release.
+    /// Disables Paxos, as the node setting `votes = false` does.
     #[arg(long, conflicts_with = "votes")]
     no_votes: bool,
     /// The clients speak RESP on both ports: pipelines, transactions, scripts and blocking
     /// commands, on three to five nodes.
     #[arg(long, conflicts_with = "no_votes")]
     resp: bool,
-    /// Nodes assess the health of the cluster, and that is checked against the truth.
+    /// Checks the nodes' health reports against the true state of the cluster.
     #[arg(long, conflicts_with_all = ["no_votes", "resp"])]
     health: bool,
-    /// A node is always away until the epoch index overflows; implies --votes. Default: in a share
-    /// of the seeds.
+    /// Always keeps one node down until the epoch index overflows; implies --votes. Default: in
+    /// some seeds.
     #[arg(long, conflicts_with_all = ["no_votes", "resp"])]
     absence: bool,
+}
+
+impl ClusterArgs {
+    /// The command that replays a seed on such a cluster, with the planted bug if there is one.
+    fn replay_command(&self, seed: u64, bug: Option<&str>) -> String {
+        let flags = [
+            (self.steady, " --steady"),
+            (self.auto, " --auto"),
+            (self.operator, " --operator"),
+            (self.votes, " --votes"),
+            (self.no_votes, " --no-votes"),
+            (self.resp, " --resp"),
+            (self.health, " --health"),
+            (self.absence, " --absence"),
+        ];
+        let features = bug.map_or("", |_| " --features mutations");
+        let mut command = format!("cargo run --release -p mds-sim{features} -- replay {seed}");
+        command.extend(flags.iter().filter(|(is_set, _)| *is_set).map(|it| it.1));
+        command.extend(self.nodes.map(|nodes| format!(" --nodes {nodes}")));
+        command.extend(bug.map(|bug| format!(" --bug {bug}")));
+        command
+    }
 }
 
 fn main() -> ExitCode {
@@ -160,7 +182,7 @@ fn main() -> ExitCode {
             start,
             jobs,
             cluster,
-        } => run_many(start, seeds, jobs, &settings(&cluster)),
+        } => run_many(start, seeds, jobs, &cluster),
         Command::Cores { seeds, start, jobs } => run_cores(start, seeds, jobs),
         Command::Speed { seeds } => run_speed(seeds),
         Command::Play { address } => perform(&address),
@@ -175,8 +197,8 @@ fn main() -> ExitCode {
             page,
             cluster,
         } => {
-            if let Some(name) = bug
-                && let Err(error) = plant(&name)
+            if let Some(name) = &bug
+                && let Err(error) = plant(name)
             {
                 println!("{error}");
                 return ExitCode::FAILURE;
@@ -207,6 +229,7 @@ fn main() -> ExitCode {
             }
             println!();
             print_summary(&report);
+            print_failure(&report, Some((&cluster, bug.as_deref())));
             if let Err(error) = write(&page, &report.told) {
                 println!("{error}");
                 return ExitCode::FAILURE;
@@ -216,7 +239,7 @@ fn main() -> ExitCode {
         Command::Trace { seed } => {
             let report = run(seed, &Settings::default());
             println!("{:016x}", report.trace_hash);
-            print_failure(&report);
+            print_failure(&report, Some((&ClusterArgs::default(), None)));
             exit_code(report.violations.is_empty())
         }
     }
@@ -227,12 +250,13 @@ fn shrunk(seed: u64, settings: &Settings) -> Report {
         println!("seed {seed} does not fail: nothing to shrink");
         return run(seed, settings);
     };
+    let kept: Vec<String> = shrunk.keep.iter().map(ToString::to_string).collect();
     println!(
-        "{} of {} large faults are needed, found in {} runs: {:?}",
+        "{} of {} scheduled faults are needed to fail, found in {} runs: {}",
         shrunk.keep.len(),
         shrunk.report.scheduled,
         shrunk.runs,
-        shrunk.keep
+        kept.join(", ")
     );
     shrunk.report
 }
@@ -257,7 +281,8 @@ fn settings(cluster: &ClusterArgs) -> Settings {
     }
 }
 
-fn run_many(start: u64, seeds: u64, jobs: Option<NonZeroUsize>, settings: &Settings) -> ExitCode {
+fn run_many(start: u64, seeds: u64, jobs: Option<NonZeroUsize>, cluster: &ClusterArgs) -> ExitCode {
+    let settings = &settings(cluster);
     let watch = Stopwatch::start();
     let mut failed = 0;
     let mut sim_s = 0.0;
@@ -269,12 +294,12 @@ fn run_many(start: u64, seeds: u64, jobs: Option<NonZeroUsize>, settings: &Setti
         sim_s += report.sim_ns as f64 / 1e9;
         if !report.violations.is_empty() {
             failed += 1;
-            print_failure(&report);
+            print_failure(&report, Some((cluster, None)));
         }
     });
     print_speed(sim_s, &watch);
-    print_counts("faults", &coverage.faults);
-    print_counts("reached", &coverage.reached);
+    print_counts("faults", &coverage.faults.0);
+    print_counts("reached", &coverage.reached.0);
     let missing = coverage.missing(settings);
     let is_covered = missing.is_empty() || seeds < SEEDS_MIN;
     if !missing.is_empty() {
@@ -310,17 +335,17 @@ fn run_cores(start: u64, seeds: u64, jobs: Option<NonZeroUsize>) -> ExitCode {
         }
         if let Some((sentence, detail)) = report.broken.first() {
             failed += 1;
-            println!("seed {}: broken: {sentence}: {detail}", report.seed);
+            println!("seed {}: violated: {sentence}: {detail}", report.seed);
         }
     });
     let (wall_s, cpu_s) = watch.elapsed_s();
     println!(
-        "{:.0} seeds a second, {:.0} a CPU second; {:.0} events in each",
+        "{:.0} seeds per second, {:.0} per CPU second; {:.0} events per seed",
         seeds as f64 / wall_s,
         seeds as f64 / cpu_s,
         events as f64 / seeds.max(1) as f64
     );
-    print_counts("reached", &counts);
+    print_counts("reached", &counts.0);
     let missing: Vec<&str> = cores::REACHED
         .into_iter()
         .filter(|name| !counts.0.contains_key(name))
@@ -357,12 +382,12 @@ fn run_speed(seeds: u64) -> ExitCode {
             operations += report.endings.values().sum::<usize>();
             if !report.violations.is_empty() {
                 failed += 1;
-                print_failure(&report);
+                print_failure(&report, None);
             }
         }
         println!(
-            "{}: {:.0} operations and {:.0} events a simulated second",
-            if with_faults { "faults" } else { "peace" },
+            "{}: {:.0} operations and {:.0} events per simulated second",
+            if with_faults { "faults" } else { "no faults" },
             operations as f64 / sim_s,
             events as f64 / sim_s
         );
@@ -383,10 +408,8 @@ fn plant(name: &str) -> Result<(), String> {
 
     let named = |mutation: &Mutation| format!("{mutation:?}") == name;
     let Some(mutation) = Mutation::ALL.into_iter().find(named) else {
-        return Err(format!(
-            "no planted bug is called {name}; there are {:?}",
-            Mutation::ALL
-        ));
+        let names = Mutation::ALL.map(|it| format!("{it:?}")).join(", ");
+        return Err(format!("unknown planted bug {name}; choose from {names}"));
     };
     switch(Some(mutation));
     Ok(())
@@ -430,26 +453,23 @@ fn run_mutations(start: u64, seeds: u64, only: &[String]) -> ExitCode {
     exit_code(caught == asked.len() && caught > 0)
 }
 
-fn print_counts(title: &str, counts: &Counts) {
+fn print_counts(title: &str, counts: &BTreeMap<&str, impl Display>) {
     let counts: Vec<String> = counts
-        .0
         .iter()
         .map(|(name, times)| format!("{name} {times}"))
         .collect();
     println!("{title}: {}", counts.join(", "));
 }
 
-fn print_failure(report: &Report) {
+/// Prints the violations, and the command that replays them if `replay` has options for the run.
+fn print_failure(report: &Report, options: Option<(&ClusterArgs, Option<&str>)>) {
     for violation in &report.violations {
         let at_s = violation.at_ns as f64 / 1e9;
         let (seed, invariant, detail) = (report.seed, violation.invariant, &violation.detail);
-        println!("seed {seed}, {at_s:.6} s: broken: {invariant}: {detail}");
+        println!("seed {seed}, {at_s:.6} s: violated: {invariant}: {detail}");
     }
-    if !report.violations.is_empty() {
-        println!(
-            "  replay it, with the same options: cargo run --release -p mds-sim -- replay {}",
-            report.seed
-        );
+    if let Some((cluster, bug)) = options.filter(|_| !report.violations.is_empty()) {
+        println!("  replay it: {}", cluster.replay_command(report.seed, bug));
     }
 }
 
@@ -460,12 +480,11 @@ fn print_summary(report: &Report) {
         report.events,
         report.sim_ns as f64 / 1e9
     );
-    println!("operations: {:?}", report.endings);
-    println!("faults: {:?}", report.faults.0);
-    println!("reached: {:?}", report.reached.0);
-    match report.violations.is_empty() {
-        true => println!("all invariants held"),
-        false => print_failure(report),
+    print_counts("operations", &report.endings);
+    print_counts("faults", &report.faults.0);
+    print_counts("reached", &report.reached.0);
+    if report.violations.is_empty() {
+        println!("all invariants held");
     }
 }
 
@@ -474,5 +493,37 @@ fn exit_code(is_good: bool) -> ExitCode {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(line: &str) -> Command {
+        Args::parse_from(["mds-sim"].into_iter().chain(line.split(' '))).command
+    }
+
+    #[test]
+    fn the_replay_command_repeats_every_cluster_option() {
+        let all = ClusterArgs::augment_args(clap::Command::new("cluster"));
+        for option in all.get_arguments() {
+            let takes_value = option.get_action().takes_values();
+            let value = if takes_value { " 4" } else { "" };
+            let line = format!("run --{}{value}", option.get_long().unwrap());
+            let Command::Run { cluster: ran, .. } = parse(&line) else {
+                panic!("{line}");
+            };
+            let hint = ran.replay_command(7, Some("Bug"));
+            let (cargo, arguments) = hint.split_once(" -- ").unwrap();
+            assert_eq!(cargo, "cargo run --release -p mds-sim --features mutations");
+            let Command::Replay {
+                seed, bug, cluster, ..
+            } = parse(arguments)
+            else {
+                panic!("{hint}");
+            };
+            assert_eq!((seed, bug.as_deref(), cluster), (7, Some("Bug"), ran));
+        }
     }
 }

@@ -249,7 +249,7 @@ impl Network {
         counts: &mut Counts,
     ) -> Vec<u64> {
         if self.is_cut(traffic, pair) {
-            counts.count("packet cut off");
+            counts.count("packet truncated");
             return Vec::new();
         }
         if self.random.chance(drop_ppm) {
@@ -259,7 +259,7 @@ impl Network {
         let slower_ns = self.slower_ns(pair);
         let mut copies = vec![self.packet_ns(counts) + slower_ns];
         if self.random.chance(duplicate_ppm) {
-            counts.count("packet doubled");
+            counts.count("packet duplicated");
             copies.push(self.packet_ns(counts) + slower_ns);
         }
         copies

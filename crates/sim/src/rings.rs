@@ -299,7 +299,7 @@ impl World {
     /// Something in the schedule that concerns the ring.
     pub(crate) fn act_on_ring(&mut self, act: RingAct) {
         self.env
-            .line(|| format!("the administrator wants: {act:?}"));
+            .line(|| format!("the administrator requests {act:?}"));
         if let RingAct::Join { node } = act
             && self.machines[node].unpack()
         {
@@ -585,7 +585,7 @@ impl World {
         }
         let node = running[self.administrator.looks % running.len()];
         self.env
-            .line(|| format!("node {} is asked, request {request}: {ask:?}", node + 1));
+            .line(|| format!("node {} receives request {request}: {ask:?}", node + 1));
         self.control(
             node,
             ControlInput::Admin(AdminRequest::Ring { request, ask }),

@@ -201,7 +201,7 @@ pub fn run(seed: u64, settings: &Settings) -> Report {
         told: Vec::new(),
     });
     if PANICS.get() > before {
-        let detail = "something panicked: the message went to the standard error".to_owned();
+        let detail = "the run panicked: see the message on standard error".to_owned();
         let at_ns = report.sim_ns;
         report.violations.push(Violation {
             at_ns,
@@ -274,7 +274,7 @@ fn live(seed: u64, settings: &Settings) -> Report {
         world.env.reached.count("more nodes than replicas");
     }
     if rings.is_auto() {
-        world.env.reached.count("leader looks after the ring");
+        world.env.reached.count("leader manages the ring");
     }
     if birth(&mut world, &random, settings.is_birth_hard) {
         match settings.is_resp {
@@ -334,7 +334,7 @@ fn birth(world: &mut World, random: &Random, is_hard: bool) -> bool {
         if is_hard && random.below(BIRTH_CRASH_ONE_IN) == 0 {
             let down_ns = random.between(50 * MILLISECOND_NS, SECOND_NS);
             let operations = random.below(80);
-            world.env.counts.count("power lost during birth");
+            world.env.counts.count("power lost during bootstrap");
             world.act(Action::PowerLossInDisk {
                 node,
                 operations,
@@ -359,7 +359,7 @@ fn birth(world: &mut World, random: &Random, is_hard: bool) -> bool {
         let detail = "the cluster did not become complete".to_owned();
         world
             .env
-            .violated("a cluster is born within a bound", detail);
+            .violated("a cluster initializes within a time limit", detail);
     }
     is_complete
 }
@@ -424,7 +424,7 @@ pub(crate) fn draw_faults(
 pub(crate) fn plan_faults(world: &mut World, drawn: Schedule, settings: &Settings) {
     world
         .env
-        .line(|| "the clients begin, and so do the faults".to_owned());
+        .line(|| "the clients and the faults start".to_owned());
     let mut schedule = settings.schedule.clone().unwrap_or(drawn);
     schedule.extend(
         settings
@@ -478,7 +478,7 @@ fn report(seed: u64, mut world: World) -> Report {
         .collect();
     world
         .env
-        .line(|| format!("the end; the nodes were {}", names.join(", ")));
+        .line(|| format!("the run ends; the nodes were {}", names.join(", ")));
     for process in world
         .machines
         .iter()

@@ -29,9 +29,9 @@ const FOUND_NS_MAX: u64 = 60 * SECOND_NS;
 /// Records that are tried, before none is lost.
 const TRIES_MAX: u64 = 64;
 
-const FOUND: &str = "what a disk lost is found and brought back";
+const FOUND: &str = "the scrub finds and restores records that a disk lost";
 
-const SOUND: &str = "a scrub of sound disks finds nothing";
+const SOUND: &str = "a scrub of undamaged disks finds nothing";
 
 /// A record that has vanished, and where.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -47,7 +47,7 @@ pub(crate) fn lose_and_find(world: &mut World) {
     }
     let Some(loss) = lose(world) else { return };
     let (node, key) = (loss.node, loss.key.clone());
-    world.env.counts.count("record lost under the hood");
+    world.env.counts.count("record silently lost");
     world
         .env
         .line(|| format!("the engine of node {} has lost {key:?}", node + 1));
@@ -68,7 +68,7 @@ pub(crate) fn lose_and_find(world: &mut World) {
     let stats = world.machines[node].process.as_ref().map(Process::scrubbed);
     let is_below = stats.is_some_and(|stats| stats.rebuilt > 0);
     world.env.reached.count(match is_below {
-        true => "settled record rebuilt",
+        true => "verified record rebuilt",
         false => "lost record restored",
     });
 }

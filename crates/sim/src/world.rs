@@ -271,7 +271,7 @@ impl World {
         }
         if !is_copy && !self.env.sick.contains(&node) {
             let detail = format!("node {} stopped: {reason}", node + 1);
-            let invariant = "a node that nothing is wrong with goes on";
+            let invariant = "a healthy node keeps running";
             return self.env.violated(invariant, detail);
         }
         self.env
@@ -290,7 +290,7 @@ impl World {
     fn follow_advice(&mut self, node: usize, reason: &str) {
         self.env.counts.count("removed node refused");
         self.env
-            .line(|| format!("node {} is refused, and rightly: {reason}", node + 1));
+            .line(|| format!("node {} is refused, as expected: {reason}", node + 1));
         let machine = &mut self.machines[node];
         machine.kill(&mut self.env);
         machine.wipe(&mut self.env);
@@ -301,8 +301,7 @@ impl World {
     /// it.
     fn copy_stopped(&mut self, spare: usize, reason: &str) {
         self.env.counts.count("clone refused");
-        self.env
-            .line(|| format!("the copy beside its original stops: {reason}"));
+        self.env.line(|| format!("the cloned node stops: {reason}"));
         self.machines[spare].kill(&mut self.env);
         self.machines[spare].start_after(CLONE_AGAIN_NS, &mut self.env);
     }
@@ -380,7 +379,7 @@ impl World {
             let resend_ns = conn.next_resend_ns(to);
             return self.env.after(resend_ns, Event::Resend { conn: id, to });
         }
-        self.env.counts.count("stream sent again after a silence");
+        self.env.counts.count("stream retransmitted");
         let Some(conn) = self.env.network.conn(id) else {
             return;
         };
@@ -476,7 +475,7 @@ impl World {
             }
             Err(error) => {
                 let detail = format!("node {} does not start: {error}", node + 1);
-                let invariant = "a node that nothing is wrong with starts";
+                let invariant = "a healthy node starts";
                 self.env.violated(invariant, detail);
             }
         }
@@ -486,7 +485,7 @@ impl World {
     fn look_at_power(&mut self, node: usize) {
         let machine = &mut self.machines[node];
         if machine.disk().is_stopped() {
-            self.env.counts.count("power lost inside the disk");
+            self.env.counts.count("power lost during a disk write");
             machine.lose_power(&mut self.env);
             machine.start_after(machine.down_ns, &mut self.env);
         }
@@ -499,7 +498,7 @@ impl World {
             return;
         }
         if let Some(held_back) = machine.held_back.take() {
-            self.env.line(|| format!("node {} goes on", node + 1));
+            self.env.line(|| format!("node {} resumes", node + 1));
             self.env.note(|tape| tape.node_is(node, "up"));
             for event in held_back {
                 self.handle(event);

@@ -72,7 +72,7 @@ pub enum CellError {
         format: u8,
     },
     /// The payload is longer than the cell may be; nothing was written.
-    #[error("{path}: {bytes} bytes are too many for this cell")]
+    #[error("{path}: {bytes} bytes exceed the size limit of this state file")]
     TooLong {
         /// The cell's file.
         path: String,
@@ -151,7 +151,7 @@ impl DurableCell {
         let (header, payload) = bytes.split_at(HEADER_BYTES);
         let (checked, mut checksum) = header.split_at(CHECKSUM_AT);
         if !checked.starts_with(MAGIC) {
-            return Err(corrupt("not a cell"));
+            return Err(corrupt("not a state file"));
         }
         let checksum = checksum.get_u64_le();
         let is_sound_with = |format: u8| {

@@ -77,8 +77,8 @@ pub const DATA_FORMAT: u32 = 1;
 
 /// What a node is told that cannot go on with its directory. Whether others hold what lies there,
 /// nobody can tell it.
-pub const KEEP: &str = "Keep this directory: it may hold the only copy of something. To go on \
-    without it, start the node with another, empty directory: it joins as a new member";
+pub const KEEP: &str = "Keep this directory: it may hold the only copy of some data. To continue \
+     without it, start the node with another, empty directory: the node then joins as a new member";
 
 /// Bytes of an engine's name, at most.
 const ENGINE_NAME_BYTES_MAX: usize = 32;
@@ -131,9 +131,9 @@ impl Identity {
         let engine = String::from_utf8(bytes.to_vec())
             .ok()
             .filter(|name| is_engine_name(name))
-            .ok_or_else(|| damaged("names no engine"))?;
+            .ok_or_else(|| damaged("contains no engine name"))?;
         if incarnation.node_id() == NodeId(0) {
-            return Err(damaged("names nobody"));
+            return Err(damaged("contains no node id"));
         }
         Ok(Identity {
             format,
@@ -159,13 +159,13 @@ pub enum DataDirError {
     #[error("data directory: {0}")]
     Io(#[from] io::Error),
     /// What is there cannot be what a node left.
-    #[error("the data directory is damaged: {0}; restore it as a whole. {KEEP}")]
+    #[error("the data directory is damaged: {0}; restore the whole directory. {KEEP}")]
     Damaged(String),
     /// Created with another engine.
     #[error(
-        "the data directory was created with the engine {found:?}, not {wanted:?}: start with \
-         {found:?}, or choose another, empty directory; if this version does not know {found:?}, \
-         it was {NEWER}"
+        "the data directory was created with the engine `{found}`, not `{wanted}`: start with \
+         `{found}`, or choose another, empty directory; if this version does not know `{found}`, \
+         the directory was {NEWER}"
     )]
     WrongEngine {
         /// The engine that it was created with.
@@ -175,8 +175,8 @@ pub enum DataDirError {
     },
     /// Created by another version.
     #[error(
-        "the data directory has format {found}, and this version knows format {known}: it was \
-        {NEWER}"
+        "the data directory has format {found}, and this version supports format {known}: it was \
+         {NEWER}"
     )]
     WrongFormat {
         /// The directory's format.
@@ -186,8 +186,8 @@ pub enum DataDirError {
     },
     /// It belongs to another cluster.
     #[error(
-        "the data directory belongs to cluster {found}, not {wanted}: a node joins one cluster in \
-         its life. {KEEP}"
+        "the data directory belongs to cluster {found}, not {wanted}, and a node cannot move to \
+         another cluster. {KEEP}"
     )]
     OtherCluster {
         /// The cluster that it belongs to.
@@ -197,11 +197,11 @@ pub enum DataDirError {
     },
     /// It may be a copy of one that another node runs on.
     #[error(
-        "the data directory was last in use by a node at {last}, and was not closed there: this \
-        may be a copy, and its original still be in use. Started at {here}, it would put the \
-        original out, so nothing has been done. If the original is in use, or will be, start this \
-        node with another, empty directory. If the node has moved here, or its original is gone \
-        for good, say so once: moved_from = {last:?}"
+        "the data directory was last used by a node at {last} and was not closed there, so it may \
+         be a copy of a directory that is still in use. Starting it at {here} would expel the \
+         original from the cluster, so nothing has been done. If the original is in use, or will \
+         be, start this node with another, empty directory. If the node has moved here, or the \
+         original is permanently gone, start once with moved_from = \"{last}\""
     )]
     MayBeCopy {
         /// Where it was in use.
@@ -277,7 +277,7 @@ impl DataDir {
     /// when it is opened again.
     pub fn adopt_cluster(&mut self, cluster: ClusterId) -> Result<(), DataDirError> {
         if cluster.is_none() {
-            return Err(DataDirError::Invalid("cluster id zero means no cluster"));
+            return Err(DataDirError::Invalid("cluster id 0 is not valid"));
         }
         if self.identity.cluster == cluster {
             return Ok(());
@@ -340,7 +340,7 @@ impl DataDir {
         let boot = read_number(&*self.disk, BOOT)?
             .unwrap_or(0)
             .checked_add(1)
-            .ok_or_else(|| DataDirError::Damaged(format!("{BOOT} counts no further")))?;
+            .ok_or_else(|| DataDirError::Damaged(format!("the {BOOT} counter overflows")))?;
         DurableCell::new(BOOT).write(&*self.disk, &boot.to_le_bytes())?;
         Ok(boot)
     }
@@ -390,7 +390,7 @@ pub fn note_start(disk: &dyn Disk, number: u64) -> Result<Vec<u64>, DataDirError
     let bytes = cell.read(disk)?.unwrap_or_default();
     if bytes.len() % 8 != 0 {
         return Err(DataDirError::Damaged(format!(
-            "{STARTS} is no list of numbers"
+            "{STARTS} is not a list of numbers"
         )));
     }
     let numbers = bytes.chunks_exact(8).map(|chunk| {
@@ -416,7 +416,7 @@ pub fn read_partition_count(disk: &dyn Disk) -> Result<Option<u16>, DataDirError
         return Ok(None);
     };
     let in_range = u16::try_from(count).ok().filter(|count| *count > 0);
-    let damaged = || DataDirError::Damaged(format!("{PARTITIONS} says {count}"));
+    let damaged = || DataDirError::Damaged(format!("{PARTITIONS} is {count}"));
     in_range.ok_or_else(damaged).map(Some)
 }
 
@@ -433,7 +433,7 @@ fn read_number(disk: &dyn Disk, name: &str) -> Result<Option<u64>, DataDirError>
         return Ok(None);
     };
     let bytes = <[u8; 8]>::try_from(bytes)
-        .map_err(|_| DataDirError::Damaged(format!("{name} is no number")))?;
+        .map_err(|_| DataDirError::Damaged(format!("{name} does not contain a number")))?;
     Ok(Some(u64::from_le_bytes(bytes)))
 }
 
@@ -445,13 +445,11 @@ fn create(
 ) -> Result<Identity, DataDirError> {
     if !is_engine_name(engine_name) {
         return Err(DataDirError::Invalid(
-            "an engine's name is 1 to 32 visible ASCII bytes",
+            "an engine name must be 1 to 32 printable ASCII characters",
         ));
     }
     if incarnation.node_id() == NodeId(0) {
-        return Err(DataDirError::Invalid(
-            "an incarnation with node id zero is nobody",
-        ));
+        return Err(DataDirError::Invalid("node id 0 is not valid"));
     }
     // Left by a creation that was cut short; made by the file system itself.
     let unfinished = format!("{IDENTITY}{TEMPORARY_SUFFIX}");
@@ -460,7 +458,7 @@ fn create(
     found.retain(|name| !harmless.contains(&&**name) && !name.starts_with(ASIDE_PREFIX));
     if !found.is_empty() {
         return Err(DataDirError::Damaged(format!(
-            "it has no {IDENTITY} file but holds {}",
+            "it has no {IDENTITY} file but contains {}",
             found.join(", ")
         )));
     }

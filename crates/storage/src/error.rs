@@ -30,14 +30,14 @@ pub enum StoreError {
         of: Shortage,
     },
     /// The background flush is behind. Nothing was changed; shed load and try again.
-    #[error("{frozen} tables wait to be flushed; the disk is too slow for this load")]
+    #[error("{frozen} memtables are waiting to be flushed; the disk is too slow for this load")]
     Behind {
         /// Tables that wait.
         frozen: usize,
     },
     /// A vote on several keys is not known to be decided here, so that nobody may pass on what it
     /// has stored. Try again in a moment.
-    #[error("a vote on several keys is not decided yet")]
+    #[error("a Paxos round on several keys is not decided yet")]
     Undecided,
     /// A record beyond a limit. Nothing of its batch was written.
     #[error("record {index} of the batch: {what}")]

@@ -105,13 +105,13 @@ pub enum HeaderError {
     #[error("the file has format {0}, {NEWER}")]
     UnknownFormat(u16),
     /// Another kind of file than the name says.
-    #[error("the file is of another kind than its name says")]
+    #[error("the file type in the header does not match the file name")]
     WrongKind,
 }
 
 /// A payload beyond [`FRAME_PAYLOAD_BYTES_MAX`]; nothing was encoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("a frame of {0} bytes is longer than {FRAME_PAYLOAD_BYTES_MAX}")]
+#[error("a frame of {0} bytes exceeds the limit of {FRAME_PAYLOAD_BYTES_MAX}")]
 pub struct FrameTooLong(pub usize);
 
 impl FileHeader {
@@ -226,10 +226,7 @@ impl FrameEncoder {
         kind: u8,
         fill: impl FnOnce(&mut BytesMut),
     ) -> Result<Range<usize>, FrameTooLong> {
-        debug_assert!(
-            (1..TIED).contains(&kind),
-            "frame kind {kind} does not exist"
-        );
+        debug_assert!((1..TIED).contains(&kind), "unknown frame kind {kind}");
         let kind = if self.is_tied { kind | TIED } else { kind };
         let start = self.buffer.len();
         self.buffer.put_slice(&[0; KIND_AT]);

@@ -233,7 +233,7 @@ impl HintStore {
         for name in names {
             match parse_hex(&name) {
                 Some(node) => store.open_target(NodeId(node)),
-                None => tracing::warn!(name, "not a target of hints; ignored"),
+                None => tracing::warn!(name, "ignoring an unknown hints directory"),
             }
         }
         // A killed process may have left directories that are not durable.

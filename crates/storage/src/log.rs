@@ -62,12 +62,12 @@ pub(crate) fn segment_path(id: u64) -> String {
 pub(crate) fn list_segments(disk: &dyn Disk) -> Result<Vec<u64>, StoreError> {
     let names = disk
         .list(LOG_DIR)
-        .map_err(|error| StoreError::io("list the log", error))?;
+        .map_err(|error| StoreError::io("list the WAL segments", error))?;
     let mut ids = Vec::new();
     for name in names {
         match name.strip_suffix(SUFFIX).and_then(|id| id.parse().ok()) {
             Some(id) => ids.push(id),
-            None => tracing::warn!(name, "unknown file in the log directory is left alone"),
+            None => tracing::warn!(name, "ignoring an unknown file in the WAL directory"),
         }
     }
     ids.sort_unstable();
@@ -299,7 +299,7 @@ impl SegmentBytes {
         let header = FileHeader::decode(&bytes, FileKind::DataLog)
             .map_err(|error| StoreError::header(&path, error))?;
         if header.id != id {
-            let what = format!("the file says that it is segment {}", header.id);
+            let what = format!("the header names segment {}", header.id);
             return Err(StoreError::corrupt(path, 8, what));
         }
         Ok(SegmentBytes {

@@ -80,7 +80,7 @@ pub fn raise_limit(wanted: ClientShares) -> u64 {
             maximum: now.maximum,
         };
         if let Err(error) = setrlimit(Resource::Nofile, asked) {
-            tracing::warn!(%error, raised, "the limit of open files cannot be raised");
+            tracing::warn!(%error, raised, "cannot raise the limit on open files");
         }
     }
     limit()

@@ -113,7 +113,7 @@ impl Runs {
         };
         for name in names {
             let Some((epoch, segment)) = parse_name(&name) else {
-                tracing::warn!(name, "unknown file among the run files is left alone");
+                tracing::warn!(name, "ignoring an unknown file in the epoch index");
                 continue;
             };
             let reader = match runs.open_file(epoch, segment) {
@@ -153,12 +153,12 @@ impl Runs {
     ) -> Result<RunReader, StoreError> {
         let path = run_path(epoch, segment);
         if reader.segment() != segment {
-            let what = format!("the file says that it is of segment {}", reader.segment());
+            let what = format!("the header names segment {}", reader.segment());
             return Err(StoreError::corrupt(path, 8, what));
         }
         let expected = self.meta(epoch, reader.meta().commits);
         if *reader.meta() != expected {
-            let what = format!("it is {:?}, not {expected:?}", reader.meta());
+            let what = "the header names another epoch, partition count or bucket count";
             return Err(StoreError::corrupt(path, 0, what));
         }
         Ok(reader)

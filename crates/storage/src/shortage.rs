@@ -24,9 +24,9 @@ impl fmt::Display for Shortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Shortage::Room => "the disk is full",
-            Shortage::OpenFiles => "the system lets this process open no more files",
-            Shortage::Memory => "the system has no memory left",
-            Shortage::Attention => "the system has no thread to spare",
+            Shortage::OpenFiles => "the limit on open files is reached",
+            Shortage::Memory => "the system is out of memory",
+            Shortage::Attention => "the system cannot start another thread",
         })
     }
 }

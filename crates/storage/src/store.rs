@@ -481,7 +481,7 @@ impl Store {
             Err(AppendError::Broken(error)) => {
                 return Err(self
                     .shared
-                    .poison(format!("cannot append to the log: {error}")));
+                    .poison(format!("cannot append to the WAL: {error}")));
             }
         }
         self.shared.add(Counter::LogBytes, bytes.len() as u64);
@@ -501,7 +501,7 @@ impl Store {
         self.log
             .sync()
             .or_else(|error| planted!(FailedSyncRetried => self.log.sync(), else Err(error)))
-            .map_err(|error| self.shared.poison(format!("cannot sync the log: {error}")))
+            .map_err(|error| self.shared.poison(format!("cannot sync the WAL: {error}")))
     }
 
     /// Starts a new segment if `bytes` more would not fit this one, or if the epoch was cut;
@@ -565,9 +565,10 @@ impl Store {
             return Err(StoreError::Behind { frozen });
         }
         // All segments but the newest are durable to their end, and end with their last frame.
-        self.log
-            .cut_reserve()
-            .map_err(|error| self.shared.poison(format!("cannot cut the log: {error}")))?;
+        self.log.cut_reserve().map_err(|error| {
+            self.shared
+                .poison(format!("cannot truncate the WAL: {error}"))
+        })?;
         self.sync()?;
         let id = self.log.id() + 1;
         self.drop_settled_promises();

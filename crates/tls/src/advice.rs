@@ -12,7 +12,7 @@ pub(crate) fn of(error: &rustls::Error) -> String {
     match error {
         rustls::Error::InvalidCertificate(error) => of_certificate(error),
         rustls::Error::NoCertificatesPresented => {
-            "no certificate was presented: give the other side one from this cluster's CA".into()
+            "the other side sent no certificate: give it one from this cluster's CA".into()
         }
         rustls::Error::AlertReceived(
             alert @ (Alert::BadCertificate
@@ -23,8 +23,8 @@ pub(crate) fn of(error: &rustls::Error) -> String {
             | Alert::UnknownCA
             | Alert::UnsupportedCertificate),
         ) => format!(
-            "the other side rejected this side's certificate ({alert:?}): check that both trust \
-            the same CA, and see its log for the reason"
+            "the other side rejected this side's certificate (TLS alert {alert:?}): check that \
+            both trust the same CA, and see its log for the reason"
         ),
         other => other.to_string(),
     }
@@ -47,11 +47,11 @@ fn of_certificate(error: &CertificateError) -> String {
             and clientAuth (cert-manager: `server auth`, `client auth`), a client's clientAuth"
         ),
         (Error::NotValidForName, _) => format!(
-            "the certificate is not a node's: reissue it with {NODE_NAME} among its DNS names \
-            (subjectAltName), as `mydatastore cert node` does"
+            "the certificate is not a node certificate: reissue it with {NODE_NAME} among its DNS \
+             names (subjectAltName), as `mydatastore cert node` does"
         ),
         (Error::NotValidForNameContext { .. }, _) => {
-            format!("{error}. Reissue it with that name (subjectAltName), or use one that it has")
+            format!("{error}. Reissue it with that name (subjectAltName), or use one of its names")
         }
         (Error::ExpiredContext { .. } | Error::NotValidYetContext { .. }, _) => {
             format!("{error}. Renew it, or correct this machine's clock")
@@ -62,12 +62,13 @@ fn of_certificate(error: &CertificateError) -> String {
                 .into()
         }
         (_, Some(webpki::Error::CaUsedAsEndEntity)) => {
-            "the certificate is a CA's (basicConstraints CA:TRUE): use one that this CA has signed"
+            "the certificate is a CA certificate (basicConstraints CA:TRUE): use a certificate \
+             that this CA has signed"
                 .into()
         }
         _ => format!(
             "the certificate cannot be used ({error}): inspect it with `openssl x509 -text`, or \
-            make a new one with `mydatastore cert`"
+             create a new one with `mydatastore cert`"
         ),
     }
 }

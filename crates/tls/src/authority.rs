@@ -35,16 +35,16 @@ const EARLIER: Duration = Duration::from_secs(24 * 60 * 60);
 #[derive(Debug, thiserror::Error)]
 pub enum SigningError {
     /// A key or a name cannot be used, or there is no randomness.
-    #[error("the certificate cannot be made: {0}")]
+    #[error("cannot create the certificate: {0}")]
     Making(#[from] rcgen::Error),
     /// The authority's certificate is not one of ours.
     #[error(
-        "this authority was made by another tool: sign with that, and make nodes' certificates \
-        out to {NODE_NAME} too"
+        "this CA was created by another tool: sign with that tool, and add the DNS name \
+         {NODE_NAME} to each node certificate"
     )]
     Foreign,
     /// The authority's two files do not belong together.
-    #[error("ca.key is not the key of a certificate in ca.crt: use the two files of one authority")]
+    #[error("ca.key is not the key of a certificate in ca.crt: use the two files of the same CA")]
     OtherKey,
 }
 

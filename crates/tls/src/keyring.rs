@@ -217,7 +217,8 @@ impl Loaded {
                 "{subject} is not valid yet: check this machine's clock"
             )),
             webpki::Error::RequiredEkuNotFoundContext(_) => Some(format!(
-                "{subject} is not for servers: reissue it with the extended key usage serverAuth"
+                "{subject} is not valid for servers: reissue it with the extended key usage \
+                 serverAuth"
             )),
             _ => None,
         };
@@ -507,12 +508,12 @@ pub(crate) mod tests {
         assert!(missing.starts_with("nowhere: No such file"), "{missing}");
         let swapped = with(|files| files.certificate = files.key.clone());
         assert!(
-            swapped.contains("one.key: no certificate in it, as PEM"),
+            swapped.contains("one.key: the file contains no PEM certificate"),
             "{swapped}"
         );
         let swapped = with(|files| files.key = files.certificate.clone());
         assert!(
-            swapped.contains("one.crt: no private key in it, as PEM"),
+            swapped.contains("one.crt: the file contains no PEM private key"),
             "{swapped}"
         );
     }

@@ -27,9 +27,11 @@ fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>,
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
     let reason = match read {
         Ok(found) if !found.is_empty() => return Ok(found),
-        Ok(_) => "no certificate in it, as PEM: name a file with a `BEGIN CERTIFICATE` line. \
-            `openssl x509 -inform DER` converts DER, and `openssl pkcs12` PKCS#12"
-            .to_owned(),
+        Ok(_) => {
+            "the file contains no PEM certificate: name a file with a `BEGIN CERTIFICATE` line. \
+             `openssl x509 -inform DER` converts DER, and `openssl pkcs12` converts PKCS#12"
+                .to_owned()
+        }
         Err(error) => format!("the PEM text is damaged ({error}): copy the file again"),
     };
     Err(TlsError::content(path, reason))
@@ -46,8 +48,9 @@ fn private_key(path: &Path, pem: &[u8]) -> Result<PrivateKeyDer<'static>, TlsErr
                 `openssl pkey -in FILE -out NEW`"
             }
             false => {
-                "no private key in it, as PEM: name a file with a `BEGIN PRIVATE KEY` line. \
-                `openssl pkey -inform DER` converts DER, and `openssl pkcs12` PKCS#12"
+                "the file contains no PEM private key: name a file with a `BEGIN PRIVATE KEY` \
+                 line. `openssl pkey -inform DER` converts DER, and `openssl pkcs12` converts \
+                 PKCS#12"
             }
         };
         TlsError::content(path, reason)
@@ -93,7 +96,9 @@ pub(crate) fn identity(
         Err(rustls::Error::InconsistentKeys(_)) => Err(TlsError::Pair {
             certificate: shown(chain_path),
             key: shown(key_path),
-            reason: "the key is not the certificate's: use the key that it was issued for".into(),
+            reason: "the key does not match the certificate: use the key that the certificate was \
+                 issued for"
+                .into(),
         }),
         Err(error) => Err(TlsError::content(chain_path, advice::of(&error))),
     }
@@ -124,7 +129,7 @@ mod tests {
             ),
             (&certificate, &legacy, "key: the private key is encrypted"),
             (&certificate, unsupported, "use ECDSA P-256"),
-            (&certificate, &other, "use the key that it was issued for"),
+            (&certificate, &other, "does not match the certificate"),
             (
                 &reversed,
                 &key,

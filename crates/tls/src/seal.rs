@@ -37,7 +37,7 @@ pub enum KeysError {
         line: usize,
     },
     /// There is none, or there are too many.
-    #[error("it has to hold 1 to {KEYS_MAX} keys, each of 64 hexadecimal digits")]
+    #[error("the file must contain 1 to {KEYS_MAX} keys of 64 hexadecimal digits each")]
     Count,
 }
 

@@ -47,7 +47,7 @@ pub async fn accept(
     }
     match may_be_plain {
         true => Ok(Stream::Plain(stream)),
-        false => Err(io::Error::other("it does not speak TLS, and has to")),
+        false => Err(io::Error::other("the other side must use TLS")),
     }
 }
 

@@ -13,4 +13,4 @@ pub fn is_rotten(found: u16, known: u16, is_sound_with: impl FnOnce() -> bool) -
 }
 
 /// The end of the sentence, for people: what it is that they have, and what to do.
-pub const NEWER: &str = "written by a newer version: start that one";
+pub const NEWER: &str = "written by a newer version: upgrade to that version";

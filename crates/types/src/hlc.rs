@@ -83,7 +83,7 @@ impl fmt::Debug for Hlc {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum HlcError {
     /// The stamp lies further in the future than the bound allows. One of the two clocks is wrong.
-    #[error("stamp is {ahead_us} us ahead of this node's clock, more than {max_us} us: check NTP")]
+    #[error("timestamp is {ahead_us} us ahead of this node's clock (limit {max_us} us): check NTP")]
     TooFarAhead {
         /// Distance to the local physical clock, microseconds.
         ahead_us: u64,
@@ -91,7 +91,7 @@ pub enum HlcError {
         max_us: u64,
     },
     /// No durable mark covers the next stamp yet: persist [`HlcClock::reserve`] first.
-    #[error("the clock's durable mark is used up; a new one is being written")]
+    #[error("waiting for the clock's upper bound to be synced to disk")]
     MarkExhausted,
 }
 

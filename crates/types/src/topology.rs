@@ -81,13 +81,13 @@ impl Default for ClusterConfig {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ConfigError {
     /// Not a power of two in range.
-    #[error("partition_count is {0}: it has to be a power of two from 1 to 16384")]
+    #[error("partition_count is {0}: it must be a power of two from 1 to 16384")]
     PartitionCount(u16),
     /// N out of range.
-    #[error("n (replicas) is {0}: it has to be 1 to {REPLICAS_MAX}")]
+    #[error("n (replicas) is {0}: it must be from 1 to {REPLICAS_MAX}")]
     Replicas(u8),
     /// R or W out of range.
-    #[error("{name} is {quorum}: it has to be 1 to n, and n is {replicas}")]
+    #[error("{name} is {quorum}: it must be from 1 to n, and n is {replicas}")]
     Quorum {
         /// `r` or `w`.
         name: &'static str,
@@ -163,7 +163,7 @@ mod tests {
         };
         assert_eq!(
             bad.validate().unwrap_err().to_string(),
-            "w is 4: it has to be 1 to n, and n is 3"
+            "w is 4: it must be from 1 to n, and n is 3"
         );
         assert!(
             ClusterConfig {

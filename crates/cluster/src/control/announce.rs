@@ -160,6 +160,7 @@ fn outbid_copies(local: &mut LocalNode) {
     match local.home.raise_boot(boot) {
         Ok(()) => local.gossip.outbid(local.now_ns, boot),
         // It stays unheard of for the time being, and tries again at the next sign of the copy.
-        Err(error) => tracing::warn!(%error, "cannot count up to outbid a copy of this node"),
+        Err(error) => tracing::warn!(%error,
+            "cannot raise the start number to supersede a copy of this node"),
     }
 }

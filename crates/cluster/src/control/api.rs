@@ -64,13 +64,13 @@ pub enum ControlError {
     #[error("{0}")]
     Config(String),
     /// The disk failed, or what lies on it is damaged.
-    #[error("the node's control state cannot be read: {0}")]
+    #[error("cannot read the node's control state: {0}")]
     Storage(#[from] io::Error),
     /// The data directory cannot join the cluster.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
     /// Raft did not start.
-    #[error("raft did not start: {0}")]
+    #[error("Raft did not start: {0}")]
     Raft(String),
 }
 
@@ -198,12 +198,12 @@ pub enum AdminReply {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AdminError {
     /// A cluster is formed once.
-    #[error("this node is part of cluster {0} already")]
+    #[error("this node is already a member of cluster {0}")]
     AlreadyFormed(ClusterId),
     /// A node of a cluster is in reach: this node will become part of that.
     #[error(
-        "a node of cluster {cluster} is in reach ({node}): this node will join it. To form a \
-         cluster of its own, take its address out of the seed list"
+        "a node of cluster {cluster} is reachable ({node}), and this node will join that cluster. \
+         To initialize a separate cluster, remove that node's address from the seed list"
     )]
     ClusterInReach {
         /// That cluster.
@@ -213,8 +213,8 @@ pub enum AdminError {
     },
     /// Fewer nodes than the administrator expects.
     #[error(
-        "{expected} nodes are expected, {} are seen: {}. Start the others, or check their seed \
-        lists",
+        "{expected} nodes are expected, but {} are reachable: {}. Start the others, or check their \
+         seed lists",
         seen.len(),
         seen.join(", ")
     )]
@@ -228,28 +228,28 @@ pub enum AdminError {
     #[error("{0}")]
     Invalid(String),
     /// The request was taken up and goes on, but is not done yet.
-    #[error("cluster {0} is being formed and that goes on by itself: see the status")]
+    #[error("cluster {0} is already being initialized: see the status")]
     StillForming(ClusterId),
     /// This node stops.
     #[error("this node has stopped: {0}")]
     Stopped(String),
     /// The cluster has not been formed, or this node is not part of it.
-    #[error("this node is part of no cluster: form one with init first, or give it a seed")]
+    #[error("this node is not a member of a cluster: run init first, or give the node a seed")]
     NoCluster,
     /// The change is not possible as it was asked for.
     #[error("{0}")]
     Refused(String),
     /// The change cannot begin yet; nothing has been done.
-    #[error("{0}. Nothing has been done; repeat the request when that is over")]
+    #[error("{0}. Nothing has been done; repeat the request later")]
     NotYet(String),
     /// Nobody led while the request waited, or nobody that could be reached.
     #[error(
-        "no leader has answered, so it is not certain what has become of the request: repeat it \
-         with the same request id, through any node"
+        "no Raft leader answered, so the outcome of the request is unknown: repeat it with the \
+         same request id, through any node"
     )]
     NoLeader,
     /// Too many requests wait.
-    #[error("too many administration requests wait: try again")]
+    #[error("too many administration requests are waiting: try again")]
     Busy,
 }
 

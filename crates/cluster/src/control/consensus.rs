@@ -184,7 +184,9 @@ impl Consensus {
         let raft = match lock(&started).take() {
             Some(Ok(raft)) => raft,
             Some(Err(error)) => return Err(ControlError::Raft(error.to_string())),
-            None => return Err(ControlError::Raft("it waits for something".to_owned())),
+            None => {
+                return Err(ControlError::Raft("its startup blocked".to_owned()));
+            }
         };
         self.running = Some(Running { raft, log, applied });
         Ok(())
@@ -206,7 +208,7 @@ impl Consensus {
         self.spawn(|raft| async move {
             if let Err(error) = raft.initialize(voters).await {
                 // Refused when it has been done before, which is as good.
-                tracing::info!(%error, "raft was not initialised");
+                tracing::info!(%error, "Raft initialization skipped");
             }
         });
     }
@@ -232,7 +234,7 @@ impl Consensus {
             return Some(format!("a task of the control plane panicked: {message}"));
         }
         let stopped = self.metrics(|metrics| metrics.running_state.clone().err())?;
-        stopped.map(|fatal| format!("raft has stopped: {fatal}"))
+        stopped.map(|fatal| format!("Raft has stopped: {fatal}"))
     }
 
     /// Whether appends to the log wait for a sync.

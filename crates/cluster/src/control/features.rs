@@ -107,7 +107,7 @@ impl Knowledge {
 
 fn too_old(agreed: FeatureLevel, own: FeatureLevel) -> String {
     format!(
-        "this version is too old for the cluster: features of level {agreed} are in force, and it \
-         knows those up to {own}. Start a newer version on the same directory"
+        "this version is too old for the cluster: the cluster uses feature level {agreed}, and \
+         this node supports levels up to {own}. Start a newer version on the same data directory"
     )
 }

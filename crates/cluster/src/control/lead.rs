@@ -7,7 +7,7 @@
 
 use mds_raft::Raft;
 use mds_raft::rt::Rt;
-use mds_raft::state::{Command, Response};
+use mds_raft::state::Command;
 use mds_types::{Epoch, NodeId, RequestId};
 use openraft::{ChangeMembers, EmptyNode};
 use openraft_rt::AsyncRuntime;
@@ -19,7 +19,6 @@ use super::features::Knowledge;
 use super::local::LocalNode;
 use super::report::Clocks;
 use super::watch::RingWatch;
-use crate::wire::Proposed;
 
 /// When the leader advances the epoch next.
 struct EpochClock {
@@ -156,17 +155,15 @@ async fn perform(raft: Raft, duty: Duty) {
         Duty::DropLearners(nodes) => return change(raft, ChangeMembers::RemoveNodes(nodes)).await,
     };
     let text = command.to_string();
-    match propose(&raft, command).await {
-        Proposed::Applied(Response::Done) => tracing::info!(command = text, "agreed on"),
-        outcome => tracing::info!(command = text, ?outcome, "not agreed on"),
-    }
+    let outcome = propose(&raft, command).await;
+    tracing::info!(command = text, %outcome, "Raft proposal");
 }
 
 async fn change(raft: Raft, change: ChangeMembers<NodeId, EmptyNode>) {
     let text = change.to_string();
     match Rt::timeout(PROPOSAL_TIMEOUT, raft.change_members(change)).await {
-        Ok(Ok(_)) => tracing::info!(change = text, "raft's members changed"),
-        Ok(Err(error)) => tracing::info!(change = text, %error, "raft's members not changed"),
-        Err(_) => tracing::info!(change = text, "raft's members: no answer yet"),
+        Ok(Ok(_)) => tracing::info!(change = text, "Raft membership changed"),
+        Ok(Err(error)) => tracing::info!(change = text, %error, "Raft membership change failed"),
+        Err(_) => tracing::info!(change = text, "Raft membership change is still pending"),
     }
 }

@@ -192,9 +192,9 @@ impl LocalNode {
     pub(super) fn refuse(&mut self, reason: String) {
         if self.is_running() {
             if reason == GOES_OVER {
-                tracing::info!(reason, "this start is over");
+                tracing::info!(reason, "this node is restarting");
             } else {
-                tracing::error!(reason, "this node is refused");
+                tracing::error!(reason, "the cluster has refused this node");
             }
             self.end = Some(End::Refused(reason));
             self.gossip.leave(self.now_ns);

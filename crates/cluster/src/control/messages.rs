@@ -126,7 +126,7 @@ impl Control {
             }
             _ if cluster != local.cluster() || cluster.is_none() => {
                 local.counters.foreign_messages += 1;
-                tracing::debug!(%from, %cluster, "dropped a message of another cluster");
+                tracing::debug!(%from, %cluster, "dropped a message from another cluster");
             }
             Body::Removed { incarnation } => {
                 if incarnation == local.home.identity().incarnation {
@@ -282,7 +282,7 @@ impl Control {
         match envelope.encode() {
             Ok(bytes) => Some(bytes.into()),
             Err(error) => {
-                tracing::error!(%error, "a control message could not be encoded");
+                tracing::error!(%error, "cannot encode a control message");
                 None
             }
         }

@@ -105,8 +105,8 @@ fn check(config: &ControlConfig) -> Result<(), ControlError> {
     let bytes = gossip::info_bytes(&config.info);
     if bytes > gossip::INFO_BYTES_MAX {
         return Err(ControlError::Config(format!(
-            "name, zone and addresses of this node take {bytes} bytes together: at most {} fit a \
-             datagram",
+            "the name, zone and addresses of this node take {bytes} bytes together: at most {} fit \
+             in a gossip datagram",
             gossip::INFO_BYTES_MAX
         )));
     }
@@ -319,7 +319,7 @@ impl Control {
         }
         let result = self.local.consensus.sync();
         if let Err(error) = &result {
-            let reason = format!("raft's log could not be made durable: {error}");
+            let reason = format!("cannot sync the Raft log: {error}");
             self.local.fail(reason);
         }
         result

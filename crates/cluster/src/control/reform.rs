@@ -125,8 +125,8 @@ impl Reforming {
         if local.now_ns >= attempt.deadline_ns {
             let names: Vec<String> = silent.iter().map(|node| name_of(local, *node)).collect();
             let error = AdminError::NotYet(format!(
-                "{} seems to live and does not answer: wait until it is seen as dead, or see that \
-                it runs this version",
+                "{} appears to be alive but does not answer: wait until it is reported as down, or \
+                 check that it runs this version",
                 names.join(", ")
             ));
             return self.end_attempt(local, Err(error));
@@ -166,7 +166,7 @@ impl Reforming {
                     self.end_attempt(local, Err(error));
                 }
             }
-            own_report(local).ok_or_else(|| "it is not part of the cluster yet".to_owned())
+            own_report(local).ok_or_else(|| "it has not joined the cluster yet".to_owned())
         };
         let said = said.map(Box::new);
         let answer = Body::SurvivorSays { key, said };
@@ -217,7 +217,8 @@ impl Reforming {
             (Ok(decision), None) => Ok(AdminReply::Outlook(Box::new(decision.outlook))),
             (Ok(decision), Some(lost)) if lost != decision.outlook.lost_nodes() => {
                 Err(AdminError::NotYet(
-                    "other nodes are out of reach now than those that were given up: look again"
+                    "the unreachable nodes are not the ones that the request names as lost: review \
+                     the plan again"
                         .to_owned(),
                 ))
             }
@@ -236,7 +237,7 @@ impl Reforming {
         let cluster = plan.cluster();
         tracing::warn!(
             former = %plan.former, %cluster, left = plan.left.len(), lost = outlook.lost.len(),
-            "forming the cluster anew from the nodes that are left"
+            "forming a new cluster from the surviving nodes"
         );
         self.go_over(local, plan, FAREWELL_NS)
             .map_err(AdminError::Stopped)?;
@@ -247,7 +248,7 @@ impl Reforming {
     /// From here on this node is on its way into the new cluster.
     fn go_over(&mut self, local: &mut LocalNode, plan: Plan, within_ns: u64) -> Result<(), String> {
         if let Err(error) = plan.write(local.disk.as_ref()) {
-            let reason = format!("the plan of the new cluster could not be made durable: {error}");
+            let reason = format!("cannot write the plan of the new cluster to disk: {error}");
             local.fail(reason.clone());
             return Err(reason);
         }
@@ -313,7 +314,7 @@ impl Reforming {
 
 fn is_at_it(local: &LocalNode, node: NodeId) -> String {
     let name = name_of(local, node);
-    format!("{name} has been told to form the cluster anew, and may be about to")
+    format!("{name} is already handling a reform request")
 }
 
 fn name_of(local: &LocalNode, node: NodeId) -> String {

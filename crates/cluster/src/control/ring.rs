@@ -26,7 +26,7 @@ use crate::wire::{Body, Proposed, RingOutcome};
 const ASK_EVERY_NS: u64 = 500_000_000;
 
 /// Why there can be no users.
-const NO_USERS_YET: &str = "not all nodes know users yet: upgrade the others first";
+const NO_USERS_YET: &str = "some nodes do not support users yet: upgrade them first";
 
 /// An administrator's request that waits for its answer.
 struct WaitingChange {
@@ -200,6 +200,7 @@ fn carry_out(
     }
     let text = command.to_string();
     local.consensus.propose(command, move |proposed| {
+        tracing::info!(command = text, outcome = %proposed, "administration request");
         let outcome = match proposed {
             Proposed::Applied(Response::Done) => {
                 RingOutcome::Done(TransitionView::of(&lock(&applied).state))
@@ -209,7 +210,6 @@ fn carry_out(
             Proposed::NotLeader(_) => RingOutcome::NotLeader,
             Proposed::Unknown => RingOutcome::Unknown,
         };
-        tracing::info!(command = text, ?outcome, "an administrator's request");
         say(outcome);
     });
 }
@@ -285,7 +285,7 @@ fn command_for(
             bytes_max,
         } => {
             if state.level < FeatureLevel::BOUNDS {
-                return Err("not all members know bounds yet".to_owned());
+                return Err("some members do not support database size limits yet".to_owned());
             }
             return Ok(Command::SetBound {
                 database,
@@ -338,7 +338,7 @@ fn still_starting(
 /// Why a node is not taken for dead.
 fn still_alive(state: &ClusterState, node: NodeId) -> String {
     format!(
-        "{} is alive: let it leave instead, or stop it first and wait until it is seen as dead",
+        "{} is alive: use `leave` instead, or stop the node and wait until it is reported as down",
         name_of(state, node)
     )
 }

@@ -173,11 +173,11 @@ struct WireMember {
 /// Why a datagram could not be written or read.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum CodecError {
-    #[error("no room left in the datagram")]
+    #[error("the datagram is full")]
     Full,
     #[error("not a gossip message: {0}")]
     Malformed(#[from] postcard::Error),
-    #[error("a node describes itself in more than {INFO_BYTES_MAX} bytes")]
+    #[error("a node description exceeds {INFO_BYTES_MAX} bytes")]
     TooLong,
 }
 

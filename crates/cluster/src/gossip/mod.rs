@@ -179,7 +179,7 @@ impl Runtime<Id> for &mut Effects {
             }
             Notification::Rejoin(id) => {
                 self.rejoins = self.rejoins.saturating_add(1);
-                tracing::info!(generation = id.generation, "others held this node for dead");
+                tracing::info!(generation = id.generation, "peers declared this node dead");
             }
             Notification::Active | Notification::Idle | Notification::Defunct => {}
         }
@@ -388,10 +388,11 @@ impl Gossip {
         let id = self.foca.identity().with_boot(boot);
         tracing::warn!(
             boot,
-            "a copy of this node's data directory was started: outbidding it"
+            "a copy of this node's data directory was started: superseding it with a higher start \
+             number"
         );
         if let Err(error) = self.foca.change_identity(id, &mut self.effects) {
-            tracing::warn!(%error, "gossip could not outbid a copy of this node");
+            tracing::warn!(%error, "cannot supersede a copy of this node in gossip");
         }
         self.effects.revision += 1;
     }
@@ -422,7 +423,8 @@ impl Gossip {
         if self.warned.len() < WARNED_CLUSTERS_MAX && self.warned.insert(id.cluster) {
             tracing::warn!(
                 node = %id.node(), addr = id.info.peer_addr, cluster = %id.cluster, ours = %mine,
-                "ignoring a node of another cluster: is its address in the seed list by mistake?"
+                "ignoring a node of another cluster: check whether its address is in the seed list \
+                 by mistake"
             );
         }
         true
@@ -448,7 +450,7 @@ impl Gossip {
                 self.forget(id);
             }
             if let Err(error) = self.foca.handle_timer(timer, &mut self.effects) {
-                tracing::debug!(%error, "gossip timer");
+                tracing::debug!(%error, "a gossip timer failed");
             }
         }
         if now_ns >= self.next_knock_ns {
@@ -513,7 +515,7 @@ impl Gossip {
             .foca
             .change_identity(Id { cluster, ..renewed }, &mut self.effects);
         if let Err(error) = changed {
-            tracing::warn!(%error, "gossip could not spread this node's cluster");
+            tracing::warn!(%error, "cannot gossip this node's cluster id");
         }
         let foreign: Vec<Id> = self
             .effects
@@ -528,7 +530,7 @@ impl Gossip {
                 self.foca
                     .apply_many(Some(down).into_iter(), false, &mut self.effects)
             {
-                tracing::debug!(%error, "forgetting a foreign node");
+                tracing::debug!(%error, "cannot remove a node of another cluster from gossip");
             }
             self.effects.peers.remove(&id.node());
         }
@@ -547,7 +549,7 @@ impl Gossip {
             .foca
             .change_identity(Id { cluster, ..renewed }, &mut self.effects);
         if let Err(error) = changed {
-            tracing::warn!(%error, "gossip could not spread that this node is of no cluster");
+            tracing::warn!(%error, "cannot gossip that this node belongs to no cluster");
         }
         self.effects.revision += 1;
     }
@@ -557,7 +559,7 @@ impl Gossip {
     pub(crate) fn leave(&mut self, now_ns: u64) {
         self.effects.now_ns = now_ns;
         if let Err(error) = self.foca.leave_cluster(&mut self.effects) {
-            tracing::debug!(%error, "gossip leave");
+            tracing::debug!(%error, "cannot gossip that this node is stopping");
         }
         self.left = true;
     }

@@ -129,13 +129,13 @@ pub(crate) fn decide(reports: &BTreeMap<NodeId, Report>) -> Result<Decision, Str
         .max_by_key(|(_, report)| report.last)
         .and_then(|(node, report)| Some((*node, report, report.last?)));
     let Some((chosen, newest, last)) = newest else {
-        return Err("nothing was ever agreed on here: form a cluster with init".to_owned());
+        return Err("the Raft log is empty: create a cluster with init".to_owned());
     };
     let mut state = newest.state.clone();
     if state.cluster.is_none() || state.config.is_none() {
         return Err(
-            "the cluster was never born, as far as the nodes that are left know: start them \
-             with empty directories, and form one with init"
+            "the surviving nodes have no record that the cluster was initialized: start them with \
+             empty directories, and run init"
                 .to_owned(),
         );
     }
@@ -144,8 +144,8 @@ pub(crate) fn decide(reports: &BTreeMap<NodeId, Report>) -> Result<Decision, Str
     for (node, report) in reports {
         if let Some(unasked) = report.sees.difference(&left).next() {
             return Err(format!(
-                "{} sees {} alive, which takes no part: wait until both know better, or mend the \
-                 network between them",
+                "{} can reach {}, which is not taking part in the reform: wait until the failure \
+                 detector catches up, or repair the network between the nodes",
                 name_of(*node),
                 name_of(*unasked),
             ));
@@ -155,8 +155,8 @@ pub(crate) fn decide(reports: &BTreeMap<NodeId, Report>) -> Result<Decision, Str
         |voters: &BTreeSet<NodeId>| voters.intersection(&left).count() > voters.len() / 2;
     if newest.voters.iter().all(is_majority) {
         return Err(
-            "a majority of the voters lives: nothing is lost, they elect a leader by themselves. \
-             Take dead nodes off the ring with `replace` or `remove`"
+            "a majority of the Raft voters is alive and will elect a leader, so no reform is \
+             needed. Take dead nodes off the ring with `replace` or `remove`"
                 .to_owned(),
         );
     }
@@ -220,8 +220,8 @@ fn outlook(
     let holders = holders.count() as u16;
     if holders == 0 {
         return Err(
-            "none of the nodes that are left holds data: there is nothing to go on with. Start \
-            them with empty directories, and form a cluster with init"
+            "none of the surviving nodes holds data, so there is nothing to recover. Start them \
+             with empty directories, and create a cluster with init"
                 .to_owned(),
         );
     }

@@ -116,7 +116,7 @@ impl Plan {
         match bytes.split_first() {
             Some((&PLAN_FORMAT_1, rest)) => postcard::from_bytes(rest).map(Some).map_err(invalid),
             _ => Err(invalid(
-                "unknown format: was it written by a newer version?",
+                "unknown format: the file may have been written by a newer version",
             )),
         }
     }
@@ -153,7 +153,7 @@ pub(crate) fn resume(
         plan.carry_out(disk, home)?;
         tracing::warn!(
             former = %plan.former, cluster = %plan.cluster(), left = plan.left.len(),
-            "this node goes on in the cluster that was formed anew from those that are left"
+            "this node continues in the new cluster formed from the surviving nodes"
         );
     }
     Ok(Some(plan))

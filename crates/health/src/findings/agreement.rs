@@ -13,7 +13,7 @@ pub(super) fn no_leader(cluster: &Cluster) -> Option<Draft> {
     }
     let down = cluster.those(|node| node.is_voter && node.is_down());
     let advice = match cluster.is_majority(cluster.voters_up()) {
-        true => "An election takes seconds. If it lasts, check the network.".to_owned(),
+        true => "An election takes seconds. If it stalls, check the network.".to_owned(),
         false => format!(
             "Raft needs a majority of its voters: start {}.",
             names(&down)
@@ -51,9 +51,9 @@ pub(super) fn blocked_change(cluster: &Cluster) -> Option<Draft> {
     let clause = format!("the ring change waits for {}", names(&down));
     let draft = Draft::new("change_blocked", Level::Warning, clause)
         .about(&down)
-        .why("It continues when every member has acknowledged the present stage.")
+        .why("The change continues when every member has acknowledged the current stage.")
         .advise(format!("Start {}.", names(&down)))
         .remedy(format!("start {}", names(&down)));
-    let text = format!("If {} is gone for good, continue without it:", first.label);
+    let text = format!("If {} cannot return, continue without it:", first.label);
     Some(draft.command(text, &format!("exclude {}", first.argument)))
 }

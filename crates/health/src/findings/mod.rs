@@ -137,7 +137,7 @@ fn no_cluster(cluster: &Cluster) -> Draft {
     if peers().any(|peer| peer.cluster != ClusterId::NONE) {
         let clause = "this node has not joined its cluster yet";
         return Draft::new("not_joined", Level::Warning, clause)
-            .why("It sees members of a cluster, and waits for their Raft leader to add it.")
+            .why("It has found a cluster, and is waiting for the Raft leader to add it.")
             .advise("Ask a member for the health of the cluster.")
             .remedy("ask another node");
     }
@@ -153,7 +153,7 @@ fn no_cluster(cluster: &Cluster) -> Draft {
     };
     Draft::new("no_cluster", Level::Warning, "no cluster yet")
         .why(why)
-        .solve("When all nodes are here, run this on one of them:", &init)
+        .solve("When all nodes are listed, run this on one of them:", &init)
         .advise("If a node is missing, check the seeds that it was started with.")
 }
 
@@ -167,8 +167,8 @@ fn needed<'a>(cluster: &'a Cluster, restarts: &[Restart]) -> Vec<&'a Node<'a>> {
 fn well(cluster: &Cluster, restarts: &[Restart]) -> Draft {
     let holders = cluster.those(|node| node.holds_data).len();
     let serve = match holders {
-        1 => "1 node serves".to_owned(),
-        _ => format!("{holders} nodes serve"),
+        1 => "1 node is serving".to_owned(),
+        _ => format!("{holders} nodes are serving"),
     };
     let needed = needed(cluster, restarts);
     let mut restarts = restarts.iter();
@@ -176,7 +176,7 @@ fn well(cluster: &Cluster, restarts: &[Restart]) -> Draft {
         _ if needed.len() >= holders => "Requests fail while any node is stopped.".to_owned(),
         Some(later) => format!("Do not restart a node now: {}.", later.reason),
         None if needed.is_empty() => "Any one node may be restarted.".to_owned(),
-        None => format!("{} must not stop.", names(&needed)),
+        None => format!("Do not stop {}.", names(&needed)),
     };
     let replicas = counted(cluster.view.rings.current.config.replicas, "replica");
     Draft::new("well", Level::Well, format!("all is well: {serve}"))

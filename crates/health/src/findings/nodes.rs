@@ -14,8 +14,8 @@ const CLOCK_OFFSET_MS_MAX: u64 = 500;
 /// A disk needs attention with less free space than this many times its reserve.
 const RESERVES_FREE_MIN: u64 = 2;
 
-const FIX_CLOCK: &str = "Fix its time synchronization (NTP). The node recovers by itself.";
-const FREE_DISK: &str = "Delete data or enlarge its disk. The node recovers by itself.";
+const FIX_CLOCK: &str = "Fix its time synchronization (NTP). The node recovers automatically.";
+const FREE_DISK: &str = "Delete data or enlarge its disk. The node recovers automatically.";
 
 /// What to do about each kind of trouble, the most fundamental first.
 const ADVICE: [(&str, &str); 10] = [
@@ -26,9 +26,9 @@ const ADVICE: [(&str, &str); 10] = [
     ),
     (
         "refused",
-        "Its log says why, and how it can join as a new node.",
+        "The node's log gives the reason, and explains how it can join as a new node.",
     ),
-    ("stuck", "Restart it. If that happens again, read its log."),
+    ("stuck", "Restart it. If this recurs, read its log."),
     ("store_hindered", FREE_DISK),
     ("disk_low", FREE_DISK),
     (
@@ -74,16 +74,16 @@ pub(super) fn not_serving(cluster: &Cluster) -> Vec<Draft> {
 fn trouble(node: &Node, report: &Report, kinds: &[&str]) -> Draft {
     let is_passing = !kinds.is_empty() && kinds.iter().all(|kind| PASSING.contains(kind));
     let (kind, level, what) = match report.ready {
-        true if kinds.contains(&"disk_low") => ("disk_low", Level::Warning, "stores no new data"),
+        true if kinds.contains(&"disk_low") => ("disk_low", Level::Warning, "accepts no new data"),
         true => ("node_impaired", Level::Warning, "fails some requests"),
-        false if is_passing => ("not_serving", Level::Warning, "does not serve"),
-        false => ("not_serving", Level::Critical, "does not serve"),
+        false if is_passing => ("not_serving", Level::Warning, "is not serving requests"),
+        false => ("not_serving", Level::Critical, "is not serving requests"),
     };
     // The reason begins with `ready: ` or `not ready: `.
     let reason = report.reason.split_once(": ").map_or("", |(_, text)| text);
     let draft = Draft::new(kind, level, format!("{} {what}", node.label)).about(&[node]);
     let draft = match reason {
-        "" => draft.why("It gives no reason."),
+        "" => draft.why("The node reports no reason."),
         _ => {
             let why = capital(reason).replace("This node", "this node") + ".";
             let named = |text: &str| text.replace("this node", &node.label);
@@ -92,7 +92,7 @@ fn trouble(node: &Node, report: &Report, kinds: &[&str]) -> Draft {
     };
     draft.advise(match ADVICE.iter().find(|(kind, _)| kinds.contains(kind)) {
         Some((_, advice)) => advice,
-        None if is_passing => "Wait: this ends by itself.",
+        None if is_passing => "No action is needed: this state is temporary.",
         None => "Read its log.",
     })
 }
@@ -106,13 +106,13 @@ pub(super) fn unknown(cluster: &Cluster) -> Option<Draft> {
     (!nodes.is_empty()).then(|| match level < needed {
         true => draft
             .why(format!(
-                "Nodes report to each other from feature level {needed} on, and the cluster is at \
+                "Health reports between nodes need feature level {needed}, and the cluster is at \
                  level {level}. The level rises when all members support it."
             ))
             .advise("Upgrade all nodes. Until then, check `/ready` on each of them.")
             .remedy("check `/ready` on each node"),
         false => draft
-            .why("This node could not ask them, or did not understand their answers.")
+            .why("This node could not query them, or could not parse their answers.")
             .advise("Ask again, or ask another node.")
             .remedy("ask again"),
     })
@@ -128,7 +128,7 @@ pub(super) fn down_without_data(cluster: &Cluster) -> Option<Draft> {
         .why("No data is affected, but ring changes and upgrades wait for every member.")
         .advise(format!("Start {}.", names(&nodes)))
         .remedy(format!("start or remove {}", names(&nodes)));
-    let text = format!("If {} is gone for good, remove it:", first.label);
+    let text = format!("If {} cannot return, remove it:", first.label);
     Some(draft.command(text, &format!("remove {}", first.argument)))
 }
 
@@ -143,12 +143,13 @@ pub(super) fn broken_links(cluster: &Cluster) -> Option<Draft> {
     let pairs = links.iter();
     let pairs = pairs.map(|(from, to)| format!("from {} to {}", from.label, to.label));
     let why = format!(
-        "There is no working connection {}. Requests that need it have fewer replicas.",
+        "There is no working connection {}. Requests that need it reach fewer replicas.",
         list(pairs.collect(), "and")
     );
     let sources = cluster.those(|node| links.iter().any(|(from, _)| from.id == node.id));
     let draft = Draft::new("links_down", Level::Warning, clause).about(&sources);
-    let advice = "After a restart this ends within seconds. If it lasts, check the network.";
+    let advice =
+        "After a restart, connections return within seconds. If they do not, check the network.";
     Some(draft.why(why).advise(advice))
 }
 
@@ -168,10 +169,10 @@ pub(super) fn damage(cluster: &Cluster) -> Option<Draft> {
 /// never falls, so it is a note.
 pub(super) fn undecided(cluster: &Cluster) -> Option<Draft> {
     let nodes = cluster.reporting(|report| report.undecided_differences > 0);
-    let clause = format!("a scrub on {} saw replicas differ", names(&nodes));
+    let clause = format!("a scrub on {} found that replicas differ", names(&nodes));
     (!nodes.is_empty()).then(|| {
         Draft::new("scrub_undecided", Level::Note, clause)
-            .why("No majority could decide. The node's log names the partition.")
+            .why("No majority of replicas agrees. The node's log names the partition.")
             .command("Check whether they still differ:", "digest")
     })
 }
@@ -186,7 +187,7 @@ pub(super) fn disk_space(cluster: &Cluster) -> Option<Draft> {
         Some(format!("{free} of {total} on {}", node.label))
     });
     let why = format!(
-        "Free space: {}. A node stores no new data once it reaches its reserve.",
+        "Free space: {}. A node accepts no new data once it reaches its disk reserve.",
         list(spaces.collect(), "and")
     );
     let clause = format!("{} running out of disk space", subject(&nodes, "is", "are"));
@@ -209,7 +210,7 @@ pub(super) fn clocks(cluster: &Cluster) -> Option<Draft> {
         Some(format!("{} is {offset} {way}", node.label))
     });
     let why = format!(
-        "{}. Timestamps order writes, and a node whose clock is too far off refuses them.",
+        "{}. Timestamps order writes, so a node whose clock is too far off refuses writes.",
         list(offsets.collect(), "and")
     );
     let clause = format!("{} a wrong clock", subject(&nodes, "has", "have"));

@@ -49,7 +49,7 @@ pub(super) fn missing_replicas(cluster: &Cluster, restarts: &[Restart]) -> Optio
         let clause = format!("{alive}: {what}{whose} fail");
         Draft::new("no_quorum", Level::Critical, clause).why(format!(
             "{causes} {unavailable} of {total} partitions have no quorum. Acknowledged writes are \
-             kept as long as the disks are."
+             safe as long as the disks are intact."
         ))
     } else {
         let ((left, n), degraded) = (quorums.fewest, quorums.partitions.degraded);
@@ -68,7 +68,7 @@ pub(super) fn missing_replicas(cluster: &Cluster, restarts: &[Restart]) -> Optio
             ),
             None if are_others_sound(cluster) => (
                 "nodes_down",
-                format!("{alive}: all requests are served, with less in reserve"),
+                format!("{alive}: all requests are served, with reduced redundancy"),
             ),
             None => ("nodes_down", format!("{alive}: some requests may fail")),
         };
@@ -147,18 +147,18 @@ fn recovery(cluster: &Cluster, mut draft: Draft, down: &[&Node], holders: usize)
         }
     }
     if !has_majority && !down.is_empty() {
-        let text = "If the disks are lost for good, let the other nodes continue without them. \
-                    This shows what would be lost, and asks:";
+        let text = "If the disks are permanently lost, let the other nodes continue without them. \
+             This command shows what would be lost and asks for confirmation:";
         return draft.solve(text, "reform");
     }
     for node in &emptied {
         let (old, new) = (node.id, successor(cluster, node).unwrap_or(node.id));
-        let text = format!("Let the new {} take over from the old one:", node.name);
+        let text = format!("Replace the old {} with the new one:", node.name);
         draft = draft.solve(text, &format!("replace {old} --with {new} --wait"));
     }
     if let Some(node) = stopped.first() {
         let text = format!(
-            "If the disk of {} is lost, start an empty node and let it take over:",
+            "If the disk of {} is lost, start an empty node and replace it:",
             node.label
         );
         draft = draft.command(
@@ -183,10 +183,11 @@ pub(super) fn rebuilding(cluster: &Cluster) -> Option<Draft> {
     let clause = format!("{} copying partitions", subject(&nodes, "is", "are"));
     let draft = Draft::new("rebuilding", Level::Warning, clause).about(&nodes);
     let why = format!(
-        "Up to {} per node cannot be read there until the copy is complete.",
+        "A node cannot serve reads of a partition until its copy is complete. This affects up to \
+         {} per node.",
         counted(missing, "partition")
     );
-    Some(draft.why(why).advise("Wait: the copy ends by itself."))
+    Some(draft.why(why).advise("Wait for the copy to finish."))
 }
 
 /// The configuration that is in force, or that a ring change is about to put in force.
@@ -264,7 +265,7 @@ pub(super) fn verification_lag(cluster: &Cluster) -> Option<Draft> {
          replicas may differ and deleted data stays on disk."
     );
     let draft = Draft::new("verification_lag", Level::Warning, clause).why(why);
-    Some(draft.solve("See which nodes verification waits for:", "epochs"))
+    Some(draft.solve("See which nodes verification is waiting for:", "epochs"))
 }
 
 /// Nodes that run and for which others still store hints.

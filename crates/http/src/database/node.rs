@@ -111,7 +111,7 @@ impl Database for RunningNode {
                 Some(Ok(_)) => Ok(self.view().transition.clone()),
                 Some(Err(error)) => Err(error.into()),
                 None => Err(AdminError::Unavailable(
-                    "this node is shutting down, or too many administration requests wait"
+                    "this node is shutting down, or too many administration requests are waiting"
                         .to_owned(),
                 )),
             }
@@ -126,11 +126,11 @@ impl Database for RunningNode {
                     Ok((*outlook, Some(cluster)))
                 }
                 Some(Ok(_)) => Err(AdminError::Uncertain(
-                    "the node answered something else: look at /v1/status".to_owned(),
+                    "the node gave an unexpected answer: see /v1/status".to_owned(),
                 )),
                 Some(Err(error)) => Err(error.into()),
                 None => Err(AdminError::Uncertain(
-                    "this node is shutting down, or begins again: look at /v1/status".to_owned(),
+                    "this node is shutting down or restarting: see /v1/status".to_owned(),
                 )),
             }
         })

@@ -42,7 +42,7 @@ pub(super) async fn profile(State(app): Shared, RawQuery(query): RawQuery) -> Re
     let (kind, text) = match is_svg {
         true => {
             let samples: u64 = stacks.values().sum();
-            let title = format!("{name}: processor time of {seconds} s, {samples} samples");
+            let title = format!("{name}: CPU profile of {seconds} s, {samples} samples");
             ("image/svg+xml", flame::draw(&stacks, &title))
         }
         false => ("text/plain; charset=utf-8", sampling::collapsed(&stacks)),
@@ -57,6 +57,6 @@ fn asked(query: Option<&str>) -> Result<(u32, bool), String> {
     match query.bytes("format") {
         None | Some(b"svg") => Ok((seconds, true)),
         Some(b"collapsed") => Ok((seconds, false)),
-        Some(_) => Err("`format` is `svg` or `collapsed`".to_owned()),
+        Some(_) => Err("`format` must be `svg` or `collapsed`".to_owned()),
     }
 }

@@ -31,12 +31,12 @@ static IS_TAKEN: AtomicBool = AtomicBool::new(false);
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProfileError {
     /// One at a time.
-    #[error("a profile is being taken already: ask again when it has ended")]
+    #[error("a profile is already being taken: try again when it has finished")]
     Busy,
     /// The system does not allow it.
     #[error(
-        "cannot take a profile ({0}): it needs a timer of its own, and room for a file in the data \
-        directory"
+        "cannot take a profile ({0}): profiling needs its own timer, and space for a file in the \
+         data directory"
     )]
     Failed(#[from] pprof::Error),
 }

@@ -185,10 +185,10 @@ fn a_change_of_the_ring_is_asked_for_by_name_and_shown() {
     );
     assert_eq!(asked[0].0, RequestId(0xab));
     for (body, words) in [
-        (json!({"action": "join", "request": "1"}), "one or more"),
+        (json!({"action": "join", "request": "1"}), "non-empty list"),
         (
             json!({"action": "join", "nodes": ["x"], "request": "1"}),
-            "`x` is no member",
+            "`x` is not a member",
         ),
         (
             json!({"action": "join", "nodes": ["node-1"]}),
@@ -200,7 +200,7 @@ fn a_change_of_the_ring_is_asked_for_by_name_and_shown() {
         ),
         (
             json!({"action": "leave", "nodes": ["node-1"], "force": true, "request": "1"}),
-            "takes no force",
+            "does not take force",
         ),
         (
             json!({"action": "dance", "request": "1"}),

@@ -57,13 +57,13 @@ fn a_conditional_value_may_expire() {
 fn what_a_vote_does_not_do_is_refused() {
     let served = Served::new();
     for (path, headers, words) in [
-        ("/v1/kv/a", vec![("If-Match", TOKEN)], "quotes included"),
-        ("/v1/kv/a", vec![("If-Match", "W/\"x\"")], "quotes included"),
+        ("/v1/kv/a", vec![("If-Match", TOKEN)], "the quotes"),
+        ("/v1/kv/a", vec![("If-Match", "W/\"x\"")], "the quotes"),
         ("/v1/kv/a?w=3", vec![("If-Match", "*")], "a majority"),
         (
             "/v1/kv/a",
             vec![("If-Match", "*"), ("Idempotency-Key", "x")],
-            "on condition of the version",
+            "conditional on its current version",
         ),
     ] {
         let refused = served.call("PUT", path, &headers, b"v");

@@ -129,7 +129,7 @@ fn mistakes_are_400_and_never_reach_the_database() {
             "GET",
             "/v1/kv/a?r=0",
             &[],
-            "r is `0`: it has to be a number from 1 to 9",
+            "r is `0`: it must be a number from 1 to 9",
         ),
         ("GET", "/v1/kv/a?timeout_ms=-1", &[], "timeout_ms"),
         ("PUT", "/v1/kv/a?ttl_ms=0", &[], "ttl_ms"),

@@ -108,7 +108,7 @@ impl Watch {
         let seat = Arc::clone(&self.seats).try_acquire_owned();
         seat.map_err(|_| {
             Box::new(reply::overloaded(
-                "too many watch the cluster through this node",
+                "too many clients are watching the cluster through this node",
             ))
         })
     }

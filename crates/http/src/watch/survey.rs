@@ -91,21 +91,17 @@ impl Surveyor {
                         self.said.insert(node, said);
                         continue;
                     }
-                    Err(_) => (
-                        "it says something that this node does not understand",
-                        Answer::Unknown,
-                    ),
+                    Err(_) => ("this node cannot parse its answer", Answer::Unknown),
                 },
-                (Described::AsKnown | Described::Silent, _) => (
-                    "it does not answer in time",
-                    Answer::Down { since_ms: None },
-                ),
+                (Described::AsKnown | Described::Silent, _) => {
+                    ("it did not answer in time", Answer::Down { since_ms: None })
+                }
                 (Described::Away(since_ms), _) => {
                     let since_ms = Some(self.first_told(node, since_ms.unwrap_or(app.started_ms)));
                     ("it cannot be reached", Answer::Down { since_ms })
                 }
                 (Described::Unasked, _) => (
-                    "some node is of an older version: upgrade it",
+                    "some node runs an older version: upgrade it",
                     Answer::Unknown,
                 ),
             };

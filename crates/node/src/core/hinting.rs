@@ -146,7 +146,7 @@ impl Core {
             .filter(|(node, target)| target.pending > 0 && !target.in_flight && !is_on_ring(node));
         for (node, target) in nobodys {
             tracing::info!(target_node = %node, hints = target.pending,
-                "hints are dropped: their target is on no ring");
+                "dropping hints for a node that is not on the ring");
             self.stats.hints_obsolete += target.pending;
             target.pending = 0;
             self.store.batch.hints_forgotten.push(*node);
@@ -240,7 +240,7 @@ impl Core {
     /// A batch did not arrive whole: it stays on disk and is sent again later.
     pub(super) fn on_delivery_failed(&mut self, now: Now, id: u64) {
         if let Some(Pending::HintDelivery(delivery)) = self.pending.remove(id) {
-            tracing::debug!(target_node = %delivery.target, "hints not delivered; trying later");
+            tracing::debug!(target_node = %delivery.target, "hinted handoff failed; will retry");
             self.hinting.landed(now.mono_ns, delivery.target, false);
         }
     }

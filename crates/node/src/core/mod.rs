@@ -447,7 +447,7 @@ impl Core {
         }
         if self.pulse.take_due(now.mono_ns) {
             for peer in self.links.tick(now.mono_ns) {
-                tracing::warn!(%peer, "peer does not answer pings; going on without it");
+                tracing::warn!(%peer, "peer does not answer pings; treating it as unreachable");
                 self.on_peer_lost(now, peer);
             }
             let mark = &mut self.store.batch.mark;
@@ -480,7 +480,7 @@ impl Core {
     /// Nothing is served from here on; `reason` is what clients hear.
     pub fn stop(&mut self, reason: String) {
         if self.stopped.is_none() {
-            tracing::info!(%reason, "this node stops serving");
+            tracing::info!(%reason, "this node has stopped serving requests");
             self.stopped = Some(reason);
         }
     }

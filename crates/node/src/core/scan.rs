@@ -65,7 +65,7 @@ impl Core {
             .map_err(|error| RequestError::BadRequest(error.to_string()))?;
         if limit == 0 {
             return Err(RequestError::BadRequest(
-                "limit has to be at least 1".to_owned(),
+                "limit must be at least 1".to_owned(),
             ));
         }
         let limit = limit.min(PAGE_RECORDS_MAX);
@@ -99,7 +99,8 @@ impl Core {
     ) -> Result<(), RequestError> {
         if partition.0 >= self.rings.partition_count() {
             let count = self.rings.partition_count();
-            let error = format!("partition {partition} does not exist: there are {count}");
+            let error =
+                format!("partition {partition} does not exist: the cluster has {count} partitions");
             return Err(RequestError::BadRequest(error));
         }
         let reads = self.rings.stage().reads();

@@ -155,12 +155,12 @@ pub(super) fn is_concurrent(newer: Hlc, now_us: u64) -> bool {
 }
 
 /// What a client hears whose write met only newer ones, from a clock ahead of this node's.
-const OUTRUN: &str = "a value stamped in the future of this node's clock is stored under this key: \
-     nothing was done; send it again";
+const OUTRUN: &str = "the key holds a value with a timestamp ahead of this node's clock: nothing \
+     was done; send the write again";
 
 /// What a client hears whose write was stamped in an epoch that is closed at the replicas.
-const EPOCH_CLOSED: &str = "this node is behind: the epoch that it stamped the write in is closed \
-    already. Nothing was done: send it again";
+const EPOCH_CLOSED: &str = "this node is behind: it assigned the write to an epoch that is already \
+     closed. Nothing was done: send the write again";
 
 /// What a write says, in one number.
 fn fingerprint(key: &[u8], value: Option<&Bytes>, expires_at_ms: Option<u64>) -> u64 {
@@ -282,7 +282,9 @@ impl Core {
                     .push((Unstamped::Request(request, tag), deadline_ns));
             }
             Ok((_, _, None)) => {
-                let error = RequestError::Overloaded("the clock's mark is not durable yet");
+                let error = RequestError::Overloaded(
+                    "waiting for the clock's upper bound to be synced to disk; retry",
+                );
                 self.finish_kind(now, now.mono_ns, kind, tag, Err(error));
             }
             Err(error) => self.finish_kind(now, now.mono_ns, kind, tag, Err(error)),
@@ -445,16 +447,17 @@ impl Core {
             if stamp.epoch > self.epoch() {
                 let epoch = stamp.epoch;
                 return Err(RequestError::NotReady(format!(
-                    "this node has not heard of epoch {epoch} of the retry token yet"
+                    "this node has not yet reached epoch {epoch} of the retry token"
                 )));
             }
             if stamp.version.hlc <= self.view.floors.floor(stamp.epoch) {
                 let error =
-                    "this retry token was never given out: its version is older than its epoch";
+                    "this retry token was never issued: its version is older than its epoch";
                 return Err(RequestError::BadRequest(error.to_owned()));
             }
             if stamp.content != fingerprint(key, value, expires_at_ms) {
-                let error = "this retry token belongs to another write: send the very same one";
+                let error = "this retry token belongs to a different write: repeat the original \
+                     write unchanged";
                 return Err(RequestError::BadRequest(error.to_owned()));
             }
             return Ok(Some((stamp, expires_at_ms)));
@@ -464,7 +467,7 @@ impl Core {
             .and_then(|id| self.request_ids.writes.get(&id));
         if let Some(before) = known {
             if before.fingerprint != fingerprint(key, value, None) {
-                let error = "this idempotency key was used for another write: choose a new one";
+                let error = "this idempotency key was used for a different write: choose a new one";
                 return Err(RequestError::BadRequest(error.to_owned()));
             }
             return Ok(Some((before.stamp, before.expires_at_ms)));

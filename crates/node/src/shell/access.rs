@@ -42,10 +42,10 @@ const TRIES_MAX: usize = 16;
 /// Once the cluster has agreed, this node knows of it within a moment; nobody waits longer.
 const KNOWN_WITHIN: Duration = Duration::from_secs(5);
 
-const CHANGED_ALL_THE_TIME: &str = "others change this user all the time: try again";
+const CHANGED_ALL_THE_TIME: &str = "other requests keep changing this user: try again";
 
 const NOT_APPLIED_HERE: &str = "the cluster has accepted the change, but this node lags behind and \
-    has not applied it yet: check it at another node";
+     has not applied it yet: check it on another node";
 
 /// Logs people in, and changes users.
 #[derive(Clone)]
@@ -132,7 +132,7 @@ impl AccessDesk {
                 return Ok(user.clone());
             }
             if place.is_none() {
-                let busy = |_| refused("too many logins at a time: try again in a moment");
+                let busy = |_| refused("too many concurrent logins: try again in a moment");
                 place = Some(self.waiting.try_acquire().map_err(busy)?);
             }
             let (keeper, asked, given) = (self.keeper.clone(), user.clone(), password.clone());
@@ -229,7 +229,7 @@ impl AccessDesk {
             .await
         {
             return Err(refused(
-                "not all members know bounds yet: upgrade the older ones",
+                "some members do not support database size limits yet: upgrade them first",
             ));
         }
         let ask = RingRequest::SetBound {
@@ -249,7 +249,7 @@ impl AccessDesk {
             ask,
         };
         let (caller, answer) = tokio::sync::oneshot::channel();
-        let gone = "this node is shutting down, or too many requests wait";
+        let gone = "this node is shutting down, or too many requests are waiting";
         let sent = self.admin.try_send((request, caller));
         sent.map_err(|_| gone.to_owned())?;
         match answer.await {
@@ -274,7 +274,7 @@ fn refused(why: &str) -> ErrandError {
 
 fn text(word: &[u8]) -> Result<&str, ErrandError> {
     let text = std::str::from_utf8(word).ok();
-    text.ok_or_else(|| refused("names and rules of users are text in UTF-8"))
+    text.ok_or_else(|| refused("user names and rules must be valid UTF-8"))
 }
 
 #[cfg(test)]

@@ -220,8 +220,8 @@ pub(super) async fn accept_task(
         if is_failing != accepted.is_err() {
             is_failing = accepted.is_err();
             match &accepted {
-                Ok(_) => tracing::info!("clients are accepted again"),
-                Err(error) => tracing::warn!(%error, "cannot accept clients"),
+                Ok(_) => tracing::info!("accepting client connections again"),
+                Err(error) => tracing::warn!(%error, "cannot accept client connections"),
             }
         }
         match accepted {

@@ -170,10 +170,11 @@ impl ControlLoop {
                         Some(datagram) => {
                             self.control.on_datagram(clock::now().mono_ns, &datagram);
                         }
-                        None => tracing::debug!(%from, "dropped gossip without the cluster's key"),
+                        None => tracing::debug!(%from,
+                            "dropped gossip without the cluster's key"),
                     },
                     // As when a peer's port was closed: that is gossip's business, not ours.
-                    Err(error) => tracing::debug!(%error, "receiving a datagram failed"),
+                    Err(error) => tracing::debug!(%error, "cannot receive a gossip datagram"),
                 },
                 message = inbox.recv() => if let Some(message) = message {
                     self.control.on_message(clock::now().mono_ns, message);
@@ -226,8 +227,8 @@ impl ControlLoop {
                 // For good: a process that lingers serves nobody, and hides why.
                 let refusal = match &view.standing {
                     Standing::Refused(reason) if view.standing.is_removed() => Some(format!(
-                        "refused by the cluster: {reason}. Keep the old directory until nothing in \
-                        it can be missed"
+                        "refused by the cluster: {reason}. Keep the old directory until you are \
+                         sure that none of its data is needed"
                     )),
                     Standing::Refused(reason) => Some(format!("refused by the cluster: {reason}")),
                     _ => None,
@@ -246,7 +247,7 @@ impl ControlLoop {
             }
             if let Err(error) = self.control.sync_storage(clock::now().mono_ns) {
                 self.fatal
-                    .send_replace(Some(format!("Raft's log cannot be synced: {error}")));
+                    .send_replace(Some(format!("cannot sync the Raft log: {error}")));
                 return;
             }
         }
@@ -284,7 +285,7 @@ async fn datagram_task(
         let bytes = tls.seal(&bytes).map_or(bytes, Bytes::from);
         for addr in resolver.resolve(&addr).await {
             if let Err(error) = udp.send_to(&bytes, addr).await {
-                tracing::debug!(%addr, %error, "sending a datagram failed");
+                tracing::debug!(%addr, %error, "cannot send a gossip datagram");
             }
         }
     }
@@ -357,7 +358,7 @@ async fn accept_task(
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a peer");
+                tracing::warn!(%error, "cannot accept a peer connection");
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             }
@@ -372,7 +373,7 @@ async fn accept_task(
             drop(handshake);
             let Some(accepted) = accepted else { return };
             let Ok(place) = places.try_acquire_owned() else {
-                tracing::warn!(peer = %accepted.peer, "too many connections at the peer port");
+                tracing::warn!(peer = %accepted.peer, "too many connections on the peer port");
                 return;
             };
             match accepted.channel {

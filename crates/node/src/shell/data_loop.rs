@@ -217,7 +217,7 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
         ended = essential.join_next() => {
             let how = match ended {
                 Some(Err(error)) => error.to_string(),
-                Some(Ok(())) | None => "it returned".to_owned(),
+                Some(Ok(())) | None => "it returned unexpectedly".to_owned(),
             };
             let what = format!("an essential task of the data thread has ended: {how}");
             return Err(std::io::Error::other(what));
@@ -440,7 +440,7 @@ async fn attach_task(shared: Rc<DataLoop>, store: oneshot::Receiver<AttachedStor
                 reads,
             });
         }
-        Err(error) => core.stop(format!("no thread to read with: {error}")),
+        Err(error) => core.stop(format!("cannot start a reader thread: {error}")),
     }
     drop(core);
     shared.schedule_flush();

@@ -40,16 +40,18 @@ pub(super) fn open_directory(config: &NodeConfig) -> Result<Opened, NodeError> {
         .map_err(|error| NodeError::new(at("cannot create the data directory"), error))?;
     let lock = DirLock::acquire(root).map_err(|error| NodeError(error.to_string()))?;
     let aside = datadir::set_aside_removed(root)
-        .map_err(|error| NodeError::new(at("cannot begin anew in"), error))?;
+        .map_err(|error| NodeError::new(at("cannot archive the removed node's files in"), error))?;
     if let Some(aside) = aside {
         tracing::info!(
             kept_in = %aside.display(),
-            "the node that lived here was removed from its cluster: a new one begins in its place"
+            "the node that used this data directory was removed from its cluster: starting as a \
+             new node"
         );
     }
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(root.to_owned()));
     let refuse = |error: DataDirError| NodeError::new(at("cannot use the data directory"), error);
-    let fresh = fresh_incarnation().map_err(|error| NodeError::new("no randomness", error))?;
+    let fresh =
+        fresh_incarnation().map_err(|error| NodeError::new("cannot get random numbers", error))?;
     let directory = DataDir::open_or_create(disk.clone(), &config.engine, fresh).map_err(refuse)?;
     let place = Place {
         address: config.control.info.peer_addr.clone(),

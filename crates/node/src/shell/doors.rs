@@ -67,7 +67,7 @@ impl ClientPort {
         let setting = service.setting();
         let what =
             || format!("cannot listen on {addr} ({setting}): is another process using the port?");
-        let mut last = std::io::Error::other("the name has no address");
+        let mut last = std::io::Error::other("the host name does not resolve to an address");
         let found = addr.to_socket_addrs();
         for candidate in found.map_err(|error| NodeError::new(what(), error))? {
             match bind(candidate) {
@@ -128,7 +128,7 @@ pub(super) async fn door_task(shared: Rc<DataLoop>, port: ClientPort, clients_ma
     let (addr, service) = (port.addr.clone(), port.service);
     match port.open() {
         Ok(listener) => {
-            tracing::info!(resp = %addr, "clients are let in");
+            tracing::info!(resp = %addr, "accepting client connections");
             tokio::select! {
                 () = clients::accept_task(shared.clone(), (listener, service), clients_max) => {}
                 () = shared.doors_closed() => std::future::pending().await,

@@ -66,7 +66,7 @@ impl NodeHandle {
             .try_send((request, caller))
             .map_err(|error| match error {
                 TrySendError::Full(_) => {
-                    RequestError::Overloaded("too many calls wait for the data thread")
+                    RequestError::Overloaded("too many calls are waiting for the data thread")
                 }
                 TrySendError::Closed(_) => gone(),
             })?;
@@ -232,7 +232,7 @@ impl NodeHandle {
         let config = view
             .config
             .as_ref()
-            .ok_or("this node is not part of a cluster yet")?;
+            .ok_or("this node is not a member of a cluster yet")?;
         let reader = self
             .reader
             .get()

@@ -194,7 +194,7 @@ impl Node {
         let (admin_tx, admin) = mpsc::channel(ADMIN_CALLS_MAX);
         let (reports_tx, reports) = watch::channel(None);
         let access = AccessDesk::new(view.clone(), admin_tx.clone())
-            .map_err(|error| NodeError::new("cannot draw random numbers", error))?;
+            .map_err(|error| NodeError::new("cannot get random numbers", error))?;
         let (peers_tx, peers) = mpsc::channel(ACCEPTED_PEERS_MAX);
         let (inquiries_tx, inquiries) = mpsc::channel(INQUIRIES_MAX);
         let store_done = Arc::new(store_thread::DoneQueue::default());
@@ -313,10 +313,10 @@ impl Node {
         };
         let control = self.control.join().map_err(|_| panicked("control"))?;
         data.map_err(|error| NodeError::new("the data thread failed", error))?;
-        store.map_err(|error| NodeError::new("the store did not close well", error))?;
+        store.map_err(|error| NodeError::new("the store did not close cleanly", error))?;
         control.map_err(|error| NodeError::new("the control thread failed", error))?;
         datadir::note_closed(&*self.disk)
-            .map_err(|error| NodeError::new("the data directory did not close well", error))
+            .map_err(|error| NodeError::new("the data directory did not close cleanly", error))
     }
 }
 

@@ -368,7 +368,7 @@ impl Outlet {
         if let Err(error) = &decrypted {
             let from = self.stream.peer_addr().map(|addr| addr.to_string());
             let from = from.unwrap_or_default();
-            tracing::info!(from, %error, "an encrypted connection has failed");
+            tracing::info!(from, %error, "a TLS connection failed");
         }
         if !was_open && session.is_open() {
             self.subject.set(session.subject());

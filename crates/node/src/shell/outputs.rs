@@ -33,7 +33,7 @@ impl Driver for Outputs<'_> {
             }
         }
         if !store.reads.send() {
-            core.stop("a thread that reads from the store has ended".to_owned());
+            core.stop("a reader thread of the store has exited".to_owned());
         }
     }
 
@@ -88,7 +88,7 @@ impl Driver for Outputs<'_> {
             .as_ref()
             .is_none_or(|store| store.batches.send(batch).is_err())
         {
-            core.stop("the store thread has ended".to_owned());
+            core.stop("the store thread has exited".to_owned());
         }
     }
 

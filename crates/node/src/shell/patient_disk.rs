@@ -50,7 +50,7 @@ impl Patience {
                 return result;
             };
             if !std::mem::replace(&mut is_told, true) {
-                tracing::error!("{shortage}: until that is over, others take this node for dead");
+                tracing::error!("{shortage}: until it is resolved, peers consider this node down");
             }
             std::thread::sleep(PAUSE);
         }

@@ -172,7 +172,7 @@ async fn dial_task(shared: Rc<DataLoop>, node: NodeId) {
                 tracing::info!(peer = %node, "connected to a peer");
                 backoff.reset();
                 serve_link(&shared, node, None, stream.into_parts(), input).await;
-                tracing::info!(peer = %node, "connection to a peer ended");
+                tracing::info!(peer = %node, "connection to a peer closed");
             }
             Err(error) => backoff.note(node, &error),
         }
@@ -196,7 +196,8 @@ pub(super) async fn accepted_task(
         } = accepted;
         let is_late = is_over(&shared.view.borrow(), peer, start);
         if is_late || !make_way(&shared.links.borrow(), peer, start) {
-            tracing::info!(%peer, boot = start.boot, "a connection of a start that is over");
+            tracing::info!(%peer, boot = start.boot,
+                "rejected a connection from a superseded start of a peer");
             continue;
         }
         match TcpStream::from_std(stream) {
@@ -208,7 +209,7 @@ pub(super) async fn accepted_task(
                     drop(place);
                 });
             }
-            Err(error) => tracing::warn!(%error, "an accepted connection is unusable"),
+            Err(error) => tracing::warn!(%error, "cannot use an accepted peer connection"),
         }
     }
 }
@@ -246,7 +247,7 @@ impl SilenceWatch {
             } else if now_ns.saturating_sub(open.outlet.alive_ns()) > SILENCE_MAX_NS
                 && !open.outlet.is_ended()
             {
-                tracing::info!(peer = %open.peer, "closing a silent connection of a peer");
+                tracing::info!(peer = %open.peer, "closing an unresponsive peer connection");
                 open.outlet.end();
             }
         }

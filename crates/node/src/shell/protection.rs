@@ -9,10 +9,10 @@ use std::net::IpAddr;
 use mds_cluster::ClusterView;
 
 /// What refused clients hear.
-pub const PROTECTED: &str = "this node is in protected mode: anybody may do everything, as the \
-    default user has no password, so it serves clients of its own machine only. Give it a password \
-    (there: `mydatastore user set default --new-password`), or, if this is wanted, set \
-    protected_mode to `off`";
+pub const PROTECTED: &str = "this node is in protected mode: the default user has no password, so \
+     the node accepts only clients on its own machine. Set a password (on that machine: \
+     `mydatastore user set default --new-password`), or set protected_mode to `off` to give every \
+     client full access";
 
 /// What an administrator has chosen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

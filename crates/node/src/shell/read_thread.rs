@@ -157,7 +157,7 @@ impl ReadThreads {
         {
             drop(questions);
             if thread.join().is_err() {
-                tracing::error!("a reading thread panicked");
+                tracing::error!("a reader thread panicked");
             }
         }
     }
@@ -178,7 +178,7 @@ fn read_loop(
             pace.begin();
             let answer = read(reader, &question.1, pace)
                 .inspect_err(|error| match error {
-                    StoreError::Undecided => tracing::debug!(%error, "a read has to wait"),
+                    StoreError::Undecided => tracing::debug!(%error, "a read is deferred"),
                     _ => tracing::error!(%error, "a read failed"),
                 })
                 .ok();

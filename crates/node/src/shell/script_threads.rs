@@ -53,7 +53,7 @@ fn spawn(done: &UnboundedSender<LongRunDone>) -> Sender<LongRun> {
             .stack_size(STACK_BYTES)
             .spawn(move || work(&waiting, &done))
         {
-            tracing::error!(%error, "no thread for scripts that take long can be started");
+            tracing::error!(%error, "cannot start a worker thread for long scripts");
         }
     }
     runs

@@ -33,12 +33,12 @@ const FLUSH_PATIENCE: Duration = Duration::from_secs(8);
 const SHORTAGE_LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// What readiness says while the disk is full.
-const DISK_FULL: &str = "the disk is full: this node reads, and refuses writes that find no room; \
-    free some space, and it goes on by itself";
+const DISK_FULL: &str = "the disk is full: this node serves reads and refuses writes that do not \
+     fit; free some space, and it recovers automatically";
 
 /// What follows from another shortage.
-const SHORT: &str =
-    "this node refuses what it cannot do without, and goes on by itself when that is over";
+const SHORT: &str = "this node refuses requests that need this resource, and recovers \
+     automatically when it is available again";
 
 /// Finished work on its way back to the data loop.
 #[derive(Default)]
@@ -92,12 +92,12 @@ impl DoneQueue {
         }
         match (before.worst(), now.worst()) {
             (None, Some(Shortage::Room)) => tracing::error!(
-                "the disk is full: what is in the log stays there and is read from there; writes \
-                that find no room are refused. Free some space, and this node goes on by itself"
+                "the disk is full: data in the WAL is kept and stays readable, and writes that do \
+                 not fit are refused. Free some space, and this node recovers automatically"
             ),
             (None, Some(shortage)) => tracing::error!("{shortage}: {SHORT}"),
-            (Some(Shortage::Room), None) => tracing::info!("the disk has room again"),
-            (Some(shortage), None) => tracing::info!("over: {shortage}"),
+            (Some(Shortage::Room), None) => tracing::info!("the disk has free space again"),
+            (Some(shortage), None) => tracing::info!("resolved: {shortage}"),
             _ => {}
         }
         self.notify.notify_one();
@@ -154,7 +154,7 @@ pub(super) fn spawn(
             io.set_wait_for_flusher(Box::new(|| false));
             drop(poke);
             if flush_thread.join().is_err() {
-                tracing::error!("the flusher panicked");
+                tracing::error!("the flush thread panicked");
             }
             io.close()
         })
@@ -235,8 +235,8 @@ fn flush_loop(
                 }
             }
             Err(error) => {
-                let failed = Some(format!("flushing failed: {error}"));
-                tracing::error!(%error, "flushing failed: this node stops serving");
+                let failed = Some(format!("memtable flush failed: {error}"));
+                tracing::error!(%error, "memtable flush failed: this node stops serving requests");
                 return done.push(StoreDone {
                     failed,
                     ..StoreDone::default()

@@ -34,11 +34,11 @@ pub(super) enum DialError {
     Io { addr: String, error: std::io::Error },
     #[error("{addr} did not finish the handshake in time")]
     Timeout { addr: String },
-    #[error("{addr} refused: {reason}")]
+    #[error("{addr} refused the connection: {reason}")]
     Refused { addr: String, reason: String },
-    #[error("{addr} does not speak our protocol: {error}")]
+    #[error("{addr} does not speak the peer protocol: {error}")]
     Wire { addr: String, error: WireError },
-    #[error("{addr} does not come to terms about TLS: {error}")]
+    #[error("the TLS handshake with {addr} failed: {error}")]
     Tls { addr: String, error: std::io::Error },
 }
 
@@ -58,7 +58,7 @@ impl Backoff {
     pub(super) fn note(&mut self, peer: NodeId, error: &DialError) {
         let reason = error.to_string();
         if reason != self.last_reason {
-            tracing::info!(%peer, %reason, "cannot reach a peer; trying on");
+            tracing::info!(%peer, %reason, "cannot reach a peer; retrying");
             self.last_reason = reason;
         }
     }
@@ -160,7 +160,7 @@ pub(super) async fn accept(
             // A balancer that looks whether somebody is there, say.
             Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => return None,
             Err(error) => {
-                tracing::warn!(%from, %error, "a connection to the peer port was refused");
+                tracing::warn!(%from, %error, "refused a connection to the peer port");
                 return None;
             }
         };
@@ -168,7 +168,8 @@ pub(super) async fn accept(
         let frame = match read_first_frame(&mut stream, &mut input).await.ok()? {
             Ok(frame) => frame,
             Err(error) => {
-                tracing::warn!(%from, %error, "a connection to the peer port is no node's");
+                tracing::warn!(%from, %error,
+                    "a connection to the peer port did not come from a node");
                 return None;
             }
         };
@@ -179,7 +180,7 @@ pub(super) async fn accept(
         match checked {
             Ok((channel, hello)) => Some((channel, hello, stream, input)),
             Err(reason) => {
-                tracing::info!(%from, %reason, "turned a connection away");
+                tracing::info!(%from, %reason, "rejected a peer connection");
                 None
             }
         }

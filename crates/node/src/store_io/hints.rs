@@ -70,7 +70,8 @@ impl StoreIo {
                     done.hints_dropped += appended.dropped;
                 }
                 Err(error) => {
-                    tracing::warn!(%target, %error, "hints could not be written; repair will do");
+                    tracing::warn!(%target, %error,
+                        "cannot write hints; anti-entropy will repair the replica instead");
                     done.hints_dropped += records.len() as u64;
                 }
             }
@@ -86,7 +87,7 @@ impl StoreIo {
         match self.hints.peek(target, HINT_BATCH_BYTES_MAX, wall_ms) {
             Ok(batch) => (target, batch.records, Some(batch.token)),
             Err(error) => {
-                tracing::warn!(%target, %error, "hints could not be read");
+                tracing::warn!(%target, %error, "cannot read hints");
                 (target, Vec::new(), None)
             }
         }
@@ -100,7 +101,7 @@ impl StoreIo {
         if wall_ms < since_ms || wall_ms - since_ms >= HINT_SYNC_EVERY_MS {
             self.hints_unsynced_since_ms = None;
             if let Err(error) = self.hints.sync() {
-                tracing::warn!(%error, "hints could not be synced");
+                tracing::warn!(%error, "cannot sync hints");
             }
         }
     }

@@ -59,13 +59,13 @@ const FRAME_HEADER_BYTES: usize = 8;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum WireError {
     /// A frame longer than the limit, or without room for its kind.
-    #[error("frame of {0} bytes is out of bounds: is this a node of MyDataStore at all?")]
+    #[error("frame length {0} is out of bounds: the other side may not be a MyDataStore node")]
     Length(usize),
     /// The checksum does not match the bytes.
-    #[error("frame checksum does not match: the connection is damaged")]
+    #[error("frame checksum mismatch: data was corrupted on the connection")]
     Checksum,
     /// The body does not decode.
-    #[error("frame of kind {0} does not decode")]
+    #[error("cannot decode a frame of kind {0}")]
     Body(u8),
 }
 

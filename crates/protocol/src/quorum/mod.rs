@@ -81,7 +81,7 @@ pub enum Outcome {
 
 /// Why a quorum is refused before anything is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{name} is {quorum}: it has to be 1 to n, and n is {replicas}")]
+#[error("{name} is {quorum}: it must be from 1 to n, and n is {replicas}")]
 pub struct QuorumError {
     /// `r` or `w`.
     pub name: &'static str,

@@ -149,7 +149,7 @@ fn quorums_are_checked_before_anything_is_sent() {
     assert!(check_quorum("w", 0, 3).is_err());
     assert_eq!(
         check_quorum("r", 4, 3).unwrap_err().to_string(),
-        "r is 4: it has to be 1 to n, and n is 3"
+        "r is 4: it must be from 1 to n, and n is 3"
     );
 }
 

@@ -124,7 +124,7 @@ impl Drop for Sleep {
 
 /// The deadline came before the future resolved.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("deadline has passed")]
+#[error("the deadline has passed")]
 pub struct TimeoutError;
 
 /// A future with a deadline.

@@ -59,12 +59,12 @@ impl ClusterState {
         };
         if name.len() > USER_NAME_BYTES_MAX || line.len() > USER_BYTES_MAX {
             return Response::Refused(format!(
-                "a user's name has at most {USER_NAME_BYTES_MAX} bytes, and its rules have \
-                 {USER_BYTES_MAX}"
+                "a user name may have at most {USER_NAME_BYTES_MAX} bytes, and the user's rules at \
+                 most {USER_BYTES_MAX} bytes"
             ));
         }
         if is.is_none() && users.len() >= USERS_MAX {
-            return Response::Refused(format!("there are {USERS_MAX} users, the most"));
+            return Response::Refused(format!("the limit of {USERS_MAX} users is reached"));
         }
         users.insert(name.to_owned(), line.to_owned());
         Response::Done

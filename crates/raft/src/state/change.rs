@@ -16,7 +16,7 @@ impl ClusterState {
         change: &RingChange,
     ) -> Result<(Topology, ClusterConfig), String> {
         let Some(config) = &self.config else {
-            return Err("the cluster has not been formed yet".to_owned());
+            return Err("the cluster is not initialized yet".to_owned());
         };
         self.check_nodes(change)?;
         let mut config = config.clone();
@@ -46,7 +46,7 @@ impl ClusterState {
                 Some(member) => member.weight = *weight,
                 None => {
                     return Err(format!(
-                        "{} is not on the ring, so it has no weight: let it join first",
+                        "{} is not on the ring, so it has no weight: add it with `join` first",
                         self.names([*node])
                     ));
                 }
@@ -57,7 +57,7 @@ impl ClusterState {
             members: ring.into_values().collect(),
         };
         if topology.members == self.topology.members && Some(&config) == self.config.as_ref() {
-            return Err("nothing would change: the ring is like that already".to_owned());
+            return Err("nothing would change: the ring already has this configuration".to_owned());
         }
         self.check_size(&topology, &config)?;
         if !change.forced {
@@ -70,26 +70,26 @@ impl ClusterState {
     fn check_nodes(&self, change: &RingChange) -> Result<(), String> {
         if change.is_empty() {
             return Err(
-                "the change is empty: say who joins, leaves, is removed or weighed".to_owned(),
+                "the change is empty: name a node to join, leave, remove or reweigh".to_owned(),
             );
         }
         for node in &change.join {
             let Some(member) = self.members.get(node) else {
                 return Err(format!(
                     "{node} is not known to the cluster: start it with a seed address of this \
-                     cluster, and see it wait in the status"
+                     cluster, and wait until the status lists it as waiting"
                 ));
             };
             let name = self.names([*node]);
             if self.topology.member(*node).is_some() {
-                return Err(format!("{name} is on the ring already"));
+                return Err(format!("{name} is already on the ring"));
             }
             if member.boot == 0 {
                 return Err(format!("{name} has never started: start it first"));
             }
             if member.info.weight > WEIGHT_MAX {
                 return Err(format!(
-                    "{name} asks for a weight above {WEIGHT_MAX}: lower it"
+                    "{name} is configured with a weight above {WEIGHT_MAX}: lower it"
                 ));
             }
         }
@@ -104,7 +104,7 @@ impl ClusterState {
         }
         if let Some(both) = change.leave.intersection(&change.remove_dead).next() {
             return Err(format!(
-                "{} cannot leave and be removed as dead at once: choose one",
+                "{} cannot both leave and be removed as dead: choose one",
                 self.names([*both])
             ));
         }
@@ -132,7 +132,7 @@ impl ClusterState {
         let wanted = usize::from(next_config.replicas);
         let had = self.config.as_ref().map_or(0, |config| config.replicas);
         if after == 0 {
-            return Err("no member of weight above zero would be left to hold data".to_owned());
+            return Err("no member with a weight above zero would be left to hold data".to_owned());
         }
         if next.members.len() > MEMBERS_MAX {
             return Err(format!(
@@ -142,8 +142,8 @@ impl ClusterState {
         // A cluster may have been formed with fewer, and grow towards N.
         if after < wanted && (after < before || next_config.replicas > had) {
             return Err(format!(
-                "{after} members would hold data, and n is {wanted}: let more nodes join in the \
-                same change, or change n too"
+                "only {after} members would hold data, and n is {wanted}: add more nodes in the \
+                 same change, or change n too"
             ));
         }
         Ok(())
@@ -170,9 +170,9 @@ impl ClusterState {
             });
             if let Some(partition) = lost {
                 return Err(format!(
-                    "partition {partition} would be without {enough} of its replicas at once ({}): \
-                     data may exist nowhere else. Bring one of them back, or remove one at a time, \
-                     or force it and lose what only they hold",
+                    "partition {partition} would lose {enough} of its replicas at once ({}), and \
+                     some data may exist nowhere else. Bring one of these nodes back, remove them \
+                     one at a time, or force the change and lose the data that only they hold",
                     self.names(excluded.iter().copied())
                 ));
             }

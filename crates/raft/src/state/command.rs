@@ -202,36 +202,42 @@ impl fmt::Display for Command {
             Command::Born {
                 cluster, members, ..
             } => {
-                write!(f, "born {cluster} with {} members", members.len())
+                write!(f, "init {cluster} with {} members", members.len())
             }
             Command::AddMember { member } => {
                 write!(f, "add member {}", member.incarnation.node_id())
             }
             Command::Announce { member, boot, .. } => {
-                write!(f, "start {boot} of {}", member.incarnation.node_id())
+                write!(f, "record start {boot} of {}", member.incarnation.node_id())
             }
             Command::AdvanceEpoch { to } | Command::AdvanceEpochWithFloor { to, .. } => {
-                write!(f, "epoch {to}")
+                write!(f, "begin epoch {to}")
             }
             Command::BeginTransition { change, .. } => write!(f, "change the ring: {change}"),
-            Command::Ack { member, version } => write!(f, "{member} acknowledges {version}"),
-            Command::Ready { member, version } => write!(f, "{member} is ready at {version}"),
-            Command::StepTransition { from, .. } => write!(f, "step from {from}"),
-            Command::AbortTransition { request } => write!(f, "abort {request}"),
+            Command::Ack { member, version } => {
+                write!(f, "{member} acknowledges ring {version}")
+            }
+            Command::Ready { member, version } => {
+                write!(f, "{member} is ready at {version}")
+            }
+            Command::StepTransition { from, .. } => {
+                write!(f, "advance the ring change from {from}")
+            }
+            Command::AbortTransition { request } => write!(f, "abort ring change {request}"),
             Command::Exclude { node, .. } => write!(f, "exclude {node}"),
             Command::RemoveMember { node } => write!(f, "remove member {node}"),
-            Command::RaiseLevel { to } => write!(f, "feature level {to}"),
+            Command::RaiseLevel { to } => write!(f, "raise the feature level to {to}"),
             Command::SetBound {
                 database,
                 bytes_max,
             } => match bytes_max {
-                Some(bytes) => write!(f, "bound database {database} to {bytes} bytes"),
-                None => write!(f, "lift the bound of database {database}"),
+                Some(bytes) => write!(f, "limit database {database} to {bytes} bytes"),
+                None => write!(f, "remove the size limit of database {database}"),
             },
             // What is kept of passwords is for no log.
             Command::SetUser { name, becomes, .. } => match becomes {
-                Some(_) => write!(f, "set user {name:?}"),
-                None => write!(f, "remove user {name:?}"),
+                Some(_) => write!(f, "set user `{}`", name.escape_debug()),
+                None => write!(f, "remove user `{}`", name.escape_debug()),
             },
         }
     }

@@ -45,10 +45,10 @@ pub(super) struct StateFormat1 {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum StateDecodeError {
     /// Written by a later version.
-    #[error("the cluster's state has format {0}, {NEWER}")]
+    #[error("the cluster state has format {0}, {NEWER}")]
     UnknownFormat(u8),
     /// Damaged.
-    #[error("cluster state is damaged: {0}")]
+    #[error("the cluster state is damaged: {0}")]
     Damaged(String),
 }
 
@@ -84,7 +84,7 @@ impl ClusterState {
     /// If the bytes are damaged or of a later format.
     pub fn decode(bytes: &[u8]) -> Result<ClusterState, StateDecodeError> {
         match bytes.split_first() {
-            None => Err(StateDecodeError::Damaged("no bytes".to_owned())),
+            None => Err(StateDecodeError::Damaged("it is empty".to_owned())),
             Some((&STATE_FORMAT_1, rest)) => whole::<StateFormat1>(rest).map(ClusterState::from),
             Some((&STATE_FORMAT_2, rest)) => sound(whole(rest)?),
             Some((&STATE_FORMAT_3, rest)) => {
@@ -155,7 +155,9 @@ pub mod encoded {
 fn sound(state: ClusterState) -> Result<ClusterState, StateDecodeError> {
     match state.floors.is_sound() {
         true => Ok(state),
-        false => Err(StateDecodeError::Damaged("its floors fall".to_owned())),
+        false => Err(StateDecodeError::Damaged(
+            "epoch floors decrease".to_owned(),
+        )),
     }
 }
 
@@ -167,7 +169,7 @@ fn first(bytes: &[u8]) -> Result<(ClusterState, &[u8]), StateDecodeError> {
 fn whole<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, StateDecodeError> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
-        Ok(_) => Err(StateDecodeError::Damaged("bytes are left over".to_owned())),
+        Ok(_) => Err(StateDecodeError::Damaged("trailing bytes".to_owned())),
         Err(error) => Err(StateDecodeError::Damaged(error.to_string())),
     }
 }

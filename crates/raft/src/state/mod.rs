@@ -104,7 +104,7 @@ impl ClusterState {
                 members,
             } => self.born(*cluster, config, members),
             _ if self.cluster.is_none() => {
-                Response::NotYet("the cluster has not been formed yet".to_owned())
+                Response::NotYet("the cluster is not initialized yet".to_owned())
             }
             Command::AddMember { member } => self.add_member(member),
             Command::Announce {
@@ -188,7 +188,7 @@ impl ClusterState {
             return Response::Done;
         }
         if !self.cluster.is_none() {
-            return Response::Refused(format!("the cluster was born as {}", self.cluster));
+            return Response::Refused(format!("cluster {} already exists", self.cluster));
         }
         if let Err(reason) = check_birth(cluster, config, members) {
             return Response::Refused(reason);
@@ -228,7 +228,7 @@ impl ClusterState {
             return Response::Refused(REMOVED.to_owned());
         }
         if self.members.len() >= MEMBERS_MAX {
-            return Response::Refused(format!("the cluster has {MEMBERS_MAX} members, the most"));
+            return Response::Refused(format!("the limit is {MEMBERS_MAX} members"));
         }
         if let Err(reason) = check_info(&member.info) {
             return Response::Refused(reason);
@@ -273,10 +273,10 @@ impl ClusterState {
 
     fn advance_epoch(&mut self, to: Epoch, floor: Hlc) -> Response {
         if to <= self.epoch {
-            return Response::Refused(format!("epoch {to} is over: the epoch is {}", self.epoch));
+            return Response::Refused(format!("epoch {to} is not after epoch {}", self.epoch));
         }
         if to.0 != self.epoch.0 + 1 {
-            return Response::Refused(format!("epoch {to} would skip some after {}", self.epoch));
+            return Response::Refused(format!("epoch {to} does not follow epoch {}", self.epoch));
         }
         self.epoch = to;
         self.floors.begin(to, floor);
@@ -292,7 +292,7 @@ pub const REMOVED: &str = "this node was removed from the cluster and may not co
 /// What a node that is left says when it goes over into the cluster that is formed anew: it begins
 /// again, in the same directory.
 pub const GOES_OVER: &str =
-    "the cluster is formed anew from the nodes that are left: this one begins again in it";
+    "a new cluster is being formed from the surviving nodes: this node restarts as a member of it";
 
 /// What a node is told whose start number has been used by another start.
 pub fn start_number_used(boot: u64) -> String {
@@ -332,18 +332,18 @@ fn check_birth(
     members: &[NewMember],
 ) -> Result<(), String> {
     if cluster.is_none() {
-        return Err("a cluster cannot be born without an id".to_owned());
+        return Err("a cluster cannot be initialized without an id".to_owned());
     }
     config.validate().map_err(|error| error.to_string())?;
     if members.is_empty() || members.len() > MEMBERS_MAX {
-        return Err(format!("a cluster is born with 1 to {MEMBERS_MAX} members"));
+        return Err(format!("a new cluster needs 1 to {MEMBERS_MAX} members"));
     }
     let nodes: std::collections::BTreeSet<NodeId> = members
         .iter()
         .map(|member| member.incarnation.node_id())
         .collect();
     if nodes.len() != members.len() || nodes.contains(&NodeId(0)) {
-        return Err("the first members are not distinct nodes".to_owned());
+        return Err("the initial members are not distinct nodes".to_owned());
     }
     members
         .iter()

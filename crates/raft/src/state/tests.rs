@@ -127,23 +127,26 @@ fn golden_script_of_a_clusters_life() {
     let advice = format!("has already been used, or a later start is missing from it. {KEEP}");
     let (c, d) = (ClusterId(0xc), ClusterId(0xd));
     let expected = format!(
-        "epoch 1 -> not yet: the cluster has not been formed yet | e0 t0 []\n\
-         born {c} with 2 members -> done | e1 t1 [1:0/0a 2:0/0a]\n\
-         born {c} with 1 members -> done | e1 t1 [1:0/0a 2:0/0a]\n\
-         born {d} with 1 members -> refused: the cluster was born as {c} | e1 t1 [1:0/0a 2:0/0a]\n\
-         start 1 of 0000000000000001 -> done | e1 t1 [1:1/11a 2:0/0a]\n\
-         start 1 of 0000000000000001 -> done | e1 t1 [1:1/11a 2:0/0a]\n\
-         start 1 of 0000000000000001 -> refused: {copy} 1 {advice} | e1 t1 [1:1/11a 2:0/0a]\n\
-         start 3 of 0000000000000001 -> done | e1 t1 [1:3/13a 2:0/0a]\n\
-         start 2 of 0000000000000001 -> refused: {copy} 2 {advice} | e1 t1 [1:3/13a 2:0/0a]\n\
-         start 1 of 0000000000000009 -> not yet: the node is not a member yet | e1 t1 [1:3/13a \
-         2:0/0a]\n\
-         add member 0000000000000009 -> done | e1 t1 [1:3/13a 2:0/0a 9:0/0w]\n\
-         add member 0000000000000009 -> done | e1 t1 [1:3/13a 2:0/0a 9:0/0w]\n\
-         start 1 of 0000000000000009 -> done | e1 t1 [1:3/13a 2:0/0a 9:1/19w]\n\
-         epoch 2 -> done | e2 t1 [1:3/13a 2:0/0a 9:1/19w]\n\
-         epoch 2 -> refused: epoch 2 is over: the epoch is 2 | e2 t1 [1:3/13a 2:0/0a 9:1/19w]\n\
-         epoch 4 -> refused: epoch 4 would skip some after 2 | e2 t1 [1:3/13a 2:0/0a 9:1/19w]\n"
+        "begin epoch 1 -> not yet: the cluster is not initialized yet | e0 t0 []\n\
+        init {c} with 2 members -> done | e1 t1 [1:0/0a 2:0/0a]\n\
+        init {c} with 1 members -> done | e1 t1 [1:0/0a 2:0/0a]\n\
+        init {d} with 1 members -> refused: cluster {c} already exists | e1 t1 [1:0/0a 2:0/0a]\n\
+        record start 1 of 0000000000000001 -> done | e1 t1 [1:1/11a 2:0/0a]\n\
+        record start 1 of 0000000000000001 -> done | e1 t1 [1:1/11a 2:0/0a]\n\
+        record start 1 of 0000000000000001 -> refused: {copy} 1 {advice} \
+        | e1 t1 [1:1/11a 2:0/0a]\n\
+        record start 3 of 0000000000000001 -> done | e1 t1 [1:3/13a 2:0/0a]\n\
+        record start 2 of 0000000000000001 -> refused: {copy} 2 {advice} \
+        | e1 t1 [1:3/13a 2:0/0a]\n\
+        record start 1 of 0000000000000009 -> not yet: the node is not a member yet \
+        | e1 t1 [1:3/13a 2:0/0a]\n\
+        add member 0000000000000009 -> done | e1 t1 [1:3/13a 2:0/0a 9:0/0w]\n\
+        add member 0000000000000009 -> done | e1 t1 [1:3/13a 2:0/0a 9:0/0w]\n\
+        record start 1 of 0000000000000009 -> done | e1 t1 [1:3/13a 2:0/0a 9:1/19w]\n\
+        begin epoch 2 -> done | e2 t1 [1:3/13a 2:0/0a 9:1/19w]\n\
+        begin epoch 2 -> refused: epoch 2 is not after epoch 2 | e2 t1 [1:3/13a 2:0/0a 9:1/19w]\n\
+        begin epoch 4 -> refused: epoch 4 does not follow epoch 2 \
+        | e2 t1 [1:3/13a 2:0/0a 9:1/19w]\n"
     );
     assert_eq!(script, expected);
 }

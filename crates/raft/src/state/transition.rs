@@ -212,8 +212,8 @@ impl ClusterState {
         }
         if let Some(open) = &self.transition {
             return Response::NotYet(format!(
-                "the ring is changing already (request {}, stage {}): wait for its end, or abort \
-                it",
+                "a ring change is already in progress (request {}, stage {}): wait until it ends, \
+                 or abort it",
                 open.request, open.stage
             ));
         }
@@ -224,8 +224,8 @@ impl ClusterState {
         let missing = self.missing_acks(self.topology.version, &change.remove_dead);
         if !missing.is_empty() && !planted!(StageWithoutAcks) {
             return Response::NotYet(format!(
-                "version {} of the ring is not known everywhere: waiting for {}. If one of them is \
-                 dead for good, remove it in the same change",
+                "not all members have acknowledged ring version {}: waiting for {}. If one of them \
+                 is permanently dead, remove it in the same change",
                 self.topology.version,
                 self.names(missing)
             ));
@@ -284,7 +284,7 @@ impl ClusterState {
             return Response::NotYet("the node is not a member".to_owned());
         }
         if version > self.topology.version {
-            return Response::Refused(format!("there is no version {version} yet"));
+            return Response::Refused(format!("ring version {version} does not exist yet"));
         }
         let acked = self.acked.entry(member).or_default();
         *acked = version.max(*acked);
@@ -293,16 +293,16 @@ impl ClusterState {
 
     pub(super) fn ready(&mut self, member: NodeId, version: TopologyVersion) -> Response {
         let Some(transition) = &mut self.transition else {
-            return Response::Refused("the ring does not change".to_owned());
+            return Response::Refused("no ring change is in progress".to_owned());
         };
         if version < transition.entered || transition.stage != RingStage::Stream {
             return Response::Refused(format!(
-                "ready at version {version}, but stage {} began with version {}",
+                "the node is ready at ring version {version}, but stage {} began with version {}",
                 transition.stage, transition.entered
             ));
         }
         if version > self.topology.version || transition.topology.member(member).is_none() {
-            return Response::Refused("it is not on the next ring of that version".to_owned());
+            return Response::Refused("the node is not on the next ring".to_owned());
         }
         transition.ready.insert(member);
         Response::Done
@@ -317,7 +317,7 @@ impl ClusterState {
             .as_ref()
             .and_then(|open| open.stage.following())
         else {
-            return Response::Refused("the ring does not change".to_owned());
+            return Response::Refused("no ring change is in progress".to_owned());
         };
         let blockers = self.blocked_by();
         if !blockers.is_empty() && !planted!(StageWithoutAcks) {
@@ -326,12 +326,12 @@ impl ClusterState {
         }
         if self.transition_wants_epoch() {
             return Response::NotYet(format!(
-                "waiting for epoch {}, which closes what was written before the stage",
+                "waiting for epoch {} to begin, which closes the writes from before this stage",
                 self.epoch.0 + 1
             ));
         }
         let Some(transition) = &mut self.transition else {
-            return Response::Refused("the ring does not change".to_owned());
+            return Response::Refused("no ring change is in progress".to_owned());
         };
         // The stage that is left was entered with this version: older senders' time is over.
         self.accepted_from = transition.entered;
@@ -385,12 +385,12 @@ impl ClusterState {
         let known = self.requests.iter().find(|known| known.request == request);
         match known.map(|known| known.fate) {
             None => {
-                return Response::Refused(format!("no change with request {request} is known"));
+                return Response::Refused(format!("unknown ring change {request}"));
             }
             Some(RequestFate::Aborted) => return Response::Done,
             Some(RequestFate::Finished) => {
                 return Response::Refused(
-                    "it has finished: ask for the opposite change instead".to_owned(),
+                    "the ring change has finished: request the opposite change instead".to_owned(),
                 );
             }
             Some(RequestFate::Running) => {}
@@ -409,11 +409,12 @@ impl ClusterState {
                 let stage = open.stage;
                 self.transition = Some(open);
                 Response::Refused(format!(
-                    "stage {stage} is past the point of no return: the change goes on to its end. \
-                    If a node holds it up, exclude that node; then ask for the opposite change"
+                    "stage {stage} is past the point of no return, so the change must run to its \
+                     end. If a dead node blocks it, exclude that node; then request the opposite \
+                     change"
                 ))
             }
-            None => Response::Refused("the ring does not change".to_owned()),
+            None => Response::Refused("no ring change is in progress".to_owned()),
         }
     }
 
@@ -423,7 +424,7 @@ impl ClusterState {
             .as_ref()
             .filter(|open| open.request == request)
         else {
-            return Response::Refused(format!("no change with request {request} is under way"));
+            return Response::Refused(format!("ring change {request} is not in progress"));
         };
         if open.excluded.contains(&node) {
             return Response::Done;
@@ -460,8 +461,7 @@ impl ClusterState {
             }
             MemberStage::Active | MemberStage::Joining | MemberStage::Leaving => {
                 Response::Refused(format!(
-                    "{} is on the ring: let it leave, or remove it as dead, by a change of the \
-                    ring",
+                    "{} is on the ring: use a ring change to let it leave, or to remove it as dead",
                     self.names([node])
                 ))
             }
@@ -473,14 +473,15 @@ impl ClusterState {
 fn repeated(known: &RequestRecord, asked: u64) -> Response {
     if known.asked != asked {
         return Response::Refused(format!(
-            "request {} asked for something else before: a new change needs a new request id",
+            "request id {} was already used for a different change: a new change needs a new \
+             request id",
             known.request
         ));
     }
     match known.fate {
         RequestFate::Running | RequestFate::Finished => Response::Done,
         RequestFate::Aborted => Response::Refused(format!(
-            "request {} was aborted: give a new request id to try again",
+            "request {} was aborted: use a new request id to try again",
             known.request
         )),
     }

@@ -69,7 +69,7 @@ fn a_full_disk_harms_nobody_else_and_when_there_is_room_the_node_goes_on_by_itse
     // Through the victim the others are a quorum, as long as it may stamp.
     let (status, said) = lab.http(VICTIM, "PUT", "/v1/kv/by-way-of-the-victim", b"v");
     println!("a write through the victim: {status} {said}");
-    assert!(status == 200 || said.contains("the clock's mark"), "{said}");
+    assert!(status == 200 || said.contains("upper bound"), "{said}");
     assert_eq!(lab.metric(VICTIM, "store_flushes_total"), 0.0);
 
     // Each epoch is an entry of Raft's log, for which there is no room either.
@@ -93,7 +93,7 @@ fn a_full_disk_harms_nobody_else_and_when_there_is_room_the_node_goes_on_by_itse
         lab.metric(VICTIM, "store_flushes_total") >= 1.0
     });
     assert!(
-        lab.has_logged(VICTIM, "opened again after the disk was full"),
+        lab.has_logged(VICTIM, "reopened after the disk was full"),
         "{}",
         lab.log(VICTIM)
     );

@@ -24,7 +24,7 @@ fn the_last_of_three_disks_becomes_a_cluster_again() {
     let former = lab.status(1)["cluster"].clone();
     let refused = lab.client(&[1], &["reform", "--yes"]);
     assert_eq!(refused.status.code(), Some(2), "{refused:?}");
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("a majority of the voters lives"));
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("Raft voters is alive"));
 
     // One loses its disk. The other one is taken for lost, and comes back.
     lab.act("wipe-node", 2);

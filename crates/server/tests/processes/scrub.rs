@@ -132,7 +132,7 @@ fn one_record_of_a_million_that_one_disk_lost_is_found_and_brought_back() {
     let log = std::fs::read_to_string(lab.dir().join("node-3").join("node.log")).unwrap();
     for line in log
         .lines()
-        .filter(|line| line.contains("brought back") || line.contains("scrub"))
+        .filter(|line| line.contains("were restored") || line.contains("scrub"))
     {
         println!("{line}");
     }

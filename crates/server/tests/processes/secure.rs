@@ -201,6 +201,6 @@ fn nodes_speak_tls_with_nodes_and_with_clients_that_want_it() {
     let _ = stranger.read_to_end(&mut said);
     assert!(said.is_empty());
     lab.wait_until("it is said why", || {
-        lab.has_logged(1, "it does not speak TLS, and has to")
+        lab.has_logged(1, "the other side must use TLS")
     });
 }

@@ -116,7 +116,7 @@ fn a_real_request_is_told_by_the_clocks_of_all_who_did_it() {
 fn status_tells_of_a_killed_node_at_once_and_its_advice_replaces_a_lost_disk() {
     let lab = Lab::start("health");
     let status = |node| String::from_utf8(lab.client(&[node], &["status"]).stdout).unwrap();
-    let is_well = || status(1).starts_with("all is well: 3 nodes serve\n");
+    let is_well = || status(1).starts_with("all is well: 3 nodes are serving\n");
     lab.wait_until("all is well", is_well);
 
     lab.act("wipe-node", 3);

@@ -65,7 +65,7 @@ impl fmt::Display for Counterexample {
         let (key, culprit) = (self.key.escape_ascii(), self.culprit);
         writeln!(
             f,
-            "\"{key}\" is no register: the answer to #{culprit} cannot be explained"
+            "\"{key}\" is not linearizable: no order explains the result of #{culprit}"
         )?;
         for op in &self.ops {
             let mark = if op.number == culprit { '>' } else { ' ' };
@@ -74,12 +74,12 @@ impl fmt::Display for Counterexample {
         if self.is_shortest {
             let numbers: Vec<String> = self.explained.iter().map(|n| format!("#{n}")).collect();
             let order = numbers.join(", ");
-            write!(f, "all before it can be, in this order: {order}")
-        } else {
             write!(
                 f,
-                "there may be a shorter beginning that cannot be explained"
+                "the earlier operations are linearizable in this order: {order}"
             )
+        } else {
+            write!(f, "a shorter prefix may also not be linearizable")
         }
     }
 }

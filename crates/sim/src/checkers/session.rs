@@ -20,7 +20,7 @@ use super::{Op, Outcome};
 pub const READS_ITS_WRITES: &str = "a session reads its own writes";
 
 /// The promise that a session's writes can break.
-pub const WRITES_COME_LATER: &str = "a session's writes come later than all it has seen";
+pub const WRITES_COME_LATER: &str = "a session's writes are ordered after everything it has seen";
 
 /// Two operations of a session that contradict a promise.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,7 +40,7 @@ impl fmt::Display for Lapse {
             earlier,
             later,
         } = self;
-        write!(f, "broken: {promise}: first {earlier}; then {later}")
+        write!(f, "violated: {promise}: first {earlier}; then {later}")
     }
 }
 
@@ -172,7 +172,7 @@ mod tests {
         ];
         let text = check(&ops, |_, _| true)[0].to_string();
         assert!(
-            text.starts_with("broken: a session reads its own writes: first #0"),
+            text.starts_with("violated: a session reads its own writes: first #0"),
             "{text}"
         );
         assert!(

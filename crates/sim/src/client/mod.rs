@@ -112,9 +112,9 @@ impl Heard {
     fn bad_news(&self) -> Option<String> {
         match self {
             Heard::Refused => Some("was refused, nothing was done".to_owned()),
-            Heard::Unknown(Some(stamp)) => Some(format!("may be done, under {}", stamp.version)),
-            Heard::Unknown(None) => Some("has no answer: it may be done".to_owned()),
-            Heard::Wrong(what) => Some(format!("is wrong: {what}")),
+            Heard::Unknown(Some(stamp)) => Some(format!("may be applied as {}", stamp.version)),
+            Heard::Unknown(None) => Some("has no answer: the outcome is unknown".to_owned()),
+            Heard::Wrong(what) => Some(format!("is invalid: {what}")),
             Heard::Ended(_) | Heard::Page(..) | Heard::Count(_) => None,
         }
     }
@@ -302,8 +302,8 @@ impl Clients {
             let quorums = (operation.read_quorum, operation.write_quorum);
             let again = match (tries, attempt.stamp.is_some() && !is_read) {
                 (1, _) => String::new(),
-                (_, true) => format!(", try {tries}, by its token"),
-                (_, false) => format!(", try {tries}"),
+                (_, true) => format!(", attempt {tries}, with its retry token"),
+                (_, false) => format!(", attempt {tries}"),
             };
             let (number, node) = (attempt.operation, node + 1);
             let (r, w) = quorums;
@@ -361,13 +361,13 @@ impl Clients {
             Heard::Ended(ending) => ending,
             Heard::Wrong(what) => {
                 let operation = &self.history.operations[attempt.operation];
-                let detail = format!("{operation:?} was refused as wrong: {what}");
-                env.violated("a correct request is never refused as wrong", detail);
+                let detail = format!("{operation:?} was refused as invalid: {what}");
+                env.violated("a valid request is never refused as invalid", detail);
                 Ending::Failed
             }
             Heard::Page(..) | Heard::Count(_) => {
-                let detail = "a read or write was answered by a page or a count".to_owned();
-                env.violated("an answer fits its question", detail);
+                let detail = "a read or write was answered with a scan page or a count".to_owned();
+                env.violated("a reply matches its request", detail);
                 Ending::Failed
             }
             Heard::Refused | Heard::Unknown(_) if is_read => Ending::Failed,
@@ -376,7 +376,7 @@ impl Clients {
                     Heard::Unknown(stamp) => {
                         attempt.may_be_done = true;
                         if client.is_careless {
-                            env.counts.count("write repeated as another");
+                            env.counts.count("write retried as a new write");
                         } else {
                             attempt.stamp = attempt.stamp.or(stamp);
                         }
@@ -446,7 +446,7 @@ impl Clients {
             env.acknowledged_at_ns.insert(attempt.node, env.now_ns);
         }
         if ending == Ending::Unknown {
-            env.reached.count("write ended unknown");
+            env.reached.count("write with unknown outcome");
             self.retire(attempt.operation, env);
         }
         self.history.end(attempt.operation, env.now_ns, ending);
@@ -463,7 +463,7 @@ impl Clients {
         if self.workload == Workload::OneWriterPerKey {
             let key = self.history.operations[operation].key.clone();
             if self.retired.insert(key) {
-                env.reached.count("key written no more");
+                env.reached.count("writes to a key stopped");
             }
         }
     }
@@ -539,7 +539,7 @@ fn heard(result: Result<Outcome, RequestError>) -> Heard {
             | RequestError::DiskFull
             | RequestError::NotReady(_),
         ) => Heard::Refused,
-        Ok(_) => Heard::Wrong("that is no answer to what was asked".to_owned()),
+        Ok(_) => Heard::Wrong("the reply does not match the request".to_owned()),
         Err(RequestError::TimedOut { .. } | RequestError::Undecided) => Heard::Unknown(None),
         Err(error @ (RequestError::BadRequest(_) | RequestError::TooLarge { .. })) => {
             Heard::Wrong(error.to_string())

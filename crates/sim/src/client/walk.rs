@@ -197,16 +197,16 @@ impl Clients {
                     client.walk = Some(walk);
                     return self.send_walk(index, env);
                 }
-                env.reached.count("walk given up");
+                env.reached.count("scan abandoned");
                 self.think(index, env);
             }
             (Heard::Wrong(what), _) => {
-                let detail = format!("a walk was refused as wrong: {what}");
-                env.violated("a correct request is never refused as wrong", detail);
+                let detail = format!("a scan was refused as invalid: {what}");
+                env.violated("a valid request is never refused as invalid", detail);
             }
             (Heard::Ended(_) | Heard::Page(..) | Heard::Count(_), question) => {
-                let detail = format!("{question:?} was answered by something else");
-                env.violated("an answer fits its question", detail);
+                let detail = format!("{question:?} got a reply of the wrong type");
+                env.violated("a reply matches its request", detail);
             }
         }
     }
@@ -227,7 +227,7 @@ impl Clients {
             },
             None if walk.is_census => Question::Count,
             None => {
-                env.reached.count("partition walked through");
+                env.reached.count("partition scanned");
                 return self.think(index, env);
             }
         };

@@ -79,7 +79,7 @@ pub struct CoresReport {
 pub const REACHED: [&str; 22] = [
     "connection broken",
     "epoch raised",
-    "frame doubled",
+    "frame duplicated",
     "frame late",
     "frame lost",
     "merge failed",
@@ -87,7 +87,7 @@ pub const REACHED: [&str; 22] = [
     "operation repeated",
     "read failed",
     "read hedged",
-    "read met a difference",
+    "read found a difference",
     "record repaired",
     "hint kept",
     "store slow",
@@ -118,7 +118,7 @@ pub fn run(seed: u64) -> CoresReport {
         counts: Counts::default(),
         broken: vec![(
             "nothing panics",
-            "the message went to the standard error".to_owned(),
+            "see the panic message on standard error".to_owned(),
         )],
     })
 }
@@ -292,7 +292,7 @@ impl World {
         for node in &self.nodes {
             let stats = node.core.stats();
             counts.add("read hedged", stats.hedges);
-            counts.add("read met a difference", stats.disagreements);
+            counts.add("read found a difference", stats.disagreements);
             counts.add("record repaired", stats.repairs);
         }
         CoresReport {
@@ -315,7 +315,7 @@ impl World {
                 let now = self.now(node);
                 let taken = self.nodes[node].core.on_link_bytes(now, link, &mut bytes);
                 if let Err(error) = taken {
-                    let sentence = "what a core sends, a core understands";
+                    let sentence = "cores can decode each other's messages";
                     self.promises.add_broken(sentence, error.to_string());
                 }
                 self.turn(node);

@@ -88,7 +88,7 @@ impl Driver for Outputs<'_> {
             }
             let is_doubled = self.random.chance(self.rates.doubled_ppm);
             if is_doubled {
-                self.counts.count("frame doubled");
+                self.counts.count("frame duplicated");
             }
             for _ in 0..1 + u32::from(is_doubled) {
                 let at_ns = self.now_ns + frame_delay_ns(self.random, self.rates, self.counts);

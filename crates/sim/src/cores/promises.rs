@@ -45,7 +45,7 @@ impl Ending {
             Ending::NotReady => "ended: not ready",
             Ending::TimedOut => "ended: timed out",
             Ending::Unknown(_) => "ended: unknown",
-            Ending::Wrong => "ended: wrong",
+            Ending::Wrong => "ended: invalid",
         }
     }
 }
@@ -119,13 +119,13 @@ impl Promises {
         entry.stores[node] = true;
         if entry.record != *record {
             let detail = format!("{:?} and {record:?}", entry.record);
-            self.add_broken("a version names one record", detail);
+            self.add_broken("a version identifies one record", detail);
         }
         if let Some(value) = record.value() {
             let first = *self.stamps.entry(value.clone()).or_insert(version);
             if first != version {
                 let detail = format!("{value:?} was merged as {first} and as {version}");
-                self.add_broken("a write has one stamp", detail);
+                self.add_broken("a write has one timestamp", detail);
             }
         }
     }
@@ -170,8 +170,8 @@ impl Promises {
                 Ending::Unknown(*stamp)
             }
             _ => {
-                let detail = format!("{operation:?} heard {result:?}");
-                self.add_broken("a correct request gets an answer of its kind", detail);
+                let detail = format!("{operation:?} got {result:?}");
+                self.add_broken("a valid request gets a reply of the right type", detail);
                 Ending::Wrong
             }
         }
@@ -195,7 +195,7 @@ impl Promises {
         if version < attempt.floor {
             let (version, floor) = (shown(version), shown(attempt.floor));
             let detail = format!("{operation:?} read {version}, acknowledged was {floor}");
-            self.add_broken("a read sees what a meeting quorum acknowledged", detail);
+            self.add_broken("an overlapping read sees acknowledged writes", detail);
         }
     }
 
@@ -206,7 +206,7 @@ impl Promises {
         });
         if acked < operation.write_quorum || usize::from(acked) > durable {
             let detail = format!("{operation:?}: {acked} acknowledged, {durable} have it");
-            self.add_broken("acknowledged by so many is durable on so many", detail);
+            self.add_broken("every acknowledgement is durable", detail);
         }
         let place = (operation.key.clone(), operation.write_quorum);
         let newest = self.acknowledged.entry(place).or_insert(version);
@@ -224,7 +224,7 @@ impl Promises {
         for known in [before, merged].into_iter().flatten() {
             if known != version {
                 let detail = format!("{operation:?} is {version} now and was {known}");
-                self.add_broken("a write has one stamp", detail);
+                self.add_broken("a write has one timestamp", detail);
             }
         }
     }
@@ -233,7 +233,7 @@ impl Promises {
     pub(super) fn at_the_end(&mut self, clients: &Clients) {
         for attempt in clients.attempts.iter().filter(|a| !a.is_answered) {
             let operation = &clients.operations[attempt.operation];
-            let detail = format!("{operation:?} never was");
+            let detail = format!("{operation:?} was never answered");
             self.add_broken("every request is answered", detail);
         }
         for operation in &clients.operations {
@@ -241,7 +241,8 @@ impl Promises {
                 && operation.is_undone()
                 && let Some(version) = self.stamps.get(value)
             {
-                let detail = format!("{operation:?} was not done, and is {version}");
+                let detail =
+                    format!("{operation:?} was reported as not done, but is stored as {version}");
                 self.add_broken("\"nothing was done\" is true", detail);
             }
         }
@@ -350,14 +351,14 @@ mod tests {
     fn a_second_stamp_and_a_second_record_are_seen() {
         let mut promises = after_a_write();
         promises.merged(1, &record(6, "v"));
-        assert_eq!(sentences(&promises), ["a write has one stamp"]);
+        assert_eq!(sentences(&promises), ["a write has one timestamp"]);
         let mut promises = after_a_write();
         let other_epoch = Record {
             epoch: Epoch(2),
             ..record(5, "v")
         };
         promises.merged(1, &other_epoch);
-        assert_eq!(sentences(&promises), ["a version names one record"]);
+        assert_eq!(sentences(&promises), ["a version identifies one record"]);
     }
 
     #[test]

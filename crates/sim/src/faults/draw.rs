@@ -152,7 +152,7 @@ fn draw_network(random: &mut Random, node: usize, nodes: usize, for_ns: u64) -> 
         // Both still reach all others: a bridge, reachability is not transitive.
         2 => {
             let pairs = vec![(node, other), (other, node)];
-            cut("bridge left", Traffic::Everything, pairs, for_ns)
+            cut("bridge node", Traffic::Everything, pairs, for_ns)
         }
         3 => {
             let pairs = around(node, nodes);

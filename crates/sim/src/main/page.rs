@@ -16,18 +16,18 @@ const PAGE_MS_MAX: u64 = 60_000;
 /// What of a run a page can show.
 #[derive(Args)]
 pub(crate) struct PageArgs {
-    /// Writes what happened into this file, as the lab on a node's page opens it: a line of JSON
-    /// for each event.
+    /// Writes the events to this file, one line of JSON each. The lab on a node's web page can
+    /// open the file.
     #[arg(long, value_name = "FILE")]
     page: Option<PathBuf>,
-    /// From this moment of the run on, milliseconds.
+    /// Start of the recording, in milliseconds of simulated time.
     #[arg(long, default_value_t = 0, requires = "page")]
     from_ms: u64,
-    /// Until this moment, milliseconds. Default, and at most: 60,000 later.
+    /// End of the recording, in milliseconds. Default and maximum: 60,000 after the start.
     #[arg(long, requires = "page")]
     to_ms: Option<u64>,
-    /// Only what is about this key, and what is about none. May be given several times. Default:
-    /// all that is about keys.
+    /// Records only the events of this key, and events that have no key. May be repeated. Default:
+    /// all keys.
     #[arg(long, requires = "page")]
     key: Vec<String>,
 }

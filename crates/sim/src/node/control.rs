@@ -125,7 +125,7 @@ impl Process {
         for (_, result) in outputs.admin {
             env.line(|| {
                 format!(
-                    "node {}: the answer to the administrator: {result:?}",
+                    "node {}: reply to the administrator: {result:?}",
                     self.node + 1
                 )
             });
@@ -139,7 +139,7 @@ impl Process {
             tape.doubts(self.node, &self.control.shown, &suspects);
         });
         if let Some(reason) = outputs.fatal {
-            env.node_failed(self.name(), format!("its control part stopped: {reason}"));
+            env.node_failed(self.name(), format!("its control plane stopped: {reason}"));
         }
         if outputs.wants_sync {
             self.control.is_syncing = true;
@@ -183,7 +183,7 @@ impl Process {
         }
         if let Err(error) = synced {
             // It must not go on: what it acknowledged might be lost. It is over with this start.
-            return env.node_failed(self.name(), format!("cannot sync Raft's log: {error}"));
+            return env.node_failed(self.name(), format!("cannot sync the Raft log: {error}"));
         }
         self.control.is_syncing = false;
         self.control_turn(env);
@@ -195,7 +195,7 @@ impl Process {
         match (self.origin, standing) {
             (Origin::Copy, Standing::Refused(reason)) => {
                 env.counts.count("restored copy refused");
-                env.line(|| format!("node {node} is refused, and rightly: {reason}"));
+                env.line(|| format!("node {node} is refused, as expected: {reason}"));
                 env.node_failed(self.name(), format!("refused: {reason}"));
             }
             // It has left, and nobody knows it any more.
@@ -205,18 +205,18 @@ impl Process {
             }
             (_, Standing::Refused(reason)) => {
                 let detail = format!("node {node} was refused: {reason}");
-                env.violated("a node that nothing is wrong with goes on", detail);
+                env.violated("a healthy node keeps running", detail);
             }
             (Origin::Copy, Standing::Active) => {
-                let detail = format!("node {node} came from a copy and is active");
+                let detail = format!("node {node} started from a copy and is active");
                 env.violated("an old copy of a directory is refused", detail);
             }
             (Origin::Empty, Standing::Active)
                 if !env.welcome.contains(&self.node_id())
                     && !env.newcomers.contains(&self.node_id()) =>
             {
-                let detail = format!("node {node} was wiped and holds data already");
-                env.violated("a node that lost its directory is a new one", detail);
+                let detail = format!("node {node} was wiped and already holds data");
+                env.violated("a node that lost its directory is a new node", detail);
             }
             (Origin::Empty, Standing::Waiting) => env.counts.count("wiped node waits"),
             _ => {}
@@ -249,8 +249,8 @@ impl Process {
             }
         }
         if before.epoch != view.epoch {
-            env.line(|| format!("node {} has learnt of epoch {}", self.node + 1, view.epoch));
-            env.reached.count("epoch learnt");
+            env.line(|| format!("node {} has learned of epoch {}", self.node + 1, view.epoch));
+            env.reached.count("epoch learned");
         }
         if before.config.is_none()
             && let Some(config) = &view.config
@@ -296,7 +296,7 @@ fn count_ring(view: &Arc<ClusterView>, env: &mut Env) {
     let (version, stage) = (view.topology.version, view.transition.stage);
     env.line(|| {
         format!(
-            "version {version} of the ring: {stage}, {}",
+            "ring version {version}: {stage}, {}",
             view.transition.change
         )
     });
@@ -310,7 +310,7 @@ fn count_ring(view: &Arc<ClusterView>, env: &mut Env) {
         if !is_on(&before, member.node) {
             env.reached.count("node joined");
             if env.newcomers.contains(&member.node) {
-                env.reached.count("node joined by itself");
+                env.reached.count("node joined automatically");
             }
         }
     }
@@ -322,10 +322,10 @@ fn count_ring(view: &Arc<ClusterView>, env: &mut Env) {
         .collect();
     for node in gone.into_iter().filter(|node| !is_on(view, *node)) {
         let name = match env.lost.contains(&node) {
-            true if env.is_auto => "node replaced by itself",
+            true if env.is_auto => "node replaced automatically",
             true => "node replaced",
             false if env.welcome.contains(&node) => "node left",
-            false => "node removed for being away",
+            false => "absent node removed",
         };
         env.reached.count(name);
     }

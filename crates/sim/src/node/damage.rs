@@ -72,11 +72,11 @@ impl Kind {
         match self {
             Kind::State => "bit rot in a state file",
             Kind::Ledger => "bit rot in the ledger",
-            Kind::DataLog => "bit rot in the data log",
+            Kind::DataLog => "bit rot in the WAL",
             Kind::Run => "bit rot in a run file",
             Kind::Hint => "bit rot in hints",
-            Kind::RaftLog => "bit rot in Raft's log",
-            Kind::RaftSnapshot => "bit rot in Raft's snapshot",
+            Kind::RaftLog => "bit rot in the Raft log",
+            Kind::RaftSnapshot => "bit rot in the Raft snapshot",
         }
     }
 
@@ -149,7 +149,7 @@ impl Machine {
         if self.disk.rot(&rot.path, rot.offset, rot.mask) {
             env.counts.count("bit rot");
             env.counts.count(rot.kind.name());
-            env.line(|| format!("node {}: a bit of {} has rotted", self.node + 1, rot.path));
+            env.line(|| format!("node {}: a bit of {} is flipped", self.node + 1, rot.path));
             self.rot = Some(rot);
         }
     }
@@ -170,8 +170,8 @@ impl Machine {
         } else if !env.sick.contains(&self.node) {
             // Else the disk had something else to say.
             let (node, path) = (self.node + 1, &rot.path);
-            let detail = format!("node {node}: a bit of {path} has rotted, and then: {error}");
-            env.violated("a damaged file is refused by name, or does no harm", detail);
+            let detail = format!("node {node}: a bit of {path} was flipped, and then: {error}");
+            env.violated("a damaged file is reported by name, or is harmless", detail);
         }
         true
     }
@@ -179,8 +179,8 @@ impl Machine {
     fn examine_start_on_rot(&mut self, rot: Rot, env: &mut Env) -> bool {
         let (node, path) = (self.node + 1, rot.path.clone());
         if rot.kind.must_refuse() {
-            let detail = format!("node {node}: a bit of {path} has rotted, and it started");
-            env.violated("a damaged file is refused by name, or does no harm", detail);
+            let detail = format!("node {node}: a bit of {path} was flipped, and the node started");
+            env.violated("a damaged file is reported by name, or is harmless", detail);
         }
         let records = self.process.as_ref().map(|process| process.all_records());
         // Without a store nothing can have been lost.
@@ -201,7 +201,7 @@ impl Machine {
         let is_excused = is_cut && rot.may_be_cut();
         if !(broken.is_empty() || is_excused) {
             for (invariant, detail) in broken {
-                env.violated(invariant, format!("after rot in {path}: {detail}"));
+                env.violated(invariant, format!("after bit rot in {path}: {detail}"));
             }
             return true;
         }
@@ -210,11 +210,13 @@ impl Machine {
             return false;
         }
         let name = match is_cut || rot.kind == Kind::RaftLog {
-            true => "bit rot cut off",
+            true => "bit rot truncated",
             false => "bit rot without harm",
         };
         env.counts.count(name);
-        env.line(|| format!("node {node} has started in spite of {path}; its backup is put back"));
+        env.line(|| {
+            format!("node {node} started despite the damage in {path}; its backup is restored")
+        });
         self.kill(env);
         (self.disk, self.engine) = rot.backup;
         true
@@ -246,7 +248,7 @@ impl Machine {
     /// and a new node.
     pub(crate) fn copy_directory(&mut self, env: &mut Env) -> Result<(), String> {
         if self.id.is_none() {
-            return Err("no node has come up on it yet".to_owned());
+            return Err("no node has started on it yet".to_owned());
         }
         let (disk, engine) = self.copy()?;
         env.line(|| format!("the directory of node {} is copied", self.node + 1));
@@ -275,7 +277,7 @@ impl Machine {
         let Some((disk, engine)) = self.take_old_copy() else {
             return false;
         };
-        env.line(|| format!("an old copy takes the place of node {}'s", self.node + 1));
+        env.line(|| format!("node {} is restored from an old copy", self.node + 1));
         self.disk = disk;
         self.engine = engine;
         self.origin = Origin::Copy;

@@ -143,7 +143,7 @@ impl Process {
             self.store_batch(batch, env);
         }
         for (conn, side) in given_up {
-            env.reached.count("silent link given up");
+            env.reached.count("unresponsive link closed");
             self.hang_up(conn, side, env);
         }
         self.flush_redis_clients(env);
@@ -190,7 +190,7 @@ impl Process {
         if let Some(broken) = queues_are_bounded::check(self.node, &stats) {
             env.violated(broken.0, broken.1);
         }
-        let is_loss_planted = env.counts.0.contains_key("record lost under the hood");
+        let is_loss_planted = env.counts.0.contains_key("record silently lost");
         // What a disk that is damaged just now says is looked at elsewhere.
         let is_sound = self.origin == Origin::Itself;
         if let Some(broken) = under_hood::check(self.node, &stats.scrub, is_loss_planted)
@@ -304,7 +304,7 @@ impl Process {
             }
             refused => {
                 let node = self.node + 1;
-                env.line(|| format!("node {node} was turned away by {peer}: {refused:?}"));
+                env.line(|| format!("node {node} was rejected by {peer}: {refused:?}"));
                 self.on_conn_ended(conn, Side::Dialler, env);
             }
         }
@@ -362,7 +362,7 @@ impl Process {
             env,
         );
         if let Err(error) = understood {
-            env.violated("what a node sends, a node understands", error.to_string());
+            env.violated("nodes can decode each other's messages", error.to_string());
             env.send_part(conn, side.other(), Part::Reset);
             self.on_conn_ended(conn, side, env);
         }

@@ -251,7 +251,7 @@ impl Machine {
             self.origin = Origin::Empty;
             process.origin = Origin::Empty;
         }
-        env.line(|| format!("node {} starts for the {}. time", self.node + 1, self.life));
+        env.line(|| format!("node {} starts (start number {})", self.node + 1, self.life));
         env.note(|tape| tape.started(self.node, id));
         let process = self.process.insert(process);
         process.first_turn(env);
@@ -343,7 +343,7 @@ impl Machine {
 
     /// The power fails: what was not synced is at the mercy of the disk. Nobody hears anything.
     pub(crate) fn lose_power(&mut self, env: &mut Env) {
-        env.line(|| format!("node {} loses its power", self.node + 1));
+        env.line(|| format!("node {} loses power", self.node + 1));
         env.note(|tape| tape.node_is(self.node, "down"));
         self.power = Power::Off;
         self.held_back = None;
@@ -495,8 +495,8 @@ impl Process {
             ("expired key collected", core.gc_expired_keys),
             ("orphaned page collected", core.gc_pages),
             ("scrub ended", core.scrub.passes),
-            ("settled page compared", core.scrub.pages),
-            ("scrub left to the next", core.scrub.skipped),
+            ("verified page compared", core.scrub.pages),
+            ("scrub deferred", core.scrub.skipped),
         ] {
             env.reached.add(name, times);
         }

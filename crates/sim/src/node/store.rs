@@ -289,7 +289,7 @@ impl Process {
         }
         let is_refused = |(_, result): &(_, MergeResult)| *result == MergeResult::Refused;
         if done.merges.iter().any(is_refused) {
-            env.reached.count("write refused for want of room");
+            env.reached.count("write refused for lack of disk space");
         }
         for Arrival { key, .. } in arrivals {
             // What is left of a partition that is being wiped is shown to nobody.
@@ -310,7 +310,7 @@ impl Process {
                 Ok(None) => {}
                 // The disk's fault; whoever asks hears of a failure.
                 Err(_) if env.sick.contains(&self.node) => {}
-                Err(error) => env.violated("a sound store can be read", error.to_string()),
+                Err(error) => env.violated("an undamaged store is readable", error.to_string()),
             }
         }
         if let Some(group) = recorded {
@@ -386,11 +386,13 @@ impl Process {
             env.reached
                 .add("partition verified by a full repair", done.fully_repaired);
             let (node, count) = (self.node + 1, done.fully_repaired);
-            env.line(|| format!("node {node} ends the full repair of {count} partitions"));
+            env.line(|| format!("node {node} finishes the full repair of {count} partitions"));
         }
         for partition in &done.wrong {
             let (node, entry) = (self.node + 1, lane.seen.partition(*partition).clone());
-            env.line(|| format!("node {node} finds its partition {partition} wrong: {entry:?}"));
+            env.line(|| {
+                format!("node {node} finds that its partition {partition} is wrong: {entry:?}")
+            });
         }
         let Some(ledger) = &done.ledger else { return };
         let before = std::mem::replace(&mut lane.seen, ledger.clone());
@@ -412,7 +414,7 @@ impl Process {
         for (partition, entry) in ledger.partitions() {
             let was = before.partition(partition);
             if entry.settled > was.settled {
-                env.reached.count("epoch settled");
+                env.reached.count("epoch verified");
                 env.settled.push((self.node, partition, entry.settled));
             }
             if matches!(was.state, PartitionState::Streaming { .. })

@@ -27,26 +27,26 @@ pub(super) fn say_messages(from: usize, to: usize, input: &BytesMut, env: &mut E
             }
             Ok(Some(Message::Ballot(ask))) => {
                 let what = match (ask.is_abort, ask.is_commit) {
-                    (true, _) => "is over",
-                    (_, true) => "is decided",
-                    _ => "asks for promises",
+                    (true, _) => "abort",
+                    (_, true) => "commit",
+                    _ => "prepare",
                 };
                 let keys = 1 + ask.others.len();
                 let first = ask.key.escape_ascii();
-                format!("vote {} {what}, on {keys} keys from {first} on", ask.id)
+                format!("{what} {} on {keys} keys, first {first}", ask.id)
             }
             Ok(Some(Message::Promise(reply))) => {
                 let (status, tied) = (status(reply.status), reply.intent_keys.len());
-                format!("vote {}: {status}, tied to {tied} more", reply.id)
+                format!("promise {}: {status}, {tied} write intents", reply.id)
             }
             Ok(Some(Message::Accept(store))) => {
                 let (records, keys) = (1 + store.others.len(), store.keys.len().max(1));
-                format!("vote {} stores {records} of {keys} keys", store.id)
+                format!("accept {}: {records} records of {keys} keys", store.id)
             }
             // Health, not data.
             Ok(Some(Message::Ping(_) | Message::Pong(_))) => continue,
             Ok(Some(other)) => sync_words(&other),
-            Ok(None) | Err(_) => "something that nobody understands".to_owned(),
+            Ok(None) | Err(_) => "a message that cannot be decoded".to_owned(),
         };
         env.line(|| format!("node {} -> node {}: {what}", from + 1, to + 1));
     }
@@ -76,7 +76,7 @@ fn sync_words(message: &Message) -> String {
         Message::FetchReply(reply) => format!("{} records", reply.records.len()),
         Message::Stream(stream) => format!("a page of partition {}", stream.partition),
         Message::StreamReply(reply) => format!(
-            "a page: {}, {} records, settled {}",
+            "a page: {}, {} records, verified up to epoch {}",
             status(reply.status),
             reply.records.len(),
             reply.settled

@@ -42,8 +42,8 @@ pub(super) fn check(
         if holders + lost(&operation.key) < usize::from(operation.write_quorum) {
             let (key, w) = (&operation.key, operation.write_quorum);
             let detail = format!(
-                "write #{number} of {key:?} at {version} was acknowledged with W = {w}, and \
-                 {holders} replicas hold it or something newer"
+                "write #{number} of {key:?} at {version} was acknowledged with W = {w}, but \
+                 {holders} replicas hold it or a newer version"
             );
             broken.push((INVARIANT, detail));
         }

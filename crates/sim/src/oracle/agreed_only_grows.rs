@@ -13,7 +13,7 @@ use mds_types::{Epoch, NodeId, TopologyVersion};
 
 use super::Broken;
 
-const INVARIANT: &str = "what was agreed on is never taken back";
+const INVARIANT: &str = "committed cluster state is never reverted";
 
 /// What can only grow.
 #[derive(Clone, PartialEq, Eq, Debug)]

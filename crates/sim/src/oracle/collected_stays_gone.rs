@@ -18,7 +18,7 @@ use mds_types::{Epoch, PartitionId, Record, Version};
 
 use super::Broken;
 
-pub(super) const INVARIANT: &str = "what was collected stays gone";
+pub(super) const INVARIANT: &str = "garbage-collected records do not reappear";
 
 /// What has been collected.
 #[derive(Default)]
@@ -54,7 +54,7 @@ impl CollectedStaysGone {
         }
         let node = node + 1;
         if !is_dead {
-            let detail = format!("node {node} has lost {key:?} at {version}, which is alive");
+            let detail = format!("node {node} has lost {key:?} at {version}, which is live");
             return Some((INVARIANT, detail));
         }
         let older = others.iter().find(|(_, held)| *held < version);

@@ -11,10 +11,10 @@ use mds_types::{Epoch, Hlc, Record};
 
 use super::Broken;
 
-const INVARIANT: &str = "what is collected is settled, and below the floor";
+const INVARIANT: &str = "a collected record is verified and below the epoch floor";
 
 /// The sentence about what stays.
-pub(crate) const IN_TIME: &str = "a tombstone that may go goes in time";
+pub(crate) const IN_TIME: &str = "a collectable tombstone is collected in time";
 
 /// A replica has collected a record. `settled`: its watermark there; `floor`: that of the epoch
 /// behind it.
@@ -22,8 +22,8 @@ pub(super) fn check(node: usize, record: &Record, settled: Epoch, floor: Hlc) ->
     (!is_due(record, settled, floor)).then(|| {
         let (key, version, epoch) = (&record.key, record.version, record.epoch);
         let detail = format!(
-            "node {} has collected {key:?} at {version} of epoch {epoch}; it has settled epoch \
-            {settled}, and the floor behind it is {}",
+            "node {} has collected {key:?} at {version} of epoch {epoch}; it has verified epoch \
+             {settled}, and the next floor is {}",
             node + 1,
             floor.0
         );

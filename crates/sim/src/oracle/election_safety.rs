@@ -39,7 +39,7 @@ impl ElectionSafety {
         if view.raft.role == RaftRole::Leader {
             let leader = *self.leaders.entry(is).or_insert(me);
             if leader != me {
-                let detail = format!("in term {is} both {leader} and {me} lead");
+                let detail = format!("both {leader} and {me} are leaders in term {is}");
                 return Some((ONE_LEADER, detail));
             }
         }

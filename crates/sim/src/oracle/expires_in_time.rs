@@ -12,7 +12,7 @@ use super::{Broken, Watch};
 use crate::clock::{true_wall_us, wall_error_us_max};
 use crate::history::{Ending, History};
 
-const INVARIANT: &str = "a read shows what is held, until it expires";
+const INVARIANT: &str = "a read returns the stored value until it expires";
 
 /// Whether a record can be visible to somebody who looks between these times: not, if it is deleted
 /// or surely expired.

@@ -7,7 +7,7 @@ use mds_types::Record;
 use super::Broken;
 use crate::history::{Ending, History, Operation};
 
-const INVARIANT: &str = "what failed was not done";
+const INVARIANT: &str = "a failed request has no effect";
 
 pub(super) fn check(replicas: &[Vec<Record>], history: &History) -> Vec<Broken> {
     let has_failed = |writer: &&Operation| writer.ending == Ending::Failed;

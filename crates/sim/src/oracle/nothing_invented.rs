@@ -6,7 +6,7 @@ use super::Broken;
 use crate::history::{Ending, History};
 use crate::{counters, lists};
 
-const INVARIANT: &str = "no value appears that nobody wrote";
+const INVARIANT: &str = "every value was written by a client";
 
 pub(super) fn check(replicas: &[Vec<Record>], history: &History) -> Vec<Broken> {
     let mut broken = Vec::new();

@@ -8,7 +8,7 @@ use mds_types::TopologyVersion;
 
 use super::Broken;
 
-const INVARIANT: &str = "requests by old rings are refused";
+const INVARIANT: &str = "requests routed by an old ring are refused";
 
 /// Requests of one kind arrived together, routed by these versions, and `done` of them were begun.
 pub(crate) fn check(
@@ -21,8 +21,8 @@ pub(crate) fn check(
     let young = routed_by.iter().filter(is_young).count() as u64;
     (done > young).then(|| {
         let detail = format!(
-            "node {} accepts requests of version {accepted_from} of the rings and later ones, and \
-            has begun {done} of {routed_by:?}",
+            "node {} accepts requests of ring version {accepted_from} and later, and has begun \
+             {done} of {routed_by:?}",
             node + 1
         );
         (INVARIANT, detail)

@@ -9,7 +9,7 @@ use mds_types::ClusterId;
 
 use super::Broken;
 
-const INVARIANT: &str = "a cluster is born once";
+const INVARIANT: &str = "a cluster is initialized once";
 
 /// The cluster that was shown first, and by whom.
 #[derive(Default)]
@@ -28,7 +28,8 @@ impl OneCluster {
             return None;
         }
         let (is, node, by) = (view.cluster, node + 1, by + 1);
-        let detail = format!("node {node} is part of cluster {is}, node {by} of {first}");
+        let detail =
+            format!("node {node} belongs to cluster {is}, but node {by} to cluster {first}");
         Some((INVARIANT, detail))
     }
 }

@@ -10,7 +10,7 @@ use mds_types::{Record, Version};
 
 use super::Broken;
 
-const INVARIANT: &str = "a version names one record";
+const INVARIANT: &str = "a version identifies one record";
 
 /// The first record seen of each version, and where.
 #[derive(Default)]

@@ -14,7 +14,7 @@ use mds_types::Version;
 use super::Broken;
 use crate::history::{Ending, History, Operation};
 
-const INVARIANT: &str = "an acknowledged overwrite comes after what it overwrites";
+const INVARIANT: &str = "an acknowledged overwrite has a later version than the value it replaces";
 
 /// A coordinator whose clock is right acknowledges nothing that is further behind than this,
 /// microseconds: a second by its own clock; and the write may have been stamped by another one,
@@ -53,8 +53,8 @@ pub(super) fn check(history: &History, n: u8) -> Vec<Broken> {
             let latest_us = version.hlc.physical_us() + apart_us + lasted_ns / 1_000 * 101 / 100;
             if before.hlc.physical_us() > latest_us {
                 let detail = format!(
-                    "write #{number} of {:?} was acknowledged at {version}, but #{by} had been \
-                    before, at {before}",
+                    "write #{number} of {:?} was acknowledged at {version}, but #{by} was \
+                     acknowledged earlier, at {before}",
                     write.key
                 );
                 broken.push((INVARIANT, detail));

@@ -17,7 +17,7 @@ use super::expires_in_time::can_be_seen;
 use super::{Broken, Watch};
 use crate::history::{Ending, History, Operation, Page};
 
-const INVARIANT: &str = "a page shows what reads of its keys would have found";
+const INVARIANT: &str = "a scan page matches reads of its keys";
 
 /// `lost` says how many of a key's replicas have lost their disks.
 pub(super) fn check(
@@ -52,8 +52,8 @@ pub(super) fn check(
             let (partition, after, r) = (page.partition, &page.after, page.read_quorum);
             let at_ns = page.invoked_ns;
             let detail = format!(
-                "page {number}, of partition {partition} behind {after:?}, of {r} replicas, asked \
-                for at {at_ns} ns: {what}"
+                "page {number} of partition {partition} after {after:?}, from {r} replicas, \
+                 requested at {at_ns} ns: {what}"
             );
             broken.push((INVARIANT, detail));
         }
@@ -65,21 +65,21 @@ pub(super) fn check(
 fn shape(page: &Page, config: &ClusterConfig) -> Result<(), String> {
     if page.records.len() > page.limit as usize {
         let (got, limit) = (page.records.len(), page.limit);
-        return Err(format!("{got} records, and {limit} were asked for"));
+        return Err(format!("{got} records, but the limit was {limit}"));
     }
     let mut last = page.after.as_ref();
     for record in &page.records {
         if last.is_some_and(|last| record.key <= *last) {
-            return Err(format!("{:?} comes behind {last:?}", record.key));
+            return Err(format!("{:?} follows {last:?}", record.key));
         }
         if partition_of(&record.key, config.partition_count).0 != page.partition {
-            return Err(format!("{:?} is of another partition", record.key));
+            return Err(format!("{:?} belongs to another partition", record.key));
         }
         last = Some(&record.key);
     }
     match &page.next {
         Some(next) if Some(next) < last || Some(next) == page.after.as_ref() => Err(format!(
-            "it goes on behind {next:?}, which is behind its end"
+            "the scan continues after {next:?}, which is past its end"
         )),
         _ => Ok(()),
     }

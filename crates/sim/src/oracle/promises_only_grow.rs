@@ -12,9 +12,9 @@ use mds_types::{Epoch, PartitionId};
 
 use super::Broken;
 
-const INVARIANT: &str = "what a replica has promised of epochs only grows";
+const INVARIANT: &str = "a replica's epoch watermarks only grow";
 
-const EQUAL_CHAINS: &str = "who has settled the same epochs has settled the same sets";
+const EQUAL_CHAINS: &str = "replicas that verified the same epochs verified the same records";
 
 /// What a replica has promised of one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,8 +79,8 @@ impl PromisesOnlyGrow {
         let (by, first) = *self.chains.entry(set).or_insert((node, marks.chain));
         (first != marks.chain).then(|| {
             let detail = format!(
-                "epoch {} of partition {partition}: nodes {} and {} have settled different sets up \
-                to there",
+                "epoch {} of partition {partition}: nodes {} and {} have verified different \
+                 records up to this epoch",
                 marks.settled,
                 by + 1,
                 node + 1

@@ -89,7 +89,7 @@ pub(crate) fn check(node: usize, stats: &CoreStats) -> Option<Broken> {
         ("bytes for a peer", stats.link_backlog_bytes, link_bytes_max),
     ];
     let (what, is, most) = gauges.into_iter().find(|(_, is, most)| is > most)?;
-    let detail = format!("{is} {what} wait in node {}, and {most} may", node + 1);
+    let detail = format!("node {} queues {is} {what}; the limit is {most}", node + 1);
     Some((INVARIANT, detail))
 }
 
@@ -105,7 +105,7 @@ mod tests {
         assert_eq!(check(0, &stats), None);
         stats.pending = 2 * PENDING_MAX as u64;
         let (_, detail) = check(0, &stats).unwrap();
-        assert_eq!(detail, "64 operations wait in node 1, and 40 may");
+        assert_eq!(detail, "node 1 queues 64 operations; the limit is 40");
         stats.pending = 0;
         stats.link_backlog_bytes = u64::MAX;
         assert!(check(0, &stats).is_some());

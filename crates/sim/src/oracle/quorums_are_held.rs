@@ -15,7 +15,7 @@ use mds_types::{ClusterConfig, NodeId, RingStage, RingUse, Version};
 
 use super::Broken;
 
-const INVARIANT: &str = "what a client is told lies on a quorum of each ring";
+const INVARIANT: &str = "a result given to a client is stored on a quorum of each ring";
 
 /// Something that a client was told.
 #[derive(Clone, Debug)]
@@ -73,8 +73,8 @@ pub(crate) fn check(
         };
         let Told { key, version, .. } = told;
         let detail = format!(
-            "node {} has {what} {key:?} at {version}, which lies on {holders} of {replicas:?}, and \
-            {needed} were needed",
+            "node {} has {what} {key:?} at {version}, which is stored on {holders} of \
+             {replicas:?}, but {needed} were needed",
             told.node + 1
         );
         (INVARIANT, detail)

@@ -11,7 +11,7 @@ use mds_types::{Epoch, PartitionId, Record};
 
 use super::Broken;
 
-const INVARIANT: &str = "what is settled is equal on all replicas";
+const INVARIANT: &str = "verified epochs are equal on all replicas";
 
 /// What one replica holds of a partition.
 pub(crate) struct Held {
@@ -46,8 +46,8 @@ pub(crate) fn check(
                 let stamp = |record: &Record| (record.version, record.epoch);
                 let (a, b) = (first.node + 1, other.node + 1);
                 let detail = format!(
-                    "node {a} has settled epoch {epoch} of partition {partition}, and holds \
-                    {key:?} at {:?}; node {b} holds {:?}",
+                    "node {a} has verified epoch {epoch} of partition {partition}, and holds \
+                     {key:?} at {:?}; node {b} holds {:?}",
                     one.map(stamp),
                     two.map(stamp)
                 );

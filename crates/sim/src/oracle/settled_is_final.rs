@@ -16,7 +16,7 @@ use mds_types::Version;
 use super::Broken;
 use super::arrivals::Arrival;
 
-const INVARIANT: &str = "a settled record is not written back again";
+const INVARIANT: &str = "read repair does not write a verified record back again";
 
 /// What a replica has refused as settled: by which link (none: to its own coordinator), for which
 /// request.
@@ -60,8 +60,8 @@ impl SettledIsFinal {
         let is_new = self.refused.insert((link, request, key.clone(), version));
         (!is_new).then(|| {
             let detail = format!(
-                "node {} has refused {key:?} at {version} as settled, and is asked by the same \
-                read again",
+                "node {} has refused {key:?} at {version} as already verified, and the same read \
+                 sends it again",
                 node + 1
             );
             (INVARIANT, detail)

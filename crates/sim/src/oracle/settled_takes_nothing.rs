@@ -7,7 +7,7 @@
 use super::Broken;
 use super::arrivals::{Arrival, taken_of_old};
 
-const INVARIANT: &str = "nothing comes in below a watermark";
+const INVARIANT: &str = "no record is merged below a watermark";
 
 /// Looks at a group of records.
 pub(crate) fn check(node: usize, arrivals: &[Arrival]) -> Option<Broken> {
@@ -16,7 +16,7 @@ pub(crate) fn check(node: usize, arrivals: &[Arrival]) -> Option<Broken> {
     let mut wrongly = taken.filter(|(arrival, before)| *before < Some(arrival.version));
     let (arrival, before) = wrongly.next()?;
     let detail = format!(
-        "node {} has settled epoch {}, and {}",
+        "node {} has verified epoch {}, and {}",
         node + 1,
         arrival.settled,
         arrival.told(before)

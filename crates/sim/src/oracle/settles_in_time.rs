@@ -8,7 +8,7 @@
 use mds_types::{Epoch, PartitionId};
 
 /// The sentence.
-pub(crate) const INVARIANT: &str = "closed epochs are settled in time";
+pub(crate) const INVARIANT: &str = "closed epochs are verified in time";
 
 /// How far a replica has settled a partition.
 pub(crate) type Settled = (usize, PartitionId, Epoch);
@@ -18,8 +18,8 @@ pub(crate) fn behind(goal: Epoch, replicas: impl IntoIterator<Item = Settled>) -
     let mut replicas = replicas.into_iter();
     let (node, partition, settled) = replicas.find(|(_, _, settled)| *settled < goal)?;
     Some(format!(
-        "node {} has settled partition {partition} up to epoch {settled}; epoch {goal} was closed \
-        everywhere long ago",
+        "node {} has verified partition {partition} up to epoch {settled}; epoch {goal} was closed \
+         on all nodes long ago",
         node + 1
     ))
 }

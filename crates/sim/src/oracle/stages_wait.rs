@@ -52,8 +52,8 @@ impl StagesWait {
         let promised = |node: &NodeId| self.promised.get(node).copied().unwrap_or_default();
         let node = waited_for.find(|node| promised(node) < from)?;
         let detail = format!(
-            "versions before {from} of the rings are said to be over, and {node} has acknowledged \
-            version {} only",
+            "ring versions before {from} are declared ended, but {node} has only acknowledged \
+             version {}",
             promised(node)
         );
         Some((INVARIANT, detail))

@@ -11,7 +11,7 @@ use mds_types::{Epoch, Hlc, Record};
 
 use super::Broken;
 
-const INVARIANT: &str = "versions lie above the floor of their epoch";
+const INVARIANT: &str = "versions are above the floor of their epoch";
 
 /// The agreed floors.
 #[derive(Default)]
@@ -40,7 +40,7 @@ impl StampsAboveFloors {
         (record.version.hlc <= *floor && floor.0 > 0).then(|| {
             let (key, version, epoch) = (&record.key, record.version, record.epoch);
             let detail = format!(
-                "node {} shows {key:?} at {version} of epoch {epoch}, the floor of which is {}",
+                "node {} shows {key:?} at {version} of epoch {epoch}, whose floor is {}",
                 node + 1,
                 floor.0
             );

@@ -11,7 +11,7 @@ use mds_types::{NodeId, Version};
 use super::Broken;
 use crate::history::{Ending, History};
 
-const INVARIANT: &str = "a node's stamps only grow";
+const INVARIANT: &str = "a node's timestamps only grow";
 
 pub(super) fn check(history: &History) -> Vec<Broken> {
     let mut by_node: BTreeMap<NodeId, Vec<(u64, u64, Version, usize)>> = BTreeMap::new();

@@ -13,7 +13,7 @@ use mds_cluster::{Chain, ClusterView};
 
 use super::Broken;
 
-const INVARIANT: &str = "nodes apply the same entries of Raft's log";
+const INVARIANT: &str = "nodes apply the same Raft log entries";
 
 /// The chain at each index, as it was shown first, and by whom.
 #[derive(Default)]

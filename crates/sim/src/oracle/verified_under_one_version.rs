@@ -12,7 +12,7 @@ use mds_types::{Epoch, NodeId, PartitionId, TopologyVersion};
 
 use super::Broken;
 
-const INVARIANT: &str = "what is settled was seen equal on all under one version of the rings";
+const INVARIANT: &str = "an epoch is verified on all replicas under one ring version";
 
 /// Which start of which machine.
 type Name = (usize, u64);
@@ -64,8 +64,8 @@ impl VerifiedUnderOneVersion {
             .map(|(version, member, _)| format!("{member} under {version}"))
             .collect();
         let detail = format!(
-            "node {} has settled epoch {epoch} of partition {partition}; it had seen these equal: \
-            {}",
+            "node {} has verified epoch {epoch} of partition {partition}; it had found these \
+             replicas equal: {}",
             node + 1,
             seen.join(", ")
         );

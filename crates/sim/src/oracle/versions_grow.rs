@@ -77,7 +77,7 @@ impl VersionsGrow {
             if is < Some(*was) {
                 let node = node + 1;
                 let detail =
-                    format!("node {node} shows {key:?} at {is:?} in its life {life}, after {was}");
+                    format!("node {node} shows {key:?} at {is:?} in start {life}, after {was}");
                 lost.push((INVARIANT, detail));
             }
         }

@@ -101,7 +101,7 @@ pub(super) fn parse(text: &str) -> Result<(u64, Act), PlayError> {
     }
     let at_ns = time_ns(&ms).map_err(wrong)?;
     if parts.is_empty() {
-        return Err(wrong(format!("what happens at {ms}?")));
+        return Err(wrong(format!("the time {ms} has no action")));
     }
     let mut words = Words {
         name: parts.remove(0),
@@ -115,7 +115,7 @@ pub(super) fn parse(text: &str) -> Result<(u64, Act), PlayError> {
 pub(super) fn time_ns(ms: &str) -> Result<u64, String> {
     let number = ms.parse::<f64>().ok();
     let number = number.filter(|ms| (0.0..1e9).contains(ms));
-    let number = number.ok_or_else(|| format!("`{ms}` is no time in milliseconds"))?;
+    let number = number.ok_or_else(|| format!("`{ms}` is not a time in milliseconds"))?;
     Ok((number * MILLISECOND_NS as f64).round() as u64)
 }
 
@@ -151,7 +151,7 @@ impl<'a> Words<'a> {
             "cut" | "mend" => {
                 let (one, other) = (self.node()?, self.node()?);
                 if one == other {
-                    return Err("a link has two ends".to_owned());
+                    return Err("a link needs two different nodes".to_owned());
                 }
                 match self.name {
                     "cut" => Act::Cut(one, other),
@@ -176,11 +176,11 @@ impl<'a> Words<'a> {
                 check_quorums((n, r, w))?;
                 Act::Quorum(n, r, w)
             }
-            "" => return Err("what happens then?".to_owned()),
+            "" => return Err("the action is missing".to_owned()),
             other => {
                 return Err(format!(
-                    "there is no `{other}`; there are put, get, delete, incr, add, kill, start, \
-                     freeze, thaw, cut, mend, disk, clock, join, leave and quorum"
+                    "unknown action `{other}`; expected put, get, delete, incr, add, kill, start, \
+                     freeze, thaw, cut, mend, disk, clock, join, leave or quorum"
                 ));
             }
         })
@@ -197,7 +197,7 @@ impl<'a> Words<'a> {
         match self.parts.next() {
             None => Ok(act),
             Some(more) => Err(format!(
-                "`{more}` is too much; a dot in a key or value is written %2E"
+                "unexpected `{more}` at the end; write a dot in a key or value as %2E"
             )),
         }
     }
@@ -205,14 +205,15 @@ impl<'a> Words<'a> {
     fn node(&mut self) -> Result<usize, String> {
         let text = self.next("node")?;
         let number = text.parse::<usize>().ok().filter(|number| *number > 0);
-        let number = number.ok_or_else(|| format!("`{text}` is no node; they begin with 1"))?;
+        let number =
+            number.ok_or_else(|| format!("`{text}` is not a node; nodes are numbered from 1"))?;
         Ok(number - 1)
     }
 
     fn small(&mut self, what: &str) -> Result<u8, String> {
         let text = self.next(what)?;
         let number = text.parse::<u8>();
-        number.map_err(|_| format!("`{text}` is no number for {what}"))
+        number.map_err(|_| format!("`{text}` is not a valid number for {what}"))
     }
 
     fn milliseconds(&mut self, from: f64, to: f64) -> Result<f64, String> {
@@ -233,7 +234,7 @@ impl<'a> Words<'a> {
         match bytes.len() {
             length if length < least => Err(format!("the {what} is empty")),
             length if length > most => Err(format!(
-                "the {what} has {length} bytes; a play takes {most}"
+                "the {what} has {length} bytes; the limit is {most}"
             )),
             _ => Ok(Bytes::from(bytes)),
         }
@@ -271,18 +272,18 @@ mod tests {
     #[test]
     fn what_is_wrong_is_named() {
         for (text, why) in [
-            ("", "`` is no time"),
-            ("now.kill.1", "`now` is no time"),
-            ("-1.kill.1", "`-1` is no time"),
-            ("5", "what happens at 5?"),
-            ("5.explode.1", "there is no `explode`"),
+            ("", "`` is not a time"),
+            ("now.kill.1", "`now` is not a time"),
+            ("-1.kill.1", "`-1` is not a time"),
+            ("5", "the time 5 has no action"),
+            ("5.explode.1", "unknown action `explode`"),
             ("5.kill", "`kill` needs a node"),
-            ("5.kill.0", "`0` is no node"),
-            ("5.kill.1.2", "`2` is too much"),
-            ("5.put.1.a.b.c", "a dot in a key or value is written %2E"),
+            ("5.kill.0", "`0` is not a node"),
+            ("5.kill.1.2", "unexpected `2`"),
+            ("5.put.1.a.b.c", "a dot in a key or value as %2E"),
             ("5.put.1..b", "the key is empty"),
             ("5.put.1.a", "`put` needs a value"),
-            ("5.cut.2.2", "a link has two ends"),
+            ("5.cut.2.2", "a link needs two different nodes"),
             ("5.disk.1.-4", "is not between 0 and 10000"),
             ("5.quorum.3.4.1", "r is 4"),
         ] {

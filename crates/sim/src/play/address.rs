@@ -83,7 +83,7 @@ impl Play {
         check_quorums(play.quorums).map_err(PlayError)?;
         if usize::from(n) > play.nodes {
             let nodes = play.nodes;
-            let why = format!("n={n}: there are {nodes} nodes to keep {n} replicas (r={r}, w={w})");
+            let why = format!("n={n}: {nodes} nodes cannot hold {n} replicas (r={r}, w={w})");
             return Err(PlayError(why));
         }
         play.acts.sort_by_key(|(at_ns, _)| *at_ns);
@@ -95,7 +95,7 @@ impl Play {
         let wrong = |why: String| PlayError(format!("{name}={value}: {why}"));
         let number = |most: u64| {
             let number = value.parse::<u64>().ok().filter(|number| *number <= most);
-            number.ok_or_else(|| wrong(format!("it has to be a number up to {most}")))
+            number.ok_or_else(|| wrong(format!("it must be a number up to {most}")))
         };
         match name {
             // What a page can keep in a number.
@@ -103,7 +103,7 @@ impl Play {
             "nodes" => {
                 self.nodes = number(NODES_MAX as u64)? as usize;
                 if self.nodes < NODES_MIN {
-                    return Err(wrong(format!("a cluster has {NODES_MIN} nodes at least")));
+                    return Err(wrong(format!("a cluster needs at least {NODES_MIN} nodes")));
                 }
             }
             "n" => self.quorums.0 = number(NODES_MAX as u64)? as u8,
@@ -113,21 +113,21 @@ impl Play {
                 self.votes = match value {
                     "yes" => true,
                     "no" => false,
-                    _ => return Err(wrong("it has to be yes or no".to_owned())),
+                    _ => return Err(wrong("it must be yes or no".to_owned())),
                 }
             }
             "until" => {
                 self.until_ns = act::time_ns(value).map_err(wrong)?;
                 if self.until_ns > UNTIL_NS_MAX {
                     let most_ms = UNTIL_NS_MAX / 1_000_000;
-                    return Err(wrong(format!("a play lasts {most_ms} ms at most")));
+                    return Err(wrong(format!("a simulation lasts at most {most_ms} ms")));
                 }
             }
             "layers" => {
                 let layer = |name: &str| {
                     let found = Layer::ALL.into_iter().find(|layer| layer.name() == name);
-                    let all = "there are data, gossip, raft and epochs";
-                    found.ok_or_else(|| wrong(format!("there is no layer `{name}`; {all}")))
+                    let all = "expected data, gossip, raft or epochs";
+                    found.ok_or_else(|| wrong(format!("unknown layer `{name}`; {all}")))
                 };
                 let names = value.split(',').filter(|name| !name.is_empty());
                 self.layers = names.map(layer).collect::<Result<_, _>>()?;
@@ -136,15 +136,15 @@ impl Play {
                 let acts: Vec<&str> = value.split(',').filter(|act| !act.is_empty()).collect();
                 if acts.len() > ACTS_MAX {
                     let many = acts.len();
-                    let why = format!("{many} acts are too many; a play has {ACTS_MAX} at most");
+                    let why = format!("{many} acts are too many; the limit is {ACTS_MAX}");
                     return Err(PlayError(why));
                 }
                 self.acts = acts.into_iter().map(act::parse).collect::<Result<_, _>>()?;
             }
             _ => {
-                let known = "seed, nodes, n, r, w, votes, until, layers and acts";
+                let known = "seed, nodes, n, r, w, votes, until, layers or acts";
                 return Err(PlayError(format!(
-                    "there is no `{name}`; there are {known}"
+                    "unknown parameter `{name}`; expected {known}"
                 )));
             }
         }
@@ -175,7 +175,8 @@ impl Play {
                 return Err(PlayError(why));
             }
             if nodes > NODES_MAX {
-                let why = format!("the act at {at_ms} ms: {NODES_MAX} nodes are the most");
+                let why =
+                    format!("the act at {at_ms} ms: a simulation has at most {NODES_MAX} nodes");
                 return Err(PlayError(why));
             }
         }
@@ -226,23 +227,23 @@ mod tests {
     fn what_is_wrong_is_named() {
         let many = format!("acts={}", "1.join,".repeat(ACTS_MAX + 1));
         for (query, why) in [
-            ("seed=x", "seed=x: it has to be a number"),
-            ("nodes=2", "nodes=2: a cluster has 3 nodes at least"),
-            ("nodes=10", "nodes=10: it has to be a number up to 9"),
+            ("seed=x", "seed=x: it must be a number"),
+            ("nodes=2", "nodes=2: a cluster needs at least 3 nodes"),
+            ("nodes=10", "nodes=10: it must be a number up to 9"),
             ("n=0", "n (replicas) is 0"),
-            ("r=4", "r is 4: it has to be 1 to n, and n is 3"),
-            ("nodes=3&n=5", "there are 3 nodes to keep 5 replicas"),
-            ("until=60001", "a play lasts 60000 ms at most"),
-            ("until=-1", "`-1` is no time"),
-            ("layers=data,sound", "there is no layer `sound`"),
-            ("votes=maybe", "it has to be yes or no"),
-            ("speed=3", "there is no `speed`"),
+            ("r=4", "r is 4: it must be from 1 to n, and n is 3"),
+            ("nodes=3&n=5", "3 nodes cannot hold 5 replicas"),
+            ("until=60001", "a simulation lasts at most 60000 ms"),
+            ("until=-1", "`-1` is not a time"),
+            ("layers=data,sound", "unknown layer `sound`"),
+            ("votes=maybe", "it must be yes or no"),
+            ("speed=3", "unknown parameter `speed`"),
             ("acts=5.kill.6", "there is no node 6 among 5"),
             ("acts=5.kill.6,6.join", "there is no node 6 among 5"),
-            ("nodes=9&acts=5.join", "9 nodes are the most"),
+            ("nodes=9&acts=5.join", "at most 9 nodes"),
             (
                 "acts=5.explode.1",
-                "act `5.explode.1`: there is no `explode`",
+                "act `5.explode.1`: unknown action `explode`",
             ),
             (&many, "201 acts are too many"),
         ] {

@@ -139,7 +139,7 @@ impl Tape {
             },
             ClientEvent::Refused { .. } => {
                 told.outcome = "refused";
-                told.why = Some("nobody listens there".to_owned());
+                told.why = Some("connection refused".to_owned());
             }
             _ => {}
         }

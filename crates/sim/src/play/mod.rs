@@ -55,7 +55,7 @@ pub fn tell(address: &str, tell: &mut dyn FnMut(&str) -> ControlFlow<()>) -> Res
 pub fn perform(play: &Play, hear: &mut dyn FnMut(Event) -> ControlFlow<()>) {
     let performed = catch_unwind(AssertUnwindSafe(|| stage::perform(play, hear)));
     if performed.is_err() {
-        let error = "the simulation has failed: its message went to the standard error".to_owned();
+        let error = "the simulation failed: see the panic message on standard error".to_owned();
         let (at, what) = (ms(play.until_ns), What::Error { error });
         let _ = hear(Event { at, what });
     }

@@ -78,7 +78,7 @@ fn draw_lasting_faults(world: &mut World, random: &mut Random, for_ns: u64) -> S
     }
     if let Some([one, other]) = world.redis.duel.map(|duel| duel.nodes) {
         let cut = Action::Cut {
-            name: "bridge left",
+            name: "bridge node",
             traffic: Traffic::Everything,
             pairs: vec![(one, other), (other, one)],
             for_ns,
@@ -192,7 +192,7 @@ fn judge(group: &Group, env: &mut Env) {
         (Verdict::Undecided, _) => env.reached.count("history undecided"),
         (Verdict::NotSerializable(stuck), _) => {
             let (keys, stuck) = (group.keys.join(" "), stuck.join("\n    "));
-            let detail = format!("on {keys}, no order gets past one of:\n    {stuck}");
+            let detail = format!("on {keys}, no serial order explains any of:\n    {stuck}");
             env.violated(SERIALIZABLE, detail);
         }
     }

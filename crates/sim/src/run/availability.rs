@@ -27,7 +27,7 @@ pub(super) fn run_and_check(world: &mut World, lasts_ns: u64) {
         };
         if let Some(node) = (0..world.founders).find(is_silent) {
             let seconds = SILENCE_NS_MAX / SECOND_NS;
-            let detail = format!("node {} has acknowledged none for {seconds} s", node + 1);
+            let detail = format!("node {} acknowledged no write in {seconds} s", node + 1);
             return world.env.violated(INVARIANT, detail);
         }
     }

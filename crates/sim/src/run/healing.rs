@@ -21,14 +21,14 @@ use crate::{counters, lists, under_hood};
 const PROGRESS_NS_MAX: u64 = 20 * SECOND_NS;
 
 /// Every node has to apply in that time all that any node has ever shown as applied.
-const RAFT_CATCHES_UP: &str = "what was agreed on is applied by all";
+const RAFT_CATCHES_UP: &str = "all nodes apply the committed cluster state";
 
 /// A change of the ring that is under way when the faults end comes to its end within this,
 /// nanoseconds.
 const RING_NS_MAX: u64 = 90 * SECOND_NS;
 
 /// No transition stays open.
-const RING_ENDS: &str = "a change of the ring ends after the faults";
+const RING_ENDS: &str = "a ring change finishes after the faults";
 
 /// Replicas that lost a partition have removed it within this, nanoseconds.
 const GIVE_UP_NS_MAX: u64 = 30 * SECOND_NS;
@@ -70,7 +70,7 @@ pub(super) fn heal(world: &mut World) {
     bounded(
         world,
         PROGRESS_NS_MAX,
-        "clients get on after the faults",
+        "clients make progress after the faults",
         |world| is_complete(world) && world.clients.least_successes() >= PROGRESS_SUCCESSES,
     );
     let applied = world.env.watch.greatest_applied();
@@ -92,7 +92,7 @@ pub(super) fn heal(world: &mut World) {
         world.env.violated("counters are atomic", wrong);
     }
     for _ in 0..world.counters.answered() {
-        world.env.reached.count("counted by a vote");
+        world.env.reached.count("counter incremented by Paxos");
     }
     // Hints for a node that is gone for ever wait for ever, as long as the ring stays.
     let targets: BTreeSet<NodeId> = world.processes().map(Process::node_id).collect();
@@ -105,7 +105,7 @@ pub(super) fn heal(world: &mut World) {
         let (node, waiting) = (process.node_id(), process.hints_waiting(&targets));
         world
             .env
-            .line(|| format!("{waiting} hints wait at node {node}"));
+            .line(|| format!("{waiting} hints are pending on node {node}"));
     }
     settle(world);
     // Resets and resends that the faults left on the way may still break a stream.
@@ -147,11 +147,11 @@ fn judge_lists(world: &mut World) {
         world.lists.have_looked()
     });
     if let Some(wrong) = world.lists.wrong() {
-        let invariant = "each element of a list is taken once, and none is lost";
+        let invariant = "each list element is popped once, and none is lost";
         world.env.violated(invariant, wrong);
     }
     for _ in 0..world.lists.taken() {
-        world.env.reached.count("element taken off a list");
+        world.env.reached.count("element popped from a list");
     }
 }
 
@@ -179,7 +179,7 @@ fn settle(world: &mut World) {
     let is_settled = |world: &World| world.behind_in_settling(goal).is_none();
     match world.run(until_ns, is_settled) {
         true => {
-            world.env.reached.count("all that was closed is settled");
+            world.env.reached.count("all closed epochs verified");
             collect(world);
         }
         false => {
@@ -215,10 +215,10 @@ fn give_up(world: &mut World) {
         };
         if world.env.now_ns >= until_ns {
             let detail = format!(
-                "node {node} does not, within {} s",
+                "node {node} still holds the data after {} s",
                 GIVE_UP_NS_MAX / SECOND_NS
             );
-            let invariant = "who is no replica any more removes what it held";
+            let invariant = "a former replica removes the partition's data";
             return world.env.violated(invariant, detail);
         }
         world.run(world.env.now_ns + SECOND_NS, |_| false);
@@ -387,12 +387,12 @@ fn judge_registers(world: &mut World) {
     };
     if must_be {
         let invariant = match are_votes {
-            true => "where there are votes, a key is an atomic register",
+            true => "with Paxos enabled, a key is an atomic register",
             false => "a key with one writer is an atomic register",
         };
         world.env.violated(invariant, detail);
     } else {
-        world.env.line(|| format!("as it may be: {detail}"));
+        world.env.line(|| format!("allowed here: {detail}"));
     }
 }
 
@@ -439,7 +439,7 @@ fn replicas(world: &mut World) -> Option<Vec<Vec<Record>>> {
         Ok(replicas) if replicas.len() == world.machines.len() => Some(replicas),
         Ok(_) => None,
         Err(error) => {
-            world.env.violated("a sound store can be read", error);
+            world.env.violated("an undamaged store is readable", error);
             None
         }
     }

@@ -21,9 +21,9 @@ use crate::play;
 use crate::world::World;
 use truth::{Evident, Truth};
 
-const NEVER_FALSELY_WELL: &str = "a cluster is called well only if it is";
+const NEVER_FALSELY_WELL: &str = "a cluster is reported healthy only if it is healthy";
 const RESTARTS_ARE_SAFE: &str = "a node may be restarted only if the others keep all quorums";
-const WELL_WHEN_HEALED: &str = "a healed cluster is called well";
+const WELL_WHEN_HEALED: &str = "a recovered cluster is reported healthy";
 
 /// Between two assessments, nanoseconds.
 const PAUSE_NS: u64 = 150 * MILLISECOND_NS;
@@ -181,7 +181,7 @@ fn judge(
         (_, None) => "health: not well yet",
     });
     if let (Level::Well, Some(defect)) = (health.level, defect) {
-        let detail = format!("node {by} says that all is well in spite of {defect:?}");
+        let detail = format!("node {by} reports that all is well despite {defect:?}");
         env.violated(NEVER_FALSELY_WELL, detail);
     }
     for node in &health.nodes {
@@ -190,7 +190,7 @@ fn judge(
         let harm = harm.and(evident.against_restart(after, id));
         match (node.restart.answer, harm) {
             (RestartAnswer::Yes, Some(harm)) => {
-                let detail = format!("node {by} allows to restart {id}, but {harm}: {evident:?}");
+                let detail = format!("node {by} allows a restart of {id}, but {harm}: {evident:?}");
                 env.violated(RESTARTS_ARE_SAFE, detail);
             }
             (RestartAnswer::Yes, None) => env.reached.count("health: restart allowed"),

@@ -48,18 +48,18 @@ fn the_seeds_together_reach_what_they_are_there_for() {
     let reports = &*REPORTS;
     for name in [
         "power lost",
-        "power lost inside the disk",
+        "power lost during a disk write",
         "process killed",
         "process paused",
         "disk full",
         "bit rot refused",
-        "packet cut off",
+        "packet truncated",
         "packet lost",
-        "packet doubled",
+        "packet duplicated",
         "late packet",
         "stream reset",
         "stream reset in the middle",
-        "stream sent again after a silence",
+        "stream retransmitted",
         "slow sync",
     ] {
         let times: u64 = reports
@@ -70,7 +70,7 @@ fn the_seeds_together_reach_what_they_are_there_for() {
     }
     for name in [
         "leader elected",
-        "epoch learnt",
+        "epoch learned",
         "read hedged",
         "read found a difference",
         "record repaired",

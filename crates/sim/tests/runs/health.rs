@@ -75,6 +75,6 @@ fn the_wrong_clock_of_another_node_is_seen() {
         by_us: 60_000_000,
         for_ns: 8 * SECOND_NS,
     });
-    let expected = "node 1 assesses: node-3 does not serve; node-3's clock is ";
+    let expected = "node 1 assesses: node-3 is not serving requests; node-3's clock is ";
     assert!(said.contains(expected), "{said}");
 }

@@ -27,7 +27,7 @@ fn reached(report: &Report, name: &str) -> u64 {
 fn assert_repaired(report: &Report) {
     assert!(reached(report, "index dropped unverified") > 0);
     assert!(reached(report, "partition verified by a full repair") > 0);
-    assert_eq!(reached(report, "all that was closed is settled"), 1);
+    assert_eq!(reached(report, "all closed epochs verified"), 1);
     assert!(reached(report, "tombstone collected") > 0);
 }
 

@@ -106,7 +106,7 @@ fn failed_with_a_quorum(report: &Report) -> Vec<&String> {
 /// it writes.
 fn one_link_fails_no_request(one: usize, other: usize) {
     let cut = Action::Cut {
-        name: "bridge left",
+        name: "bridge node",
         traffic: Traffic::Everything,
         pairs: vec![(one, other), (other, one)],
         for_ns: 40 * SECOND_NS,

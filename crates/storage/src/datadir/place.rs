@@ -131,7 +131,7 @@ fn read(disk: &dyn Disk) -> Result<Option<LastUse>, DataDirError> {
     let Some(bytes) = DurableCell::new(PLACE).read(disk)? else {
         return Ok(None);
     };
-    let damaged = || DataDirError::Damaged(format!("{PLACE} names no place that is known here"));
+    let damaged = || DataDirError::Damaged(format!("{PLACE} contains no valid location"));
     LastUse::decode(&bytes).ok_or_else(damaged).map(Some)
 }
 

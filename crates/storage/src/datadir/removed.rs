@@ -59,7 +59,7 @@ pub fn set_aside_removed(root: &Path) -> Result<Option<PathBuf>, DataDirError> {
     let noted = noted
         .try_into()
         .map(|bytes| NodeId(u64::from_le_bytes(bytes)))
-        .map_err(|_| DataDirError::Damaged(format!("{REMOVED} names nobody")))?;
+        .map_err(|_| DataDirError::Damaged(format!("{REMOVED} contains no node id")))?;
     // Without an identity a crash came between the moves: the rest is to follow.
     let is_void = match DurableCell::new(IDENTITY).read(&disk)? {
         Some(identity) => Identity::decode(identity.into())?.node_id() != noted,

@@ -290,7 +290,7 @@ impl Disk for FaultyDisk {
         let mut state = self.state.lock();
         state.check_running()?;
         if state.names.live.contains_key(path) {
-            let message = format!("{path}: exists already");
+            let message = format!("{path}: already exists");
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
         }
         if !state.names.has_dir(parent(path)) {

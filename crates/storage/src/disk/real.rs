@@ -87,7 +87,7 @@ impl RealDisk {
         if !stays_inside {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                format!("{path:?} is not a relative path below the data directory"),
+                format!("`{path}` is not a relative path inside the data directory"),
             ));
         }
         Ok(self.root.join(relative))

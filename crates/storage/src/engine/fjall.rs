@@ -130,7 +130,7 @@ struct Health {
 impl Health {
     fn fail(&self, doing: &str, error: &EngineError) {
         tracing::error!(doing, %error,
-            "the fjall engine takes no further runs until it is opened anew");
+            "the fjall engine rejects flushes until it is reopened");
         Failure::note(&mut self.failure.lock(), doing, error);
     }
 
@@ -349,7 +349,8 @@ impl Engine for FjallEngine {
         self.health.wake_compactor();
         let Some(mut open) = self.open.try_write_for(CLOSE_WAIT_MAX) else {
             return Err(EngineError::Stopped(format!(
-                "fjall was not closed: calls are still running after {CLOSE_WAIT_MAX:?}"
+                "fjall was not closed: calls are still running after {} s",
+                CLOSE_WAIT_MAX.as_secs()
             )));
         };
         let Some(open) = open.take() else {
@@ -375,8 +376,9 @@ impl Engine for FjallEngine {
                 "the compaction thread panicked".to_owned(),
             )),
             Err(_) => Err(EngineError::Stopped(format!(
-                "fjall's threads did not stop within {CLOSE_WAIT_MAX:?}; all runs are durable, \
-                 end the process"
+                "fjall's threads did not stop within {} s; all flushed data is durable, so the \
+                 process can be stopped",
+                CLOSE_WAIT_MAX.as_secs()
             ))),
         }
     }
@@ -385,7 +387,7 @@ impl Engine for FjallEngine {
 impl Drop for FjallEngine {
     fn drop(&mut self) {
         if let Err(error) = self.close() {
-            tracing::warn!(%error, "closing the fjall engine");
+            tracing::warn!(%error, "cannot close the fjall engine");
         }
     }
 }
@@ -454,9 +456,10 @@ fn remove_unfinished_creation(path: &Path) -> Result<(), EngineError> {
         };
         if !is_leftover {
             return Err(EngineError::Corrupt(format!(
-                "{} has {name:?} but no readable {VERSION_MARKER:?} file: restore the directory, \
+                "{} contains `{}` but no readable `{VERSION_MARKER}` file: restore the directory, \
                  or remove the node's data and let it join as a new node",
-                path.display()
+                path.display(),
+                name.display()
             )));
         }
     }
@@ -522,7 +525,7 @@ fn panic_text(panic: &(dyn Any + Send)) -> &str {
         .downcast_ref::<String>()
         .map(String::as_str)
         .or_else(|| panic.downcast_ref::<&str>().copied())
-        .unwrap_or("without a message")
+        .unwrap_or("no message")
 }
 
 impl From<fjall::Error> for EngineError {

@@ -46,7 +46,7 @@ impl fmt::Display for EngineKind {
 
 /// No engine has this name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no engine is called {0:?}: choose fjall, leveldb or memory")]
+#[error("unknown engine `{0}`: choose fjall, leveldb or memory")]
 pub struct UnknownEngine(pub String);
 
 impl FromStr for EngineKind {

@@ -72,7 +72,7 @@ pub enum EngineError {
     Corrupt(String),
     /// The run is not strictly ascending, or a key's length is out of bounds: the caller's mistake.
     /// A part of the run may have become visible.
-    #[error("run refused: {0}")]
+    #[error("the engine rejected a sorted run: {0}")]
     BadRun(String),
     /// The engine gave up (an earlier failure, a bug, a closed handle).
     #[error("engine stopped: {0}")]
@@ -101,7 +101,7 @@ impl EngineError {
 
     /// The error of every call after `close`.
     fn closed() -> EngineError {
-        EngineError::Stopped("it was closed".to_owned())
+        EngineError::Stopped("the engine is closed".to_owned())
     }
 }
 
@@ -125,7 +125,7 @@ impl RunOrder {
     fn check(&mut self, key: &Bytes) -> Result<(), EngineError> {
         if key.is_empty() || key.len() > ENGINE_KEY_BYTES_MAX {
             return Err(EngineError::BadRun(format!(
-                "a key of {} bytes, and 1 to {ENGINE_KEY_BYTES_MAX} are allowed",
+                "a key has {} bytes; 1 to {ENGINE_KEY_BYTES_MAX} are allowed",
                 key.len()
             )));
         }
@@ -133,8 +133,9 @@ impl RunOrder {
             && last >= key
         {
             return Err(EngineError::BadRun(format!(
-                "key {:?} follows {last:?}, so it is not strictly ascending",
-                key
+                "key `{}` follows `{}`, so the keys are not strictly ascending",
+                key.escape_ascii(),
+                last.escape_ascii()
             )));
         }
         self.last = Some(key.clone());

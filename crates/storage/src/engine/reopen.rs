@@ -129,7 +129,7 @@ impl ReopeningEngine {
         match &*self.current.read() {
             Current::Open(engine) => operation(&**engine),
             Current::Closed(shortage) => {
-                let text = format!("it cannot be opened again yet: {shortage}");
+                let text = format!("the engine cannot be reopened yet: {shortage}");
                 Err(EngineError::Io(shortage.told(text)))
             }
             Current::Lost(reason) => Err(EngineError::Stopped(reason.clone())),
@@ -153,21 +153,21 @@ impl ReopeningEngine {
 
     fn reopen(&self, after: Shortage) -> Result<(), EngineError> {
         let Some(mut current) = self.current.try_write_for(REOPEN_WAIT_MAX) else {
-            let text = "it waits to be opened again: calls are running";
+            let text = "the engine cannot be reopened while calls are running";
             return Err(EngineError::Io(after.told(text)));
         };
         if self.is_closing.load(Ordering::SeqCst) {
             return Err(EngineError::closed());
         }
         let lost = |current: &mut Current, doing: &str, error: EngineError| {
-            let reason = format!("{doing} after a shortage ({after}): {error}");
+            let reason = format!("{doing} after a resource shortage ({after}): {error}");
             *current = Current::Lost(reason.clone());
             EngineError::Stopped(reason)
         };
         match std::mem::replace(&mut *current, Current::Closed(after)) {
             Current::Open(engine) => {
                 if let Err(error) = engine.close() {
-                    return Err(lost(&mut current, "it could not be closed", error));
+                    return Err(lost(&mut current, "closing failed", error));
                 }
             }
             Current::Closed(_) => {}
@@ -181,10 +181,11 @@ impl ReopeningEngine {
                 self.reopenings.fetch_add(1, Ordering::Relaxed);
                 match after {
                     Shortage::Room => {
-                        tracing::info!(engine = self.name, "opened again after the disk was full");
+                        tracing::info!(engine = self.name, "reopened after the disk was full");
                     }
                     after => {
-                        tracing::info!(engine = self.name, %after, "opened again after a shortage")
+                        tracing::info!(engine = self.name, %after,
+                            "engine reopened after a resource shortage")
                     }
                 }
                 *current = Current::Open(engine);
@@ -195,7 +196,7 @@ impl ReopeningEngine {
                     *current = Current::Closed(shortage);
                     Err(error)
                 }
-                None => Err(lost(&mut current, "it could not be opened again", error)),
+                None => Err(lost(&mut current, "reopening failed", error)),
             },
         }
     }

@@ -21,14 +21,14 @@ impl HintStore {
             Ok(names) => names,
             Err(error) => {
                 self.counters.damaged_segments += 1;
-                tracing::warn!(%node, %error, "hints cannot be listed; left out");
+                tracing::warn!(%node, %error, "cannot list the hints for a node; skipping them");
                 return;
             }
         };
         let mut target = Target::new(1);
         for name in names {
             let Some(id) = name.strip_suffix(SEGMENT_SUFFIX).and_then(parse_hex) else {
-                tracing::warn!(%node, name, "not a segment of hints; ignored");
+                tracing::warn!(%node, name, "ignoring a file that is not a hint segment");
                 continue;
             };
             // Also above what is left out below, whose file may still be there.
@@ -38,7 +38,8 @@ impl HintStore {
                 Ok(None) => self.remove_file(node, id),
                 Err(why) => {
                     self.counters.damaged_segments += 1;
-                    tracing::warn!(%node, segment = name, why, "hints left out");
+                    tracing::warn!(%node, segment = name, why,
+                        "skipping a hint segment that cannot be opened");
                 }
             }
         }
@@ -60,7 +61,7 @@ impl HintStore {
                 let header = bytes.get(..FILE_HEADER_BYTES).unwrap_or_default();
                 if header.iter().any(|byte| *byte != 0) {
                     self.counters.damaged_segments += 1;
-                    tracing::warn!(path, "the header is damaged; hints lost");
+                    tracing::warn!(path, "damaged segment header; its hints are lost");
                 }
                 return Ok(None);
             }
@@ -68,7 +69,7 @@ impl HintStore {
         let (frames, end) = scan(&bytes, FILE_HEADER_BYTES, expected.salt);
         if let End::Corrupt { at } = end {
             self.counters.damaged_segments += 1;
-            tracing::warn!(path, at, "damaged; the hints behind it are lost");
+            tracing::warn!(path, at, "damaged segment; later hints are lost");
         }
         let created = |payload: &[u8]| payload.get(..8).map(|mut bytes| bytes.get_u64_le());
         let mut times = frames.iter().filter_map(|frame| created(frame.payload));
@@ -285,7 +286,7 @@ impl HintStore {
                 token.hints += 1;
                 match decode_hint(frame.payload) {
                     Some(hint) => hints.push(hint),
-                    None => tracing::warn!(target = %node, "a hint that cannot be read; left out"),
+                    None => tracing::warn!(target = %node, "skipping a hint that cannot be read"),
                 }
             }
             if at > 0 {
@@ -297,7 +298,7 @@ impl HintStore {
             tracing::warn!(
                 path,
                 at = target.offset,
-                "damaged; the hints behind it are lost"
+                "damaged segment; later hints are lost"
             );
             self.remove_front(node);
         }
@@ -380,7 +381,7 @@ impl HintStore {
         if let Err(error) = self.disk.remove(&path)
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(path, %error, "a segment of hints could not be removed");
+            tracing::warn!(path, %error, "cannot remove a hint segment");
         }
     }
 }

@@ -77,13 +77,14 @@ impl LedgerFile {
             Some(found) => found,
             None if is_new => (Ledger::new(partition_count), 0),
             None => {
-                let what = "it is gone, and with it what this replica has promised about epochs";
+                let what = "the file is missing, so this replica does not know which epochs it has \
+                     closed and verified";
                 return Err(StoreError::corrupt(LEDGER, 0, what));
             }
         };
         if ledger.partitions.len() != usize::from(partition_count) {
             let what = format!(
-                "it is of {} partitions, not of {partition_count}",
+                "the file describes {} partitions, not {partition_count}",
                 ledger.partitions.len()
             );
             return Err(StoreError::corrupt(LEDGER, 0, what));

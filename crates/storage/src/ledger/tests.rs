@@ -79,7 +79,7 @@ fn a_ledger_that_is_missing_or_of_other_partitions_is_named() {
         Err(error) => panic!("{error}"),
         Ok(_) => panic!("it opened"),
     };
-    assert!(refusal(open(&disk, false)).contains("gone"));
+    assert!(refusal(open(&disk, false)).contains("missing"));
     open(&disk, true).unwrap();
     assert!(refusal(LedgerFile::open(&disk, 8, 77, false)).contains("4 partitions"));
 }

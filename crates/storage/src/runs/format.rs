@@ -192,7 +192,7 @@ impl RunReader {
                 meta,
             }),
             None => {
-                let what = "its first frame is damaged";
+                let what = "the first frame is damaged";
                 Err(StoreError::corrupt(path, FILE_HEADER_BYTES, what))
             }
         }
@@ -236,7 +236,7 @@ impl RunReader {
             }
         }
         if range == RowRange::All && count != total {
-            let what = format!("{count} rows, but its footer says {total}");
+            let what = format!("the file has {count} rows, but its footer says {total}");
             return Err(self.damaged(self.len, &what));
         }
         Ok(())
@@ -246,12 +246,12 @@ impl RunReader {
         let trailer_at = self
             .len
             .checked_sub(TRAILER_FRAME_BYTES as u64)
-            .ok_or_else(|| self.damaged(self.len, "it ends early"))?;
+            .ok_or_else(|| self.damaged(self.len, "the file is truncated"))?;
         let trailer = self.frame(trailer_at, TRAILER_FRAME_BYTES, TRAILER)?;
         let footer_at = (&trailer[FRAME_HEADER_BYTES..]).get_u64_le();
-        let footer_len = trailer_at
-            .checked_sub(footer_at)
-            .ok_or_else(|| self.damaged(trailer_at, "the footer lies behind its end"))?;
+        let footer_len = trailer_at.checked_sub(footer_at).ok_or_else(|| {
+            self.damaged(trailer_at, "the footer offset is past the end of the file")
+        })?;
         let footer = self.frame(footer_at, footer_len as usize, FOOTER)?;
         let mut footer = &footer[FRAME_HEADER_BYTES..];
         if footer.len() < 8 || (footer.len() - 8) % BLOCK_ENTRY_BYTES != 0 {
@@ -276,7 +276,7 @@ impl RunReader {
             .checked_add(len as u64)
             .is_none_or(|end| end > self.len)
         {
-            return Err(self.damaged(offset, "a frame reaches beyond its end"));
+            return Err(self.damaged(offset, "a frame extends past the end of the file"));
         }
         let bytes = read_at(&*self.file, &self.path, offset, len)?;
         match frame_at(&bytes, 0, self.salt) {

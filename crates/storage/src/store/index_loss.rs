@@ -24,7 +24,8 @@ impl Flusher {
         };
         let closed = self.shared.ledger.get().closed;
         while let Some(epoch) = self.shared.runs.excess(limits, closed) {
-            let why = "the index has reached its limit; find out what blocks verification";
+            let why =
+                "the epoch index has reached its size limit; find out what blocks verification";
             if !self.drop_index(epoch, why)? {
                 break;
             }
@@ -63,8 +64,8 @@ impl Flusher {
                 tracing::warn!(
                     epoch = epoch.0,
                     why,
-                    "the index of an unverified epoch is dropped: a full repair will verify the \
-                     epoch when all replicas can be reached"
+                    "dropping the index of an unverified epoch: a full repair will verify the \
+                     epoch when all replicas are reachable"
                 );
             }
         }

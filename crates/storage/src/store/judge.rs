@@ -124,7 +124,7 @@ impl Current<'_> {
         match self {
             Current::Active { .. } => {
                 let entry = shared.tables.read().active.get(key).cloned();
-                let what = "a record has left the active table";
+                let what = "a record is missing from the active memtable";
                 let entry = entry.ok_or_else(|| StoreError::corrupt("table", 0, what))?;
                 Ok(shared.decode(&entry)?.rank())
             }

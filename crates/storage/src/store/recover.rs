@@ -152,7 +152,7 @@ fn check_engine_is_empty(engine: &dyn Engine) -> Result<(), StoreError> {
     if engine.scan(&[], &[0xff], 1, 1)?.pairs.is_empty() {
         return Ok(());
     }
-    let what = "the engine holds records, but the log is gone";
+    let what = "the engine holds records, but the WAL is missing";
     Err(StoreError::corrupt(LOG_DIR, 0, what))
 }
 
@@ -168,7 +168,7 @@ fn prepare_dirs(disk: &dyn Disk) -> Result<(), StoreError> {
     }
     for dir in ["", LOG_DIR, RUNS_DIR] {
         disk.sync_dir(dir)
-            .map_err(|error| StoreError::io(format!("sync directory {dir:?}"), error))?;
+            .map_err(|error| StoreError::io(format!("sync directory `{dir}`"), error))?;
     }
     Ok(())
 }
@@ -180,7 +180,7 @@ fn finish_flushes(disk: &dyn Disk, runs: &Runs) -> Result<Vec<u64>, StoreError> 
     let newest_run = list.iter().map(|info| info.segment).max();
     if let Some(run) = newest_run.filter(|run| found.last().is_none_or(|newest| newest <= run)) {
         // A segment is not flushed before the next one is there for good.
-        let what = format!("segment {run} was flushed, but none after it is there");
+        let what = format!("WAL segment {run} was flushed, but no later segment exists");
         return Err(StoreError::corrupt(LOG_DIR, 0, what));
     }
     let committed: BTreeSet<u64> = list
@@ -191,11 +191,11 @@ fn finish_flushes(disk: &dyn Disk, runs: &Runs) -> Result<Vec<u64>, StoreError> 
     let (done, rest): (Vec<u64>, Vec<u64>) = found.iter().partition(|id| committed.contains(id));
     let newest_committed = committed.last().copied().unwrap_or(0);
     if let Some(&early) = rest.first().filter(|id| **id < newest_committed) {
-        let what = format!("segment {newest_committed} was flushed before it");
+        let what = format!("the later segment {newest_committed} was flushed before this one");
         return Err(StoreError::corrupt(segment_path(early), 0, what));
     }
     if let Some(pair) = rest.windows(2).find(|pair| pair[0] + 1 != pair[1]) {
-        let what = format!("the segment is missing, but {} is there", pair[1]);
+        let what = format!("the segment is missing, but segment {} exists", pair[1]);
         return Err(StoreError::corrupt(segment_path(pair[0] + 1), 0, what));
     }
     for id in done {
@@ -204,7 +204,7 @@ fn finish_flushes(disk: &dyn Disk, runs: &Runs) -> Result<Vec<u64>, StoreError> 
             .map_err(|error| StoreError::io(format!("remove {path}"), error))?;
     }
     disk.sync_dir(LOG_DIR)
-        .map_err(|error| StoreError::io("sync the log directory", error))?;
+        .map_err(|error| StoreError::io("sync the WAL directory", error))?;
     runs.remove(|info| rest.contains(&info.segment))?;
     Ok(rest)
 }
@@ -239,12 +239,12 @@ fn replay_newest(
             // Zeroes alone are what was reserved.
             if tail.iter().any(|byte| *byte != 0) {
                 let cut = tail.len();
-                tracing::info!(file = segment.path, at, cut, "a torn tail is cut off");
+                tracing::info!(file = segment.path, at, cut, "truncating torn WAL tail");
             }
             planted!(TornTailKept => segment.bytes.len(), else at)
         }
         End::Corrupt { at } => {
-            let what = "a record is damaged, and valid ones follow it";
+            let what = "a record is damaged, and valid records follow it";
             return Err(StoreError::corrupt(segment.path, at, what));
         }
     };

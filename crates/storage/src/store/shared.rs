@@ -186,7 +186,7 @@ impl Shared {
     pub(super) fn poison(&self, cause: impl Into<String>) -> StoreError {
         let cause = self.poison.get_or_init(|| {
             let cause = cause.into();
-            tracing::error!(cause, "the store stops");
+            tracing::error!(cause, "stopping the store after a failure");
             cause.into()
         });
         StoreError::Poisoned {
@@ -306,7 +306,7 @@ impl Shared {
         let record =
             Record::decode(value).map_err(|error| StoreError::record(&file(), 0, error))?;
         if record.key != key {
-            let what = "a record is stored under another key";
+            let what = "a record is stored under the wrong key";
             return Err(StoreError::corrupt(file(), 0, what));
         }
         Ok(record)

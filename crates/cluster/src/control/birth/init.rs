@@ -73,7 +73,7 @@ impl Inits {
         let valid = wish.config.validate();
         valid.map_err(|error| AdminError::Invalid(error.to_string()))?;
         if self.founding.wish().is_some() {
-            let other = "this node was asked to form a cluster before, and is about to";
+            let other = "this node is already handling an earlier init request";
             return Err(AdminError::NotYet(other.to_owned()));
         }
         founders(local, wish.expected_nodes).map(drop)
@@ -227,8 +227,8 @@ fn missing_words(local: &LocalNode, founding: &Founding) -> String {
     let info = |node: &NodeId| peers.get(node).map(|peer| describe(&peer.id.info));
     let silent: Vec<String> = founding.silent().filter_map(info).collect();
     format!(
-        "a cluster is formed once all nodes in reach agree to it. Not heard yet: {}. Do they run \
-         the same version?",
+        "all reachable nodes must agree to initialize the cluster. No answer yet from: {}. Check \
+         that they run the same version",
         silent.join(", ")
     )
 }
@@ -278,7 +278,7 @@ pub(super) fn founders(
     }
     if members.len() > MEMBERS_MAX {
         return Err(AdminError::Invalid(format!(
-            "{} nodes are in reach: a cluster has at most {MEMBERS_MAX}",
+            "{} nodes are reachable, but a cluster has at most {MEMBERS_MAX}",
             members.len()
         )));
     }

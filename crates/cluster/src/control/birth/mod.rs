@@ -76,8 +76,8 @@ impl Birth {
         match birth.plan.as_ref().map(|plan| plan.cluster) {
             Some(planned) if !is.is_none() && planned != is => {
                 return Err(invalid(format!(
-                    "the data directory belongs to cluster {is} but was planned for {planned}: it \
-                     has been put together from two"
+                    "the data directory belongs to cluster {is}, but its bootstrap plan is for \
+                     cluster {planned}: it contains files of two data directories"
                 ))
                 .into());
             }
@@ -100,13 +100,13 @@ impl Birth {
     fn belong_to(&self, local: &mut LocalNode, cluster: ClusterId) -> Result<(), ControlError> {
         if !local.open_log(OpenMode::Create)?.is_pristine() {
             return Err(invalid(format!(
-                "{RAFT_DIR}/ holds votes or entries but the data directory belongs to no cluster. \
-                {KEEP}"
+                "{RAFT_DIR}/ contains Raft votes or entries, but the data directory belongs to no \
+                 cluster. {KEEP}"
             ))
             .into());
         }
         local.home.adopt_cluster(cluster)?;
-        tracing::info!(%cluster, "this node is part of a cluster now");
+        tracing::info!(%cluster, "this node is now a member of a cluster");
         local.gossip.adopt(local.now_ns, cluster);
         local.start_raft()?;
         self.found(local);
@@ -303,7 +303,8 @@ impl Birth {
             return;
         }
         self.lost_to_others.insert(from);
-        tracing::warn!(node = %from, %cluster, "a planned member is part of another cluster");
+        tracing::warn!(node = %from, %cluster,
+            "a node in the bootstrap plan is a member of another cluster");
         let is_left = |node: &&NodeId| !self.lost_to_others.contains(node);
         let left = plan.voters.iter().filter(is_left).count();
         let born = local.consensus.state(is_born) == Some(true);
@@ -319,7 +320,8 @@ impl Birth {
     fn give_up_plan(&mut self, local: &mut LocalNode) -> Result<(), ControlError> {
         let cluster = local.cluster();
         tracing::warn!(%cluster,
-            "the planned cluster cannot come about: most of its voters are part of another one");
+            "abandoning the bootstrap: most of the planned Raft voters are members of another \
+             cluster");
         self.given_up.add(local.disk.as_ref(), cluster)?;
         local.consensus.renew(local.rng.draw(), local.now_ns);
         self.lost_to_others.clear();

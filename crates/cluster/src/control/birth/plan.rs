@@ -66,7 +66,7 @@ impl BirthPlan {
                 ))
             }),
             _ => Err(invalid(format!(
-                "{RAFT_DIR}/{PLAN_FILE} has another format, {NEWER}"
+                "{RAFT_DIR}/{PLAN_FILE} has an unknown format, {NEWER}"
             ))),
         }
     }
@@ -99,7 +99,7 @@ impl GivenUp {
         };
         clusters.map(GivenUp).ok_or_else(|| {
             invalid(format!(
-                "{RAFT_DIR}/{GIVEN_UP_FILE} has another format, {NEWER}"
+                "{RAFT_DIR}/{GIVEN_UP_FILE} has an unknown format, {NEWER}"
             ))
         })
     }

@@ -37,7 +37,7 @@ fn features_come_into_force_with_the_last_member_that_knows_them_and_stay() {
             Standing::Refused(reason) => {
                 let (agreed, own) = (later(2), later(1));
                 reason.contains(&format!(
-                    "features of level {agreed} are in force, and it knows those up to {own}"
+                    "uses feature level {agreed}, and this node supports levels up to {own}"
                 ))
             }
             _ => false,

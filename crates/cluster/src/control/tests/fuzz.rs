@@ -77,7 +77,7 @@ fn a_configuration_that_cannot_work_is_refused() {
     let Err(ControlError::Config(reason)) = open(too_much) else {
         panic!("accepted")
     };
-    assert!(reason.contains("fit a datagram"), "{reason}");
+    assert!(reason.contains("fit in a gossip datagram"), "{reason}");
 }
 
 /// The shell may run it on a thread of its own.

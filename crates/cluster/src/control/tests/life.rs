@@ -165,7 +165,7 @@ fn a_copy_of_a_running_directory_does_not_start_beside_its_original() {
         let is_held_back = |world: &mut World| {
             world.start(clone);
             let reason = world.nodes[clone].died_of.clone().expect("it must not run");
-            assert!(reason.contains("this may be a copy"), "{reason}");
+            assert!(reason.contains("it may be a copy"), "{reason}");
             world.run_for(5 * SECOND);
         };
         is_held_back(&mut world);
@@ -490,7 +490,7 @@ fn a_failing_disk_stops_the_node_and_not_the_cluster() {
         .clone()
         .expect("its disk has failed");
     assert!(
-        reason.contains("could not be made durable") || reason.contains("stopped"),
+        reason.contains("cannot sync the Raft log") || reason.contains("stopped"),
         "{reason}"
     );
 }

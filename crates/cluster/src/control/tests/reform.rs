@@ -161,25 +161,25 @@ fn of_several_logs_the_most_advanced_wins_wherever_the_command_is_given() {
 fn it_is_refused_while_a_majority_lives_or_somebody_is_left_out() {
     let mut world = born(720, 3);
     let said = refusal(&mut world, 0, None);
-    assert!(said.contains("a majority of the voters lives"), "{said}");
+    assert!(said.contains("Raft voters is alive"), "{said}");
     let one = lose(&mut world, &[2]);
     let said = refusal(&mut world, 0, Some(one.clone()));
-    assert!(said.contains("a majority of the voters lives"), "{said}");
+    assert!(said.contains("Raft voters is alive"), "{said}");
 
     // The second one dies, and gossip does not know yet.
     let second = world.id(1);
     world.crash(1, true);
     let said = refusal(&mut world, 0, Some(one.clone()));
-    assert!(said.contains("node-1 seems to live"), "{said}");
+    assert!(said.contains("node-1 appears to be alive"), "{said}");
     gather(&mut world);
     // Others are gone than were agreed to.
     let said = refusal(&mut world, 0, Some(one));
-    assert!(said.contains("other nodes are out of reach"), "{said}");
+    assert!(said.contains("review the plan again"), "{said}");
     assert!(look(&mut world, 0).lost_nodes().contains(&second));
 
     let mut fresh = World::new(721, 1);
     let said = refusal(&mut fresh, 0, None);
-    assert!(said.contains("part of no cluster"), "{said}");
+    assert!(said.contains("not a member of a cluster"), "{said}");
 }
 
 #[test]

@@ -396,7 +396,7 @@ fn a_request_is_answered_by_whoever_is_asked_and_only_once_carried_out() {
     // The name of a request belongs to what it asked for.
     world.ask(1, 7, RingRequest::Leave { nodes });
     let reason = refused(&mut world, 1);
-    assert!(reason.contains("something else"), "{reason}");
+    assert!(reason.contains("a different change"), "{reason}");
 }
 
 #[test]
@@ -432,13 +432,13 @@ fn impossible_changes_are_refused_with_advice() {
         weights: BTreeMap::from([(node, weight)]),
     };
     for (ask, advice) in [
-        (leave(on_ring), "let more nodes join in the same change"),
+        (leave(on_ring), "add more nodes in the same change"),
         (leave(waiting), "is not on the ring"),
         (join(stranger), "not known to the cluster"),
-        (join(on_ring), "on the ring already"),
-        (weigh(waiting, 5), "let it join first"),
+        (join(on_ring), "already on the ring"),
+        (weigh(waiting, 5), "add it with `join` first"),
         (weigh(on_ring, 100), "nothing would change"),
-        (RingRequest::ChangeQuorums(quorums), "let more nodes join"),
+        (RingRequest::ChangeQuorums(quorums), "add more nodes"),
     ] {
         world.ask(0, 100, ask.clone());
         let reason = refused(&mut world, 0);

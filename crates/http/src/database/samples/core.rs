@@ -21,56 +21,66 @@ pub(super) fn core_samples(core: &CoreStats) -> Vec<Sample> {
         samples.push(latency_sample(operation, &outcomes.latency));
     }
     samples.extend(samples! {
-        gauge "pending_requests" = core.pending, "Requests being coordinated now.";
-        counter "votes" = core.votes, "Votes held on keys.";
-        counter "evicted_keys" = core.evicted_keys, "Keys evicted from databases with a bound.";
+        gauge "pending_requests" = core.pending, "Requests that this node is coordinating now.";
+        counter "votes" = core.votes, "Paxos rounds that this node ran as the proposer.";
+        counter "evicted_keys" = core.evicted_keys,
+            "Keys evicted from databases that have a size limit.";
         counter "gc_expired_keys" = core.gc_expired_keys, "Expired keys deleted by this node.";
         counter "gc_pages" = core.gc_pages, "Orphaned pages deleted by this node.";
         counter "gc_scanned_records" = core.gc_scanned_records, "Records read to find garbage.";
         counter "gc_delayed_replies" = core.gc_delayed_replies,
             "Replies to writes that were delayed because garbage collection was behind.";
-        gauge "bounded_bytes" = core.bounded_bytes, "In databases whose bound this node keeps.";
+        gauge "bounded_bytes" = core.bounded_bytes,
+            "Bytes in the databases whose size limit this node enforces.";
         counter "replica_writes" = core.replica_puts, "Records stored on behalf of coordinators.";
         counter "replica_reads" = core.replica_gets, "Reads answered on behalf of coordinators.";
-        counter "replica_refusals" = core.replica_refusals, "Requests refused as a replica.";
-        counter "hedged_reads" = core.hedges, "Reads that asked one replica more.";
+        counter "replica_refusals" = core.replica_refusals,
+            "Requests that this node refused as a replica.";
+        counter "hedged_reads" = core.hedges,
+            "Hedged reads: reads that asked an additional replica.";
         counter "read_disagreements" = core.disagreements, "Reads whose replicas disagreed.";
-        counter "read_repairs" = core.repairs, "Records sent to replicas that were behind.";
-        counter "hints_stored" = core.hints_stored, "Writes kept for unreachable replicas.";
-        counter "hints_dropped" = core.hints_dropped, "Hints there was no room for.";
-        counter "hints_obsolete" = core.hints_obsolete, "Hints whose replica has left the ring.";
-        counter "hints_delivered" = core.hints_delivered, "Hints acknowledged by their replica.";
-        gauge "hints_pending" = core.hints_pending, "Hints waiting on disk now.";
+        counter "read_repairs" = core.repairs, "Records sent to stale replicas by read repair.";
+        counter "hints_stored" = core.hints_stored, "Hints stored for unreachable replicas.";
+        counter "hints_dropped" = core.hints_dropped, "Hints dropped for lack of space.";
+        counter "hints_obsolete" = core.hints_obsolete,
+            "Hints dropped because their replica left the ring.";
+        counter "hints_delivered" = core.hints_delivered,
+            "Hints delivered to their replica by hinted handoff.";
+        gauge "hints_pending" = core.hints_pending, "Hints on disk that are waiting for delivery.";
         counter "scrub_passes" = core.scrub.passes,
-            "Times that all data here was read, to compare it with the other replicas.";
+            "Scrub passes that read all local data to compare it with the other replicas.";
         counter "scrub_incomplete_passes" = core.scrub.incomplete_passes,
-            "Passes in which some data could not be compared with all other replicas.";
-        counter "scrub_rows" = core.scrub.looked_at, "Records and index rows read for that.";
-        counter "scrub_bytes" = core.scrub.bytes, "Bytes sent and received for it.";
+            "Scrub passes in which some data could not be compared with all other replicas.";
+        counter "scrub_rows" = core.scrub.looked_at, "Records and index rows read by the scrub.";
+        counter "scrub_bytes" = core.scrub.bytes, "Bytes sent and received by the scrub.";
         counter "scrub_restored" = core.scrub.restored + core.scrub.rebuilt,
-            "Lost records brought back from other replicas.";
+            "Lost records that the scrub restored from other replicas.";
         counter "scrub_hashes_rebuilt" = core.scrub.hashes_rebuilt,
-            "Epochs of partitions whose hashes were not those of their rows.";
+            "Merkle trees that the scrub rebuilt because they did not match their index rows.";
         counter "scrub_unresolved" =
             core.scrub.damaged + core.scrub.unfound + core.scrub.unmatched + core.scrub.undecided,
-            "Findings that need a person: damaged bytes, records that nobody else has, or no \
-            majority.";
+            "Scrub findings that need an operator: damaged data, records that no other replica \
+             has, or differences without a majority.";
         counter "scrub_undecided" = core.scrub.undecided,
-            "Unresolved findings that are differences without a majority.";
+            "Unresolved scrub findings in which replicas differ and no majority agrees.";
         counter "clock_skew_refusals" = core.clock_skew_refusals,
-            "Stamps refused as too far in the future: some clock is wrong.";
+            "Timestamps refused as too far in the future, which indicates a wrong clock.";
         fraction "clock_ahead_seconds" = core.clock_ahead_us as f64 / 1e6,
-            "By how much this machine's clock is ahead of the members' median; negative if \
-            behind.";
-        counter "peer_replies_dropped" = core.replies_dropped, "Replies without a way back.";
-        gauge "store_backlog" = core.store_backlog, "Merges handed to the store and not done yet.";
+            "Offset of this machine's clock from the median of the members' clocks; negative if it \
+             is behind.";
+        counter "peer_replies_dropped" = core.replies_dropped,
+            "Replies to peers that were dropped because the connection was closed or full.";
+        gauge "store_backlog" = core.store_backlog,
+            "Writes queued for the store and not yet completed.";
     });
     if let Some(disk) = core.disk {
         samples.extend(samples! {
             gauge "disk_free_bytes" = disk.free_bytes, "Free space on the data directory's disk.";
             gauge "disk_total_bytes" = disk.total_bytes, "Size of the data directory's disk.";
-            gauge "disk_reserve_bytes" = disk.reserve_bytes, "Free space that is kept for deletes.";
-            gauge "disk_low" = disk.is_low().into(), "1 while the disk is below its reserve.";
+            gauge "disk_reserve_bytes" = disk.reserve_bytes,
+                "Free space that is reserved for deletes.";
+            gauge "disk_low" = disk.is_low().into(),
+                "1 while free disk space is below the reserve.";
         });
     }
     samples
@@ -86,7 +96,7 @@ fn outcome_samples(operation: &'static str, outcomes: &Outcomes) -> Vec<Sample> 
         ("uncertain", outcomes.uncertain),
     ];
     let samples = counts.map(|(outcome, count)| {
-        let help = "Requests coordinated, by how they ended.";
+        let help = "Requests coordinated by this node, by operation and outcome.";
         let sample = Sample::counter("requests", help, count);
         sample.with("operation", operation).with("outcome", outcome)
     });
@@ -101,7 +111,7 @@ fn latency_sample(operation: &'static str, latency: &LatencyHistogram) -> Sample
     });
     Sample {
         name: "request_duration_seconds",
-        help: "From request to answer, successes only.",
+        help: "Latency of successful requests.",
         labels: vec![("operation", operation.to_owned())],
         reading: Reading::Histogram {
             buckets: buckets.collect(),

@@ -19,28 +19,28 @@ pub(super) fn ledger_samples(
         ("absent", report.partitions.absent),
     ];
     let partitions = partitions.map(|(state, count)| {
-        let help = "Partitions, by whether and how they are here.";
+        let help = "Partitions, by their state on this node.";
         gauge("partitions", help, count).with("state", state)
     });
     let mut samples = Vec::from(partitions);
     samples.extend(samples! {
-        gauge "closed_epoch" = report.closed.0, "The epoch that was closed last here.";
+        gauge "closed_epoch" = report.closed.0, "The latest epoch that this node has closed.";
         gauge "oldest_unverified_epoch" = report.oldest_unverified().0,
-            "The oldest epoch that is not verified in all partitions held here, closed or not.";
+            "The oldest epoch, closed or not, that is not verified in all of this node's \
+             partitions.";
         gauge "watermark_lag_epochs" = report.lag_epochs(),
-            "Epochs that are closed and not verified in all partitions held here.";
+            "Closed epochs that are not verified in all of this node's partitions.";
         fraction "verified_lag_seconds" = report.lag_ms as f64 / 1e3,
-            "How long the oldest of them has been closed.";
+            "Time since the oldest unverified epoch was closed.";
         gauge "verification_blockers" = report.blocked.len() as u64,
-            "Members without which some closed epoch cannot be verified here.";
+            "Members that block the verification of a closed epoch on this node.";
     });
     for (node, since_ms) in &report.blocked {
         let waited_ms = now_ms.saturating_sub(*since_ms);
         let name = view.info(*node).map(|info| info.name.clone());
         let sample = Sample::gauge(
             "verification_blocked_seconds",
-            "How long this member has been waited for, so that some closed epoch can be verified \
-            here.",
+            "How long this member has blocked the verification of a closed epoch on this node.",
             waited_ms as f64 / 1e3,
         );
         samples.push(
@@ -58,22 +58,24 @@ pub(super) fn sync_samples(report: &SyncReport) -> Vec<Sample> {
     let mut samples = exchanged(stats);
     samples.extend(samples! {
         counter "sync_comparisons" = stats.comparisons,
-            "Roots of a partition's epoch compared with another replica.";
-        counter "sync_differences" = stats.differences, "Comparisons that found a difference.";
+            "Merkle roots, one per partition and epoch, compared with another replica.";
+        counter "sync_differences" = stats.differences,
+            "Merkle root comparisons that found a difference.";
         counter "sync_settled" = stats.settled,
-            "Epochs of partitions that this replica has settled.";
+            "Epochs that this replica has verified, counted per partition.";
         counter "sync_partitions_rebuilt" = stats.rebuilt,
-            "Partitions found to be wrong here, and wiped to be copied anew.";
+            "Partitions that were found to be wrong on this node, and were wiped to be copied \
+             again.";
         counter "sync_full_repairs" = stats.full_repairs,
             "Partitions verified by a full repair, because a replica had lost its epoch index.";
         counter "copied_partitions" = stats.partitions_streamed,
-            "Partitions copied here to the end.";
+            "Partitions completely copied to this node.";
         counter "copied_bytes" = stats.streamed_bytes,
-            "Bytes of records received while partitions were copied here.";
+            "Bytes of records received while partitions were copied to this node.";
         gauge "copy_partitions_left" = report.copying.left,
-            "Partitions that this node has to get and that are not whole here yet.";
+            "Partitions that this node has not finished copying.";
         gauge "copy_partitions_unverified" = report.copying.unverified,
-            "Partitions that change hands and are not verified here yet.";
+            "Partitions of this node that a ring change is moving and that are not verified yet.";
     });
     samples
 }
@@ -83,27 +85,27 @@ fn exchanged(stats: &SyncStats) -> Vec<Sample> {
     let pairs = [
         (
             "sync_messages",
-            "Messages of anti-entropy.",
+            "Anti-entropy messages.",
             [stats.messages, stats.messages_received],
         ),
         (
             "sync_bytes",
-            "Bytes of these messages.",
+            "Bytes of anti-entropy messages.",
             [stats.bytes, stats.bytes_received],
         ),
         (
             "sync_rows",
-            "Index rows in these messages.",
+            "Index rows in anti-entropy messages.",
             [stats.rows_sent, stats.rows],
         ),
         (
             "sync_records",
-            "Records in these messages, to repair what was missing.",
+            "Records transferred by anti-entropy to repair a replica.",
             [stats.records_sent, stats.records],
         ),
         (
             "copied_records",
-            "Records in these messages, to copy whole partitions.",
+            "Records transferred to copy whole partitions.",
             [stats.streamed_sent, stats.streamed],
         ),
     ];

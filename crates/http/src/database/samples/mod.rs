@@ -36,11 +36,11 @@ pub(super) fn node_samples(
     let mut samples = core_samples(&stats.core);
     samples.extend(samples! {
         counter "logins_failed" = stats.logins_failed,
-            "Logins with a wrong password, or by names that nobody has.";
+            "Logins that failed because of a wrong password or an unknown user.";
         counter "log_lines_dropped" = mds_log::dropped_lines(),
             "Log lines that could not be written.";
         counter "log_lines_suppressed" = mds_log::suppressed_lines(),
-            "Log lines left out because the same message repeats.";
+            "Repeated log lines suppressed by the rate limit.";
     });
     if let Some(store) = &stats.store {
         samples.extend(store_samples(store));

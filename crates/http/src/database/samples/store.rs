@@ -16,36 +16,40 @@ pub(super) fn store_samples(store: &StoreStats) -> Vec<Sample> {
         ("promised", store.promised),
     ];
     let merges = merges.map(|(result, count)| {
-        Sample::counter("store_merges", "Records merged, by what came of it.", count)
-            .with("result", result)
+        Sample::counter("store_merges", "Records merged, by result.", count).with("result", result)
     });
     let mut samples = Vec::from(merges);
     samples.extend(samples! {
         counter "store_rows_alone" = store.rows_alone,
-            "Superseded versions that left their row in the epoch index.";
+            "Superseded versions that were recorded only as a row in the epoch index.";
         counter "store_unreadable" = store.unreadable,
-            "Reads of stored records that failed in a write, a Paxos prepare or a collection.";
+            "Reads of stored records that failed in a write, a Paxos prepare or garbage \
+             collection.";
         counter "store_collected" = store.collected,
-            "Dead records that were collected: tombstones of settled epochs, and expired values.";
+            "Records removed by garbage collection: tombstones of verified epochs, and expired \
+             values.";
         counter "store_cache_hits" = store.cache_hits,
-            "Lookups of single keys that were in no table, and in the cache of what the engine \
-            holds.";
+            "Point lookups that missed the memtables and hit the record cache.";
         counter "store_engine_gets" = store.engine_gets,
-            "Lookups of single keys that asked the engine.";
+            "Point lookups that went to the storage engine.";
         gauge "store_cache_bytes" = store.cache_bytes,
-            "Bytes of the engine's records in memory, roughly.";
-        gauge "store_index_bytes" = store.index_bytes, "Bytes of bucket hashes in memory, roughly.";
-        counter "store_log_bytes" = store.log_bytes, "Bytes appended to the log.";
-        counter "store_log_syncs" = store.syncs, "Syncs of the log.";
-        counter "store_flushes" = store.flushes, "Segments flushed to the engine.";
+            "Approximate size of the record cache in bytes.";
+        gauge "store_index_bytes" = store.index_bytes,
+            "Approximate size of the Merkle bucket hashes in memory, in bytes.";
+        counter "store_log_bytes" = store.log_bytes, "Bytes appended to the WAL.";
+        counter "store_log_syncs" = store.syncs, "Syncs of the WAL.";
+        counter "store_flushes" = store.flushes, "WAL segments flushed to the storage engine.";
         counter "store_epochs_dropped" = store.epochs_dropped,
-            "Epochs whose index was dropped unverified, because it was too large or damaged.";
-        gauge "store_table_records" = store.table_records, "Records not yet in the engine.";
-        gauge "store_table_bytes" = store.table_bytes, "Bytes of records not yet in the engine.";
-        gauge "store_frozen_tables" = store.frozen_tables, "Tables waiting to be flushed.";
+            "Epochs whose index was dropped before verification, because it was too large or \
+             damaged.";
+        gauge "store_table_records" = store.table_records,
+            "Records in memtables, not yet flushed to the storage engine.";
+        gauge "store_table_bytes" = store.table_bytes, "Bytes of records in memtables.";
+        gauge "store_frozen_tables" = store.frozen_tables, "Memtables waiting to be flushed.";
         gauge "store_run_files" = store.run_files, "Files of the epoch index.";
         gauge "store_run_bytes" = store.run_bytes, "Bytes of the epoch index.";
-        gauge "store_engine_bytes" = store.engine_bytes, "Bytes of the engine on disk, roughly.";
+        gauge "store_engine_bytes" = store.engine_bytes,
+            "Approximate size of the storage engine on disk, in bytes.";
         gauge "store_poisoned" = store.poisoned.into(), "1 if the store stopped after a failure.";
     });
     samples

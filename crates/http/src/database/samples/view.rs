@@ -20,14 +20,15 @@ pub(super) fn view_samples(view: &ClusterView) -> Vec<Sample> {
         staged(MemberStage::Waiting, "waiting"),
     ];
     samples.extend(samples! {
-        gauge "peers_alive" = alive.count() as u64, "Other nodes that gossip holds for alive.";
-        gauge "epoch" = view.epoch.0, "The epoch.";
-        gauge "feature_level" = view.level.0.into(), "Features that all members know, and use.";
+        gauge "peers_alive" = alive.count() as u64,
+            "Other nodes that the failure detector considers alive.";
+        gauge "epoch" = view.epoch.0, "The current epoch.";
+        gauge "feature_level" = view.level.0.into(), "The feature level that the cluster uses.";
         gauge "ring_version" = view.topology.version.0, "Version of the ring.";
-        gauge "raft_term" = view.raft.term, "Raft's term.";
-        gauge "raft_applied" = view.raft.applied, "Index of the last applied entry.";
+        gauge "raft_term" = view.raft.term, "The current Raft term.";
+        gauge "raft_applied" = view.raft.applied, "Index of the last applied Raft log entry.";
         gauge "raft_leader" = (view.raft.role == RaftRole::Leader).into(),
-            "1 if this node leads Raft.";
+            "1 if this node is the Raft leader.";
     });
     samples
 }
@@ -38,13 +39,13 @@ pub(super) fn transition_samples(view: &ClusterView) -> Vec<Sample> {
     let mut samples: Vec<Sample> = RingStage::ALL
         .into_iter()
         .map(|one| {
-            let help = "1 at the stage that the ring is in, 0 at the others.";
+            let help = "1 for the current stage of the ring, 0 for the other stages.";
             gauge("transition_stage", help, (one == stage).into()).with("stage", one.to_string())
         })
         .collect();
     samples.extend(samples! {
         gauge "transition_blockers" = view.transition.blocked_by.len() as u64,
-            "Members that the ring's present stage waits for.";
+            "Members that the current stage of a ring change is waiting for.";
     });
     samples
 }
@@ -53,12 +54,12 @@ pub(super) fn transition_samples(view: &ClusterView) -> Vec<Sample> {
 pub(super) fn condition_samples(condition: &Condition) -> Vec<Sample> {
     let mut samples = Vec::from(samples! {
         gauge "ready" = condition.is_ready().into(),
-            "1 if this node serves as it should, as `/ready` says.";
+            "1 if this node is ready, as `/ready` reports.";
     });
     samples.extend(Trouble::KINDS.map(|kind| {
         let mut troubles = condition.troubles.iter();
         let is_so = troubles.any(|trouble| trouble.kind() == kind);
-        let help = "1 if this makes requests fail here.";
+        let help = "1 if this kind of problem makes requests fail on this node.";
         gauge("trouble", help, is_so.into()).with("kind", kind)
     }));
     samples

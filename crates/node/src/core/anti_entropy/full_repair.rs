@@ -177,7 +177,7 @@ impl AntiEntropy {
             tracing::info!(
                 partitions = targets.len(),
                 up_to_epoch = target.0,
-                "a full repair begins, because a replica has lost its epoch index"
+                "starting a full repair, because a replica has lost its epoch index"
             );
             desk.order(LedgerOrder::BeginFullRepairs(targets));
         }

@@ -261,8 +261,8 @@ impl AntiEntropy {
         for partition in partitions {
             tracing::error!(
                 %partition,
-                "this replica's data is not what was verified on all replicas: it is removed and \
-                copied anew"
+                "this replica's data differs from the data verified on all replicas: removing the \
+                 partition and copying it again"
             );
         }
         self.stats.rebuilt += partitions.len() as u64;

@@ -306,8 +306,9 @@ impl AntiEntropy {
                 if pass.is_incomplete {
                     scrub.stats.incomplete_passes += 1;
                     tracing::warn!(
-                        "this scrub is incomplete: some records were not compared with all other \
-                         replicas, because a replica could not be asked or the ring was changing"
+                        "the scrub is incomplete: some records were not compared with all other \
+                         replicas, because a replica was unreachable or a ring change was in \
+                         progress"
                     );
                 }
                 let (before, after) = (pass.before, scrub.stats);
@@ -317,7 +318,7 @@ impl AntiEntropy {
                     bytes = after.bytes - before.bytes,
                     restored = after.restored - before.restored,
                     rebuilt = after.rebuilt - before.rebuilt,
-                    "a scrub of all that is here has ended"
+                    "scrub of all local partitions finished"
                 );
                 scrub.pass = None;
             }
@@ -343,8 +344,8 @@ impl AntiEntropy {
             pass.is_incomplete = true;
             tracing::info!(
                 partition = %op.partition,
-                "the settled records of a partition were not compared: others have another past, \
-                or cannot be asked; the next scrub will"
+                "the scrub skipped the verified records of a partition, because other replicas are \
+                 unreachable or have verified different epochs; the next scrub will try again"
             );
             self.scrub_behind(desk, op.partition, op.next);
         }
@@ -459,9 +460,9 @@ impl AntiEntropy {
                 }
                 ScrubFinding::HashesDiffer { epoch, buckets } => {
                     tracing::error!(
-                        %partition, epoch = epoch.0, ?buckets,
-                        "the hashes of an epoch are not those of its rows: they are rebuilt from \
-                        the rows"
+                        %partition, epoch = epoch.0, buckets = buckets.len(),
+                        "the Merkle tree of an epoch does not match its index rows: rebuilding it \
+                         from the rows"
                     );
                     self.scrub.stats.hashes_rebuilt += 1;
                     let order = LedgerOrder::ForgetHashes(partition, epoch);
@@ -480,7 +481,7 @@ impl AntiEntropy {
                 }
                 ScrubFinding::Damaged { what } => {
                     tracing::error!(%partition, what,
-                        "stored bytes are damaged: check this node's disk");
+                        "stored data is damaged: check this node's disk");
                     self.scrub.stats.damaged += 1;
                 }
             }

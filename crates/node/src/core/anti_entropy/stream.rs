@@ -269,7 +269,8 @@ impl AntiEntropy {
             }
             self.streams.nothing = (closed, so_far);
         }
-        tracing::warn!(%partition, "no replica of this partition is left: it begins anew, empty");
+        tracing::warn!(%partition,
+            "no replica of this partition is left: the partition starts empty");
         self.rest_stream(desk, partition);
         self.duty.begun(partition);
         let nothing = Settlement {

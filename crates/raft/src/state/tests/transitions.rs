@@ -289,7 +289,7 @@ fn two_replicas_of_a_partition_are_not_given_up_unless_forced() {
         ..RingChange::default()
     };
     let reason = refusal(&mut state, replace([1, 2], false));
-    assert!(reason.contains("without 2 of its replicas"), "{reason}");
+    assert!(reason.contains("lose 2 of its replicas"), "{reason}");
     assert_eq!(
         state.apply(&begin(1, replace([1, 2], true))),
         Response::Done

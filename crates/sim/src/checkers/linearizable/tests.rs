@@ -93,11 +93,11 @@ fn the_counterexample_ends_where_the_history_first_cannot_be_explained() {
     assert_eq!(numbers, [0, 1, 2, 3, 4, 5]);
     let text = counterexample.to_string();
     for line in [
-        "\"key\" is no register: the answer to #4 cannot be explained",
+        "\"key\" is not linearizable: no order explains the result of #4",
         "  #3 client 3 [35 ns, ...] writes \"v4\", outcome unknown",
         "> #4 client 4 [40 ns, 50 ns] reads \"v1\"",
         "  #5 client 5 [45 ns, ...] reads, outcome unknown",
-        "all before it can be, in this order: #0, #1",
+        "the earlier operations are linearizable in this order: #0, #1",
     ] {
         assert!(text.lines().any(|l| l == line), "{line:?} not in\n{text}");
     }
@@ -267,6 +267,6 @@ fn beyond_the_effort_nothing_is_claimed() {
     assert!(
         found
             .to_string()
-            .ends_with("there may be a shorter beginning that cannot be explained")
+            .ends_with("a shorter prefix may also not be linearizable")
     );
 }

@@ -100,9 +100,14 @@ impl Compactor {
         match purged {
             Purged::Abandoned(Abandoned::NoRoom) => tracing::warn!(
                 bytes = held.bytes,
-                "deleted data may stay on disk: there is too little free space to compact it"
+                "compaction skipped for lack of free disk space; deleted data may stay on disk"
             ),
-            _ => tracing::debug!(?held, ?purged, took = ?began.elapsed(), "a purge has ended"),
+            _ => tracing::debug!(
+                bytes = held.bytes,
+                complete = matches!(purged, Purged::Whole),
+                took_s = began.elapsed().as_secs_f64(),
+                "compaction of deleted data ended"
+            ),
         }
         Ok(purged)
     }

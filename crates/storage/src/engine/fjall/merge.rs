@@ -48,8 +48,8 @@ impl Merger {
             (None, Err(EngineError::Corrupt(error))) => {
                 tracing::error!(
                     error,
-                    "compaction cannot read a damaged file: the node serves on, but its disk usage \
-                     grows and its reads get slower. Replace this node"
+                    "compaction cannot read a damaged file: the node keeps serving, but its disk \
+                     usage grows and its reads get slower. Replace this node"
                 );
                 Abandoned::Damaged
             }

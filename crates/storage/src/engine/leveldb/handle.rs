@@ -55,7 +55,7 @@ impl Handle {
         let name = CString::new(path.as_os_str().as_bytes()).map_err(|_| {
             EngineError::Io(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                "a directory's name has a zero byte",
+                "the directory name contains a zero byte",
             ))
         })?;
         // SAFETY: constructors without preconditions.

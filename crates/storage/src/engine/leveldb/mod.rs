@@ -116,7 +116,7 @@ impl LevelDbEngine {
     }
 
     fn fail(&self, error: &EngineError) {
-        tracing::error!(%error, "the LevelDB engine takes no further runs until it is opened anew");
+        tracing::error!(%error, "the LevelDB engine rejects flushes until it is reopened");
         Failure::note(&mut self.failure.lock(), "writing", error);
     }
 
@@ -248,7 +248,8 @@ impl Engine for LevelDbEngine {
         self.purger.stop();
         let Some(mut handle) = self.handle.try_write_for(CLOSE_WAIT_MAX) else {
             return Err(EngineError::Stopped(format!(
-                "LevelDB was not closed: calls are still running after {CLOSE_WAIT_MAX:?}"
+                "LevelDB was not closed: calls are still running after {} s",
+                CLOSE_WAIT_MAX.as_secs()
             )));
         };
         // LevelDB ends a compaction at the next key when it is closed, so this is short.

@@ -249,7 +249,7 @@ fn missing_segments_are_named_and_refused() {
         bench.disk.remove(&segment_path(id)).unwrap();
     }
     let refusal = bench.refusal().to_string();
-    assert!(refusal.contains("none after it"), "{refusal}");
+    assert!(refusal.contains("no later segment"), "{refusal}");
 }
 
 #[test]
@@ -261,5 +261,5 @@ fn an_engine_without_its_log_is_refused() {
     for (path, _) in bench.disk.files() {
         bench.disk.remove(&path).unwrap();
     }
-    assert!(bench.refusal().to_string().contains("the log is gone"));
+    assert!(bench.refusal().to_string().contains("the WAL is missing"));
 }

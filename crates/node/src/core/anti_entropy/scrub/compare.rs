@@ -137,8 +137,7 @@ impl AntiEntropy {
             if !differing.is_empty() && equal + 1 < majority {
                 tracing::warn!(
                     %partition,
-                    "settled records differ between replicas, and there is no majority to say who \
-                    is right"
+                    "verified records differ between replicas, and no majority agrees on them"
                 );
                 self.scrub.stats.undecided += 1;
             }
@@ -257,7 +256,8 @@ impl AntiEntropy {
         if records > 0 {
             tracing::warn!(
                 %partition, records, bytes,
-                "settled records were lost here, and were brought back from the other replicas"
+                "verified records were missing on this node and were restored from the other \
+                 replicas"
             );
         }
         self.end_scrub_step(desk, id);
@@ -267,10 +267,10 @@ impl AntiEntropy {
         self.scrub.stats.unmatched += odd.len() as u64;
         if let Some((key, row)) = odd.first_key_value() {
             tracing::error!(
-                %partition, count = odd.len(), ?key, version = %row.version,
-                "this replica holds settled records that a majority of the others does not: they \
-                were deleted there, or lost. They are kept; look at this node's disk, and read or \
-                rewrite the keys"
+                %partition, count = odd.len(), key = %key.escape_ascii(), version = %row.version,
+                "this replica holds verified records that a majority of the replicas lack: the \
+                 others deleted or lost them. The records are kept; check this node's disk, and \
+                 read or rewrite the keys"
             );
         }
     }

@@ -42,7 +42,7 @@ impl AntiEntropy {
         }
         tracing::error!(
             %partition, count,
-            "records were lost here, and no other replica that can be asked has them"
+            "records are missing on this node, and no reachable replica has them"
         );
         self.scrub.stats.unfound += count;
         self.compare_range(desk, id);
