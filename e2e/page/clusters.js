@@ -102,7 +102,7 @@ const down = (level, title, away) => ({
     finding(level, title, `${away.join(' and ')} cannot be reached.`, [
       [`Start ${away.join(' and ')}.`],
       [
-        'If the disk is lost, start an empty node and replace it:',
+        'If the disk is lost, replace that node with a new, empty one:',
         `mydatastore replace ${away[0]} --with NEW --wait`,
       ],
       ['Until then, stop no other node.'],

@@ -158,7 +158,7 @@ fn recovery(cluster: &Cluster, mut draft: Draft, down: &[&Node], holders: usize)
     }
     if let Some(node) = stopped.first() {
         let text = format!(
-            "If the disk of {} is lost, start an empty node and replace it:",
+            "If the disk of {} is lost, replace that node with a new, empty one:",
             node.label
         );
         draft = draft.command(

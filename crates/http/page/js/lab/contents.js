@@ -17,7 +17,7 @@ export function contents(all) {
       h(
         'p',
         { class: 'why' },
-        `Each experiment runs the real code of this database on simulated machines. You predict the outcome, inject a fault, and follow each message. Chapter numbers refer to ${BOOK}.`,
+        `Most experiments run the real code of this database on simulated machines. You predict the outcome, inject a fault, and follow each message. Chapter numbers refer to ${BOOK}.`,
       ),
       h(
         'ol',
