@@ -16,7 +16,7 @@ impl Core {
         let context = Context {
             now,
             is_serving: self.is_replica_serving(),
-            events: self.notices.events(),
+            events: self.keyspace.events.enabled(),
             view: &self.view,
             rings: &self.rings,
             config: &self.config,
@@ -56,13 +56,15 @@ impl Core {
         for output in outputs.drain(..) {
             match output {
                 Output::Reply(caller, result) => self.reply(now, caller, result),
-                Output::Changed(key) => self.wake(now, key),
-                Output::StreamChanged(key) => self.wake_all(now, &key),
-                Output::Publish(message) => self.publish_for_all(message),
-                Output::Block(submission) => self.wait_for_result(now, submission),
-                Output::Unblock(caller) => self.tell(now, caller),
+                Output::Changed(key) => self.unblock(now, |it| it.unblock_first(&key)),
+                Output::StreamChanged(key) => self.unblock(now, |it| it.unblock_all(&key)),
+                Output::Publish(message) => self.keyspace.pubsub.publish(&mut self.links, message),
+                Output::Block(submission) => self.block(now, submission),
+                Output::Unblock(caller) => self.unblock(now, |_| vec![caller]),
                 Output::Write(submission) => self.pass_on(now, submission),
-                Output::ExpiryDisputed(partition) => self.retry_collection(now, partition),
+                Output::ExpiryDisputed(partition) => {
+                    self.with_keyspace(now, |it, cx| it.gc.retry(cx, partition))
+                }
                 Output::EpochClosed(node, Epoch(closed)) => {
                     let epoch = Epoch(closed.saturating_add(CLOSED_BEHIND));
                     self.readiness.heard_epoch(node, epoch);
@@ -93,8 +95,10 @@ impl Core {
                 self.finish_kind(now, started_ns, kind, tag, result);
             }
             Caller::Peer { link, id, .. } => reply_to_peer(&mut self.links, link, id, result),
-            Caller::Eviction(database) => self.on_evicted(now, database, result.ok()),
-            Caller::Gc(job) => self.on_collected(now, job, result.ok()),
+            Caller::Eviction(database) => {
+                self.with_keyspace(now, |it, cx| it.eviction.on_reply(cx, database, result))
+            }
+            Caller::Gc(job) => self.with_keyspace(now, |it, cx| it.gc.on_reply(cx, job, result)),
         }
     }
 

@@ -92,19 +92,17 @@ impl Core {
             driver.run(self, now, run);
         }
         let mut answers = std::mem::take(&mut self.done);
-        self.delayed.hold(now.mono_ns, &mut answers);
+        self.keyspace.delayed.hold(now.mono_ns, &mut answers);
         let is_stopping = self.is_draining || self.stopped.is_some();
         let by_ns = if is_stopping { u64::MAX } else { now.mono_ns };
-        self.delayed.release(by_ns, &mut answers);
+        self.keyspace.delayed.release(by_ns, &mut answers);
         if !answers.is_empty() {
             let now = self.now(now);
             driver.answer(self, now, answers);
         }
-        let messages = std::mem::take(&mut self.published);
-        if !messages.is_empty() {
-            driver.publish(messages);
-        }
-        self.carry_news(self.time.peek(now), driver);
+        self.keyspace
+            .pubsub
+            .end_turn(now.mono_ns, &mut self.links, driver);
         let inquiries = std::mem::take(&mut self.inquiries);
         if !inquiries.is_empty() {
             driver.describe(self, inquiries);
@@ -132,7 +130,7 @@ impl Core {
             || !self.store.reads.is_empty()
             || !self.done.is_empty()
             || !self.proposer.evaluator.long_runs.is_empty()
-            || self.gc.can_continue()
+            || self.keyspace.gc.can_continue()
             || self.turns.is_next_due()
     }
 }

@@ -378,12 +378,13 @@ impl Core {
             Message::ProvisionalAck(ack) => {
                 self.with_proposer(now, |it, cx| it.on_provisional_ack(cx, link, &ack));
             }
-            Message::Publish(message) => self.on_publish(message),
-            Message::Telling(telling) => self.on_telling(telling),
+            Message::Publish(message) => self.keyspace.pubsub.messages.push(message),
+            Message::Telling(telling) => self.keyspace.events.on_setting(telling),
             Message::News(news) => {
                 let from = self.links.peer(link);
-                self.courier
-                    .heard
+                self.keyspace
+                    .pubsub
+                    .news
                     .extend(from.map(|(from, _)| (from, news)));
             }
             Message::Trace(Trace { id, since }) => {
@@ -420,6 +421,8 @@ impl Core {
                 }
                 self.links.reply(link, &message);
             }
+            // Its reads are answered in `on_read_answer`.
+            (ReplyTo::Eviction, _) => {}
             (ReplyTo::AntiEntropy, ReplicaReply::Put(status)) => self.sync.on_merged(id, status),
             (ReplyTo::AntiEntropy, ReplicaReply::Outvoted(..)) => {
                 self.sync.on_merged(id, Status::Outvoted);

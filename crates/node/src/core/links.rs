@@ -196,9 +196,19 @@ impl Links {
         accepted.map(|(&id, _)| id).collect()
     }
 
-    /// Peers with a dialled link.
-    pub(crate) fn connected(&self) -> impl Iterator<Item = NodeId> {
-        self.dialled.keys().copied()
+    /// Peers that can be asked now.
+    pub(crate) fn usable(&self) -> impl Iterator<Item = NodeId> {
+        self.dialled
+            .keys()
+            .copied()
+            .filter(|it| self.is_usable(*it))
+    }
+
+    /// Sends a message that needs no answer to every peer that takes it now.
+    pub(crate) fn tell_all(&mut self, message: &Message) {
+        for peer in self.usable().collect::<Vec<_>>() {
+            self.tell(peer, message);
+        }
     }
 
     /// Puts a request on the link we dialled.

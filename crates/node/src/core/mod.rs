@@ -20,9 +20,7 @@
 //! - [`replica`]: the replica's side; [`exchange`]: what is asked of replicas, here through a
 //!   queue, elsewhere over the wire;
 //! - [`anti_entropy`]: compares closed epochs with the other replicas, repairs, copies partitions;
-//! - [`notices`]: what clients are told of changes of keys; [`publish`]: how messages spread;
-//!   [`news`]: what else front-ends tell each other;
-//! - [`bounds`]: databases that are caches; [`gc`]: deletes expired keys and orphaned pages;
+//! - [`keyspace`]: blocked clients, eviction, garbage collection, keyspace events and pub/sub;
 //! - [`hinting`]: delivers what other nodes missed;
 //! - [`survey`]: what each replica has, and how each node is, for those who only look; [`trace`]:
 //!   what becomes of single requests;
@@ -45,21 +43,16 @@
 //!    iteration in hash order.
 
 mod anti_entropy;
-mod awaits;
-mod bounds;
 mod condition;
 mod config;
 mod consensus;
 mod driver;
 mod exchange;
-mod gc;
 mod hinting;
+mod keyspace;
 mod links;
-mod news;
-mod notices;
 mod outbox;
 mod paxos;
-mod publish;
 mod pulse;
 mod read;
 mod readiness;
@@ -104,14 +97,10 @@ use crate::api::{MachineTime, Now, Outcome, Request, RequestError, Submit, Tag};
 use crate::store_io::{LedgerOrder, ReadAnswer, ReadQuery, StoreDone, Ticket};
 use crate::wire::{self, Message, Status, WireError};
 use anti_entropy::AntiEntropy;
-use awaits::Awaits;
-use bounds::Bounds;
 use exchange::{ReplicaReply, ReplicaRequest};
-use gc::{Collector, DelayedReplies};
 use hinting::Hinting;
+use keyspace::Keyspace;
 use links::Links;
-use news::Courier;
-use notices::Notices;
 use outbox::Outbox;
 use paxos::Proposer;
 use pulse::Pulse;
@@ -138,9 +127,6 @@ enum Pending {
     Read(read::ReadOp),
     Scan(scan::ScanOp),
     HintDelivery(hinting::Delivery),
-    Await(Box<awaits::AwaitOp>),
-    /// A page of the walk through this database, which has a bound.
-    Stocktaking(u8),
     Survey(Box<survey::SurveyOp>),
 }
 
@@ -161,28 +147,19 @@ pub struct Core {
     pending: Slab<Pending>,
     pending_bytes: usize,
     deadlines: Deadlines,
-    hedges: Deadlines,
-    /// Smoothed latency of replica reads and its deviation, microseconds.
-    read_latency_us: (u64, u64),
+    hedging: read::Hedging,
     local_requests: VecDeque<(u64, ReplicaRequest)>,
-    gc: Collector,
-    delayed: DelayedReplies<Result<Outcome, RequestError>>,
+    keyspace: Keyspace,
     local_replies: VecDeque<(u64, ReplicaReply)>,
     turns: Turns,
     /// Writes that wait for a durable clock mark, or for the clock to be compared.
     awaiting_mark: Vec<(Unstamped, u64)>,
     request_ids: RequestIds,
     proposer: Proposer,
-    awaits: Awaits,
-    notices: Notices,
-    courier: Courier,
-    bounds: Bounds,
     hinting: Hinting,
     sync: AntiEntropy,
     store: Outbox,
     done: Vec<(Tag, Result<Outcome, RequestError>)>,
-    /// What clients of other nodes have published since the last turn.
-    published: Vec<wire::Publish>,
     /// Nodes that have asked since the last turn how this one is.
     inquiries: Vec<Inquiry>,
     traces: Traces,
@@ -199,7 +176,7 @@ impl Core {
         let clock = HlcClock::new(mark, config.clock_skew_us_max);
         let rings = RingMap::new(view.rings.clone());
         let time = Timekeeping::new(config.clock_skew_us_max, &rings, view.me);
-        let notices = Notices::new(config.events);
+        let keyspace = Keyspace::new(config.events);
         Core {
             config,
             rings,
@@ -211,27 +188,20 @@ impl Core {
             pending: Slab::default(),
             pending_bytes: 0,
             deadlines: Deadlines::default(),
-            hedges: Deadlines::default(),
-            read_latency_us: (2_000, 1_000),
+            hedging: read::Hedging::default(),
             local_requests: VecDeque::new(),
-            gc: Collector::default(),
-            delayed: DelayedReplies::default(),
+            keyspace,
             local_replies: VecDeque::new(),
             turns: Turns::default(),
             awaiting_mark: Vec::new(),
             request_ids: RequestIds::default(),
             proposer: Proposer::default(),
-            awaits: Awaits::default(),
-            notices,
-            courier: Courier::default(),
-            bounds: Bounds::default(),
             hinting: Hinting::default(),
             sync: AntiEntropy::default(),
             is_store_open: false,
             store: Outbox::default(),
             is_draining: false,
             done: Vec::new(),
-            published: Vec::new(),
             inquiries: Vec::new(),
             traces: Traces::default(),
             pulse: Pulse::default(),
@@ -265,7 +235,7 @@ impl Core {
             .members
             .keys()
             .filter(|node| !view.members.contains_key(node));
-        gone.for_each(|node| self.courier.forget(*node));
+        gone.for_each(|node| self.keyspace.pubsub.forget(*node));
         let epoch_before = self.view.epoch;
         let floors_before = std::mem::replace(&mut self.view, view).floors.clone();
         self.rings.adopt(self.view.rings.clone());
@@ -312,8 +282,10 @@ impl Core {
         let now = self.time.judge(now);
         let link = self.links.open(now.mono_ns, peer, direction);
         if direction == Direction::Dialled {
-            self.tell_choice(peer);
-            self.courier.meet(peer);
+            if let Some(setting) = self.keyspace.events.setting() {
+                self.links.tell(peer, &setting);
+            }
+            self.keyspace.pubsub.on_link_open(peer);
         }
         link
     }
@@ -402,7 +374,9 @@ impl Core {
         }
         self.on_prepared(std::mem::take(&mut done.asked));
         self.on_merged(done.merges);
-        self.note_candidates(now, done.candidates);
+        if !done.candidates.is_empty() {
+            self.with_keyspace(now, |it, cx| it.gc.note_candidates(cx, done.candidates));
+        }
         self.stats.hints_stored += done.hints_stored;
         self.stats.hints_dropped += done.hints_dropped;
         if let Some(pending) = done.hints_pending {
@@ -428,7 +402,7 @@ impl Core {
     /// Time has passed: deadlines, hedges, health, hints.
     pub fn on_timer(&mut self, now: MachineTime) {
         let now = self.time.judge(now);
-        while let Some(id) = self.hedges.pop_due(now.mono_ns) {
+        while let Some(id) = self.hedging.due.pop_due(now.mono_ns) {
             self.on_hedge_due(now, id);
         }
         while let Some(id) = self.deadlines.pop_due(now.mono_ns) {
@@ -437,6 +411,12 @@ impl Core {
         self.with_proposer(now, Proposer::on_timer);
         self.refuse_unstamped(now, now.mono_ns);
         self.refuse_late_turns(now);
+        let by_ns = if self.is_draining {
+            u64::MAX
+        } else {
+            now.mono_ns
+        };
+        self.unblock(now, |it| it.unblock_due(by_ns));
         if self
             .sync
             .due_ns()
@@ -456,15 +436,13 @@ impl Core {
             self.retry_unstamped(now);
             self.tick_hints(now);
             if self.view.level >= FeatureLevel::VOTES && self.is_store_open {
-                if self.is_draining {
-                    self.end_awaits(now);
-                }
                 self.with_proposer(now, Proposer::tick);
             }
-            self.collect_garbage(now);
-            self.tick_notices(now);
-            self.tick_news(now);
-            self.tick_bounds(now);
+            if let Some(delay_us) = self.keyspace.gc.backpressure.adjust(now.mono_ns) {
+                self.keyspace.delayed.set_delay(self.view.me, delay_us);
+                self.send_pongs(now);
+            }
+            self.with_keyspace(now, Keyspace::tick);
             self.tick_anti_entropy(now);
             self.update_readiness(now);
             self.settle_pulse(now.mono_ns);
@@ -502,8 +480,8 @@ impl Core {
     fn settle(&mut self, now: MachineTime) {
         let now = self.time.judge(now);
         self.take_turns(now);
-        if self.gc.can_continue() {
-            self.collect_garbage(now);
+        if self.keyspace.gc.can_continue() {
+            self.with_keyspace(now, |it, cx| it.gc.collect(cx));
         }
         loop {
             if let Some((id, request)) = self.local_requests.pop_front() {
@@ -533,19 +511,20 @@ impl Core {
     /// When [`Core::on_timer`] wants to be called next, monotonic nanoseconds.
     pub fn next_deadline_ns(&mut self) -> u64 {
         let pending = &self.pending;
-        self.hedges.prune(|id| pending.contains(id));
+        self.hedging.due.prune(|id| pending.contains(id));
         self.deadlines.prune(|id| pending.contains(id));
         let mark = self.awaiting_mark.iter().map(|&(_, at_ns)| at_ns).min();
         let sync = self.sync.due_ns();
         let late = self.turns.next_late_ns();
         let due = [
-            self.hedges.next_ns(),
+            self.hedging.due.next_ns(),
             self.deadlines.next_ns(),
             self.proposer.next_deadline_ns(),
             mark,
             late,
             sync,
-            self.delayed.next_ns(),
+            self.keyspace.delayed.next_ns(),
+            self.keyspace.blocked.next_deadline_ns(),
         ];
         due.into_iter()
             .flatten()
@@ -587,9 +566,9 @@ impl Core {
             hint_backlog_bytes: self.store.hint_bytes_unanswered() as u64,
             link_backlog_bytes: self.links.greatest_backlog() as u64,
             scrub: self.sync.scrub_stats(),
-            bounded_bytes: self.bounds.bytes(),
+            bounded_bytes: self.keyspace.eviction.bytes(),
             disk: self.disks.own,
-            gc_delayed_replies: self.delayed.count(),
+            gc_delayed_replies: self.keyspace.delayed.count(),
             ..self.stats
         }
     }
@@ -606,10 +585,7 @@ impl Core {
 
     /// Peers that can be asked now.
     pub fn usable_peers(&self) -> Vec<NodeId> {
-        self.links
-            .connected()
-            .filter(|&peer| self.links.is_usable(peer))
-            .collect()
+        self.links.usable().collect()
     }
 
     /// Where each partition lives, by the present ring.
@@ -703,9 +679,6 @@ impl Core {
             (Some(Pending::HintDelivery(_)), ReplicaReply::Put(status)) => {
                 self.on_hint_reply(now, id, status);
             }
-            (Some(Pending::Stocktaking(_)), ReplicaReply::Page(status, page)) => {
-                self.on_stock(now, id, (status == Status::Ok).then_some(page));
-            }
             (Some(Pending::Survey(_)), ReplicaReply::Get(status, reading)) => {
                 self.on_survey_answer(id, from, SurveyAnswer::Holding(status, reading));
             }
@@ -739,8 +712,7 @@ impl Core {
                     self.on_delivery_failed(now, id);
                 }
                 Some(Pending::Survey(_)) => self.on_survey_answer(id, peer, SurveyAnswer::Lost),
-                Some(Pending::HintDelivery(_) | Pending::Await(_) | Pending::Stocktaking(_))
-                | None => {}
+                Some(Pending::HintDelivery(_)) | None => {}
             }
         }
         let (sync, mut desk) = self.anti_entropy(now);
@@ -753,8 +725,6 @@ impl Core {
             Some(Pending::Read(_)) => self.on_read_deadline(now, id),
             Some(Pending::Scan(_)) => self.on_scan_deadline(now, id),
             Some(Pending::HintDelivery(_)) => self.on_delivery_failed(now, id),
-            Some(Pending::Await(_)) => self.end_await(now, id),
-            Some(Pending::Stocktaking(_)) => self.on_stock(now, id, None),
             Some(Pending::Survey(_)) => self.end_survey(id),
             None => {}
         }

@@ -25,6 +25,7 @@ use super::exchange::{Encoded, Reading, ReplicaRequest};
 use super::paxos::backoff_ns_max;
 use super::requests::OpKind;
 use super::requests::check_key;
+use super::slab::Deadlines;
 use super::write::unavailable;
 use super::{Core, Pending, Replicas};
 use crate::api::{Now, Outcome, RequestError, RequestOptions, Tag};
@@ -87,6 +88,22 @@ impl ReadOp {
         }
         self.kept_out
             .map_or(0, |(_, since_ns)| now.mono_ns.saturating_sub(since_ns))
+    }
+}
+
+/// When reads ask a further replica, or try again.
+pub(super) struct Hedging {
+    pub(super) due: Deadlines,
+    /// Smoothed latency of replica reads and its deviation.
+    latency_us: (u64, u64),
+}
+
+impl Default for Hedging {
+    fn default() -> Hedging {
+        Hedging {
+            due: Deadlines::default(),
+            latency_us: (2_000, 1_000),
+        }
     }
 }
 
@@ -236,7 +253,7 @@ impl Core {
     }
 
     fn schedule_hedge(&mut self, now: Now, id: u64) {
-        let (latency_us, deviation_us) = self.read_latency_us;
+        let (latency_us, deviation_us) = self.hedging.latency_us;
         let hedge_us = (latency_us + 4 * deviation_us)
             .clamp(self.config.hedge_us_min, self.config.hedge_us_max);
         if let Some(Pending::Read(op)) = self.pending.get_mut(id)
@@ -247,7 +264,7 @@ impl Core {
                 .intersection(op.readable)
                 .is_empty()
         {
-            self.hedges.insert(now.mono_ns + hedge_us * 1_000, id);
+            self.hedging.due.insert(now.mono_ns + hedge_us * 1_000, id);
         }
     }
 
@@ -312,9 +329,9 @@ impl Core {
         op.is_tied |= is_tied;
         op.quorum.answer_settled(index, record, settled);
         if from != me {
-            let (mean_us, deviation_us) = self.read_latency_us;
+            let (mean_us, deviation_us) = self.hedging.latency_us;
             let off_us = latency_us.abs_diff(mean_us);
-            self.read_latency_us = (
+            self.hedging.latency_us = (
                 (mean_us * 7 + latency_us) / 8,
                 (deviation_us * 3 + off_us) / 4,
             );
@@ -338,7 +355,7 @@ impl Core {
             if op.outvoted_by.is_none() {
                 op.outvoted_by = Some(index);
                 let pause_ns = backoff_ns_max(op.times_read.min(VOTE_PAUSES_GROWING).into());
-                self.hedges.insert(now.mono_ns + pause_ns, id);
+                self.hedging.due.insert(now.mono_ns + pause_ns, id);
                 if op.note_kept_out(now) >= KEPT_OUT_NS_MAX {
                     op.kept_out = None;
                     let key = op.key.clone();
@@ -464,7 +481,7 @@ impl Core {
                         record.value().is_some() && record.visible_value(now.wall_ms()).is_none()
                     };
                     if let Some(dead) = newest.filter(is_dead) {
-                        self.notices.find_dead(&dead.key);
+                        self.keyspace.events.note_expired(&dead.key);
                     }
                     if op.repairing.is_none() && !op.quorum.stale().is_empty() {
                         // Enough replicas hold it: the repair of the rest goes on behind the reply.
@@ -511,7 +528,7 @@ impl Core {
             let pauses = op.times_read.min(VOTE_PAUSES_GROWING);
             let (is_stuck, key) = (pauses >= TIED_PAUSES_MAX, op.key.clone());
             let pause_ns = backoff_ns_max(pauses.into());
-            self.hedges.insert(now.mono_ns + pause_ns, id);
+            self.hedging.due.insert(now.mono_ns + pause_ns, id);
             if is_stuck {
                 self.with_proposer(now, |proposer, cx| proposer.repair(cx, key));
             }

@@ -262,7 +262,7 @@ impl Core {
             epoch: self.view.epoch.0,
             is_unfit: !self.readiness.is_ready,
             disk_level: self.disks.number(self.view.me),
-            reply_delay_us: self.delayed.delay_us(self.view.me),
+            reply_delay_us: self.keyspace.delayed.delay_us(self.view.me),
             ..self.time.pong(now, &self.clock)
         }
     }
@@ -280,7 +280,7 @@ impl Core {
         self.readiness.heard_epoch(from, Epoch(pong.epoch));
         self.readiness.peers.entry(from).or_default().is_ready = !pong.is_unfit;
         self.disks.hear(from, pong.disk_level);
-        self.delayed.set_delay(from, pong.reply_delay_us);
+        self.keyspace.delayed.set_delay(from, pong.reply_delay_us);
         self.time.on_pong(now, from, pong, &mut self.clock);
         self.retry_unstamped(now);
     }

@@ -82,22 +82,22 @@ impl Core {
             ReplicaRequest::Put { record, purpose } => {
                 self.stats.replica_puts += 1;
                 self.proposer.observe_write(&record.key);
-                self.note_end(&record);
-                self.bounds.note_write(&record, now);
-                self.wake_all(now, &record.key);
+                self.keyspace
+                    .note_write(now, &record, &self.rings, self.view.me);
+                self.unblock(now, |it| it.unblock_all(&record.key));
                 self.store.merge(ticket, purpose_of(purpose), record);
                 return;
             }
             ReplicaRequest::Accept { keys, records } => {
                 self.stats.replica_puts += 1;
                 for (_, record) in &records {
-                    self.note_end(record);
-                    self.bounds.note_write(record, now);
+                    self.keyspace
+                        .note_write(now, record, &self.rings, self.view.me);
                 }
                 if !matches!(reply_to, ReplyTo::Me) {
                     for (_, record) in &records {
                         self.proposer.observe_foreign_accept(record);
-                        self.wake_for_other(now, record);
+                        self.unblock(now, |it| it.on_accept(now, record));
                     }
                 }
                 let vote = records
@@ -143,7 +143,8 @@ impl Core {
                 self.stats.replica_gets += 1;
                 self.proposer
                     .observe_prepare(now, &keys, ballot, self.view.me);
-                keys.iter().for_each(|key| self.bounds.note_read(key, now));
+                keys.iter()
+                    .for_each(|key| self.keyspace.eviction.note_read(now, key));
                 let prepare = Prepare {
                     keys,
                     ballot,
@@ -155,7 +156,7 @@ impl Core {
             }
             ReplicaRequest::Get { key } => {
                 self.stats.replica_gets += 1;
-                self.bounds.note_read(&key, now);
+                self.keyspace.eviction.note_read(now, &key);
                 ReadQuery::Get { key }
             }
             ReplicaRequest::Page {
@@ -373,7 +374,10 @@ impl Core {
         answer: Option<ReadAnswer>,
     ) {
         if let ReadQuery::Garbage(_) = query {
-            return self.on_garbage_read(now, ticket.id, answer);
+            return self.with_keyspace(now, |it, cx| it.gc.on_read(cx, ticket.id, answer));
+        }
+        if ticket.reply_to == ReplyTo::Eviction {
+            return self.with_keyspace(now, |it, cx| it.eviction.on_read(cx, ticket.id, answer));
         }
         if let ReadQuery::Sync(question) = query {
             let answer = answer.and_then(ReadAnswer::into_sync);

@@ -14,12 +14,12 @@ use mds_types::NodeId;
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::planted;
 
-use super::paxos::check_keys;
+use super::paxos::{Operation, Submission, check_keys};
 use super::turns::TURN_WAIT_MS_MAX;
 use super::write::Unstamped;
 use super::{Core, Pending};
 use crate::api::{FRONT_RESP, MachineTime, Now, Op, Outcome, Request, RequestError, Submit, Tag};
-use crate::wire::Publish;
+use crate::wire::{Message, Publish};
 
 /// A count reads its whole partition, which may be a database of millions of keys. Unless its
 /// client says otherwise it has the time of so many requests.
@@ -61,8 +61,8 @@ impl Submit for Core {
         {
             request.options.seen = None;
         }
-        if self.delayed.is_active() {
-            self.apply_backpressure(&request.op, tag);
+        if self.keyspace.delayed.is_active() {
+            self.apply_backpressure(now, &request.op, tag);
         }
         if self.turns.must_wait(&request.op) {
             return self.wait_for_turn(now, request, tag);
@@ -83,7 +83,7 @@ impl Submit for Core {
     }
 
     fn publish(&mut self, message: Publish) {
-        self.spread(message);
+        self.links.tell_all(&Message::Publish(message));
     }
 
     fn serves(&self, node: NodeId) -> bool {
@@ -103,11 +103,14 @@ impl Submit for Core {
     }
 
     fn events(&self) -> Events {
-        self.notices.events()
+        self.keyspace.events.enabled()
     }
 
     fn choose_events(&mut self, now: Now, events: Events) {
-        Core::choose_events(self, now, events);
+        self.keyspace.events.configure(now, events);
+        if let Some(setting) = self.keyspace.events.setting() {
+            self.links.tell_all(&setting);
+        }
     }
 }
 
@@ -119,6 +122,7 @@ impl Core {
             || self.pending_bytes > self.config.pending_bytes_max / 2)
             && self.end_oldest_answered_write(now)
         {}
+        let level = self.view.level;
         let refusal = match &request.op {
             _ if self.operations() >= self.config.pending_max => {
                 Some(RequestError::Overloaded("too many requests in flight"))
@@ -139,7 +143,17 @@ impl Core {
                 keys,
                 seen,
                 timeout_ms,
-            } => self.begin_await(now, keys, *seen, *timeout_ms, tag).err(),
+            } => {
+                let deadline_ns = now.mono_ns + self.config.timeout_ns(Some(*timeout_ms));
+                let block = |keys| {
+                    self.coordinating()?;
+                    let operation = Operation::Block(*seen);
+                    let client = Submission::of_client(now, tag, keys, operation, deadline_ns);
+                    self.with_proposer(now, |proposer, cx| proposer.route(cx, client));
+                    Ok(())
+                };
+                check_keys(keys, level).and_then(block).err()
+            }
             Op::Get { key } => self
                 .begin_read(now, key, &request.options, tag, deadline_ns)
                 .err(),
@@ -333,10 +347,7 @@ impl Core {
         let is_waited_for = |op: &&Pending| match op {
             Pending::Write(op) => !op.is_answered,
             Pending::Read(_) | Pending::Scan(_) => true,
-            Pending::HintDelivery(_)
-            | Pending::Await(_)
-            | Pending::Stocktaking(_)
-            | Pending::Survey(_) => false,
+            Pending::HintDelivery(_) | Pending::Survey(_) => false,
         };
         let waiting = self.pending.values().filter(is_waited_for).count();
         let unanswered = self.store.merges_unanswered();
@@ -344,7 +355,7 @@ impl Core {
             + self.proposer.unanswered()
             + self.turns.waiting_count()
             + self.awaiting_mark.len()
-            + self.delayed.held()
+            + self.keyspace.delayed.held()
             + unanswered
     }
 
@@ -372,12 +383,11 @@ impl Core {
                 Some(Pending::Read(_)) => self.end_read(now, id, Err(leaving())),
                 Some(Pending::Scan(_)) => self.end_scan(now, id, Err(leaving())),
                 Some(Pending::HintDelivery(_)) => self.on_delivery_failed(now, id),
-                Some(Pending::Await(_)) => self.end_await(now, id),
-                Some(Pending::Stocktaking(_)) => self.on_stock(now, id, None),
                 Some(Pending::Survey(_)) => self.end_survey(id),
                 None => {}
             }
         }
+        self.unblock(now, |it| it.unblock_due(u64::MAX));
         self.sync.abandon();
         self.stop("this node is shutting down".to_owned());
     }

@@ -795,7 +795,7 @@ impl Core {
             Some(verdict) if !op.is_answered => {
                 op.is_answered = true;
                 // The first sending of a repeated write has emitted its event.
-                if verdict.is_ok() && op.is_new && self.notices.events().is_any() {
+                if verdict.is_ok() && op.is_new && self.keyspace.events.enabled().is_any() {
                     written = Some(op.record.clone());
                 }
                 let times = (now.mono_ns, op.started_ns);
@@ -831,7 +831,9 @@ impl Core {
             Some((Caller::Client { .. } | Caller::Gc(_) | Caller::Eviction(_), _)) | None => {}
         }
         if let Some(record) = written {
-            self.tell_of_write(&record);
+            for event in self.keyspace.events.of_write(&record) {
+                self.keyspace.pubsub.publish(&mut self.links, event);
+            }
         }
         if is_over {
             self.end_write(id);

@@ -32,6 +32,8 @@ pub enum ReplyTo {
     Me,
     /// This node's own anti-entropy.
     AntiEntropy,
+    /// This node's own eviction.
+    Eviction,
     /// The peer at the other end of a link.
     Link(LinkId),
 }

@@ -13,8 +13,8 @@ use mds_types::{HlcClock, NodeId, Record};
 use super::AntiEntropy;
 use crate::api::Now;
 use crate::core::config::CoreConfig;
+use crate::core::keyspace::KeyspaceEvents;
 use crate::core::links::Links;
-use crate::core::notices::Notices;
 use crate::core::outbox::Outbox;
 use crate::core::rings::RingMap;
 use crate::core::{Core, LinkId, Pending};
@@ -42,7 +42,7 @@ pub(in crate::core) struct Desk<'a> {
     stamping_us: u64,
     clock_skew_refusals: &'a mut u64,
     links: &'a mut Links,
-    notices: &'a mut Notices,
+    events: &'a mut KeyspaceEvents,
     store: &'a mut Outbox,
 }
 
@@ -85,7 +85,7 @@ impl Desk<'_> {
     /// Leaves a key whose time is over to the vote that takes it away, if clients are to hear of
     /// it.
     pub(super) fn leaves_to_vote(&mut self, key: &Bytes) -> bool {
-        self.notices.find_dead(key)
+        self.events.note_expired(key)
     }
 
     /// Has the store promise something about epochs or partitions.
@@ -152,7 +152,7 @@ impl Core {
             clock: &self.clock,
             clock_skew_refusals: &mut self.stats.clock_skew_refusals,
             links: &mut self.links,
-            notices: &mut self.notices,
+            events: &mut self.keyspace.events,
             store: &mut self.store,
         };
         (&mut self.sync, desk)
@@ -166,8 +166,7 @@ impl Core {
                 Pending::Write(op) => op.is_answered || op.ring >= version,
                 Pending::Read(op) => op.ring >= version,
                 Pending::Scan(op) => op.ring >= version,
-                Pending::HintDelivery(_) | Pending::Await(_) => true,
-                Pending::Stocktaking(_) | Pending::Survey(_) => true,
+                Pending::HintDelivery(_) | Pending::Survey(_) => true,
             })
     }
 }

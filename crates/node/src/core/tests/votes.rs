@@ -627,7 +627,14 @@ fn whoever_waits_for_a_key_looks_again_when_its_first_replica_is_lost() {
         })
         .collect();
     trio.pass_ms(100);
-    let waits_at = |trio: &mut Trio, node: u64| trio.node(node).core.has_awaits();
+    let waits_at = |trio: &mut Trio, node: u64| {
+        trio.node(node)
+            .core
+            .keyspace
+            .blocked
+            .next_deadline_ns()
+            .is_some()
+    };
     let first = (1..=3).find(|node| waits_at(&mut trio, *node)).unwrap();
     trio.kill(first);
     trio.pass_ms(100);

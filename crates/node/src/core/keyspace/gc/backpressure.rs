@@ -39,7 +39,7 @@ pub(super) struct Flow {
 
 /// The collector's side.
 #[derive(Debug, Default)]
-pub(super) struct Controller {
+pub(in crate::core) struct Controller {
     /// Of expiring keys, and of pages.
     pub(super) flows: [Flow; 2],
     next_ns: u64,
@@ -48,7 +48,7 @@ pub(super) struct Controller {
 
 impl Controller {
     /// The new delay, if an interval has ended and changed it.
-    pub(super) fn adjust(&mut self, now_ns: u64) -> Option<u32> {
+    pub(in crate::core) fn adjust(&mut self, now_ns: u64) -> Option<u32> {
         if now_ns < self.next_ns {
             return None;
         }

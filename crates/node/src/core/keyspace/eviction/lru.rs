@@ -1,4 +1,4 @@
-//! The keys of a database, with what each weighs and when it was last used.
+//! The keys of a database, with the size and the time of last use of each.
 //!
 //! **Invariant**: each key is in the order of use once, in that of expiry if it expires, and
 //! counted in the bytes.
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_types::{Body, Collection, Record, Version};
 
-/// Reads of a key within so much time are one use: a hot key is not moved for each.
+/// Reads of a key within this time count as one use, so that a hot key is not moved for each.
 const GRAIN_US: u64 = 20_000;
 
 type Key = Arc<[u8]>;
@@ -22,16 +22,16 @@ struct Item {
     expires_at_ms: Option<u64>,
 }
 
-/// See the module's chapter. They are trees, which never stop to grow all at once.
+/// It uses trees, because a hash table would pause the data thread when it grows.
 #[derive(Default)]
-pub(super) struct Stock {
+pub(super) struct LruIndex {
     items: BTreeMap<Key, Item>,
     by_use: BTreeSet<(u64, Key)>,
     by_expiry: BTreeSet<(u64, Key)>,
     bytes: u64,
 }
 
-impl Stock {
+impl LruIndex {
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -40,10 +40,10 @@ impl Stock {
         self.items.len()
     }
 
-    /// A key has this record, unless that or a later one is known.
+    /// Notes a key's record, unless that or a newer one is known.
     pub(super) fn note(&mut self, record: &Record, used_us: u64) {
         let known = self.items.get(&record.key[..]).map(|item| item.version);
-        // A collection is weighed with its pages.
+        // The size of a collection includes its pages.
         let is_page = matches!(record.body, Body::Collection(Collection::Page, _));
         if is_page || known >= Some(record.version) {
             return;
@@ -77,7 +77,7 @@ impl Stock {
         }
     }
 
-    /// Forgets so many of the keys that have expired. False: there may be more.
+    /// Forgets up to `most` expired keys. False if there may be more.
     pub(super) fn expire(&mut self, now_ms: u64, most: usize) -> bool {
         for _ in 0..most {
             match self.by_expiry.first().cloned() {
@@ -88,7 +88,7 @@ impl Stock {
         false
     }
 
-    /// Takes out the key that was not used for longest, if it weighs no more than this.
+    /// Takes out the least recently used key, unless it is larger than `bytes_max`.
     pub(super) fn pop(&mut self, bytes_max: u64) -> Option<(Bytes, Version)> {
         let (_, key) = self.by_use.first()?.clone();
         self.items

@@ -1,0 +1,444 @@
+//! Garbage collection: deleting expired keys and the orphaned pages of long collections.
+//!
+//! Deleting, overwriting or trimming a long collection writes one small record and orphans its
+//! pages. Expiry writes nothing at all. The first reachable replica of a partition, its
+//! *collector*, replaces both kinds of garbage with tombstones. The store then frees the values,
+//! and drops the tombstones once their epoch is verified.
+//!
+//! The collector learns of [`Candidate`]s from the merges of its own store, and keeps them in a
+//! bounded [`index`]. What it does not have there, after a restart, a failover, an overflow or a
+//! failed round, it finds by [`scans`]. The steady-state cost therefore follows the amount of
+//! garbage, not the amount of data.
+//!
+//! **Invariants**
+//!
+//! 1. Only Paxos rounds delete, and each checks under its own ballot that its target is garbage. A
+//!    candidate that is stale or wrong costs a round and nothing else.
+//! 2. A key is deleted only if it has expired on the slowest known clock of the cluster, and all
+//!    of its replicas hold the expired record (see `paxos/evaluate/expiry.rs`).
+//! 3. A page is deleted only if its tree's owner does not name the tree
+//!    ([`Sweep`](mds_commands::Sweep)), or if it is listed as [`Litter`].
+//! 4. No candidate is lost: it is in the index, in a deletion, or its partition will be scanned.
+//! 5. The deletions in flight are bounded in number, keys and bytes, and nothing else limits their
+//!    rate: when one ends, the next one begins in the same turn. If that is too slow, clients are
+//!    slowed down ([`backpressure`]).
+
+mod backpressure;
+mod index;
+mod scans;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use mds_commands::database::{client_key, database_of};
+use mds_commands::{Expiry, Litter, Reply};
+use mds_exec::Maintenance;
+use mds_types::slot::slot_of;
+use mds_types::{FeatureLevel, PartitionId};
+
+use super::{Context, Job};
+use crate::core::paxos::{Caller, Completion, is_evictable};
+use crate::store_io::{
+    Candidate, GarbageAnswer, GarbageQuery, ReadAnswer, ReadQuery, ReplyTo, Ticket,
+};
+use backpressure::Controller;
+pub(super) use backpressure::DelayedReplies;
+use index::{ExpiryIndex, PageQueue};
+use scans::Scans;
+
+const NS_PER_MS: u64 = 1_000_000;
+
+/// No deletion begins while those of its kind have this many keys or bytes in flight. Replicas have
+/// room for 16,384 promises, which they share among clients and several collectors.
+const IN_FLIGHT_MAX: Load = Load {
+    keys: 1_024,
+    bytes: 4 * 1024 * 1024,
+};
+
+/// Expired keys that are taken at a time, at most, unless it is one key. The more there are, the
+/// more of them share a round, so deletion gets cheaper when it falls behind.
+const EXPIRED_BATCH_MAX: Load = IN_FLIGHT_MAX;
+
+/// Expired keys of one round, at most.
+const ROUND_KEYS_MAX: usize = 256;
+
+/// Expired keys become due together, this many times in `GcConfig::delay_ms`.
+const BATCHES_PER_DELAY: u64 = 4;
+
+/// Garbage is overdue when it has been due for this many times `GcConfig::delay_ms`.
+const OVERDUE_DELAYS: u64 = 2;
+
+/// What a deletion counts for while its pages are being read.
+const READING: Load = Load {
+    keys: 64,
+    bytes: 256 * 1024,
+};
+
+/// Batches that one turn begins, at most, so that requests get in between.
+const BATCHES_PER_TURN: usize = 16;
+
+/// The least time that a round is given.
+const ROUND_TIMEOUT_MS_MIN: u32 = 5_000;
+
+/// The id under which scans ask the store. Deletions have greater ones.
+const SCAN_ID: u64 = 0;
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Load {
+    keys: usize,
+    bytes: usize,
+}
+
+/// Each kind has its own limits, so that neither starves the other.
+#[derive(Clone, Copy, Debug)]
+enum Kind {
+    Expired,
+    Orphans,
+}
+
+/// One round, and for orphaned pages the read before it.
+#[derive(Debug)]
+struct Deletion {
+    partition: PartitionId,
+    load: Load,
+    kind: Kind,
+    /// Where its tree continues, if it has more pages.
+    next: Option<Bytes>,
+}
+
+/// The state of garbage collection on this node.
+#[derive(Debug, Default)]
+pub(in crate::core) struct Collector {
+    expiring: ExpiryIndex,
+    orphans: PageQueue,
+    scans: Scans,
+    deletions: BTreeMap<u64, Deletion>,
+    last_id: u64,
+    /// The sum over the deletions of each [`Kind`].
+    in_flight: [Load; 2],
+    can_continue: bool,
+    pub(in crate::core) backpressure: Controller,
+}
+
+/// Whether this node collects a partition: it is the first reachable replica, and reaches a
+/// majority.
+fn is_collector_of(cx: &Context<'_>, partition: PartitionId) -> bool {
+    let replicas = cx.replicas(partition);
+    let mut usable = replicas.nodes().iter().filter(|node| cx.is_usable(**node));
+    usable.next() == Some(&cx.view.me) && 2 * (1 + usable.count()) > replicas.nodes().len()
+}
+
+fn reaches_all_replicas(cx: &Context<'_>, partition: PartitionId) -> bool {
+    let replicas = cx.rings.write_replicas(partition);
+    replicas.nodes().iter().all(|node| cx.is_usable(*node))
+}
+
+/// Expired keys with the same value here may share a round.
+fn group_of(cx: &Context<'_>, key: &[u8]) -> (u16, Option<u8>) {
+    match cx.view.level >= FeatureLevel::EXPIRY_ACROSS_SLOTS {
+        true => (cx.partition_of(key).0, database_of(key)),
+        false => (slot_of(key), database_of(key)),
+    }
+}
+
+fn ask_store(cx: &mut Context<'_>, id: u64, query: GarbageQuery) {
+    let ticket = Ticket {
+        reply_to: ReplyTo::Me,
+        id,
+        bytes: 0,
+    };
+    cx.store.ask(ticket, ReadQuery::Garbage(query));
+}
+
+impl Collector {
+    /// Whether more work may be possible at once, without waiting for a tick.
+    pub(in crate::core) fn can_continue(&self) -> bool {
+        self.can_continue
+    }
+
+    fn begin(&mut self, deletion: Deletion) -> u64 {
+        self.in_flight[deletion.kind as usize].keys += deletion.load.keys;
+        self.in_flight[deletion.kind as usize].bytes += deletion.load.bytes;
+        self.last_id += 1;
+        self.deletions.insert(self.last_id, deletion);
+        self.last_id
+    }
+
+    fn end(&mut self, id: u64) -> Option<Deletion> {
+        let deletion = self.deletions.remove(&id)?;
+        self.in_flight[deletion.kind as usize].keys -= deletion.load.keys;
+        self.in_flight[deletion.kind as usize].bytes -= deletion.load.bytes;
+        self.can_continue = true;
+        Some(deletion)
+    }
+
+    /// Takes what merges or a scan have found.
+    pub(in crate::core) fn note_candidates(
+        &mut self,
+        cx: &Context<'_>,
+        candidates: Vec<Candidate>,
+    ) {
+        let config = cx.config.gc;
+        let is_mine = |key: &[u8]| is_collector_of(cx, cx.partition_of(key));
+        for candidate in candidates {
+            match candidate {
+                Candidate::Replaced { key, at_ms } => self.expiring.remove(at_ms, &key),
+                Candidate::Created { key, is_page } => {
+                    let kind = if is_page {
+                        Kind::Orphans
+                    } else {
+                        Kind::Expired
+                    };
+                    self.backpressure.flows[kind as usize].created += i64::from(is_mine(&key));
+                }
+                Candidate::Expiring { key, at_ms, bytes } if is_mine(&key) => {
+                    self.expiring.insert(at_ms, &key, bytes);
+                    while let Some((at_ms, key)) = self.expiring.pop_excess(config.index_bytes_max)
+                    {
+                        self.leave_to_scan(cx, &key, at_ms);
+                    }
+                }
+                Candidate::Expiring { key, at_ms, .. } => self.leave_to_scan(cx, &key, at_ms),
+                Candidate::Orphans(page) => {
+                    let due_ns = cx.now.mono_ns + config.delay_ms * NS_PER_MS;
+                    if !is_mine(&page) || !self.orphans.push(due_ns, &page, config.index_bytes_max)
+                    {
+                        self.scans.missed(cx.partition_of(&page), due_ns);
+                    }
+                }
+            }
+        }
+    }
+
+    /// A key that expires at `at_ms` is not in the index.
+    fn leave_to_scan(&mut self, cx: &Context<'_>, key: &[u8], at_ms: u64) {
+        let left_ms = at_ms.saturating_sub(cx.now.wall_ms());
+        let due_ns = left_ms
+            .saturating_mul(NS_PER_MS)
+            .saturating_add(cx.now.mono_ns);
+        self.scans.missed(cx.partition_of(key), due_ns);
+    }
+
+    /// Garbage of a partition could not be deleted: a later scan finds it again.
+    pub(in crate::core) fn retry(&mut self, cx: &Context<'_>, partition: PartitionId) {
+        self.scans.failed(partition, cx.now.mono_ns, &cx.config.gc);
+    }
+
+    /// Begins the work that is due, as far as the limits allow.
+    pub(in crate::core) fn collect(&mut self, cx: &mut Context<'_>) {
+        self.can_continue = false;
+        let may_delete = cx.view.level >= FeatureLevel::VOTES && cx.is_serving && !cx.is_draining;
+        let Some(slowest_ms) = cx.time.slowest_ms(cx.now).filter(|_| may_delete) else {
+            return;
+        };
+        let delay_ms = cx.config.gc.delay_ms;
+        let by_ms = slowest_ms.saturating_sub(delay_ms);
+        let by_ms = by_ms - by_ms % (delay_ms / BATCHES_PER_DELAY).max(1);
+        let overdue_ms = OVERDUE_DELAYS * delay_ms;
+        let overdue_by_ns = cx.now.mono_ns.saturating_sub(overdue_ms * NS_PER_MS);
+        let [keys, pages] = &mut self.backpressure.flows;
+        keys.is_overdue |= self
+            .expiring
+            .first(by_ms.saturating_sub(overdue_ms))
+            .is_some();
+        pages.is_overdue |= self.orphans.has_due(overdue_by_ns);
+        for _ in 0..BATCHES_PER_TURN {
+            let has_expired = self.delete_expired(cx, by_ms);
+            if !self.delete_orphans(cx) && !has_expired {
+                return self.scan(cx, by_ms);
+            }
+        }
+        self.can_continue = true;
+    }
+
+    /// How many more deletions may begin.
+    fn room(&self, cx: &Context<'_>, kind: Kind) -> usize {
+        let Load { keys, bytes } = self.in_flight[kind as usize];
+        if keys >= IN_FLIGHT_MAX.keys || bytes >= IN_FLIGHT_MAX.bytes {
+            return 0;
+        }
+        // The other half is for clients.
+        let operations = (cx.config.pending_max / 2).saturating_sub(cx.operations + cx.jobs.len());
+        operations.min(cx.config.gc.votes_max.saturating_sub(self.deletions.len()))
+    }
+
+    /// Takes a batch of expired keys out of the index, and begins their rounds. False if it took
+    /// none.
+    fn delete_expired(&mut self, cx: &mut Context<'_>, by_ms: u64) -> bool {
+        let mut room = self.room(cx, Kind::Expired);
+        let mut groups: BTreeMap<_, Vec<(Bytes, usize)>> = BTreeMap::new();
+        let mut taken = Load::default();
+        while let Some((at_ms, key, bytes)) = self.expiring.first(by_ms) {
+            let group = group_of(cx, &key);
+            let in_group = groups.get(&group).map_or(0, Vec::len);
+            let is_new_round = in_group.is_multiple_of(ROUND_KEYS_MAX);
+            let is_full = taken.keys == EXPIRED_BATCH_MAX.keys
+                || taken.keys > 0 && taken.bytes + bytes > EXPIRED_BATCH_MAX.bytes;
+            if is_full || is_new_round && room == 0 {
+                break;
+            }
+            self.expiring.remove(at_ms, &key);
+            taken.keys += 1;
+            taken.bytes += bytes;
+            let partition = cx.partition_of(&key);
+            if !is_collector_of(cx, partition) {
+                self.scans.missed(partition, cx.now.mono_ns);
+            } else if !reaches_all_replicas(cx, partition) && !is_evictable(cx.view, &key) {
+                self.scans.await_replicas(partition);
+            } else {
+                room -= usize::from(is_new_round);
+                groups.entry(group).or_default().push((key, bytes));
+            }
+        }
+        for round in groups.values().flat_map(|keys| keys.chunks(ROUND_KEYS_MAX)) {
+            let mut keys: Vec<Bytes> = round.iter().map(|(key, _)| key.clone()).collect();
+            keys.sort_unstable();
+            keys.dedup();
+            let expiry = Expiry {
+                keys: keys.iter().map(client_key).collect(),
+                by_ms,
+            };
+            let load = Load {
+                keys: keys.len(),
+                bytes: round.iter().map(|(_, bytes)| bytes).sum(),
+            };
+            self.delete(cx, keys, load, None, Maintenance::Expiry(expiry));
+        }
+        taken.keys > 0
+    }
+
+    /// Begins with the next tree or list of pages that is due. False if there is none, or no room.
+    fn delete_orphans(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.room(cx, Kind::Orphans) == 0 {
+            return false;
+        }
+        let Some(page) = self.orphans.pop_due(cx.now.mono_ns) else {
+            return false;
+        };
+        let partition = cx.partition_of(&page);
+        if !is_collector_of(cx, partition) {
+            self.scans.missed(partition, cx.now.mono_ns);
+        } else if let Some(litter) = Litter::of_page(&client_key(&page)) {
+            let load = Load {
+                keys: Litter::PAGES_MAX,
+                bytes: Litter::BYTES_MAX,
+            };
+            let command = Maintenance::Litter(litter);
+            self.delete(cx, vec![page], load, None, command);
+        } else {
+            let id = self.begin(Deletion {
+                partition,
+                load: READING,
+                kind: Kind::Orphans,
+                next: None,
+            });
+            ask_store(cx, id, GarbageQuery::Orphans { after: page });
+        }
+        true
+    }
+
+    fn scan(&mut self, cx: &mut Context<'_>, by_ms: u64) {
+        let config = cx.config.gc;
+        // What a scan found now would only overflow the index.
+        if self.expiring.first(by_ms).is_some()
+            || self.orphans.memory() > config.index_bytes_max / 2
+        {
+            return;
+        }
+        let step = self.scans.begin_step(
+            cx.now.mono_ns,
+            &config,
+            cx.rings.partition_count(),
+            |partition| is_collector_of(cx, partition),
+            |partition| reaches_all_replicas(cx, partition),
+        );
+        if let Some((partition, after)) = step {
+            ask_store(cx, SCAN_ID, GarbageQuery::Scan { partition, after });
+        }
+    }
+
+    /// The store has answered a [`GarbageQuery`]; `None` means that the read failed.
+    pub(in crate::core) fn on_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: u64,
+        answer: Option<ReadAnswer>,
+    ) {
+        let (config, now_ns) = (cx.config.gc, cx.now.mono_ns);
+        match (self.end(id), answer) {
+            (
+                None,
+                Some(ReadAnswer::Garbage(GarbageAnswer::Scanned {
+                    candidates,
+                    next,
+                    records,
+                    bytes,
+                })),
+            ) => {
+                cx.stats.gc_scanned_records += records as u64;
+                self.note_candidates(cx, candidates);
+                self.scans.end_step(now_ns, &config, (records, bytes), next);
+                self.can_continue = true;
+            }
+            (None, _) => self.scans.fail_step(now_ns, &config),
+            (Some(_), Some(ReadAnswer::Garbage(GarbageAnswer::Orphans(orphans)))) => {
+                let Some(orphans) = orphans else { return };
+                let (keys, bytes) = (orphans.keys.len(), orphans.bytes);
+                let command = Maintenance::Sweep(orphans.sweep);
+                self.delete(
+                    cx,
+                    orphans.keys,
+                    Load { keys, bytes },
+                    orphans.next,
+                    command,
+                );
+            }
+            (Some(deletion), _) => self.retry(cx, deletion.partition),
+        }
+    }
+
+    fn delete(
+        &mut self,
+        cx: &mut Context<'_>,
+        keys: Vec<Bytes>,
+        load: Load,
+        next: Option<Bytes>,
+        command: Maintenance,
+    ) {
+        let id = self.begin(Deletion {
+            partition: cx.partition_of(&keys[0]),
+            load,
+            kind: match command {
+                Maintenance::Expiry(_) => Kind::Expired,
+                _ => Kind::Orphans,
+            },
+            next,
+        });
+        let timeout_ms = cx.config.request_timeout_ms.max(ROUND_TIMEOUT_MS_MIN);
+        cx.jobs.push(Job::Run {
+            caller: Caller::Gc(id),
+            keys,
+            command: Box::new(command),
+            deadline_ns: cx.now.mono_ns + u64::from(timeout_ms) * NS_PER_MS,
+        });
+    }
+
+    /// The round of a deletion has ended, with the number of deleted records unless it failed.
+    pub(in crate::core) fn on_reply(&mut self, cx: &mut Context<'_>, id: u64, result: Completion) {
+        let Some(deletion) = self.end(id) else { return };
+        let Ok((Reply::Integer(count), _)) = result else {
+            return self.retry(cx, deletion.partition);
+        };
+        if count > 0 {
+            self.scans.succeeded(deletion.partition);
+        }
+        self.backpressure.flows[deletion.kind as usize].deleted += count;
+        match deletion.kind {
+            Kind::Expired => cx.stats.gc_expired_keys += count.unsigned_abs(),
+            Kind::Orphans => cx.stats.gc_pages += count.unsigned_abs(),
+        }
+        if let Some(after) = deletion.next {
+            self.orphans.resume(after);
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Features of a Redis keyspace that act on keys outside the commands of clients.
+//!
+//! - [`blocking`]: clients that wait in `BLPOP` and similar commands;
+//! - [`eviction`]: databases with a size limit;
+//! - [`gc`]: garbage collection of expired keys and orphaned pages;
+//! - [`events`]: keyspace events; [`pubsub`]: channels, and the state that front-ends share.
+//!
+//! Each part owns its state and is a client of the [proposer](super::paxos): it changes no key
+//! itself, but leaves a [`Job`] in its [`Context`], and [`wiring`] submits that.
+
+mod blocking;
+mod events;
+mod eviction;
+mod gc;
+mod pubsub;
+mod wiring;
+
+use bytes::Bytes;
+use mds_cluster::ClusterView;
+use mds_commands::Events;
+use mds_exec::Maintenance;
+use mds_types::slot::partition_of;
+use mds_types::{NodeId, PartitionId, Record};
+
+pub(super) use events::KeyspaceEvents;
+
+use super::links::Links;
+use super::outbox::Outbox;
+use super::paxos::Caller;
+use super::rings::{Replicas, RingMap};
+use super::timekeeping::Timekeeping;
+use super::{CoreConfig, CoreStats};
+use crate::api::{Now, Outcome, RequestError};
+
+/// The state of all parts.
+#[derive(Default)]
+pub(super) struct Keyspace {
+    pub(super) blocked: blocking::BlockedClients,
+    pub(super) eviction: eviction::Evictor,
+    pub(super) gc: gc::Collector,
+    pub(super) delayed: gc::DelayedReplies<Result<Outcome, RequestError>>,
+    pub(super) events: KeyspaceEvents,
+    pub(super) pubsub: pubsub::PubSub,
+}
+
+impl Keyspace {
+    pub(super) fn new(events: Events) -> Keyspace {
+        let mut keyspace = Keyspace::default();
+        keyspace.events.set(events, 0);
+        keyspace
+    }
+
+    /// This node, as a replica, is about to store a record.
+    pub(super) fn note_write(&mut self, now: Now, record: &Record, rings: &RingMap, me: NodeId) {
+        self.events.note_write(record, rings, me);
+        self.eviction.note_write(now, record);
+    }
+
+    pub(super) fn tick(&mut self, cx: &mut Context<'_>) {
+        self.gc.collect(cx);
+        self.events.tick(cx);
+        self.pubsub.tick(cx);
+        self.eviction.tick(cx);
+    }
+}
+
+/// Work for the proposer.
+pub(super) enum Job {
+    /// Run a command on these keys, which are sorted, and return the reply to the caller.
+    Run {
+        caller: Caller,
+        keys: Vec<Bytes>,
+        command: Box<Maintenance>,
+        deadline_ns: u64,
+    },
+    /// Run a round without a command. It deletes the key if that has expired.
+    Repair(Bytes),
+}
+
+/// The parts of the core that the keyspace borrows for one event.
+pub(super) struct Context<'a> {
+    pub now: Now,
+    pub view: &'a ClusterView,
+    pub rings: &'a RingMap,
+    pub config: &'a CoreConfig,
+    pub time: &'a Timekeeping,
+    /// Whether this node serves as a replica.
+    pub is_serving: bool,
+    /// Whether it is shutting down, and starts no new work.
+    pub is_draining: bool,
+    /// Operations in flight on the node, without `jobs`.
+    pub operations: usize,
+    pub links: &'a Links,
+    pub store: &'a mut Outbox,
+    pub stats: &'a mut CoreStats,
+    pub jobs: Vec<Job>,
+}
+
+impl Context<'_> {
+    fn is_usable(&self, node: NodeId) -> bool {
+        match node == self.view.me {
+            true => self.is_serving,
+            false => self.links.is_usable(node),
+        }
+    }
+
+    fn partition_of(&self, key: &[u8]) -> PartitionId {
+        partition_of(key, self.rings.partition_count())
+    }
+
+    fn replicas(&self, partition: PartitionId) -> Replicas {
+        self.rings.replicas(partition, self.rings.stage().reads())
+    }
+
+    /// The first reachable replica of a partition. It proposes the partition's rounds, and so it
+    /// also evicts its keys and collects its garbage.
+    fn first_replica(&self, partition: PartitionId) -> Option<NodeId> {
+        let replicas = self.replicas(partition);
+        let mut nodes = replicas.nodes().iter().copied();
+        nodes.find(|node| self.is_usable(*node))
+    }
+}

@@ -1,0 +1,103 @@
+//! Connects the keyspace to the rest of the core.
+
+use bytes::Bytes;
+use mds_commands::{Flags, Reply};
+use mds_types::Version;
+
+use super::blocking::BlockedClients;
+use super::{Context, Job, Keyspace};
+use crate::api::{Now, Op, Outcome, Tag};
+use crate::core::Core;
+use crate::core::paxos::{Caller, Operation, Submission};
+
+impl Core {
+    /// Calls a part of the keyspace, and submits its jobs to the proposer.
+    pub(in crate::core) fn with_keyspace(
+        &mut self,
+        now: Now,
+        call: impl FnOnce(&mut Keyspace, &mut Context<'_>),
+    ) {
+        let mut cx = Context {
+            now,
+            is_serving: self.is_replica_serving(),
+            is_draining: self.is_draining,
+            operations: self.operations(),
+            view: &self.view,
+            rings: &self.rings,
+            config: &self.config,
+            time: &self.time,
+            links: &self.links,
+            store: &mut self.store,
+            stats: &mut self.stats,
+            jobs: Vec::new(),
+        };
+        call(&mut self.keyspace, &mut cx);
+        for job in cx.jobs {
+            self.with_proposer(now, |proposer, cx| match job {
+                Job::Run {
+                    caller,
+                    keys,
+                    command,
+                    deadline_ns,
+                } => proposer.submit(cx, caller, keys, *command, deadline_ns),
+                Job::Repair(key) => proposer.repair(cx, key),
+            });
+        }
+    }
+
+    /// Blocks a client, unless one of its keys has changed since its command found nothing.
+    pub(in crate::core) fn block(&mut self, now: Now, client: Submission) {
+        let (Operation::Block(seen), caller) = (&client.operation, client.caller) else {
+            return;
+        };
+        self.proposer.pin(now, &client.keys);
+        let blocked = &mut self.keyspace.blocked;
+        let has_changed = |key: &Bytes| {
+            self.proposer.has_committed_since(key, *seen) || blocked.has_changed(now, key, *seen)
+        };
+        if self.is_draining || client.keys.iter().any(has_changed) {
+            self.unblock(now, |_| vec![caller]);
+        } else if let Err(error) = blocked.block(client) {
+            self.reply(now, caller, Err(error));
+        }
+    }
+
+    /// Tells the clients that `choose` returns to run their commands again.
+    pub(in crate::core) fn unblock(
+        &mut self,
+        now: Now,
+        choose: impl FnOnce(&mut BlockedClients) -> Vec<Caller>,
+    ) {
+        for caller in choose(&mut self.keyspace.blocked) {
+            let (reply, version) = (Reply::Ok, Version::default());
+            match caller {
+                // The time that it was blocked does not count as latency.
+                Caller::Client { tag, .. } => {
+                    self.done
+                        .push((tag, Ok(Outcome::Updated { reply, version })));
+                }
+                caller => self.reply(now, caller, Ok((reply, version))),
+            }
+        }
+    }
+
+    /// Has the reply to a request delayed if it may create garbage for a collector that is behind.
+    pub(in crate::core) fn apply_backpressure(&mut self, now: Now, op: &Op, tag: Tag) {
+        let key = match op {
+            Op::Put {
+                key, expires_at_ms, ..
+            } => expires_at_ms.and(Some(key)),
+            Op::Update { keys, program } => {
+                let spec = program.spec();
+                keys.first()
+                    .filter(|_| spec.is_none_or(|spec| spec.has(Flags::WRITE)))
+            }
+            _ => None,
+        };
+        self.with_keyspace(now, |keyspace, cx| {
+            if let Some(collector) = key.and_then(|key| cx.first_replica(cx.partition_of(key))) {
+                keyspace.delayed.mark(tag, collector);
+            }
+        });
+    }
+}
