@@ -156,7 +156,10 @@ fn error(word: &str, why: &'static str) -> RuleError {
 
 fn secret(known: &str, hash: &Hash<'_>) -> Result<Secret, &'static str> {
     if known.starts_with('$') {
-        return Secret::parse(known).ok_or("this is no hash that is known here, or a too slow one");
+        return Secret::parse(known).ok_or(
+            "the password hash has an unknown format, or its cost \
+        is too high",
+        );
     }
     let is_hex = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     match known.len() == 64 && known.bytes().all(is_hex) {

@@ -10,7 +10,7 @@ use indexmap::IndexMap;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::part::{measure_part, part_bytes, put_part, read_part, take_part};
-use crate::btree::pages::{Desk, Opened, paged, whole};
+use crate::btree::pages::{Opened, PageWriter, paged, whole};
 use crate::btree::{Entry, Tree, cmp_numbered};
 
 /// Bits of a name's hash that are no part of a cursor: some clients keep it as a floating-point
@@ -30,11 +30,11 @@ pub(crate) struct Field {
 
 impl Field {
     /// Where the field with a name belongs.
-    pub(crate) fn mark_of(name: &[u8]) -> Bytes {
-        let mut mark = BytesMut::with_capacity(8 + name.len());
-        mark.put_u64(xxh3_64(name));
-        mark.put_slice(name);
-        mark.freeze()
+    pub(crate) fn sort_key_of(name: &[u8]) -> Bytes {
+        let mut sort_key = BytesMut::with_capacity(8 + name.len());
+        sort_key.put_u64(xxh3_64(name));
+        sort_key.put_slice(name);
+        sort_key.freeze()
     }
 }
 
@@ -65,17 +65,17 @@ impl Entry for Field {
         part_bytes(self.name.len()) + part_bytes(self.value.len())
     }
 
-    fn mark(&self) -> Bytes {
-        Field::mark_of(&self.name)
+    fn sort_key(&self) -> Bytes {
+        Field::sort_key_of(&self.name)
     }
 
-    fn cmp_written(mut bytes: &[u8], mark: &[u8]) -> Option<Ordering> {
+    fn cmp_written(mut bytes: &[u8], sort_key: &[u8]) -> Option<Ordering> {
         let name = read_part(&mut bytes)?;
-        Some(cmp_numbered(xxh3_64(name), name, mark))
+        Some(cmp_numbered(xxh3_64(name), name, sort_key))
     }
 
-    fn cmp_mark(&self, mark: &[u8]) -> Ordering {
-        cmp_numbered(xxh3_64(&self.name), &self.name, mark)
+    fn cmp_sort_key(&self, sort_key: &[u8]) -> Ordering {
+        cmp_numbered(xxh3_64(&self.name), &self.name, sort_key)
     }
 }
 
@@ -111,8 +111,8 @@ impl Default for Fields {
 impl Fields {
     /// Reads what [`Fields::encode`] wrote.
     pub(crate) fn decode(mut opened: Opened, has_values: bool) -> Option<Fields> {
-        if let Some(home) = opened.homes.pop() {
-            let tree = Tree::take_top(home, opened.bytes, opened.shelf)?;
+        if let Some(location) = opened.locations.pop() {
+            let tree = Tree::take_root(location, opened.bytes, opened.reader)?;
             return Some(Fields::Many(tree));
         }
         let mut fields = Fields::default();
@@ -128,16 +128,16 @@ impl Fields {
     }
 
     /// The form that records have.
-    pub(crate) fn encode(&mut self, desk: &mut Desk<'_>, has_values: bool) -> Bytes {
+    pub(crate) fn encode(&mut self, writer: &mut PageWriter<'_>, has_values: bool) -> Bytes {
         if let Fields::Few(few, bytes) = self
-            && !desk.is_whole(few.len(), *bytes, false)
+            && !writer.is_whole(few.len(), *bytes, false)
         {
             self.make_tree();
         }
         if let Fields::Many(tree) = self {
-            if !tree.pack(desk) {
-                let mut out = paged(tree.home().as_slice());
-                tree.put_top(&mut out);
+            if !tree.pack(writer) {
+                let mut out = paged(tree.location().as_slice());
+                tree.put_root(&mut out);
                 return out.freeze();
             }
             let all = tree.iter().map(|one| (one.name.clone(), one.value.clone()));
@@ -157,7 +157,7 @@ impl Fields {
         if let Fields::Few(few, _) = self {
             let fields = few.drain(..).map(|(name, value)| Field { name, value });
             let mut fields: Vec<Field> = fields.collect();
-            fields.sort_by_cached_key(Entry::mark);
+            fields.sort_by_cached_key(Entry::sort_key);
             *self = Fields::Many(Tree::of(fields));
         }
     }
@@ -184,7 +184,7 @@ impl Fields {
         match self {
             Fields::Few(few, _) => few.get(name).cloned(),
             Fields::Many(tree) => {
-                let (_, field) = tree.find(&Field::mark_of(name))?;
+                let (_, field) = tree.find(&Field::sort_key_of(name))?;
                 Some(field.value)
             }
         }
@@ -224,7 +224,7 @@ impl Fields {
                 }
                 removed.is_some()
             }
-            Fields::Many(tree) => tree.take_out(&Field::mark_of(name)).is_some(),
+            Fields::Many(tree) => tree.take_out(&Field::sort_key_of(name)).is_some(),
         }
     }
 

@@ -25,11 +25,13 @@ use super::space::{Growth, OUT_OF_SPACE};
 use super::value::{Data, Form, Value};
 use super::{Refusal, Spec, WRONG_TYPE, table};
 use crate::Reply;
-use crate::btree::pages::{Desk, Opened, PageCache, PageName, Shelf, Sizes, is_page, paged_record};
+use crate::btree::pages::{
+    Opened, PageCache, PageName, PageReader, PageWriter, Sizes, is_page, paged_record,
+};
 
 /// Where a value is not what its record says.
 const DAMAGED: &str =
-    "ERR the value at this key is damaged, or of a type that only a newer version knows";
+    "ERR the value at this key is damaged, or has a type that needs a newer version";
 
 /// Steps that a command counts for, besides what it has to look at.
 const RUN_STEPS: usize = 20;
@@ -120,7 +122,7 @@ pub struct Scene {
     is_read_only: bool,
     growth: Growth,
     random: SplitMix64,
-    shelf: Shelf,
+    reader: PageReader,
     sizes: Sizes,
     level: FeatureLevel,
     vote: Version,
@@ -153,7 +155,7 @@ impl Scene {
             is_read_only: false,
             growth: Growth::Allowed,
             random: SplitMix64::new(seed),
-            shelf: Shelf::default(),
+            reader: PageReader::default(),
             sizes: Sizes::default(),
             level: FeatureLevel::KNOWN,
             vote: Version::default(),
@@ -191,7 +193,7 @@ impl Scene {
                 Body::Collection(Collection::Page, page) => Some(page.clone()),
                 _ => None,
             });
-            self.shelf.put(key.clone(), page);
+            self.reader.put(key.clone(), page);
         }
         let value = found.and_then(|found| {
             let data = match found.body {
@@ -222,24 +224,24 @@ impl Scene {
             let page = page(&Bytes::copy_from_slice(name))?;
             Some((xxh3_64(&page), page))
         };
-        self.shelf.set_lender(Box::new(lender), pages_max);
+        self.reader.set_lender(Box::new(lender), pages_max);
     }
 
     /// As [`Scene::lend`], from a cache, which knows the hashes already.
     pub fn lend_from(&mut self, pages_max: usize, cache: &PageCache) {
         let cache = cache.clone();
         let lender = move |name: &PageName| cache.get(name);
-        self.shelf.set_lender(Box::new(lender), pages_max);
+        self.reader.set_lender(Box::new(lender), pages_max);
     }
 
     /// The pages that commands wanted to look into, and that nobody has put here or lent.
     pub fn pages_wanted(&self) -> Vec<Bytes> {
-        self.shelf.missing()
+        self.reader.missing()
     }
 
     /// Into how many of these they have looked.
     pub fn pages_lent(&self) -> usize {
-        self.shelf.lent()
+        self.reader.lent()
     }
 
     /// Milliseconds since 1970.
@@ -259,17 +261,17 @@ impl Scene {
             // Pages know the name of their collection.
             if let Data::Closed(collection, bytes) = &value.data
                 && *collection != Collection::Page
-                && Opened::new(bytes.clone(), Shelf::default())
+                && Opened::new(bytes.clone(), PageReader::default())
                     .is_some_and(|opened| opened.has_moved_to(key))
             {
-                value.data.open(&self.shelf);
+                value.data.open(&self.reader);
             }
-            value.data.close(&mut Desk {
+            value.data.close(&mut PageWriter {
                 key,
                 sizes: self.sizes,
                 pages_pending: self.level >= FeatureLevel::PENDING_PAGES,
                 bytes_max: self.bytes_max,
-                vote: self.vote,
+                ballot: self.vote,
                 trees: &mut trees,
                 written: &mut written,
             });
@@ -287,7 +289,7 @@ impl Scene {
                 ..Cell::default()
             };
         }
-        for name in self.shelf.missing() {
+        for name in self.reader.missing() {
             self.index_of(&name);
         }
     }
@@ -305,13 +307,13 @@ impl Scene {
     /// Commands have looked into pages that nobody has put here or lent: what they have made does
     /// not count.
     pub fn is_short_of_pages(&self) -> bool {
-        self.shelf.is_short()
+        self.reader.is_short()
     }
 
     /// Pages were not what their collection says of them: it was changed while they were read, or
     /// it is damaged. What commands have made of it does not count.
     pub fn is_torn(&self) -> bool {
-        self.shelf.is_torn()
+        self.reader.is_torn()
     }
 
     /// Whether commands that write are refused from now on.
@@ -614,7 +616,7 @@ impl Scene {
         if value.data.collection() != Some(F::COLLECTION) {
             return Err(WRONG_TYPE.into());
         }
-        value.data.open(&self.shelf).ok_or(DAMAGED)?;
+        value.data.open(&self.reader).ok_or(DAMAGED)?;
         Ok(F::of(&value.data))
     }
 
@@ -686,7 +688,7 @@ impl Scene {
             return Ok(None);
         };
         if value.data.collection().is_some() {
-            value.data.open(&self.shelf).ok_or(DAMAGED)?;
+            value.data.open(&self.reader).ok_or(DAMAGED)?;
             value.data.detach();
         }
         Ok(Some(value))

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use mds_types::{Body, Collection};
 
 use super::value::{Data, Form};
-use crate::btree::pages::{Opened, Shelf, is_in_pages};
+use crate::btree::pages::{Opened, PageReader, is_in_pages};
 use crate::types::hash::Hash;
 use crate::types::list::List;
 use crate::types::set::Set;
@@ -28,8 +28,8 @@ pub enum Elements {
 
 /// Reads a record's collection. `None`: it is damaged, or of a type that is not known here.
 pub fn elements(collection: Collection, bytes: &Bytes) -> Option<Elements> {
-    let opened = Opened::new(bytes.clone(), Shelf::default())?;
-    let is_whole = opened.homes.is_empty();
+    let opened = Opened::new(bytes.clone(), PageReader::default())?;
+    let is_whole = opened.locations.is_empty();
     let (count, elements) = match collection {
         Collection::Hash => {
             let hash = Hash::decode(opened)?;
@@ -70,6 +70,6 @@ pub fn bytes_in_pages(body: &Body) -> usize {
     let mut data = Data::Closed(*collection, bytes.clone());
     // The members of a sorted set lie in two trees.
     let trees = 1 + usize::from(*collection == Collection::SortedSet);
-    data.open(&Shelf::default())
+    data.open(&PageReader::default())
         .map_or(0, |()| trees * data.bytes())
 }

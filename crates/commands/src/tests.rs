@@ -119,8 +119,9 @@ impl Bench {
     }
 
     fn trees_of(&self, key: &str) -> usize {
-        let opened = btree::pages::Opened::new(self.record_of(key), btree::pages::Shelf::default());
-        opened.map_or(0, |opened| opened.homes.len())
+        let opened =
+            btree::pages::Opened::new(self.record_of(key), btree::pages::PageReader::default());
+        opened.map_or(0, |opened| opened.locations.len())
     }
 
     fn keep(&mut self, key: Bytes, stored: Option<Stored>) {
@@ -763,7 +764,7 @@ fn groups_beyond_those_that_can_have_trees_keep_theirs_in_the_record() {
         bench.run(&split(&format!("XGROUP CREATE x {group} 0")));
         bench.run(&split(&format!("XREADGROUP GROUP {group} c STREAMS x >")));
     }
-    assert_eq!(bench.trees_of("x"), btree::pages::HOMES_MAX);
+    assert_eq!(bench.trees_of("x"), btree::pages::TREES_MAX);
     for group in 0..130 {
         check_on(&mut bench, &format!("XGROUP DELCONSUMER x {group} c -> 10"));
     }

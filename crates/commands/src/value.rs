@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use mds_types::{Body, Collection};
 
-use crate::btree::pages::{Desk, Opened, Shelf};
+use crate::btree::pages::{Opened, PageReader, PageWriter};
 use crate::types::hash::Hash;
 use crate::types::list::List;
 use crate::types::set::Set;
@@ -38,7 +38,7 @@ pub(crate) trait Form: Clone + Default + Into<Data> {
     fn decode(opened: Opened) -> Option<Self>;
 
     /// The form that records have. What is too long for one goes into pages.
-    fn encode(&mut self, desk: &mut Desk<'_>) -> Bytes;
+    fn encode(&mut self, writer: &mut PageWriter<'_>) -> Bytes;
 
     /// Makes a copy one that can be put elsewhere: pages belong to one collection.
     fn detach(&mut self);
@@ -73,9 +73,9 @@ macro_rules! in_data {
             }
 
             /// Decodes a collection, unless that was done.
-            pub(crate) fn open(&mut self, shelf: &Shelf) -> Option<()> {
+            pub(crate) fn open(&mut self, reader: &PageReader) -> Option<()> {
                 if let Data::Closed(collection, bytes) = self {
-                    let opened = Opened::new(bytes.clone(), shelf.clone())?;
+                    let opened = Opened::new(bytes.clone(), reader.clone())?;
                     *self = match collection {
                         $(Collection::$form => $form::decode(opened)?.into(),)*
                         Collection::Page => return None,
@@ -85,11 +85,11 @@ macro_rules! in_data {
             }
 
             /// Makes it what a record holds.
-            pub(crate) fn close(&mut self, desk: &mut Desk<'_>) {
+            pub(crate) fn close(&mut self, writer: &mut PageWriter<'_>) {
                 *self = match self {
                     Data::String(_) | Data::Closed(..) => return,
                     $(Data::$form(form) => {
-                        Data::Closed(Collection::$form, form.encode(desk))
+                        Data::Closed(Collection::$form, form.encode(writer))
                     })*
                 };
             }

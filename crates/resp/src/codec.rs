@@ -132,7 +132,10 @@ impl fmt::Display for ProtocolError {
                 write!(f, "command longer than {COMMAND_BYTES_MAX} bytes")
             }
             ProtocolError::Unauthenticated(what) => write!(f, "unauthenticated {what} length"),
-            ProtocolError::Http => f.write_str("this is HTTP, which has a port of its own"),
+            ProtocolError::Http => f.write_str(
+                "this is the Redis port; send HTTP requests to the \
+            HTTP port",
+            ),
         }
     }
 }

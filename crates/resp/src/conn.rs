@@ -36,9 +36,9 @@ pub const OUTPUT_BYTES_PAUSE_CROWDED: usize = 64 * 1024;
 pub const LISTENER_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// What a client reads behind its last replies that has left too many of them unread.
-const TOO_MUCH_UNREAD: &str = "ERR too many replies wait to be read: read while you write, or send \
-    shorter pipelines. This connection is closed; commands that were not answered may have been \
-    executed or not";
+const TOO_MUCH_UNREAD: &str = "ERR too many replies are unread: read while you write, or send \
+    shorter pipelines. This connection is closed; unanswered commands may or may not have been \
+    executed";
 
 /// What a client has chosen for its requests, by `MDS.CONSISTENCY`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -437,7 +437,7 @@ impl Conn {
         tracing::warn!(
             client = %self.peer,
             bytes = self.untaken_bytes(),
-            "ending a client that does not read its replies"
+            "closing a client that does not read its replies"
         );
         self.end_with(Reply::Error(TOO_MUCH_UNREAD.into()));
     }
@@ -461,7 +461,11 @@ impl Conn {
         encode(said, self.protocol, &mut self.output);
         if self.untaken_bytes() > LISTENER_BYTES_MAX && !self.is_cut {
             let bytes = self.untaken_bytes();
-            tracing::warn!(client = %self.peer, bytes, "closing a listener that does not read");
+            tracing::warn!(
+                client = %self.peer,
+                bytes,
+                "closing a subscriber that does not read its messages"
+            );
             self.is_cut = true;
         }
     }

@@ -21,7 +21,8 @@ use super::tracking::Kept;
 /// Bytes of their replies together, at most: all are kept until the last one is there.
 const REPLIES_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-const TOO_LONG: &str = "ERR this reply is left out: those of the transaction are too long together";
+const TOO_LONG: &str = "ERR this reply was dropped, because the transaction's replies exceed the \
+    size limit";
 
 /// A command of a transaction that is no part of its vote.
 #[derive(Clone, Debug)]

@@ -59,8 +59,8 @@ pub(super) const SLOW_KEYS_MAX: usize = 16;
 /// Whoever has to log in has so much time for it. More than people need who type.
 const LOGIN_WITHIN: Duration = Duration::from_secs(60);
 
-const LOGIN_TIME_OVER: &str = "NOAUTH Authentication required, and the time for it is over. This \
-    connection is closed";
+const LOGIN_TIME_OVER: &str = "NOAUTH Authentication required. The connection is closed because \
+    the login timed out";
 
 /// When there is no room for more replies, clients that take nothing are ended after this long.
 const UNTAKEN_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -805,7 +805,11 @@ impl RespFront {
             // It would not read any last words soon, and the room is needed now.
             Some(_) => {
                 let bytes = conn.untaken_bytes();
-                tracing::warn!(client = %conn.peer, bytes, "closing the client that reads least");
+                tracing::warn!(
+                    client = %conn.peer,
+                    bytes,
+                    "unread replies exceed the limit; closing the client with the largest backlog"
+                );
                 conn.is_cut = true;
             }
             None => conn.end_unread(),

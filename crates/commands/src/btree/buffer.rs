@@ -1,42 +1,42 @@
-//! Late changes: what has changed behind a link since its page was written.
+//! Buffered changes: what has changed below a link since its page was written.
 //!
-//! To store a page costs the same whether one of its entries has changed or all. So changes wait
-//! beside the link to it, in the page above or in the collection's own record, and go down together
-//! once there are many. Whoever follows the link makes them.
+//! Writing a page costs the same for one changed entry as for many. So, as in a B-epsilon tree,
+//! changes are buffered with the link, in the parent page or in the collection's own record, and
+//! flushed together. A reader that follows the link applies them.
 //!
 //! ```text
-//! change   place * 4 + 0 | entry            put before the one at that place
-//!          place * 4 + 1 | bytes            removed, and how long it was
-//!          place * 4 + 2 | bytes | entry    replaced, and how long the one before was
+//! change   position * 4 + 0 | entry            insert
+//!          position * 4 + 1 | bytes            remove an entry of that size
+//!          position * 4 + 2 | bytes | entry    replace an entry of that size
 //! ```
 //!
 //! **Invariants**
 //!
-//! 1. A page with its late changes, made in their order, is what lies behind its link.
-//! 2. Places count from the first entry behind the link, at the time of the change.
+//! 1. The child of a link is its page with the buffered changes applied in order.
+//! 2. A position counts from the child's first entry at the time of the change.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::Entry;
 use crate::part::{put_number, read_number};
 
-/// Bytes of the changes that one vote adds beside a link, as a rule.
+/// The typical bytes that one Paxos round adds to a buffer.
 const ADDED_BYTES: usize = 256;
 
-/// What happens to the entry at a place.
+/// A change of the entry at a position.
 #[derive(Clone, Debug)]
 pub(super) enum Change<E> {
-    /// This one comes before it.
+    /// Inserts this entry before it.
     Insert(E),
-    /// It goes.
+    /// Removes it.
     Remove { bytes: usize },
-    /// This one takes its place.
+    /// Replaces it with this entry.
     Replace { bytes: usize, entry: E },
 }
 
-/// See the module's chapter.
+/// The buffered changes of one link.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Late {
+pub(super) struct Buffer {
     stored: Bytes,
     added: BytesMut,
 }
@@ -61,7 +61,7 @@ impl<E: Entry> Change<E> {
         }
     }
 
-    /// Decodes what was skimmed of these bytes.
+    /// Decodes a change that was skimmed from these bytes.
     fn decode(skimmed: &Skimmed<'_>, written: &Bytes) -> Option<Change<E>> {
         let entry = || E::take(&mut written.slice_ref(skimmed.entry));
         let bytes = skimmed.removed_bytes;
@@ -76,7 +76,7 @@ impl<E: Entry> Change<E> {
     }
 }
 
-impl Late {
+impl Buffer {
     pub(super) fn bytes(&self) -> usize {
         self.stored.len() + self.added.len()
     }
@@ -88,12 +88,12 @@ impl Late {
         change.put(place, &mut self.added);
     }
 
-    /// They have been made where they belong.
+    /// Empties the buffer after its changes have been applied to the page.
     pub(super) fn clear(&mut self) {
-        *self = Late::default();
+        *self = Buffer::default();
     }
 
-    /// Goes through all of them, in their order. Ends early where they are damaged.
+    /// Applies the changes in order. Stops at damaged bytes.
     pub(super) fn replay<E: Entry>(&self, mut make: impl FnMut(usize, &Change<E>)) {
         for written in [&self.stored, &Bytes::copy_from_slice(&self.added)] {
             for skimmed in skim::<E>(written) {
@@ -105,7 +105,7 @@ impl Late {
         }
     }
 
-    /// Bytes of the entries that they remove or replace.
+    /// The bytes of the entries that the changes remove or replace.
     pub(super) fn removed_bytes<E: Entry>(&self) -> usize {
         let all = self.parts().into_iter().flat_map(skim::<E>);
         all.fold(0, |sum, one| sum.saturating_add(one.removed_bytes))
@@ -117,19 +117,19 @@ impl Late {
         out.put_slice(&self.added);
     }
 
-    /// Those that were stored so.
-    pub(super) fn of(stored: Bytes) -> Late {
+    /// The buffer with these stored changes.
+    pub(super) fn of(stored: Bytes) -> Buffer {
         let added = BytesMut::new();
-        Late { stored, added }
+        Buffer { stored, added }
     }
 
-    /// All of them as they are written, the earlier ones first.
+    /// The encoded changes, oldest first.
     pub(super) fn parts(&self) -> [&[u8]; 2] {
         [&self.stored, &self.added]
     }
 }
 
-/// Which [`Change`] it is, and by how much it moves the entries behind it.
+/// The kind of a [`Change`], and by how much it shifts the later entries.
 #[derive(Clone, Copy)]
 pub(super) enum Kind {
     Insert = 1,
@@ -145,24 +145,24 @@ pub(super) struct Skimmed<'a> {
     pub(super) entry: &'a [u8],
 }
 
-/// Goes through changes as they are written. Ends early where they are damaged.
-pub(super) fn skim<E: Entry>(mut late: &[u8]) -> impl Iterator<Item = Skimmed<'_>> {
+/// Iterates over encoded changes. Stops at damaged bytes.
+pub(super) fn skim<E: Entry>(mut buffer: &[u8]) -> impl Iterator<Item = Skimmed<'_>> {
     std::iter::from_fn(move || {
-        let head = read_number(&mut late)?;
+        let head = read_number(&mut buffer)?;
         let kind = *[Kind::Insert, Kind::Remove, Kind::Replace].get(head as usize & 3)?;
         let removed_bytes = match kind {
             Kind::Insert => 0,
-            Kind::Remove | Kind::Replace => usize::try_from(read_number(&mut late)?).ok()?,
+            Kind::Remove | Kind::Replace => usize::try_from(read_number(&mut buffer)?).ok()?,
         };
         let length = match kind {
-            Kind::Insert | Kind::Replace => E::measure(late)?.0,
+            Kind::Insert | Kind::Replace => E::measure(buffer)?.0,
             Kind::Remove => 0,
         };
         Some(Skimmed {
             place: usize::try_from(head >> 2).ok()?,
             kind,
             removed_bytes,
-            entry: late.split_off(..length)?,
+            entry: buffer.split_off(..length)?,
         })
     })
 }

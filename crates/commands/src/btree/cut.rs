@@ -1,37 +1,37 @@
-//! Removing a run of entries without looking into the leaves that go whole.
+//! Removes a range of entries without reading the leaves that it covers completely.
 //!
 //! **Invariants**
 //!
-//! 1. A fork that stays keeps a link: it stays because some of its entries do.
-//! 2. Each page that is linked to no more is among the dropped ones, which [`Tree::pack`] frees.
+//! 1. An inner node that stays keeps at least one link, because some of its entries stay.
+//! 2. Every unlinked page is recorded as dropped, and [`Tree::pack`] frees it.
 
 use std::ops::Range;
 
 use super::{Entry, Link, Node, Pages, Tree};
 use crate::btree::pages::Dropped;
 
-/// So few entries are removed one by one: that is a late change for each.
+/// Fewer entries are removed one by one, as buffered changes.
 const CUT_ENTRIES_MIN: usize = 9;
 
 impl<E: Entry> Tree<E> {
-    /// Removes the entries in these places.
+    /// Removes the entries in this range.
     pub(crate) fn cut(&mut self, places: Range<usize>) {
         if places.start == 0 && places.end >= self.len() {
-            // Nothing has to be known of its pages: the whole tree is dead.
+            // The whole tree becomes garbage, so its pages need not be read.
             *self = Tree::default();
         } else if places.len() < CUT_ENTRIES_MIN {
             places.rev().for_each(|place| drop(self.remove(place)));
         } else {
             let height = self.height_at(places.start);
-            self.top.cut(&mut self.pages, &places, height);
+            self.root.cut(&mut self.pages, &places, height);
         }
     }
 
-    /// The forks above an entry: as many as above any other.
+    /// The number of inner nodes above an entry, which is the same for all entries.
     fn height_at(&self, mut place: usize) -> usize {
-        let (mut node, mut height) = (&self.top, 0);
-        while let Node::Fork(links) = node
-            && let Some((index, within)) = super::way_to(links, place)
+        let (mut node, mut height) = (&self.root, 0);
+        while let Node::Inner(links) = node
+            && let Some((index, within)) = super::link_to(links, place)
         {
             (node, place, height) = (links[index].node(&self.pages), within, height + 1);
         }
@@ -43,7 +43,7 @@ impl<E: Entry> Node<E> {
     fn cut(&mut self, pages: &mut Pages, places: &Range<usize>, height: usize) {
         let links = match self {
             Node::Leaf(leaf) => return leaf.cut(places.clone()),
-            Node::Fork(links) => links,
+            Node::Inner(links) => links,
         };
         let (mut end, height) = (0, height.saturating_sub(1));
         links.retain_mut(|link| {
@@ -66,16 +66,16 @@ impl<E: Entry> Node<E> {
 }
 
 impl<E: Entry> Link<E> {
-    /// `height`: of what it leads to.
+    /// `height` is that of the node that the link points to.
     fn drop_pages(&self, pages: &mut Pages, height: usize) {
         let bytes = match (height > 0).then(|| self.node(pages)) {
-            Some(fork @ Node::Fork(below)) => {
+            Some(fork @ Node::Inner(below)) => {
                 below
                     .iter()
                     .for_each(|link| link.drop_pages(pages, height - 1));
                 fork.page_bytes()
             }
-            _ => self.bytes.saturating_add(self.late.removed_bytes::<E>()),
+            _ => self.bytes.saturating_add(self.buffer.removed_bytes::<E>()),
         };
         let dropped = self.page.map(|number| Dropped { number, bytes });
         pages.dropped.extend(dropped);

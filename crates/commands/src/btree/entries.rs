@@ -1,7 +1,7 @@
-//! The entries of a leaf, which are read when somebody looks at them.
+//! The entries of a leaf, decoded lazily.
 //!
-//! A command needs one of a leaf's entries, and a few on its way to that. The others are measured
-//! only, and written as they were read.
+//! A command decodes only the entries that its search visits. The others are measured, and copied
+//! unchanged when the page is written.
 
 use std::cell::OnceCell;
 use std::collections::VecDeque;
@@ -11,13 +11,13 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::Entry;
 
-/// Bytes of an entry, as a rule.
+/// The typical size of an entry.
 pub(super) const USUAL_BYTES: usize = 16;
 
-/// See the module's chapter.
+/// The entries of a leaf.
 #[derive(Clone, Debug)]
 pub(super) struct Entries<E> {
-    /// What they were read from.
+    /// The page that they were read from.
     page: Bytes,
     slots: VecDeque<Slot<E>>,
     bytes: usize,
@@ -25,7 +25,7 @@ pub(super) struct Entries<E> {
 
 #[derive(Clone, Debug)]
 struct Slot<E> {
-    /// Where it stands in the page; empty, if it was not read from there.
+    /// Its range in the page; empty if it was not read from the page.
     start: u32,
     end: u32,
     /// Its [`Entry::bytes`].
@@ -74,7 +74,7 @@ impl<E: Entry> FromIterator<E> for Entries<E> {
 }
 
 impl<E: Entry> Entries<E> {
-    /// Those that [`Entry::put`] wrote one behind the other.
+    /// Reads a sequence of entries that [`Entry::put`] wrote.
     pub(super) fn read(page: Bytes) -> Option<Entries<E>> {
         let mut slots = VecDeque::with_capacity(page.len() / USUAL_BYTES);
         let (mut bytes, mut start) = (0, 0);
@@ -94,7 +94,7 @@ impl<E: Entry> Entries<E> {
     }
 
     pub(super) fn put(&self, out: &mut BytesMut) {
-        // What stands together in the page is copied together.
+        // Entries that are adjacent in the page are copied in one piece.
         let mut run = 0..0;
         for slot in &self.slots {
             let place = slot.start as usize..slot.end as usize;
@@ -117,12 +117,12 @@ impl<E: Entry> Entries<E> {
         self.slots.len()
     }
 
-    /// Of all of them, [`Entry::bytes`].
+    /// The sum of [`Entry::bytes`].
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Of each of them.
+    /// The size of each entry.
     pub(super) fn sizes(&self) -> Vec<usize> {
         self.slots.iter().map(|slot| slot.bytes as usize).collect()
     }
@@ -139,11 +139,11 @@ impl<E: Entry> Entries<E> {
         self.get(self.len().checked_sub(1)?)
     }
 
-    /// How many of them lie before a mark.
-    pub(super) fn count_before(&self, mark: &[u8]) -> usize {
+    /// The number of entries before a sort key.
+    pub(super) fn count_before(&self, sort_key: &[u8]) -> usize {
         let is_before = |slot: &Slot<E>| {
             let entry = slot.entry(&self.page);
-            entry.is_some_and(|entry| entry.cmp_mark(mark).is_lt())
+            entry.is_some_and(|entry| entry.cmp_sort_key(sort_key).is_lt())
         };
         self.slots.partition_point(is_before)
     }
@@ -173,7 +173,7 @@ impl<E: Entry> Entries<E> {
         self.bytes -= removed.map(|slot| slot.bytes as usize).sum::<usize>();
     }
 
-    /// Leaves so many here, and returns the others.
+    /// Keeps the first `length` entries and returns the rest.
     pub(super) fn split_off(&mut self, length: usize) -> Entries<E> {
         let slots = self.slots.split_off(length);
         if self.slots.capacity() > 2 * length {
@@ -188,7 +188,7 @@ impl<E: Entry> Entries<E> {
         }
     }
 
-    /// Puts others behind these.
+    /// Appends the entries of another leaf.
     pub(super) fn append(&mut self, others: &Entries<E>) {
         for slot in &others.slots {
             if let Some(entry) = slot.entry(&others.page) {

@@ -1,26 +1,25 @@
-//! Entries in an order, in pages if there are many.
+//! The B-tree that stores a long collection.
 //!
-//! The pages are the leaves and forks of a tree whose top lies in the collection's own record. They
-//! are read when something looks into them. Where a page is not at hand nothing is, and the
-//! [`Shelf`] knows that it was wanted: whoever runs commands begins anew with it, so that what came
-//! of such a run does not matter.
+//! The root is in the collection's own record. All other nodes are [`pages`], which are read on
+//! demand. A page that is not available counts as empty, and the [`PageReader`] records its name.
+//! The caller then discards the result, loads the page and runs the command again.
 //!
 //! ```text
-//! leaf   0 | entry | entry ...
-//! fork   1 | page | entries | bytes | hash 8 | from ...      from: a part, the others are numbers
-//!        2 | page | entries | bytes | hash 8 | from | late ...             late: a part too
+//! leaf    0 | entry | entry ...
+//! inner   1 | page | entries | bytes | hash 8 | from ...      from: a part, the rest are numbers
+//!         2 | page | entries | bytes | hash 8 | from | buffer ...         buffer: a part too
 //! ```
 //!
-//! What changes is not written to its page at once, but waits beside its link ([`buffer`]). So
-//! most changes of a long collection are stored with its own record alone. [`seek`] finds an entry
-//! among them, [`cut`] removes many at once, and [`pack`] decides what goes down to pages.
+//! Changes are kept in a [`buffer`] with the link to their page, so most of them write only the
+//! collection's own record. [`seek`] searches through buffers, [`cut`] removes ranges, and [`pack`]
+//! decides what is flushed to pages.
 //!
 //! **Invariants**
 //!
-//! 1. All leaves are equally deep.
-//! 2. In a tree that is sorted nothing behind a link lies before its `from`, and nothing behind an
-//!    earlier one lies there or beyond. For the first link of a fork the link to that fork says so.
-//! 3. Pages are as long as they should be once [`Tree::pack`] is through, not before.
+//! 1. All leaves have the same depth.
+//! 2. In a sorted tree, the entries below a link sort at or after its `from`, and before the `from`
+//!    of the next link. The first link of a node takes its lower bound from the parent.
+//! 3. Pages respect their size limits only after [`Tree::pack`].
 
 mod buffer;
 mod cut;
@@ -39,31 +38,31 @@ use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use buffer::{Change, Late};
+use buffer::{Buffer, Change};
 use entries::Entries;
 pub(crate) use seek::Spot;
 use seek::Written;
 
-use crate::btree::pages::{Dropped, Home, Opened, Shelf};
+use crate::btree::pages::{Dropped, Location, Opened, PageReader};
 use crate::part::{put_number, put_part, take_part};
 
 const LEAF: u8 = 0;
-const FORK: u8 = 1;
-const FORK_WITH_LATE: u8 = 2;
+const INNER: u8 = 1;
+const INNER_BUFFERED: u8 = 2;
 
-/// A leaf in memory is cut when it has more entries: putting some into its middle takes time.
+/// A leaf in memory is split above this many entries, because inserting into it takes linear time.
 const LEAF_ENTRIES_MAX: usize = 1024;
 
-/// A fork in memory is cut when it has more links: each change goes through them one by one. A
-/// fork that fits into a page has fewer.
-const FORK_LINKS_MAX: usize = 256;
+/// An inner node in memory is split above this many links, because each change scans them. A node
+/// that fits into a page has fewer.
+const INNER_LINKS_MAX: usize = 256;
 
-/// Bytes of a link, but for its `from`, as a rule.
+/// The typical size of a link without its `from`.
 const LINK_BYTES: usize = 20;
 
-/// What such a tree holds.
+/// An element of a tree.
 pub(crate) trait Entry: Clone + std::fmt::Debug {
-    /// Whether such entries come and go anywhere in their tree, and not at its ends as a rule.
+    /// Whether changes are spread over the whole tree, instead of occurring mostly at its ends.
     const IS_SCATTERED: bool;
 
     fn put(&self, out: &mut BytesMut);
@@ -71,74 +70,76 @@ pub(crate) trait Entry: Clone + std::fmt::Debug {
     /// Reads what [`Entry::put`] wrote.
     fn take(bytes: &mut Bytes) -> Option<Self>;
 
-    /// How many of these bytes the entry at their beginning takes, as [`Entry::put`] wrote it; and
-    /// its [`Entry::bytes`].
+    /// The encoded length of the entry at the start of these bytes, and its [`Entry::bytes`].
     fn measure(bytes: &[u8]) -> Option<(usize, usize)>;
 
-    /// Bytes of that form, at most.
+    /// An upper bound of its encoded length.
     fn bytes(&self) -> usize;
 
-    /// Where it belongs: entries are sorted by the bytes of these, and no two have the same. Empty
-    /// where they lie as they were put.
-    fn mark(&self) -> Bytes;
+    /// Entries are sorted by the bytes of their sort keys, which are unique. Empty in a tree that
+    /// is ordered by position only.
+    fn sort_key(&self) -> Bytes;
 
-    /// Compares the mark of the entry that is written at the beginning of these bytes.
-    fn cmp_written(bytes: &[u8], mark: &[u8]) -> Option<Ordering>;
+    /// Compares the sort key of the encoded entry at the start of these bytes.
+    fn cmp_written(bytes: &[u8], sort_key: &[u8]) -> Option<Ordering>;
 
     /// Compares its mark.
-    fn cmp_mark(&self, mark: &[u8]) -> Ordering {
-        self.mark()[..].cmp(mark)
+    fn cmp_sort_key(&self, sort_key: &[u8]) -> Ordering {
+        self.sort_key()[..].cmp(sort_key)
     }
 }
 
-/// Compares a mark that is a number with a name behind it. The other one may be a part of a number.
-pub(crate) fn cmp_numbered(number: u64, name: &[u8], mut mark: &[u8]) -> Ordering {
-    match mark.try_get_u64() {
-        Ok(other) => number.cmp(&other).then_with(|| name.cmp(mark)),
-        Err(_) => number.to_be_bytes()[..].cmp(mark),
+/// Compares a sort key that is a number followed by a name. The other key may be a prefix of a
+/// number.
+pub(crate) fn cmp_numbered(number: u64, name: &[u8], mut sort_key: &[u8]) -> Ordering {
+    match sort_key.try_get_u64() {
+        Ok(other) => number.cmp(&other).then_with(|| name.cmp(sort_key)),
+        Err(_) => number.to_be_bytes()[..].cmp(sort_key),
     }
 }
 
-/// See the module's chapter.
+/// A B-tree of entries.
 #[derive(Clone, Debug)]
 pub(crate) struct Tree<E> {
-    top: Node<E>,
+    root: Node<E>,
     pages: Pages,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Pages {
-    home: Option<Home>,
-    shelf: Shelf,
-    /// Pages that were cut off.
+    location: Option<Location>,
+    reader: PageReader,
+    /// Pages that were unlinked.
     dropped: Vec<Dropped>,
 }
 
 impl Pages {
     fn read(&self, number: u64, hash: u64) -> Option<Bytes> {
-        self.shelf.read(self.home.as_ref()?.name_of(number), hash)
+        self.reader
+            .read(self.location.as_ref()?.name_of(number), hash)
     }
 }
 
 #[derive(Clone, Debug)]
 enum Node<E> {
     Leaf(Entries<E>),
-    Fork(Vec<Link<E>>),
+    Inner(Vec<Link<E>>),
 }
 
-/// A way down.
+/// A pointer from an inner node to a child.
 #[derive(Clone, Debug)]
 struct Link<E> {
     from: Bytes,
-    /// Entries below it, and their bytes.
+    /// The number of entries below it, and their bytes.
     entries: usize,
     bytes: usize,
-    /// None: it was not stored yet.
+    /// None if the child has not been stored yet.
     page: Option<u64>,
     hash: u64,
-    /// What its page does not have yet.
-    late: Late,
-    /// Its page has to be written: there is none, or it has changed by more than is late.
+    /// The changes that the child's page does not contain yet.
+    buffer: Buffer,
+    /// The child's page must be written: it does not exist, or the buffer lacks some of its
+    /// changes.
     is_changed: bool,
     node: OnceCell<Box<Node<E>>>,
 }
@@ -152,7 +153,7 @@ impl<E> Default for Node<E> {
 impl<E> Default for Tree<E> {
     fn default() -> Tree<E> {
         Tree {
-            top: Node::default(),
+            root: Node::default(),
             pages: Pages::default(),
         }
     }
@@ -160,47 +161,47 @@ impl<E> Default for Tree<E> {
 
 impl<E: Entry> Node<E> {
     fn take(mut bytes: Bytes) -> Option<Node<E>> {
-        let has_late = match bytes.try_get_u8().ok()? {
+        let has_buffer = match bytes.try_get_u8().ok()? {
             LEAF => return Some(Node::Leaf(Entries::read(bytes)?)),
-            FORK => false,
-            FORK_WITH_LATE => true,
+            INNER => false,
+            INNER_BUFFERED => true,
             _ => return None,
         };
         let (mut links, mut rest) = (Vec::new(), &bytes[..]);
         while !rest.is_empty() {
-            let link = Written::read(&mut rest, has_late)?;
+            let link = Written::read(&mut rest, has_buffer)?;
             links.push(Link {
                 page: Some(link.page),
                 entries: link.entries,
                 bytes: link.bytes,
                 hash: link.hash,
                 from: bytes.slice_ref(link.from),
-                late: Late::of(bytes.slice_ref(link.late)),
+                buffer: Buffer::of(bytes.slice_ref(link.buffer)),
                 is_changed: false,
                 node: OnceCell::new(),
             });
         }
-        Some(Node::Fork(links))
+        Some(Node::Inner(links))
     }
 
-    /// All links have their pages.
+    /// Every link must have a page.
     fn put(&self, out: &mut BytesMut) {
         match self {
             Node::Leaf(leaf) => {
                 out.put_u8(LEAF);
                 leaf.put(out);
             }
-            Node::Fork(links) => {
-                let has_late = links.iter().any(|link| link.late.bytes() > 0);
-                out.put_u8(if has_late { FORK_WITH_LATE } else { FORK });
+            Node::Inner(links) => {
+                let has_buffer = links.iter().any(|link| link.buffer.bytes() > 0);
+                out.put_u8(if has_buffer { INNER_BUFFERED } else { INNER });
                 for link in links {
                     put_number(out, link.page.unwrap_or_default());
                     put_number(out, link.entries as u64);
                     put_number(out, link.bytes as u64);
                     out.put_u64(link.hash);
                     put_part(out, &link.from);
-                    if has_late {
-                        link.late.put(out);
+                    if has_buffer {
+                        link.buffer.put(out);
                     }
                 }
             }
@@ -210,29 +211,29 @@ impl<E: Entry> Node<E> {
     fn extent(&self) -> (usize, usize) {
         match self {
             Node::Leaf(leaf) => (leaf.len(), leaf.bytes()),
-            Node::Fork(links) => {
+            Node::Inner(links) => {
                 let both = links.iter().map(|link| (link.entries, link.bytes));
                 both.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
             }
         }
     }
 
-    /// Bytes of its own page.
+    /// The bytes of its entries or links, without buffers.
     fn own_bytes(&self) -> usize {
         match self {
             Node::Leaf(leaf) => leaf.bytes(),
-            Node::Fork(links) => links.iter().map(Link::own_bytes).sum(),
+            Node::Inner(links) => links.iter().map(Link::own_bytes).sum(),
         }
     }
 
-    /// Bytes that it takes there with all that is late, about.
+    /// The approximate size of its page, including buffers.
     fn page_bytes(&self) -> usize {
-        let late = |link: &Link<E>| link.late.bytes() + 2;
-        let late: usize = match self {
+        let buffer = |link: &Link<E>| link.buffer.bytes() + 2;
+        let buffer: usize = match self {
             Node::Leaf(_) => 0,
-            Node::Fork(links) => links.iter().map(late).sum(),
+            Node::Inner(links) => links.iter().map(buffer).sum(),
         };
-        1 + self.own_bytes() + late
+        1 + self.own_bytes() + buffer
     }
 
     fn change(&mut self, place: usize, change: &Change<E>) {
@@ -244,53 +245,53 @@ impl<E: Entry> Node<E> {
                     Change::Replace { entry, .. } => leaf.replace(place, entry.clone()),
                 };
             }
-            Node::Fork(links) => links,
+            Node::Inner(links) => links,
         };
         let way = match change {
-            Change::Insert(entry) => way_for(links, place, entry),
-            Change::Remove { .. } | Change::Replace { .. } => way_to(links, place),
+            Change::Insert(entry) => link_for(links, place, entry),
+            Change::Remove { .. } | Change::Replace { .. } => link_to(links, place),
         };
         let Some((index, place)) = way else { return };
         links[index].change(place, change);
-        // Here and not there, so that all leaves stay equally deep.
+        // The parent splits the child, so that all leaves keep the same depth.
         if links[index].node.get().is_some_and(|it| it.is_too_wide()) {
-            self.cut_child(index);
+            self.split_child(index);
         }
     }
 
-    /// Its entries, or its links.
+    /// The number of its entries or links.
     fn width(&self) -> usize {
         match self {
             Node::Leaf(leaf) => leaf.len(),
-            Node::Fork(links) => links.len(),
+            Node::Inner(links) => links.len(),
         }
     }
 
     fn is_too_wide(&self) -> bool {
         match self {
             Node::Leaf(leaf) => leaf.len() > LEAF_ENTRIES_MAX,
-            Node::Fork(links) => links.len() > FORK_LINKS_MAX,
+            Node::Inner(links) => links.len() > INNER_LINKS_MAX,
         }
     }
 
-    /// Keeps so many entries or links, and returns a link to a new node with the others.
+    /// Keeps `width` entries or links, and returns a link to a new node with the rest.
     fn split_off(&mut self, width: usize) -> Link<E> {
         match self {
             Node::Leaf(leaf) => {
                 let others = leaf.split_off(width);
                 Link::of(between(leaf.last(), others.first()), Node::Leaf(others))
             }
-            Node::Fork(links) => {
+            Node::Inner(links) => {
                 let others = links.split_off(width);
                 let from = others.first().map(|link| link.from.clone());
-                Link::of(from.unwrap_or_default(), Node::Fork(others))
+                Link::of(from.unwrap_or_default(), Node::Inner(others))
             }
         }
     }
 
-    /// Makes two of the node behind a link.
-    fn cut_child(&mut self, index: usize) {
-        let Node::Fork(links) = self else { return };
+    /// Splits a child in two.
+    fn split_child(&mut self, index: usize) {
+        let Node::Inner(links) = self else { return };
         let Some(child) = links[index].node.get_mut() else {
             return;
         };
@@ -299,13 +300,13 @@ impl<E: Entry> Node<E> {
         first.entries = first.entries.saturating_sub(link.entries);
         first.bytes = first.bytes.saturating_sub(link.bytes);
         first.is_changed = true;
-        first.late.clear();
+        first.buffer.clear();
         links.insert(index + 1, link);
     }
 }
 
-/// The link to an entry, and that one's place behind it.
-fn way_to<E>(links: &[Link<E>], place: usize) -> Option<(usize, usize)> {
+/// The link that leads to a position, and that position within the child.
+fn link_to<E>(links: &[Link<E>], place: usize) -> Option<(usize, usize)> {
     let mut before = 0;
     for (index, link) in links.iter().enumerate() {
         if place < before + link.entries {
@@ -316,14 +317,14 @@ fn way_to<E>(links: &[Link<E>], place: usize) -> Option<(usize, usize)> {
     None
 }
 
-/// The link behind which an entry belongs that comes before the one at a place.
-fn way_for<E: Entry>(links: &[Link<E>], place: usize, entry: &E) -> Option<(usize, usize)> {
+/// The link that receives an entry inserted at a position, and that position within the child.
+fn link_for<E: Entry>(links: &[Link<E>], place: usize, entry: &E) -> Option<(usize, usize)> {
     let (mut before, mut index) = (0, 0);
     while index + 1 < links.len() {
         let end = before + links[index].entries;
         let next = &links[index + 1].from;
-        // Between two of them it belongs to the one that its mark says.
-        if place < end || place == end && (next.is_empty() || entry.cmp_mark(next).is_lt()) {
+        // At the boundary of two children, the sort key decides.
+        if place < end || place == end && (next.is_empty() || entry.cmp_sort_key(next).is_lt()) {
             break;
         }
         (before, index) = (end, index + 1);
@@ -331,32 +332,32 @@ fn way_for<E: Entry>(links: &[Link<E>], place: usize, entry: &E) -> Option<(usiz
     (index < links.len()).then(|| (index, place.saturating_sub(before)))
 }
 
-/// The numbers of the pages that a page leads to.
+/// The numbers of a page's children.
 #[cfg(test)]
 pub(crate) fn pages_below(page: Bytes) -> Vec<u64> {
     match Node::<crate::fields::Field>::take(page) {
-        Some(Node::Fork(links)) => links.iter().filter_map(|link| link.page).collect(),
+        Some(Node::Inner(links)) => links.iter().filter_map(|link| link.page).collect(),
         _ => Vec::new(),
     }
 }
 
-/// The shortest mark that parts two neighbours.
+/// The shortest separator key between two adjacent entries.
 fn between<E: Entry>(last: Option<&E>, first: Option<&E>) -> Bytes {
     let (Some(last), Some(first)) = (last, first) else {
         return Bytes::new();
     };
-    let (last, first) = (last.mark(), first.mark());
+    let (last, first) = (last.sort_key(), first.sort_key());
     let common = last
         .iter()
         .zip(&first)
         .take_while(|(one, other)| one == other);
     let length = common.count() + 1;
-    // It must not hold on to the page that it was read from.
+    // A slice would keep the whole page in memory.
     Bytes::copy_from_slice(&first[..length.min(first.len())])
 }
 
 impl<E: Entry> Link<E> {
-    /// To something that was not stored yet.
+    /// A link to a node that has not been stored yet.
     fn of(from: Bytes, node: Node<E>) -> Link<E> {
         let (entries, bytes) = node.extent();
         Link {
@@ -365,7 +366,7 @@ impl<E: Entry> Link<E> {
             bytes,
             page: None,
             hash: 0,
-            late: Late::default(),
+            buffer: Buffer::default(),
             is_changed: true,
             node: OnceCell::from(Box::new(node)),
         }
@@ -379,7 +380,8 @@ impl<E: Entry> Link<E> {
         self.node.get_or_init(|| {
             let page = self.page.and_then(|page| pages.read(page, self.hash));
             let mut node = page.and_then(Node::take).unwrap_or_default();
-            self.late.replay(|place, change| node.change(place, change));
+            self.buffer
+                .replay(|place, change| node.change(place, change));
             Box::new(node)
         })
     }
@@ -393,47 +395,51 @@ impl<E: Entry> Link<E> {
         self.entries = self.entries.saturating_add(come.0).saturating_sub(gone.0);
         self.bytes = self.bytes.saturating_add(come.1).saturating_sub(gone.1);
         if !self.is_changed {
-            self.late.push(place, change);
+            self.buffer.push(place, change);
         }
         if let Some(node) = self.node.get_mut() {
             node.change(place, change);
         }
     }
 
-    /// Its page is to be written.
+    /// The child, whose page is marked to be written.
     fn node_mut(&mut self, pages: &Pages) -> &mut Node<E> {
         self.node(pages);
         self.is_changed = true;
-        self.late.clear();
-        // It was just read.
+        self.buffer.clear();
+        // `self.node` has just initialized the cell.
         self.node.get_mut().expect("a node that was read")
     }
 }
 
 impl<E: Entry> Tree<E> {
-    /// Of entries in their order.
+    /// A tree of entries that are already in order.
     pub(crate) fn of(entries: impl IntoIterator<Item = E>) -> Tree<E> {
         Tree {
-            top: Node::Leaf(entries.into_iter().collect()),
+            root: Node::Leaf(entries.into_iter().collect()),
             pages: Pages::default(),
         }
     }
 
-    /// One that lies whole in its record.
+    /// Decodes a tree that is stored entirely in its record.
     pub(crate) fn take_whole(bytes: Bytes) -> Option<Tree<E>> {
         Some(Tree {
-            top: Node::Leaf(Entries::read(bytes)?),
+            root: Node::Leaf(Entries::read(bytes)?),
             pages: Pages::default(),
         })
     }
 
-    /// One that has pages.
-    pub(crate) fn take_top(home: Home, bytes: Bytes, shelf: Shelf) -> Option<Tree<E>> {
+    /// Decodes the root of a tree that has pages.
+    pub(crate) fn take_root(
+        location: Location,
+        bytes: Bytes,
+        reader: PageReader,
+    ) -> Option<Tree<E>> {
         Some(Tree {
-            top: Node::take(bytes)?,
+            root: Node::take(bytes)?,
             pages: Pages {
-                home: Some(home),
-                shelf,
+                location: Some(location),
+                reader,
                 dropped: Vec::new(),
             },
         })
@@ -443,48 +449,48 @@ impl<E: Entry> Tree<E> {
         self.iter().for_each(|entry| entry.put(out));
     }
 
-    pub(crate) fn put_top(&self, out: &mut BytesMut) {
-        out.reserve(self.top.page_bytes());
-        self.top.put(out);
+    pub(crate) fn put_root(&self, out: &mut BytesMut) {
+        out.reserve(self.root.page_bytes());
+        self.root.put(out);
     }
 
-    /// Writes its top where something else follows.
-    pub(crate) fn put_top_as_part(&self, out: &mut BytesMut) {
-        let mut top = BytesMut::new();
-        self.put_top(&mut top);
-        put_part(out, &top);
+    /// Writes the root with a length prefix, so that more data can follow.
+    pub(crate) fn put_root_as_part(&self, out: &mut BytesMut) {
+        let mut root = BytesMut::new();
+        self.put_root(&mut root);
+        put_part(out, &root);
     }
 
-    /// Reads what [`Tree::put_top_as_part`] wrote, and takes the last of the homes.
-    pub(crate) fn take_top_as_part(opened: &mut Opened) -> Option<Tree<E>> {
-        let top = take_part(&mut opened.bytes)?;
-        Tree::take_top(opened.homes.pop()?, top, opened.shelf.clone())
+    /// Reads what [`Tree::put_root_as_part`] wrote, and takes the last of the locations.
+    pub(crate) fn take_root_as_part(opened: &mut Opened) -> Option<Tree<E>> {
+        let root = take_part(&mut opened.bytes)?;
+        Tree::take_root(opened.locations.pop()?, root, opened.reader.clone())
     }
 
-    pub(crate) fn home(&self) -> Option<&Home> {
-        self.pages.home.as_ref()
+    pub(crate) fn location(&self) -> Option<&Location> {
+        self.pages.location.as_ref()
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.top.extent().0
+        self.root.extent().0
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Bytes of all entries, at most.
+    /// An upper bound of the bytes of all entries.
     pub(crate) fn bytes(&self) -> usize {
-        self.top.extent().1
+        self.root.extent().1
     }
 
-    /// The leaf with an entry, and the places that it covers.
+    /// The leaf that contains a position, and the range that it covers.
     fn leaf_at(&self, place: usize) -> Option<(&Entries<E>, Range<usize>)> {
-        let (mut node, mut covered) = (&self.top, 0..self.len());
+        let (mut node, mut covered) = (&self.root, 0..self.len());
         loop {
             let links = match node {
                 Node::Leaf(leaf) => return Some((leaf, covered)),
-                Node::Fork(links) => links,
+                Node::Inner(links) => links,
             };
             let mut start = covered.start;
             let link = links.iter().find(|link| {
@@ -510,34 +516,34 @@ impl<E: Entry> Tree<E> {
         self.get(self.len().checked_sub(1)?)
     }
 
-    /// How many entries lie before a mark.
-    pub(crate) fn count_before(&self, mark: &[u8]) -> usize {
-        self.seek(mark).place
+    /// The number of entries before a sort key.
+    pub(crate) fn count_before(&self, sort_key: &[u8]) -> usize {
+        self.seek(sort_key).place
     }
 
-    /// The entry with a mark, and its place.
-    pub(crate) fn find(&self, mark: &[u8]) -> Option<(usize, E)> {
-        let Spot { place, entry } = self.seek(mark);
+    /// The position and the entry with this sort key.
+    pub(crate) fn find(&self, sort_key: &[u8]) -> Option<(usize, E)> {
+        let Spot { place, entry } = self.seek(sort_key);
         Some((place, entry?))
     }
 
-    /// Puts an entry before the one at a place.
+    /// Inserts an entry at a position.
     pub(crate) fn insert(&mut self, place: usize, entry: E) {
         self.change(place, &Change::Insert(entry));
     }
 
-    /// Puts an entry where it belongs; returns the one with the same mark, if there was one.
+    /// Inserts an entry in sort order. Returns the entry with the same sort key that it replaces.
     pub(crate) fn put(&mut self, entry: E) -> Option<E> {
-        let spot = self.seek(&entry.mark());
+        let spot = self.seek(&entry.sort_key());
         self.put_at(spot, entry)
     }
 
-    /// Where a mark belongs, until the tree is changed.
-    pub(crate) fn seek(&self, mark: &[u8]) -> Spot<E> {
-        self.top.seek(&self.pages, mark)
+    /// Finds the position of a sort key, which is valid until the tree changes.
+    pub(crate) fn seek(&self, sort_key: &[u8]) -> Spot<E> {
+        self.root.seek(&self.pages, sort_key)
     }
 
-    /// As [`Tree::put`], for whoever has just sought its mark.
+    /// As [`Tree::put`], with the result of [`Tree::seek`].
     pub(crate) fn put_at(&mut self, spot: Spot<E>, entry: E) -> Option<E> {
         let change = match spot.entry.as_ref().map(E::bytes) {
             Some(bytes) => Change::Replace { bytes, entry },
@@ -547,9 +553,9 @@ impl<E: Entry> Tree<E> {
         spot.entry
     }
 
-    /// Removes the entry with a mark, and returns it.
-    pub(crate) fn take_out(&mut self, mark: &[u8]) -> Option<E> {
-        let (place, entry) = self.find(mark)?;
+    /// Removes and returns the entry with this sort key.
+    pub(crate) fn take_out(&mut self, sort_key: &[u8]) -> Option<E> {
+        let (place, entry) = self.find(sort_key)?;
         let bytes = entry.bytes();
         self.change(place, &Change::Remove { bytes });
         Some(entry)
@@ -562,7 +568,7 @@ impl<E: Entry> Tree<E> {
         Some(entry)
     }
 
-    /// Puts an entry in the place of one with the same mark.
+    /// Replaces the entry at a position with one that has the same sort key.
     pub(crate) fn replace(&mut self, place: usize, entry: E) -> Option<E> {
         let old = self.get(place)?.clone();
         let bytes = old.bytes();
@@ -571,11 +577,11 @@ impl<E: Entry> Tree<E> {
     }
 
     fn change(&mut self, place: usize, change: &Change<E>) {
-        self.top.change(place, change);
-        if self.top.is_too_wide() {
-            let link = Link::of(Bytes::new(), std::mem::take(&mut self.top));
-            self.top = Node::Fork(vec![link]);
-            self.top.cut_child(0);
+        self.root.change(place, change);
+        if self.root.is_too_wide() {
+            let link = Link::of(Bytes::new(), std::mem::take(&mut self.root));
+            self.root = Node::Inner(vec![link]);
+            self.root.split_child(0);
         }
     }
 
@@ -583,7 +589,7 @@ impl<E: Entry> Tree<E> {
         self.range(0..self.len()).map(|(_, entry)| entry)
     }
 
-    /// The entries in these places, with these.
+    /// The entries in a range, with their positions.
     pub(crate) fn range(&self, places: Range<usize>) -> Iter<'_, E> {
         Iter {
             tree: self,
@@ -593,13 +599,13 @@ impl<E: Entry> Tree<E> {
         }
     }
 
-    /// Makes it one that shares no pages with the one that it is a copy of.
+    /// Copies all entries, so that a cloned tree shares no pages with its original.
     pub(crate) fn detach(&mut self) {
         *self = Tree::of(self.iter().cloned().collect::<Vec<E>>());
     }
 }
 
-/// Entries in their order, from both ends. Ends early where pages are missing.
+/// Iterates over entries from both ends. Stops early if pages are missing.
 pub(crate) struct Iter<'a, E> {
     tree: &'a Tree<E>,
     places: Range<usize>,
@@ -607,7 +613,7 @@ pub(crate) struct Iter<'a, E> {
     back: Option<(&'a Entries<E>, Range<usize>)>,
 }
 
-/// What is at a place, by the leaf that was looked into last.
+/// The entry at a position, or the range to skip. `leaf` caches the last leaf.
 fn look<'a, E: Entry>(
     tree: &'a Tree<E>,
     leaf: &mut Option<(&'a Entries<E>, Range<usize>)>,
@@ -620,7 +626,7 @@ fn look<'a, E: Entry>(
         return Err(0..usize::MAX);
     };
     let entry = entries.get(place - covered.start);
-    entry.ok_or_else(|| match tree.pages.shelf.waits() {
+    entry.ok_or_else(|| match tree.pages.reader.waits() {
         true => 0..usize::MAX,
         false => covered.clone(),
     })

@@ -1,37 +1,39 @@
-//! Litter: pages of a living tree that were cut off, and are too many for one vote to delete.
+//! Orphaned pages: pages that were unlinked from a live tree, too many for one Paxos round to
+//! delete.
 //!
-//! The vote that cuts them off stores lists of their numbers instead, as pages of the same tree
-//! behind all others. The sweep finds these, and deletes each with all that it lists. A version
-//! that knows nothing of litter leaves it until the tree is dead.
+//! The round that unlinks them stores lists of their numbers instead, as pages at the end of the
+//! same tree. Garbage collection finds each list and deletes it with its pages. A version that does
+//! not know these lists leaves them until the whole tree is garbage.
 //!
-//! **Invariant**: what is listed is linked to no more, and no number is given twice. So it can go
-//! at any time, without a look at its collection.
+//! **Invariant**: no link points to a listed page, and page numbers are never reused. So a listed
+//! page can be deleted at any time without reading its collection.
 
 use bytes::{Bytes, BytesMut};
 use mds_types::Body;
 
-use super::pages::{Desk, Home, TreeName};
+use super::pages::{Location, PageWriter, TreeName};
 use crate::part::{put_number, read_number};
 use crate::{Scene, Stored};
 
-/// The numbers of lists are greater than this, and those of all other pages less.
+/// Lists have page numbers above this, and all other pages below.
 const LISTS_FROM: u64 = 1 << 63;
 
-/// Pages that one vote deletes, at most.
+/// The most pages that one Paxos round deletes.
 const LISTED_MAX: usize = 512;
 
-/// Their bytes, unless it is one: replicas tell a vote what they have at its keys.
+/// The most bytes of those pages, unless there is only one. Acceptors send the current values in
+/// their promises.
 const LISTED_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// A page that was cut off.
+/// A page that was unlinked.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Dropped {
     pub(crate) number: u64,
-    /// Its length, about.
+    /// Its approximate length.
     pub(crate) bytes: usize,
 }
 
-/// How many of these pages one vote deletes.
+/// How many of these pages one Paxos round deletes.
 fn share_of(pages: &[Dropped]) -> usize {
     let mut bytes = 0_usize;
     let fitting = pages.iter().take(LISTED_MAX).take_while(|page| {
@@ -41,31 +43,33 @@ fn share_of(pages: &[Dropped]) -> usize {
     fitting.count().max(1)
 }
 
-impl Desk<'_> {
-    /// Deletes pages, or leaves them as litter.
-    pub(crate) fn free_all(&mut self, home: &mut Home, mut pages: &[Dropped]) {
+impl PageWriter<'_> {
+    /// Deletes pages, or lists them as orphans if they are too many.
+    pub(crate) fn free_all(&mut self, location: &mut Location, mut pages: &[Dropped]) {
         if share_of(pages) >= pages.len() {
-            return pages.iter().for_each(|page| self.free(home, page.number));
+            return pages
+                .iter()
+                .for_each(|page| self.free(location, page.number));
         }
         while let Some(listed) = pages.split_off(..share_of(pages)) {
             let mut list = BytesMut::new();
             listed
                 .iter()
                 .for_each(|page| put_number(&mut list, page.number));
-            let number = LISTS_FROM | home.new_page();
-            self.write(home, number, list.freeze());
+            let number = LISTS_FROM | location.new_page();
+            self.write(location, number, list.freeze());
         }
     }
 }
 
 impl TreeName {
-    /// Behind the pages that hold its entries, and before the lists of its litter.
+    /// A name that sorts after the tree's data pages and before its lists of orphans.
     pub fn before_litter(&self) -> Bytes {
         self.page(LISTS_FROM)
     }
 }
 
-/// Deletes a list of litter, and the pages on it.
+/// Deletes a list of orphaned pages, and the pages on it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Litter {
     tree: TreeName,
@@ -73,26 +77,26 @@ pub struct Litter {
 }
 
 impl Litter {
-    /// Pages on one list, at most.
+    /// The most pages on one list.
     pub const PAGES_MAX: usize = LISTED_MAX;
 
-    /// Their bytes, at most, unless it is one page.
+    /// The most bytes of those pages, unless there is only one.
     pub const BYTES_MAX: usize = LISTED_BYTES_MAX;
 
-    /// Of the page with this name, if that is such a list.
+    /// The deletion of the page with this name, if that page is a list.
     pub fn of_page(name: &Bytes) -> Option<Litter> {
         let (tree, _) = TreeName::of_page(name)?;
         let list = name.clone();
         (list > tree.before_litter()).then_some(Litter { tree, list })
     }
 
-    /// Does so, unless it was done. Returns the number of pages deleted.
+    /// Deletes the list and its pages, if they still exist. Returns the number of pages deleted.
     pub fn run(&self, scene: &mut Scene) -> usize {
         let mut count = 0;
         let list = scene.page(&self.list).unwrap_or_default();
         let mut numbers = &list[..];
         while let Some(number) = read_number(&mut numbers) {
-            // Whatever is there: the run that finds these keys is the one that counts.
+            // The write is blind. If the key was not loaded, the caller loads it and runs again.
             let tombstone = Stored {
                 body: Body::Tombstone,
                 expires_at_ms: None,

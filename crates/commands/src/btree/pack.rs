@@ -1,57 +1,58 @@
-//! Making a tree ready to be stored: which late changes go down, and how pages are cut and joined.
+//! Prepares a tree for storage: flushes buffers, and splits and merges pages.
 //!
-//! Where changes are scattered, those that wait in a fork are shared among all of its links. With a
-//! hundred links a page would be written for the sake of one or two changes. So such trees have
-//! narrow forks with room for many changes (a B-epsilon tree): they are deeper, and yet a change
-//! costs a small part of a page at each level. None of these sizes is a part of the format.
+//! If changes are scattered, the links of an inner node share its buffer space. With a hundred
+//! links, each flush would write a page for one or two changes. So such trees have narrow inner
+//! nodes with large buffers (a B-epsilon tree). They are deeper, but a change costs only a fraction
+//! of a page write per level. None of these sizes is part of the format.
 
 use bytes::{Bytes, BytesMut};
 
 use super::{Entry, Link, Node, Pages, Tree};
-use crate::btree::pages::{Desk, Sizes};
+use crate::btree::pages::{PageWriter, Sizes};
 
-/// A fork has so many links, however long they are: else trees would grow without end.
+/// An inner node takes at least this many links of any length. Otherwise a tree could grow without
+/// bound.
 const LINKS_MIN: usize = 4;
 
-/// Bytes that the parts of a tree may have.
+/// The size limits of the parts of a tree.
 #[derive(Clone, Copy)]
 struct Shape {
     leaf_bytes_max: usize,
-    /// The links of a fork, without their late changes.
-    fork_bytes_max: usize,
-    /// The late changes of a fork.
-    late: Marks,
-    /// Those of the top, which whoever reads or changes anything pays for.
-    top_late: Marks,
+    /// The links of an inner node, without their buffers.
+    inner_bytes_max: usize,
+    /// The buffers of an inner node.
+    buffer: Watermarks,
+    /// The buffers of the root, which every read and write has to process.
+    root_buffer: Watermarks,
 }
 
-/// Beyond the high mark late changes go down, until those that are left are within the low one.
+/// Above the high-water mark, buffers are flushed until the rest is below the low-water mark.
 #[derive(Clone, Copy)]
-struct Marks {
+struct Watermarks {
     high_bytes: usize,
     low_bytes: usize,
 }
 
 impl Shape {
     fn of<E: Entry>(sizes: Sizes) -> Shape {
-        let (page, late) = (sizes.page_bytes_max, sizes.late_bytes_max);
-        let marks = |high_bytes, low_bytes| Marks {
+        let (page, buffer) = (sizes.page_bytes_max, sizes.late_bytes_max);
+        let marks = |high_bytes, low_bytes| Watermarks {
             high_bytes,
             low_bytes,
         };
-        match E::IS_SCATTERED && late > 0 {
+        match E::IS_SCATTERED && buffer > 0 {
             true => Shape {
                 leaf_bytes_max: page,
-                fork_bytes_max: page / 16,
-                late: marks(2 * late, 3 * late / 2),
-                // All at once: a vote that writes any page takes two rounds.
-                top_late: marks(late, 0),
+                inner_bytes_max: page / 16,
+                buffer: marks(2 * buffer, 3 * buffer / 2),
+                // Flush everything, because a write to any page costs the extra round trip.
+                root_buffer: marks(buffer, 0),
             },
             false => Shape {
                 leaf_bytes_max: page,
-                fork_bytes_max: page,
-                late: marks(late, late / 2),
-                top_late: marks(late / 2, late / 4),
+                inner_bytes_max: page,
+                buffer: marks(buffer, buffer / 2),
+                root_buffer: marks(buffer / 2, buffer / 4),
             },
         }
     }
@@ -59,77 +60,77 @@ impl Shape {
     fn bytes_max<E>(self, node: &Node<E>) -> usize {
         match node {
             Node::Leaf(_) => self.leaf_bytes_max,
-            Node::Fork(_) => self.fork_bytes_max,
+            Node::Inner(_) => self.inner_bytes_max,
         }
     }
 }
 
 impl<E: Entry> Tree<E> {
-    /// Makes all that has changed ready to be stored. Returns whether the collection should lie
-    /// whole in its record: then its pages are no more.
-    pub(crate) fn pack(&mut self, desk: &mut Desk<'_>) -> bool {
-        let (entries, bytes) = self.top.extent();
-        if desk.is_whole(entries, bytes, self.pages.home.is_some()) {
-            if self.pages.home.is_some() {
+    /// Prepares the changes for storage. Returns whether the collection should be stored entirely
+    /// in its record, in which case it gives up its pages.
+    pub(crate) fn pack(&mut self, writer: &mut PageWriter<'_>) -> bool {
+        let (entries, bytes) = self.root.extent();
+        if writer.is_whole(entries, bytes, self.pages.location.is_some()) {
+            if self.pages.location.is_some() {
                 self.detach();
             }
             return true;
         }
-        self.pack_in_pages(desk);
+        self.pack_in_pages(writer);
         false
     }
 
-    /// Makes it ready to be stored in pages.
-    pub(crate) fn pack_in_pages(&mut self, desk: &mut Desk<'_>) {
-        let mut home = desk.home_of(self.pages.home.take());
-        desk.free_all(&mut home, &std::mem::take(&mut self.pages.dropped));
-        self.pages.home = Some(home);
-        let mut links = match std::mem::take(&mut self.top) {
-            Node::Fork(links) => links,
+    /// Prepares the tree for storage in pages.
+    pub(crate) fn pack_in_pages(&mut self, writer: &mut PageWriter<'_>) {
+        let mut location = writer.location_of(self.pages.location.take());
+        writer.free_all(&mut location, &std::mem::take(&mut self.pages.dropped));
+        self.pages.location = Some(location);
+        let mut links = match std::mem::take(&mut self.root) {
+            Node::Inner(links) => links,
             leaf => vec![Link::of(Bytes::new(), leaf)],
         };
-        let shape = Shape::of::<E>(desk.sizes);
+        let shape = Shape::of::<E>(writer.sizes);
         self.pages
-            .settle(&mut links, desk, shape.top_late, (true, true));
-        // A top with one way down is none.
+            .settle(&mut links, writer, shape.root_buffer, (true, true));
+        // A root with a single child is replaced by that child.
         while let [link] = &mut links[..]
-            && matches!(link.node(&self.pages), Node::Fork(_))
+            && matches!(link.node(&self.pages), Node::Inner(_))
         {
-            self.pages.free(link, desk);
+            self.pages.free(link, writer);
             match link.node.take().map(|node| *node) {
-                Some(Node::Fork(below)) => links = below,
+                Some(Node::Inner(below)) => links = below,
                 _ => break,
             }
             self.pages
-                .settle(&mut links, desk, shape.top_late, (true, true));
+                .settle(&mut links, writer, shape.root_buffer, (true, true));
         }
         loop {
-            let top = Link::of(Bytes::new(), Node::Fork(links));
+            let root = Link::of(Bytes::new(), Node::Inner(links));
             let mut parts = Vec::new();
-            top.divide(shape, (true, true), &mut parts);
+            root.divide(shape, (true, true), &mut parts);
             if parts.len() == 1 {
-                let top = parts.pop().and_then(|mut top| top.node.take());
-                self.top = top.map_or_else(Node::default, |top| *top);
+                let root = parts.pop().and_then(|mut root| root.node.take());
+                self.root = root.map_or_else(Node::default, |root| *root);
                 return;
             }
-            self.pages.store(&mut parts, desk);
+            self.pages.store(&mut parts, writer);
             links = parts;
         }
     }
 }
 
 impl Pages {
-    /// Gives all that has changed below a fork its page, but for so much that may wait beside these
-    /// links. `edges`: whether nothing lies before them, and behind them.
+    /// Flushes, joins and splits the changed children of an inner node. `edges`: whether the node
+    /// is the first and the last of its level.
     fn settle<E: Entry>(
         &mut self,
         links: &mut Vec<Link<E>>,
-        desk: &mut Desk<'_>,
-        marks: Marks,
+        writer: &mut PageWriter<'_>,
+        marks: Watermarks,
         (is_first, is_last): (bool, bool),
     ) {
-        let shape = Shape::of::<E>(desk.sizes);
-        self.take_in(links, marks);
+        let shape = Shape::of::<E>(writer.sizes);
+        self.flush(links, marks);
         if !links.iter().any(|link| link.is_changed) {
             return;
         }
@@ -137,20 +138,20 @@ impl Pages {
         for (index, link) in links.iter_mut().enumerate() {
             let edges = (is_first && index == 0, is_last && index + 1 == count);
             if link.is_changed
-                && let Some(Node::Fork(below)) = link.node.get_mut().map(|node| &mut **node)
+                && let Some(Node::Inner(below)) = link.node.get_mut().map(|node| &mut **node)
             {
-                self.settle(below, desk, shape.late, edges);
+                self.settle(below, writer, shape.buffer, edges);
             }
         }
         let mut joined: Vec<Link<E>> = Vec::with_capacity(count);
         for link in links.drain(..) {
             if link.entries == 0 {
-                self.free(&link, desk);
+                self.free(&link, writer);
                 continue;
             }
             match joined.last_mut() {
                 Some(last) if last.may_join(&link, shape) => {
-                    self.free(&link, desk);
+                    self.free(&link, writer);
                     last.join(self, link);
                 }
                 _ => joined.push(link),
@@ -161,18 +162,18 @@ impl Pages {
             let edges = (is_first && index == 0, is_last && index + 1 == count);
             link.divide(shape, edges, links);
         }
-        self.store(links, desk);
+        self.store(links, writer);
     }
 
-    /// Has pages take in their late changes, if there are too many beside these links: those with
-    /// most of them, since each page costs the same.
-    fn take_in<E: Entry>(&self, links: &mut [Link<E>], marks: Marks) {
-        let mut bytes: usize = links.iter().map(|link| link.late.bytes()).sum();
+    /// Flushes buffers while these links hold too many changes. The largest go first, because each
+    /// page write costs the same.
+    fn flush<E: Entry>(&self, links: &mut [Link<E>], marks: Watermarks) {
+        let mut bytes: usize = links.iter().map(|link| link.buffer.bytes()).sum();
         let mut longest: Vec<usize> = (0..links.len()).collect();
         if bytes > marks.high_bytes {
-            longest.sort_by_key(|index| std::cmp::Reverse(links[*index].late.bytes()));
+            longest.sort_by_key(|index| std::cmp::Reverse(links[*index].buffer.bytes()));
             for index in longest {
-                let late_bytes = links[index].late.bytes();
+                let late_bytes = links[index].buffer.bytes();
                 if bytes <= marks.low_bytes || late_bytes == 0 {
                     break;
                 }
@@ -180,42 +181,42 @@ impl Pages {
                 links[index].node_mut(self);
             }
         }
-        // What is left of a tree that is empty is deleted.
+        // The remaining pages of an empty subtree are deleted.
         for link in links.iter_mut().filter(|link| link.entries == 0) {
             link.node_mut(self);
         }
     }
 
-    fn free<E>(&self, link: &Link<E>, desk: &mut Desk<'_>) {
-        if let Some((home, page)) = self.home.as_ref().zip(link.page) {
-            desk.free(home, page);
+    fn free<E>(&self, link: &Link<E>, writer: &mut PageWriter<'_>) {
+        if let Some((location, page)) = self.location.as_ref().zip(link.page) {
+            writer.free(location, page);
         }
     }
 
-    /// Writes the pages that have changed, and all below them was.
-    fn store<E: Entry>(&mut self, links: &mut [Link<E>], desk: &mut Desk<'_>) {
+    /// Writes the changed pages. Their children must have been written.
+    fn store<E: Entry>(&mut self, links: &mut [Link<E>], writer: &mut PageWriter<'_>) {
         for link in links.iter_mut().filter(|link| link.is_changed) {
-            let (Some(home), Some(node)) = (&mut self.home, link.node.get()) else {
+            let (Some(location), Some(node)) = (&mut self.location, link.node.get()) else {
                 continue;
             };
             let mut page = BytesMut::with_capacity(node.page_bytes());
             node.put(&mut page);
-            let number = *link.page.get_or_insert_with(|| home.new_page());
-            link.hash = desk.write(home, number, page.freeze());
+            let number = *link.page.get_or_insert_with(|| location.new_page());
+            link.hash = writer.write(location, number, page.freeze());
             link.is_changed = false;
         }
     }
 }
 
 impl<E: Entry> Link<E> {
-    /// Whether this and the next one are better one.
+    /// Whether this child and the next should be merged.
     fn may_join(&self, next: &Link<E>, shape: Shape) -> bool {
         if !self.is_changed && !next.is_changed {
             return false;
         }
         let (node, bytes) = match (self.node.get(), next.node.get()) {
             (Some(one), Some(other)) => (one, one.own_bytes() + other.own_bytes()),
-            // Both are leaves if one is.
+            // Siblings are either all leaves or all inner nodes.
             (Some(node), None) | (None, Some(node)) if matches!(**node, Node::Leaf(_)) => {
                 (node, self.bytes + next.bytes)
             }
@@ -230,8 +231,8 @@ impl<E: Entry> Link<E> {
         self.bytes += next.bytes;
         match (self.node_mut(pages), next.node.take().map(|node| *node)) {
             (Node::Leaf(leaf), Some(Node::Leaf(other))) => leaf.append(&other),
-            (Node::Fork(links), Some(Node::Fork(mut other))) => {
-                // As the first one it has taken what lies before its own mark, too.
+            (Node::Inner(links), Some(Node::Inner(mut other))) => {
+                // As the first link, it also covered the entries before its own `from`.
                 if let Some(first) = other.first_mut() {
                     first.from = next.from;
                 }
@@ -241,8 +242,8 @@ impl<E: Entry> Link<E> {
         }
     }
 
-    /// Cuts it into as many as fit into pages. At the edges of a tree one stays full: there entries
-    /// come one behind the other.
+    /// Splits the child into nodes that fit into pages. At an edge of the tree the other nodes are
+    /// left full, because entries are appended there.
     fn divide(mut self, shape: Shape, edges: (bool, bool), parts: &mut Vec<Link<E>>) {
         let fits = |node: &Node<E>| node.own_bytes() <= shape.bytes_max(node);
         if !self.is_changed || self.node.get().is_none_or(|node| fits(node)) {
@@ -256,7 +257,7 @@ impl<E: Entry> Link<E> {
         let mut node = *node;
         let lengths = match &node {
             Node::Leaf(entries) => lengths_of(entries.sizes(), 1, page_bytes_max, edges),
-            Node::Fork(links) => {
+            Node::Inner(links) => {
                 let sizes = links.iter().map(Link::own_bytes);
                 lengths_of(sizes.collect(), LINKS_MIN, page_bytes_max, edges)
             }
@@ -271,7 +272,7 @@ impl<E: Entry> Link<E> {
     }
 }
 
-/// How many of these go into each part: `least` and more, but for the last part.
+/// The number of items in each part. All but the last part get at least `least`.
 fn lengths_of(
     mut sizes: Vec<usize>,
     least: usize,

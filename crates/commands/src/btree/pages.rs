@@ -1,28 +1,27 @@
-//! Pages: where collections lie that are too long for one record.
+//! Pages: the storage of collections that are too long for one record.
 //!
-//! The record of such a collection holds the tops of its trees ([`Tree`](crate::btree::Tree)). What
-//! is below lies in pages: records of their own in the same slot, which no client sees. A command
-//! looks only into those on its way, and what it changes waits in the collection's record at first.
-//! Now and then some of that is written to pages, by a vote on these too. So a change costs nearly
-//! the same however many elements there are, and is there whole or not at all.
+//! The record of such a collection holds the roots of its [trees](super::Tree). The other nodes are
+//! pages: hidden records in the same slot. A command reads only the pages on its path, and buffers
+//! its changes in the collection's record. When a buffer is flushed, the Paxos round includes the
+//! pages that it writes. So a change is atomic, and its cost hardly depends on the collection's
+//! size.
 //!
 //! ```text
-//! record   0 | elements                            all of them
-//!          1 | trees 1 | name 20 | tag 2 | next page 8 | owner 8 ... | what only its type knows
-//! page     00 p { tag 2 } name 20 | number 8   ->  a part of that tree
+//! record   0 | elements                            without pages
+//!          1 | trees 1 | name 20 | tag 2 | next page 8 | owner 8 ... | data of its type
+//! page     00 p { tag 2 } name 20 | number 8   ->  a node of that tree
 //!          ... number 0                        ->  the key of the collection that owns it
-//!          ... numbers beyond 2^63             ->  numbers of pages that are litter
+//!          ... numbers beyond 2^63             ->  a list of orphaned pages
 //! ```
 //!
 //! **Invariants**
 //!
-//! 1. Whoever links to a page has its hash: what is read belongs together, or is read anew.
-//! 2. So no page changes unless the collection's own record does, and a vote that only looks into a
-//!    page need not be on it.
-//! 3. No name is given twice: trees are named after the vote that makes them.
-//! 4. A tree that the record at its owner's key does not name is dead, and stays dead. An expired
-//!    record keeps its trees until it is deleted: a clock that is set back would otherwise find the
-//!    collection damaged.
+//! 1. Every link has the hash of its page, so a reader detects an inconsistent read and repeats it.
+//! 2. Hence a page changes only together with the collection's record, and a Paxos round need not
+//!    include the pages that it only reads.
+//! 3. Names are never reused, because a tree is named after the ballot that creates it.
+//! 4. A tree that its owner's record does not name is garbage for good. An expired record keeps its
+//!    trees until it is deleted; otherwise a clock that is set back would find it damaged.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mds_types::slot::{slot_of, tag_of_slot};
@@ -32,39 +31,39 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(crate) use super::orphans::Dropped;
 pub use super::orphans::Litter;
 pub use super::reader::PageCache;
-pub(crate) use super::reader::Shelf;
+pub(crate) use super::reader::PageReader;
 use crate::Scene;
 
 const WHOLE: u8 = 0;
 const PAGED: u8 = 1;
 
-/// What the names of pages begin with, as clients would know them.
+/// The prefix of page names, without the prefix of a database.
 const PAGES_FROM: &[u8] = b"\0p{";
 
-// Bytes of the parts of such a name.
+// The lengths of the parts of a page name.
 const TAG_BYTES: usize = 2;
 const NAME_BYTES: usize = 8 + 8 + 4;
 const NUMBER_BYTES: usize = 8;
 const PAGE_NAME_BYTES: usize = PAGES_FROM.len() + TAG_BYTES + 1 + NAME_BYTES + NUMBER_BYTES;
 
-/// Such a name.
+/// The key of a page.
 pub(crate) type PageName = [u8; PAGE_NAME_BYTES];
 
-/// Trees of one collection, at most.
-pub(crate) const HOMES_MAX: usize = u8::MAX as usize;
+/// The most trees that one collection has.
+pub(crate) const TREES_MAX: usize = u8::MAX as usize;
 
-/// The page that says whom a tree belongs to.
+/// The number of the page that names a tree's owner.
 const OWNER: u64 = 0;
 
-/// From which length on collections are cut, and into what.
+/// The sizes that decide when a collection is stored in pages, and how large these are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sizes {
-    /// A collection up to so many bytes lies in its own record.
+    /// A collection of up to this size is stored in its own record.
     pub whole_bytes_max: usize,
-    /// What is put into one page, unless a single element is longer.
+    /// The size of a page, unless a single element is longer.
     pub page_bytes_max: usize,
-    /// The measure of the changes that wait beside the links of one page. If it is zero none do:
-    /// each is written to its page at once.
+    /// The size of the buffered changes in one page. With zero, every change is written to its leaf
+    /// at once.
     pub late_bytes_max: usize,
 }
 
@@ -78,10 +77,10 @@ impl Default for Sizes {
     }
 }
 
-/// Where the pages of a tree are.
+/// Identifies the pages of a tree.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Home {
-    /// The vote that has made it, and a number among the trees of that vote.
+pub(crate) struct Location {
+    /// The ballot of the Paxos round that created the tree, and its number within that round.
     name: (Version, u32),
     tag: [u8; TAG_BYTES],
     next_page: u64,
@@ -89,7 +88,7 @@ pub(crate) struct Home {
     owner: u64,
 }
 
-impl Home {
+impl Location {
     fn put(&self, out: &mut BytesMut) {
         let (version, number) = self.name;
         out.put_u64(version.hlc.0);
@@ -100,12 +99,12 @@ impl Home {
         out.put_u64(self.owner);
     }
 
-    fn take(bytes: &mut Bytes) -> Option<Home> {
+    fn take(bytes: &mut Bytes) -> Option<Location> {
         let version = Version {
             hlc: Hlc(bytes.try_get_u64().ok()?),
             node: NodeId(bytes.try_get_u64().ok()?),
         };
-        Some(Home {
+        Some(Location {
             name: (version, bytes.try_get_u32().ok()?),
             tag: bytes.try_get_u16().ok()?.to_be_bytes(),
             next_page: bytes.try_get_u64().ok()?,
@@ -113,7 +112,7 @@ impl Home {
         })
     }
 
-    /// What a page of it is called among the keys of its slot.
+    /// The key of one of its pages.
     pub(crate) fn page(&self, number: u64) -> Bytes {
         Bytes::copy_from_slice(&self.name_of(number))
     }
@@ -132,25 +131,24 @@ impl Home {
         whole
     }
 
-    /// The number for a new page.
+    /// Allocates a page number.
     pub(crate) fn new_page(&mut self) -> u64 {
         self.next_page += 1;
         self.next_page - 1
     }
 }
 
-/// Whether a key is called as pages are.
+/// Whether a key has the form of a page name.
 pub fn is_page(key: &[u8]) -> bool {
     key.len() == PAGE_NAME_BYTES && key.starts_with(PAGES_FROM)
 }
 
-/// A tree, as its pages name it.
+/// The common prefix of a tree's page names.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct TreeName(Bytes);
 
 impl TreeName {
-    /// The tree that a page belongs to, by the name that its slot has for that page; and whether it
-    /// is the page that says who owns it.
+    /// The tree of a page, and whether the page is its owner page. `key` has no database prefix.
     pub fn of_page(key: &Bytes) -> Option<(TreeName, bool)> {
         let length = PAGE_NAME_BYTES - NUMBER_BYTES;
         let number = key.get(length..).filter(|_| is_page(key))?;
@@ -158,17 +156,17 @@ impl TreeName {
         Some((TreeName(key.slice(..length)), is_owner))
     }
 
-    /// What the names of its pages begin with, and nothing else's.
+    /// The prefix that only its pages have.
     pub fn prefix(&self) -> &Bytes {
         &self.0
     }
 
-    /// The page that says who owns it.
+    /// The name of the page that holds its owner's key.
     pub fn owner_page(&self) -> Bytes {
         self.page(OWNER)
     }
 
-    /// Behind the names of its pages, and before those of others.
+    /// A name that sorts after its pages and before those of the next tree.
     pub fn end(&self) -> Bytes {
         self.page(u64::MAX)
     }
@@ -177,25 +175,26 @@ impl TreeName {
         [&self.0[..], &number.to_be_bytes()].concat().into()
     }
 
-    /// Whether this is a record's collection, and it has the tree.
+    /// Whether the collection in this record has the tree.
     pub fn is_in(&self, body: &Body) -> bool {
         paged_record(body).is_some_and(|record| self.is_named_by(record))
     }
 
     fn is_named_by(&self, record: &Bytes) -> bool {
-        homes_in(record).any(|home| home.name_of(OWNER).starts_with(&self.0))
+        locations_in(record).any(|location| location.name_of(OWNER).starts_with(&self.0))
     }
 
     /// The owner pages of the trees that `old` names and `new` does not.
     pub fn dropped<'a>(old: &'a Body, new: &'a Body) -> impl Iterator<Item = Bytes> + 'a {
-        let homes = |body| paged_record(body).into_iter().flat_map(homes_in);
-        let is_kept = move |home: &Home| homes(new).any(|kept| kept.name == home.name);
-        let dropped = homes(old).filter(move |home| !is_kept(home));
-        dropped.map(|home| home.page(OWNER))
+        let locations = |body| paged_record(body).into_iter().flat_map(locations_in);
+        let is_kept =
+            move |location: &Location| locations(new).any(|kept| kept.name == location.name);
+        let dropped = locations(old).filter(move |location| !is_kept(location));
+        dropped.map(|location| location.page(OWNER))
     }
 }
 
-/// The bytes of a collection's own record, if the collection lies in pages.
+/// The bytes of a collection's own record, if the collection has pages.
 pub(crate) fn paged_record(body: &Body) -> Option<&Bytes> {
     match body {
         Body::Collection(Collection::Page, _) | Body::Value(_) | Body::Tombstone => None,
@@ -203,30 +202,30 @@ pub(crate) fn paged_record(body: &Body) -> Option<&Bytes> {
     }
 }
 
-/// The homes that such a record names.
-fn homes_in(record: &Bytes) -> impl Iterator<Item = Home> + use<> {
+/// The locations in such a record.
+fn locations_in(record: &Bytes) -> impl Iterator<Item = Location> + use<> {
     let mut rest = record.slice(1..);
     let count = rest.try_get_u8().unwrap_or(0);
-    (0..count).map_while(move |_| Home::take(&mut rest))
+    (0..count).map_while(move |_| Location::take(&mut rest))
 }
 
-/// Deletes pages of a tree that no collection names.
+/// Garbage collection of the pages of a tree that no collection names.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Sweep {
     /// The tree.
     pub tree: TreeName,
-    /// The key of its collection, as the tree's first page says; none if that is gone.
+    /// The key in the tree's owner page, or None if that page is gone.
     pub owner: Option<Bytes>,
     /// The pages.
     pub pages: Vec<Bytes>,
 }
 
 impl Sweep {
-    /// Deletes the pages and returns their number. None, with nothing deleted, if the tree has
-    /// another owner by now, or its owner still names it.
+    /// Deletes the pages and returns their number. Returns None and deletes nothing if the tree has
+    /// another owner by now, or if its owner still names it.
     ///
-    /// The owner is judged as it was found: an earlier command of the same vote may have renamed
-    /// it, which the owner page shows only when the scene is settled.
+    /// The check uses the owner as it was loaded: an earlier command of the same Paxos round may
+    /// have renamed it, which the owner page shows only when the scene is settled.
     pub fn run(&self, scene: &mut Scene) -> Option<usize> {
         let is_alive = scene.page(&self.tree.owner_page()).is_some_and(|owner| {
             let is_named = |record| self.tree.is_named_by(record);
@@ -244,7 +243,7 @@ impl Sweep {
     }
 }
 
-/// Whether what a record holds is a collection that lies in pages, or one of these.
+/// Whether a record is a page, or a collection that has pages.
 pub fn is_in_pages(body: &Body) -> bool {
     match body {
         Body::Collection(Collection::Page, _) => true,
@@ -253,69 +252,72 @@ pub fn is_in_pages(body: &Body) -> bool {
     }
 }
 
-/// What a record holds of a collection.
+/// A collection's record with its header decoded.
 pub(crate) struct Opened {
-    /// The homes of its trees; none if it is whole.
-    pub(crate) homes: Vec<Home>,
+    /// The locations of its trees; empty if the record holds all elements.
+    pub(crate) locations: Vec<Location>,
     pub(crate) bytes: Bytes,
-    pub(crate) shelf: Shelf,
+    pub(crate) reader: PageReader,
 }
 
 impl Opened {
-    pub(crate) fn new(mut bytes: Bytes, shelf: Shelf) -> Option<Opened> {
-        let mut homes = Vec::new();
+    pub(crate) fn new(mut bytes: Bytes, reader: PageReader) -> Option<Opened> {
+        let mut locations = Vec::new();
         if bytes.try_get_u8().ok()? == PAGED {
             for _ in 0..bytes.try_get_u8().ok()? {
-                homes.push(Home::take(&mut bytes)?);
+                locations.push(Location::take(&mut bytes)?);
             }
         }
         Some(Opened {
-            homes,
+            locations,
             bytes,
-            shelf,
+            reader,
         })
     }
 
-    /// Whether the pages know another key as their owner's.
+    /// Whether the owner pages name a key other than this one.
     pub(crate) fn has_moved_to(&self, key: &[u8]) -> bool {
         let owner = xxh3_64(key);
-        self.homes.iter().any(|home| home.owner != owner)
+        self.locations
+            .iter()
+            .any(|location| location.owner != owner)
     }
 }
 
-/// The record of a collection that is whole begins so.
+/// Starts the record of a collection without pages.
 pub(crate) fn whole(bytes_max: usize) -> BytesMut {
     let mut out = BytesMut::with_capacity(1 + bytes_max);
     out.put_u8(WHOLE);
     out
 }
 
-/// That of one with these trees.
-pub(crate) fn paged(homes: &[&Home]) -> BytesMut {
+/// Starts the record of a collection with these trees.
+pub(crate) fn paged(locations: &[&Location]) -> BytesMut {
     let mut out = BytesMut::new();
     out.put_u8(PAGED);
-    out.put_u8(homes.len() as u8);
-    homes.iter().for_each(|home| home.put(&mut out));
+    out.put_u8(locations.len() as u8);
+    locations.iter().for_each(|location| location.put(&mut out));
     out
 }
 
-/// Where a collection is made ready to be stored.
-pub(crate) struct Desk<'a> {
+/// Collects the page writes of a collection that is being encoded.
+pub(crate) struct PageWriter<'a> {
     pub(crate) key: &'a Bytes,
     pub(crate) sizes: Sizes,
-    /// What groups of a stream have not acknowledged may go into pages.
+    /// Whether the pending entries of a stream's groups may be stored in pages.
     pub(crate) pages_pending: bool,
-    /// No value becomes longer.
+    /// The longest value allowed.
     pub(crate) bytes_max: usize,
-    /// What trees are named after that are made now, and how many were.
-    pub(crate) vote: Version,
+    /// The ballot that names new trees, and the number of trees named after it.
+    pub(crate) ballot: Version,
     pub(crate) trees: &'a mut u32,
-    /// Pages to be written; nothing where one is to be deleted.
+    /// The pages to write. None deletes a page.
     pub(crate) written: &'a mut Vec<(Bytes, Option<Bytes>)>,
 }
 
-impl Desk<'_> {
-    /// Whether so much is better kept in one piece. What lies in pages stays there for a while.
+impl PageWriter<'_> {
+    /// Whether a collection of this size belongs in its own record. The threshold is lower for one
+    /// that has pages, so that it does not switch back and forth.
     pub(crate) fn is_whole(&self, elements: usize, bytes: usize, has_pages: bool) -> bool {
         let most = match has_pages {
             true => self.sizes.whole_bytes_max / 4,
@@ -324,16 +326,16 @@ impl Desk<'_> {
         bytes <= most || elements <= FEW && bytes <= self.bytes_max
     }
 
-    /// The home of a tree: the one that it has, or a new one.
-    pub(crate) fn home_of(&mut self, home: Option<Home>) -> Home {
+    /// The existing location of a tree or a new one. Writes the owner page if necessary.
+    pub(crate) fn location_of(&mut self, location: Option<Location>) -> Location {
         let owner = xxh3_64(self.key);
-        let home = match home {
-            Some(home) if home.owner == owner => return home,
-            Some(home) => Home { owner, ..home },
+        let location = match location {
+            Some(location) if location.owner == owner => return location,
+            Some(location) => Location { owner, ..location },
             None => {
                 *self.trees += 1;
-                Home {
-                    name: (self.vote, *self.trees),
+                Location {
+                    name: (self.ballot, *self.trees),
                     tag: tag_of_slot(slot_of(self.key)),
                     next_page: OWNER + 1,
                     owner,
@@ -341,21 +343,21 @@ impl Desk<'_> {
             }
         };
         self.written
-            .push((home.page(OWNER), Some(self.key.clone())));
-        home
+            .push((location.page(OWNER), Some(self.key.clone())));
+        location
     }
 
     /// Stores a page, and returns its hash.
-    pub(crate) fn write(&mut self, home: &Home, number: u64, page: Bytes) -> u64 {
+    pub(crate) fn write(&mut self, location: &Location, number: u64, page: Bytes) -> u64 {
         let hash = xxh3_64(&page);
-        self.written.push((home.page(number), Some(page)));
+        self.written.push((location.page(number), Some(page)));
         hash
     }
 
-    pub(crate) fn free(&mut self, home: &Home, number: u64) {
-        self.written.push((home.page(number), None));
+    pub(crate) fn free(&mut self, location: &Location, number: u64) {
+        self.written.push((location.page(number), None));
     }
 }
 
-/// So few elements are kept in one piece, however long they are: cutting them would gain nothing.
+/// Up to this many elements stay in their record at any length, because pages would gain nothing.
 const FEW: usize = 8;

@@ -1,7 +1,7 @@
-//! Where commands get pages from.
+//! The sources from which commands read pages.
 //!
-//! **Invariant**: a page is used only if it has the hash that the link to it knows. So it may come
-//! from anywhere, and nothing that keeps pages has to hear of changes.
+//! **Invariant**: a page is used only if it has the hash in its link. So it may come from anywhere,
+//! and caches need no invalidation.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
@@ -18,18 +18,17 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::pages::{PageName, Sizes};
 
-/// Pages that are asked for at once where nobody knows how far a command will look: so many, and
-/// twice as many as there are already.
+/// Read-ahead: a scan requests this many pages at once, plus twice the number it has.
 const AHEAD: usize = 4;
 
-/// What a page in the cache takes beside its bytes, about.
+/// The approximate overhead of a cached page.
 const ENTRY_BYTES: usize = 160;
 
-/// Pages that were lately written or read, for the scenes of all threads.
+/// Recently written or read pages, shared by all threads.
 #[derive(Clone)]
 pub struct PageCache(Arc<Mutex<Cached>>);
 
-/// The same pages give way in each run: its hashes have no seed. No client chooses the names.
+/// The hasher has no seed, so eviction is deterministic. Clients cannot choose page names.
 type Cached = Cache<PageName, (u64, Bytes), ByLength, FxBuildHasher>;
 
 #[derive(Clone)]
@@ -42,7 +41,7 @@ impl Weighter<PageName, (u64, Bytes)> for ByLength {
 }
 
 impl PageCache {
-    /// One that keeps so many bytes.
+    /// A cache of this capacity.
     pub fn new(bytes_max: usize) -> PageCache {
         let pages = bytes_max / Sizes::default().page_bytes_max;
         let (hasher, lifecycle) = Default::default();
@@ -50,7 +49,7 @@ impl PageCache {
         PageCache(Arc::new(Mutex::new(cache)))
     }
 
-    /// Keeps a copy of a page, or forgets one that was deleted.
+    /// Stores a copy of a page, or removes a deleted page.
     pub fn put(&self, name: &[u8], page: Option<&Bytes>) {
         let Ok(name) = PageName::try_from(name) else {
             return;
@@ -72,29 +71,29 @@ impl std::fmt::Debug for PageCache {
     }
 }
 
-/// The pages at hand, and those that were asked for in vain.
+/// The pages that commands can read, and the names of those that were missing.
 #[derive(Clone, Default)]
-pub(crate) struct Shelf(Rc<RefCell<Pages>>);
+pub(crate) struct PageReader(Rc<RefCell<Pages>>);
 
-/// Where pages may be found that nobody has put here, each with its hash.
+/// A fallback source of pages with their hashes, such as the cache.
 type Lender = Box<dyn Fn(&PageName) -> Option<(u64, Bytes)>>;
 
 #[derive(Default)]
 struct Pages {
     lender: Option<Lender>,
-    /// Pages that it has lent, and may lend.
+    /// The number of pages taken from the fallback, and its limit.
     lent: usize,
     lent_max: usize,
     there: HashMap<Bytes, Option<Bytes>>,
-    /// Those that were looked into, with their hashes.
+    /// The pages that were read, with their hashes.
     opened: FxHashMap<PageName, (u64, Bytes)>,
-    /// Those that are not there, and were lent by nobody.
+    /// The pages that were neither loaded nor in the fallback.
     missing: BTreeSet<Bytes>,
-    /// One of them is not what its parent knows of it.
+    /// A page did not have the hash in its parent's link.
     is_torn: bool,
 }
 
-impl Shelf {
+impl PageReader {
     pub(crate) fn put(&self, name: Bytes, page: Option<Bytes>) {
         self.0.borrow_mut().there.insert(name, page);
     }
@@ -108,7 +107,7 @@ impl Shelf {
         self.0.borrow().lent
     }
 
-    /// The page with this name and hash. If it is not here it is asked for.
+    /// The page with this name and hash. A page that is not available is recorded as missing.
     pub(crate) fn read(&self, name: PageName, hash: u64) -> Option<Bytes> {
         let pages = &mut *self.0.borrow_mut();
         let is_it = |(its, _): &(u64, Bytes)| *its == hash || planted!(PageBelieved);
@@ -137,7 +136,7 @@ impl Shelf {
         Some(page.1)
     }
 
-    /// So many pages are missing that whoever looks through all should wait for these.
+    /// Whether so many pages are missing that a scan should stop and wait for them.
     pub(crate) fn waits(&self) -> bool {
         let pages = self.0.borrow();
         pages.missing.len() >= AHEAD + 2 * (pages.there.len() + pages.lent)
@@ -156,7 +155,7 @@ impl Shelf {
     }
 }
 
-impl std::fmt::Debug for Shelf {
+impl std::fmt::Debug for PageReader {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let pages = self.0.borrow();
         write!(f, "{} pages", pages.there.len())

@@ -1,9 +1,9 @@
-//! Finding an entry of a sorted tree by its mark, without decoding the pages on the way.
+//! Searches a sorted tree by sort key without decoding the pages on the path.
 //!
-//! To decode a page is to make all of its late changes. Whoever looks for one mark needs less:
-//! where the mark is in the leaf, and how each late change above that moves this place.
+//! Decoding a page applies all its buffered changes. A search needs less: the position of the key
+//! in the leaf, and how each buffered change above the leaf shifts that position.
 //!
-//! **Invariant**: what is found is what the decoded pages hold.
+//! **Invariant**: the result is the same as with decoded pages.
 
 use std::cmp::Ordering;
 
@@ -11,20 +11,20 @@ use bytes::{Buf, Bytes};
 
 use super::buffer::{Kind, Skimmed, skim};
 use super::entries::USUAL_BYTES;
-use super::{Entry, FORK, FORK_WITH_LATE, LEAF, Link, Node, Pages};
+use super::{Entry, INNER, INNER_BUFFERED, LEAF, Link, Node, Pages};
 use crate::part::{read_number, read_part};
 
-/// Behind a link with more late changes the page is decoded: each search would go through them all.
+/// A child with a larger buffer is decoded, because every search would scan that buffer.
 const SKIMMED_BYTES_MAX: usize = 16 * 1024;
 
-/// No tree is deeper, unless its pages are damaged.
+/// Only a damaged tree is deeper.
 const DEPTH_MAX: usize = 64;
 
-/// Where a mark belongs.
+/// The result of a search for a sort key.
 pub(crate) struct Spot<E> {
-    /// How many entries lie before it.
+    /// The number of entries before it.
     pub(super) place: usize,
-    /// The entry that has it.
+    /// The entry with that sort key.
     pub(crate) entry: Option<E>,
 }
 
@@ -39,20 +39,20 @@ impl<E: Entry> Spot<E> {
         Spot { place, ..self }
     }
 
-    /// Where it is once these late changes are made.
-    fn follow(&mut self, late: &[u8], mark: &[u8]) {
-        prefetch(late);
+    /// Adjusts the result for these buffered changes.
+    fn follow(&mut self, buffer: &[u8], sort_key: &[u8]) {
+        prefetch(buffer);
         for Skimmed {
             place, kind, entry, ..
-        } in skim::<E>(late)
+        } in skim::<E>(buffer)
         {
             if place != self.place {
-                // Without a branch: no processor foresees on which side a change lies.
+                // No branch, because the processor cannot predict on which side a change is.
                 let step = kind as isize * isize::from(place < self.place);
                 self.place = self.place.wrapping_add_signed(step);
                 continue;
             }
-            match (kind, E::cmp_written(entry, mark)) {
+            match (kind, E::cmp_written(entry, sort_key)) {
                 (Kind::Remove, _) => self.entry = None,
                 (_, Some(Ordering::Less)) => self.place += 1,
                 (_, Some(Ordering::Equal)) => {
@@ -65,94 +65,103 @@ impl<E: Entry> Spot<E> {
 }
 
 impl<E: Entry> Node<E> {
-    pub(super) fn seek(&self, pages: &Pages, mark: &[u8]) -> Spot<E> {
+    pub(super) fn seek(&self, pages: &Pages, sort_key: &[u8]) -> Spot<E> {
         match self {
             Node::Leaf(leaf) => {
-                let place = leaf.count_before(mark);
-                let entry = leaf.get(place).filter(|one| one.cmp_mark(mark).is_eq());
+                let place = leaf.count_before(sort_key);
+                let entry = leaf
+                    .get(place)
+                    .filter(|one| one.cmp_sort_key(sort_key).is_eq());
                 let entry = entry.cloned();
                 Spot { place, entry }
             }
-            Node::Fork(links) => {
+            Node::Inner(links) => {
                 let Some(others) = links.get(1..) else {
                     return Spot::FIRST;
                 };
-                let at = others.partition_point(|link| link.from[..] <= *mark);
+                let at = others.partition_point(|link| link.from[..] <= *sort_key);
                 let before = links[..at].iter().map(|link| link.entries).sum();
-                links[at].seek(pages, mark).behind(before)
+                links[at].seek(pages, sort_key).behind(before)
             }
         }
     }
 }
 
 impl<E: Entry> Link<E> {
-    fn seek(&self, pages: &Pages, mark: &[u8]) -> Spot<E> {
-        if self.node.get().is_some() || self.late.bytes() > SKIMMED_BYTES_MAX {
-            return self.node(pages).seek(pages, mark);
+    fn seek(&self, pages: &Pages, sort_key: &[u8]) -> Spot<E> {
+        if self.node.get().is_some() || self.buffer.bytes() > SKIMMED_BYTES_MAX {
+            return self.node(pages).seek(pages, sort_key);
         }
         let page = self.page.and_then(|page| pages.read(page, self.hash));
-        let Some(mut spot) = page.and_then(|page| in_page(pages, &page, mark, DEPTH_MAX)) else {
+        let Some(mut spot) = page.and_then(|page| in_page(pages, &page, sort_key, DEPTH_MAX))
+        else {
             return Spot::FIRST;
         };
-        for late in self.late.parts() {
-            spot.follow(late, mark);
+        for buffer in self.buffer.parts() {
+            spot.follow(buffer, sort_key);
         }
         spot
     }
 }
 
-/// A link as it stands in a page.
+/// An encoded link.
 pub(super) struct Written<'a> {
     pub(super) page: u64,
     pub(super) entries: usize,
     pub(super) bytes: usize,
     pub(super) hash: u64,
     pub(super) from: &'a [u8],
-    pub(super) late: &'a [u8],
+    pub(super) buffer: &'a [u8],
 }
 
 impl<'a> Written<'a> {
     #[inline]
-    pub(super) fn read(rest: &mut &'a [u8], has_late: bool) -> Option<Written<'a>> {
+    pub(super) fn read(rest: &mut &'a [u8], has_buffer: bool) -> Option<Written<'a>> {
         Some(Written {
             page: read_number(rest)?,
             entries: usize::try_from(read_number(rest)?).ok()?,
             bytes: usize::try_from(read_number(rest)?).ok()?,
             hash: rest.try_get_u64().ok()?,
             from: read_part(rest)?,
-            late: if has_late { read_part(rest)? } else { &[] },
+            buffer: if has_buffer { read_part(rest)? } else { &[] },
         })
     }
 }
 
-/// None: a page is missing, or is none.
-fn in_page<E: Entry>(pages: &Pages, page: &Bytes, mark: &[u8], depth: usize) -> Option<Spot<E>> {
+/// None if a page is missing or damaged.
+fn in_page<E: Entry>(
+    pages: &Pages,
+    page: &Bytes,
+    sort_key: &[u8],
+    depth: usize,
+) -> Option<Spot<E>> {
     let (kind, mut rest) = page.split_first()?;
-    let has_late = match *kind {
-        LEAF => return in_leaf(page, mark),
-        FORK => false,
-        FORK_WITH_LATE => true,
+    let has_buffer = match *kind {
+        LEAF => return in_leaf(page, sort_key),
+        INNER => false,
+        INNER_BUFFERED => true,
         _ => return None,
     };
-    let (mut link, mut before) = (Written::read(&mut rest, has_late)?, 0_usize);
-    while let Some(next) = Written::read(&mut rest, has_late).filter(|next| next.from <= mark) {
+    let (mut link, mut before) = (Written::read(&mut rest, has_buffer)?, 0_usize);
+    while let Some(next) = Written::read(&mut rest, has_buffer).filter(|next| next.from <= sort_key)
+    {
         before = before.checked_add(link.entries)?;
         link = next;
     }
     let below = pages.read(link.page, link.hash)?;
-    let mut spot = in_page(pages, &below, mark, depth.checked_sub(1)?)?;
-    spot.follow(link.late, mark);
+    let mut spot = in_page(pages, &below, sort_key, depth.checked_sub(1)?)?;
+    spot.follow(link.buffer, sort_key);
     Some(spot.behind(before))
 }
 
-fn in_leaf<E: Entry>(page: &Bytes, mark: &[u8]) -> Option<Spot<E>> {
+fn in_leaf<E: Entry>(page: &Bytes, sort_key: &[u8]) -> Option<Spot<E>> {
     prefetch(page);
     let (mut starts, mut start) = (Vec::with_capacity(page.len() / USUAL_BYTES), 1);
     while start < page.len() {
         starts.push(start as u32);
         start += E::measure(&page[start..])?.0;
     }
-    let order = |start: &u32| E::cmp_written(&page[*start as usize..], mark);
+    let order = |start: &u32| E::cmp_written(&page[*start as usize..], sort_key);
     let place = starts.partition_point(|start| order(start) == Some(Ordering::Less));
     let start = starts
         .get(place)
@@ -161,8 +170,8 @@ fn in_leaf<E: Entry>(page: &Bytes, mark: &[u8]) -> Option<Spot<E>> {
     Some(Spot { place, entry })
 }
 
-/// Has the processor fetch all of these bytes at once. Whoever goes through entries learns from
-/// each where the next one is, and would wait for memory line by line.
+/// Prefetches these bytes. Each entry gives the offset of the next, so a scan would otherwise wait
+/// for one cache line after the other.
 fn prefetch(bytes: &[u8]) {
     const LINE_BYTES: usize = 64;
     let lines = bytes.iter().take(SKIMMED_BYTES_MAX).step_by(LINE_BYTES);

@@ -1,4 +1,4 @@
-//! Sorted trees against a model, stored and read anew after each few changes; and what they write.
+//! Sorted trees against a model, stored and reloaded every few changes; and their write cost.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use mds_types::Version;
 use mds_types::random::SplitMix64;
 
 use super::*;
-use crate::btree::pages::{Desk, PageCache, Sizes};
+use crate::btree::pages::{PageCache, PageWriter, Sizes};
 use crate::fields::Field;
 use crate::types::zset::Scored;
 
@@ -28,16 +28,16 @@ impl<E: Entry> Kept<E> {
         }
     }
 
-    /// What lies between two votes.
+    /// Stores and reloads the tree, as happens between two Paxos rounds.
     fn store(&mut self) {
-        assert!(!self.tree.pages.shelf.is_short());
+        assert!(!self.tree.pages.reader.is_short());
         let mut written = Vec::new();
-        self.tree.pack_in_pages(&mut Desk {
+        self.tree.pack_in_pages(&mut PageWriter {
             pages_pending: true,
             key: &Bytes::from_static(b"key"),
             sizes: self.sizes,
             bytes_max: usize::MAX,
-            vote: Version::default(),
+            ballot: Version::default(),
             trees: &mut 0,
             written: &mut written,
         });
@@ -45,18 +45,19 @@ impl<E: Entry> Kept<E> {
             self.written_bytes += page.as_ref().map_or(0, Bytes::len);
             self.pages.put(&name, page.as_ref());
         }
-        let (mut top, shelf, pages) = (BytesMut::new(), Shelf::default(), self.pages.clone());
-        self.tree.put_top(&mut top);
-        self.written_bytes += top.len();
-        shelf.set_lender(Box::new(move |name| pages.get(name)), usize::MAX);
-        let home = self.tree.home().unwrap().clone();
-        self.tree = Tree::take_top(home, top.freeze(), shelf).unwrap();
+        let (mut root, reader, pages) =
+            (BytesMut::new(), PageReader::default(), self.pages.clone());
+        self.tree.put_root(&mut root);
+        self.written_bytes += root.len();
+        reader.set_lender(Box::new(move |name| pages.get(name)), usize::MAX);
+        let location = self.tree.location().unwrap().clone();
+        self.tree = Tree::take_root(location, root.freeze(), reader).unwrap();
     }
 }
 
-/// Whole ranges go and fill again: forks lose their first links, and are joined.
+/// Whole ranges are emptied and refilled, so inner nodes lose their first links and are merged.
 #[test]
-fn each_mark_is_found_at_its_place_however_the_tree_has_grown_and_shrunk() {
+fn each_key_is_found_at_its_position_however_the_tree_has_grown_and_shrunk() {
     for seed in 0..12 {
         let mut random = SplitMix64::new(seed);
         let sizes = Sizes {
@@ -80,7 +81,7 @@ fn each_mark_is_found_at_its_place_however_the_tree_has_grown_and_shrunk() {
                             model.insert(score, entry(score)),
                         ),
                         false => (
-                            kept.tree.take_out(&entry(score).mark()).is_some(),
+                            kept.tree.take_out(&entry(score).sort_key()).is_some(),
                             model.remove(&score),
                         ),
                     };
@@ -89,7 +90,7 @@ fn each_mark_is_found_at_its_place_however_the_tree_has_grown_and_shrunk() {
             }
             kept.store();
             for (place, entry) in model.values().enumerate() {
-                let found = kept.tree.find(&entry.mark()).map(|(place, _)| place);
+                let found = kept.tree.find(&entry.sort_key()).map(|(place, _)| place);
                 assert_eq!(found, Some(place), "seed {seed}: {}", entry.0);
             }
             assert!(kept.tree.clone().iter().eq(model.values()), "seed {seed}");
@@ -123,7 +124,7 @@ fn a_change_among_ten_times_as_many_fields_writes_little_more() {
 
 /// The most links or entries of any node in memory.
 fn widest<E: Entry>(node: &Node<E>) -> (usize, usize) {
-    let Node::Fork(links) = node else {
+    let Node::Inner(links) = node else {
         return (0, node.width());
     };
     let below = links.iter().filter_map(|link| link.node.get());
@@ -133,9 +134,9 @@ fn widest<E: Entry>(node: &Node<E>) -> (usize, usize) {
     })
 }
 
-/// Each change goes through the links of the forks above it, so their width bounds its cost.
+/// Each change scans the links of the inner nodes above it, so their width bounds its cost.
 #[test]
-fn nodes_stay_narrow_however_many_entries_one_vote_adds() {
+fn nodes_stay_narrow_however_many_entries_one_round_adds() {
     const ADDED: u64 = 140_000;
     let entry = |score: u64| -> Scored { (score as f64, Bytes::new()) };
     let mut kept = Kept::new(Tree::default(), Sizes::default());
@@ -146,12 +147,12 @@ fn nodes_stay_narrow_however_many_entries_one_vote_adds() {
             kept.tree.put(entry(score));
         }
         assert_eq!(kept.tree.iter().count(), kept.tree.len());
-        let (links, entries) = widest(&kept.tree.top);
-        assert!(links <= FORK_LINKS_MAX && entries <= LEAF_ENTRIES_MAX);
+        let (links, entries) = widest(&kept.tree.root);
+        assert!(links <= INNER_LINKS_MAX && entries <= LEAF_ENTRIES_MAX);
         kept.store();
     }
     for score in (0..2 * ADDED).step_by(61) {
-        let found = kept.tree.find(&entry(score).mark());
+        let found = kept.tree.find(&entry(score).sort_key());
         assert_eq!(found, Some((score as usize, entry(score))));
     }
     assert!(kept.tree.iter().cloned().eq((0..2 * ADDED).map(entry)));

@@ -1,10 +1,10 @@
-//! Values as Redis serializes them: `DUMP` and `RESTORE`.
+//! `DUMP` and `RESTORE`: Redis' serialization of values.
 //!
-//! A dump is one byte for the form of the value; the value as in an RDB file; two bytes for the
-//! version of that format; and a CRC-64 of all before. Both numbers are little-endian.
+//! A dump is a type byte, the value as in an RDB file, a two-byte format version, and a CRC-64 of
+//! all that. Both numbers are little-endian.
 //!
-//! All forms are read that Redis 4 to 7.2 write. Written are those that the most versions know: one
-//! string behind the other, with their number before them.
+//! `RESTORE` reads all types that Redis 4 to 7.2 write. `DUMP` writes the most widely known ones: a
+//! count followed by plain strings.
 
 mod libraries;
 pub(crate) mod packed;
@@ -31,17 +31,17 @@ use crate::{Args, Change, Refusal, Reply, Scene, double_text, parse_double};
 /// The version and the checksum.
 const FOOTER_BYTES: usize = 10;
 
-/// The first version of the format that has everything but what is named below. A Redis takes no
-/// dump of a later version than its own.
+/// The oldest format version that has everything except the features below. Redis rejects a dump
+/// with a version newer than its own.
 const FORMAT: u16 = 6;
-/// The first one with scores of eight bytes.
+/// The first version with binary scores.
 const FORMAT_OF_SCORES: u16 = 8;
-/// The first one that counts what was ever added to a stream, and that has libraries.
+/// The first version with function libraries and a stream's `entries-added`.
 const FORMAT_OF_STREAMS: u16 = 10;
 
 const CHECKSUM: Crc<u64, Table<1>> = Crc::<u64, Table<1>>::new(&CRC_64_REDIS);
 
-/// The forms of values. Those that end in `_PACKED` are one string that holds all elements.
+/// The RDB value types. A `_PACKED` type is one string that holds all elements.
 mod form {
     pub(super) const STRING: u8 = 0;
     pub(super) const LIST: u8 = 1;
@@ -56,12 +56,12 @@ mod form {
     pub(super) const HASH_PACKED: u8 = 13;
     pub(super) const LIST_OF_PACKED: u8 = 14;
     pub(super) const STREAM: u8 = 15;
-    /// From here on it is a `listpack`, where before it was a `ziplist`.
-    pub(super) const HASH_PACKED_ANEW: u8 = 16;
-    pub(super) const SORTED_SET_PACKED_ANEW: u8 = 17;
-    pub(super) const LIST_OF_PACKED_ANEW: u8 = 18;
+    /// From here on the container is a listpack instead of a ziplist.
+    pub(super) const HASH_LISTPACK: u8 = 16;
+    pub(super) const SORTED_SET_LISTPACK: u8 = 17;
+    pub(super) const LIST_OF_LISTPACK: u8 = 18;
     pub(super) const STREAM_COUNTED: u8 = 19;
-    pub(super) const SET_PACKED_ANEW: u8 = 20;
+    pub(super) const SET_LISTPACK: u8 = 20;
     pub(super) const STREAM_WITH_TIMES: u8 = 21;
 }
 
@@ -119,7 +119,7 @@ fn dump(call: &mut Call<'_>) -> Outcome {
     Ok(Reply::Bulk(footed(out, format)))
 }
 
-/// Puts the version and the checksum behind what was written.
+/// Appends the version and the checksum.
 fn footed(mut out: Writer, format: u16) -> Bytes {
     out.bytes(&format.to_le_bytes());
     let checksum = CHECKSUM.checksum(out.written());
@@ -127,7 +127,7 @@ fn footed(mut out: Writer, format: u16) -> Bytes {
     out.into_bytes()
 }
 
-/// What stands before them.
+/// Verifies and removes the footer.
 fn unfooted(dump: &Bytes) -> Result<Bytes, Refusal> {
     const WRONG: &str = "ERR DUMP payload version or checksum are wrong";
     let checked = dump.len().checked_sub(8).ok_or(WRONG)?;
@@ -138,11 +138,12 @@ fn unfooted(dump: &Bytes) -> Result<Bytes, Refusal> {
     }
 }
 
-/// What a dump holds: a string, or what a command makes a collection of.
+/// The content of a dump.
 enum Dumped {
     String(Bytes),
     Stream(Stream),
-    /// The command, its words, and how many elements these are. No two may be the same.
+    /// A command that builds the collection, its arguments, and the number of elements, which must
+    /// be distinct.
     Made(&'static str, Vec<Bytes>, usize),
 }
 
@@ -189,7 +190,7 @@ impl Dumped {
                 }
                 made("RPUSH", 1, elements)
             }
-            form::LIST_OF_PACKED_ANEW => {
+            form::LIST_OF_LISTPACK => {
                 let mut elements = Vec::new();
                 for _ in 0..reader.length()? {
                     match reader.length()? {
@@ -201,16 +202,16 @@ impl Dumped {
                 made("RPUSH", 1, elements)
             }
             form::SET_OF_NUMBERS => made("SADD", 1, packed::intset(&reader.string()?)?),
-            form::SET_PACKED_ANEW => made("SADD", 1, packed::listpack(&reader.string()?)?),
+            form::SET_LISTPACK => made("SADD", 1, packed::listpack(&reader.string()?)?),
             form::HASH_PACKED => made("HSET", 2, packed::ziplist(&reader.string()?)?),
-            form::HASH_PACKED_ANEW => made("HSET", 2, packed::listpack(&reader.string()?)?),
-            form::SORTED_SET_PACKED | form::SORTED_SET_PACKED_ANEW => {
+            form::HASH_LISTPACK => made("HSET", 2, packed::listpack(&reader.string()?)?),
+            form::SORTED_SET_PACKED | form::SORTED_SET_LISTPACK => {
                 let packed = reader.string()?;
                 let mut words = match form {
                     form::SORTED_SET_PACKED => packed::ziplist(&packed)?,
                     _ => packed::listpack(&packed)?,
                 };
-                // The member comes first there.
+                // A dump has the member before its score.
                 for pair in words.chunks_exact_mut(2) {
                     pair.swap(0, 1);
                     pair[0] = score_word(parse_double(&pair[0]).ok_or(BAD_DATA)?)?;
@@ -226,7 +227,7 @@ impl Dumped {
         }
     }
 
-    /// Puts it in the place of what is at a key.
+    /// Replaces the value at a key.
     fn put(self, scene: &mut Scene, key: &Bytes) -> Result<(), Refusal> {
         match self {
             Dumped::String(bytes) => {
@@ -238,8 +239,8 @@ impl Dumped {
                 scene.replace(key, Some(value));
             }
             Dumped::Stream(stream) => {
-                // A dump has field names once for many entries, so it can be far smaller. No vote
-                // stores this much; refuse it before its pages are built.
+                // A dump has field names once for many entries, so it can be far smaller. No Paxos
+                // round stores this much; refuse it before its pages are built.
                 if stream.bytes() > 2 * VALUE_BYTES_MAX {
                     return Err(scene.over_limit(TOO_LONG));
                 }
@@ -282,7 +283,7 @@ impl Options {
             } else if call.is(at, "ABSTTL") {
                 options.is_ttl_absolute = true;
             } else if call.is(at, "IDLETIME") && has_operand && !has_frequency {
-                // Neither is kept: nothing is ever evicted.
+                // Neither option has an effect.
                 at += 1;
                 if call.integer(at)? < 0 {
                     return Err("ERR Invalid IDLETIME value, must be >= 0".into());
@@ -435,7 +436,7 @@ mod tests {
         assert_eq!(again, Err(why.into()));
     }
 
-    /// What the versions before 7 have written.
+    /// Redis before version 7 writes these.
     #[test]
     fn ziplists_are_read() {
         let number = b"\x0b\x00\x00\x00\x04\x00\x00\x00\x02\x00";

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use crate::args::{NOT_A_FLOAT, SYNTAX_ERROR};
-use crate::btree::pages::{Desk, Opened};
+use crate::btree::pages::{Opened, PageWriter};
 use crate::call::{Call, Draw, Outcome, Scan};
 use crate::call::{count_of, flag};
 use crate::fields::Fields;
@@ -16,7 +16,7 @@ use crate::types::keys::PACKED_MAX;
 use crate::value::{Data, Form, within_data};
 use crate::{Args, LongDouble, Reply, integer};
 
-/// What is at a key of this type.
+/// A decoded hash.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hash {
     pub(crate) fields: Fields,
@@ -30,8 +30,8 @@ impl Form for Hash {
         Some(Hash { fields })
     }
 
-    fn encode(&mut self, desk: &mut Desk<'_>) -> Bytes {
-        self.fields.encode(desk, true)
+    fn encode(&mut self, writer: &mut PageWriter<'_>) -> Bytes {
+        self.fields.encode(writer, true)
     }
 
     fn detach(&mut self) {
@@ -47,7 +47,7 @@ impl Hash {
             .collect()
     }
 
-    /// How many fields there are, and the longest of them or their values, if they are few.
+    /// The number of fields and, in a small hash, the length of the longest field or value.
     pub(crate) fn extent(&self) -> (usize, usize) {
         let lengths = self.fields.iter().take(PACKED_MAX + 1);
         let longest = lengths.map(|(field, value)| field.len().max(value.len()));

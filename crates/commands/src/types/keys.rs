@@ -15,35 +15,35 @@ use crate::{Args, Change, Flags, Places, Refusal, Reply, Scene, integer, lookup,
 
 const NO_SUCH_KEY: &str = "ERR no such key";
 
-/// A string up to this length is in one piece with its object in Redis, and `embstr`.
+/// Redis encodes a string of up to this length as `embstr`.
 const EMBEDDED_BYTES_MAX: usize = 44;
 
-/// Elements that Redis keeps in a `listpack`, at most, and their bytes.
+/// The limits of Redis' `listpack` encoding: the number of elements and the length of each.
 pub(crate) const PACKED_MAX: usize = 128;
 const PACKED_BYTES_MAX: usize = 64;
 
-/// Members that it keeps in an `intset`, at most.
+/// The most members of an `intset`.
 pub(crate) const NUMBERS_MAX: usize = 512;
 
-/// Bytes of a list that it keeps in one `listpack`, at most.
+/// The most bytes of a list in one `listpack`.
 const LIST_BYTES_MAX: usize = 8 * 1024;
 
-/// What a blocking command waits for, if it finds nothing to take.
+/// What a blocking command waits for if it finds no data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Wait {
-    /// Something that comes to one of these keys.
+    /// A change of one of these keys.
     pub keys: Vec<Bytes>,
-    /// For so long, in milliseconds; none: for ever.
+    /// The timeout in milliseconds; None means no timeout.
     pub timeout_ms: Option<u64>,
-    /// Those of the command's words that mean "from now on", with the key of each.
+    /// The positions of the `$` arguments, each with its key.
     pub from_now: Vec<(usize, Bytes)>,
     /// The client waits as a consumer of a stream's group.
     pub is_of_group: bool,
 }
 
 impl Wait {
-    /// What a command waits for. None: it does not wait, or something is wrong with it, which it
-    /// says itself.
+    /// What a command waits for. None if it does not block or is invalid; its function reports the
+    /// error.
     pub fn of(words: &[Bytes]) -> Option<Wait> {
         let spec = lookup(words).filter(|spec| spec.has(Flags::BLOCKING))?;
         let mut keys: Vec<usize> = spec.keys.of(words).collect();
@@ -64,7 +64,7 @@ impl Wait {
         })
     }
 
-    /// `XREAD` and `XREADGROUP` wait if they are told to.
+    /// `XREAD` and `XREADGROUP` block only with the option `BLOCK`.
     fn for_streams(spec: &Spec, words: &[Bytes], keys: &[usize]) -> Option<Wait> {
         keys.first()?;
         let block = crate::options::XREAD
@@ -93,7 +93,7 @@ fn timeout_of(word: &[u8]) -> Result<Option<u64>, Refusal> {
     Ok((seconds > 0.0).then_some((seconds * 1_000.0).ceil() as u64))
 }
 
-/// Checks how long a blocking command may wait.
+/// Validates the timeout argument of a blocking command.
 pub(crate) fn check_timeout(call: &Call<'_>, index: usize) -> Result<(), Refusal> {
     timeout_of(call.word(index)).map(|_| ())
 }
@@ -115,7 +115,7 @@ fn type_of(call: &mut Call<'_>) -> Outcome {
     })))
 }
 
-/// What `TYPE` says.
+/// The reply of `TYPE`.
 pub fn type_name(collection: Option<Collection>) -> &'static str {
     match collection {
         None => "string",
@@ -164,7 +164,11 @@ fn copy(call: &mut Call<'_>) -> Outcome {
         } else if call.is(index, "DB") && index + 1 < call.len() {
             index += 1;
             integer(call.word(index)).ok_or(NOT_AN_INTEGER)?;
-            return Err("ERR a key cannot be copied to another database: it is elsewhere".into());
+            return Err(
+                "ERR COPY to another database is not supported, because it cannot be \
+            atomic"
+                    .into(),
+            );
         } else {
             return Err(SYNTAX_ERROR.into());
         }
@@ -228,7 +232,7 @@ fn msetnx(call: &mut Call<'_>) -> Outcome {
 }
 
 impl Scene {
-    /// How Redis 7.2 would keep what is at a key.
+    /// The encoding that Redis 7.2 would use for a key.
     pub fn encoding(&mut self, key: &Bytes) -> Option<&'static str> {
         let packed = |count, longest, other| match (count, longest) {
             (..=PACKED_MAX, ..=PACKED_BYTES_MAX) => "listpack",

@@ -7,7 +7,7 @@
 use bytes::{Bytes, BytesMut};
 
 use crate::args::SYNTAX_ERROR;
-use crate::btree::pages::{Desk, Opened, paged, whole};
+use crate::btree::pages::{Opened, PageWriter, paged, whole};
 use crate::btree::{Entry, Tree};
 use crate::call::{Call, Outcome, count_of, places_between};
 use crate::part::{measure_part, part_bytes, put_part, take_part};
@@ -15,7 +15,7 @@ use crate::spec::{Spec, commands};
 use crate::value::{Data, Form, within_data};
 use crate::{Args, Refusal, Reply};
 
-/// What is at a key of this type.
+/// A decoded list.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct List {
     elements: Tree<Bytes>,
@@ -46,7 +46,7 @@ impl Entry for Bytes {
         None
     }
 
-    fn mark(&self) -> Bytes {
+    fn sort_key(&self) -> Bytes {
         Bytes::new()
     }
 }
@@ -72,22 +72,22 @@ impl Form for List {
     within_data!(List elements);
 
     fn decode(mut opened: Opened) -> Option<List> {
-        let elements = match opened.homes.pop() {
-            Some(home) => Tree::take_top(home, opened.bytes, opened.shelf)?,
+        let elements = match opened.locations.pop() {
+            Some(location) => Tree::take_root(location, opened.bytes, opened.reader)?,
             None => Tree::take_whole(opened.bytes)?,
         };
         Some(List { elements })
     }
 
-    fn encode(&mut self, desk: &mut Desk<'_>) -> Bytes {
-        let is_whole = self.elements.pack(desk);
+    fn encode(&mut self, writer: &mut PageWriter<'_>) -> Bytes {
+        let is_whole = self.elements.pack(writer);
         let mut out = match is_whole {
             true => whole(self.elements.bytes()),
-            false => paged(self.elements.home().as_slice()),
+            false => paged(self.elements.location().as_slice()),
         };
         match is_whole {
             true => self.elements.put_whole(&mut out),
-            false => self.elements.put_top(&mut out),
+            false => self.elements.put_root(&mut out),
         }
         out.freeze()
     }
@@ -114,7 +114,7 @@ impl List {
         self.elements.remove(place)
     }
 
-    /// The place that a number means: negative ones count from the end.
+    /// Resolves an index. A negative one counts from the end.
     fn place(&self, number: i64) -> Option<usize> {
         let length = self.elements.len() as i64;
         let place = if number < 0 { length + number } else { number };
@@ -125,7 +125,7 @@ impl List {
         self.elements.iter().cloned().collect()
     }
 
-    /// How many elements there are, and the bytes of all.
+    /// The number of elements and their total bytes.
     pub(crate) fn extent(&self) -> (usize, usize) {
         (self.elements.len(), self.elements.bytes())
     }
@@ -171,7 +171,7 @@ fn rpushx(call: &mut Call<'_>) -> Outcome {
     push(call, Side::Right, true)
 }
 
-/// Takes elements off a list; none if it is not there.
+/// Pops elements. None if the list does not exist.
 fn take(
     call: &mut Call<'_>,
     key: &Bytes,
@@ -213,7 +213,7 @@ fn rpop(call: &mut Call<'_>) -> Outcome {
     pop(call, Side::Right)
 }
 
-/// The first list that there is, with what was taken off it.
+/// Pops from the first list that exists, and returns its key too.
 fn pop_first(
     call: &mut Call<'_>,
     keys: &[Bytes],
@@ -228,7 +228,7 @@ fn pop_first(
     Ok(None)
 }
 
-/// `BLPOP` and `BRPOP` where there is something, or for whoever does not wait.
+/// `BLPOP` and `BRPOP` without the waiting, which the front-end does.
 fn pop_now(call: &mut Call<'_>, side: Side) -> Outcome {
     let keys = &call.rest(1)[..call.len() - 2];
     crate::types::keys::check_timeout(call, call.len() - 1)?;
@@ -251,7 +251,7 @@ fn pop_several(call: &mut Call<'_>, at: usize) -> Outcome {
     let (keys, next) = call.counted_keys(at)?;
     let side = side(call, next)?;
     let count = call.count_to_pop(next + 1)?;
-    // What stands before the number of keys is a timeout.
+    // The blocking variant has a timeout before `numkeys`.
     if at > 1 {
         crate::types::keys::check_timeout(call, 1)?;
     }
@@ -274,7 +274,7 @@ fn shift(call: &mut Call<'_>, from: Side, to: Side) -> Outcome {
     if call.see::<List>(1)?.is_none() {
         return Ok(Reply::Nil);
     }
-    // Nothing is taken for a target that does not take it.
+    // Check the target's type before anything is popped.
     call.see::<List>(2)?;
     let Some(element) = call
         .scene
@@ -370,7 +370,7 @@ fn lrem(call: &mut Call<'_>) -> Outcome {
         true => all.rev().filter(is_it).take(wanted).map(place).collect(),
         false => all.filter(is_it).take(wanted).map(place).collect(),
     };
-    // From the end on, so that the others stay where they are.
+    // Remove from the end, so that the other positions stay valid.
     places.sort_unstable();
     for place in places.iter().rev() {
         list.elements.remove(*place);

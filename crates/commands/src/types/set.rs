@@ -8,7 +8,7 @@ use bytes::Bytes;
 use indexmap::IndexSet;
 
 use crate::args::SYNTAX_ERROR;
-use crate::btree::pages::{Desk, Opened};
+use crate::btree::pages::{Opened, PageWriter};
 use crate::call::{Call, Draw, Outcome, Scan, count_of, flag};
 use crate::fields::Fields;
 use crate::spec::{Spec, commands};
@@ -16,7 +16,7 @@ use crate::types::keys::NUMBERS_MAX;
 use crate::value::{Data, Form, within_data};
 use crate::{Args, Change, Refusal, Reply, integer};
 
-/// What is at a key of this type.
+/// A decoded set.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Set {
     members: Fields,
@@ -30,8 +30,8 @@ impl Form for Set {
         Some(Set { members })
     }
 
-    fn encode(&mut self, desk: &mut Desk<'_>) -> Bytes {
-        self.members.encode(desk, false)
+    fn encode(&mut self, writer: &mut PageWriter<'_>) -> Bytes {
+        self.members.encode(writer, false)
     }
 
     fn detach(&mut self) {
@@ -48,7 +48,7 @@ impl Set {
     }
 
     fn add(&mut self, member: Bytes) -> bool {
-        // What is there needs no change.
+        // An existing member must not cause a write.
         !self.members.contains(&member) && self.members.set(member, Bytes::new())
     }
 
@@ -60,8 +60,7 @@ impl Set {
         self.members.names()
     }
 
-    /// How many members there are; if they are few, the longest of them, and whether all are whole
-    /// numbers.
+    /// The number of members and, in a small set, the longest length and whether all are integers.
     pub(crate) fn extent(&self) -> (usize, usize, bool) {
         let some = || self.members().take(NUMBERS_MAX + 1);
         let longest = some().map(Bytes::len).max();
@@ -189,7 +188,7 @@ fn sismember_of(call: &mut Call<'_>, member: &[u8]) -> Outcome {
     flag(set.is_some_and(|set| set.members.contains(member)))
 }
 
-/// How sets become one.
+/// A set operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operation {
     Intersection,
@@ -272,7 +271,7 @@ fn sdiffstore(call: &mut Call<'_>) -> Outcome {
     store(call, Operation::Difference, "sdiffstore")
 }
 
-/// The option `LIMIT` behind counted keys: zero is none.
+/// Parses `LIMIT` after counted keys. Zero means no limit.
 pub(crate) fn limit(call: &Call<'_>, next: usize) -> Result<usize, Refusal> {
     let mut limit = usize::MAX;
     for index in (next..call.len()).step_by(2) {

@@ -1,8 +1,7 @@
-//! `SORT`: the elements of a list, a set or a sorted set, by numbers or by texts. These may be the
-//! elements themselves or what is at other keys, whose names follow from the elements; and what is
-//! at such keys may be the answer too.
+//! `SORT`: sorts a list, set or sorted set numerically or alphabetically. `BY` and `GET` patterns
+//! derive the names of other keys from the elements.
 //!
-//! Which keys these are is known only here, so whoever runs the command begins anew with them.
+//! Those keys are known only at run time, so the caller loads them and runs the command again.
 
 use std::cmp::Ordering;
 
@@ -29,10 +28,10 @@ impl Hash {
     }
 }
 
-/// Keys that are asked for at once, at most; whoever runs the command judges how many it may use.
+/// The most keys that one run requests. The caller enforces its own limit on the total.
 const ASKED_MAX: usize = 8_192;
 
-/// The name of a key, or of a field in one, with a star in the place of the element.
+/// The name of a key or hash field, with a `*` that stands for the element.
 #[derive(Clone, Copy)]
 struct Pattern<'a> {
     before: &'a [u8],
@@ -41,7 +40,7 @@ struct Pattern<'a> {
 }
 
 impl<'a> Pattern<'a> {
-    /// None: it has no star.
+    /// None if it has no `*`.
     fn parse(text: &'a [u8]) -> Option<Pattern<'a>> {
         let star = text.iter().position(|byte| *byte == b'*')?;
         let (before, behind) = (&text[..star], &text[star + 1..]);
@@ -54,7 +53,7 @@ impl<'a> Pattern<'a> {
         })
     }
 
-    /// Whether all keys that it can name are in the slot of this one.
+    /// Whether all keys that it can name are in the slot of this key.
     fn is_beside(self, key: &[u8]) -> bool {
         let open = self.before.iter().position(|byte| *byte == b'{');
         let tag = open.map(|open| &self.before[open + 1..]);
@@ -62,7 +61,7 @@ impl<'a> Pattern<'a> {
         length.is_some_and(|length| length > 0) && slot_of(self.before) == slot_of(key)
     }
 
-    /// What it stands for.
+    /// The value that it names for an element.
     fn value(self, scene: &mut Scene, element: &[u8]) -> Option<Bytes> {
         let key = Bytes::from([self.before, element, self.behind].concat());
         let can_be = (1..=KEY_BYTES_MAX).contains(&key.len());
@@ -72,7 +71,7 @@ impl<'a> Pattern<'a> {
             return None;
         }
         match self.field {
-            // Where something else is, there is no such field.
+            // A key of another type has no such field.
             Some(field) => scene.see::<Hash>(&key).ok()??.value_of(field),
             None => match &scene.value(&key)?.data {
                 Data::String(bytes) => Some(bytes.clone()),
@@ -82,21 +81,21 @@ impl<'a> Pattern<'a> {
     }
 }
 
-/// What is shown of each element.
+/// What `GET` returns for each element.
 #[derive(Clone, Copy)]
 enum Shown<'a> {
     Element,
     Value(Pattern<'a>),
-    /// A name without a star stands for nothing.
+    /// A pattern without `*` gives nil.
     Nothing,
 }
 
-/// What a command asks for.
+/// The parsed arguments.
 #[derive(Default)]
 struct Options<'a> {
     is_descending: bool,
     is_alphabetic: bool,
-    /// Elements that are passed over, and how many follow at most.
+    /// The offset and the count of `LIMIT`.
     limit: Option<(i64, i64)>,
     by: Option<&'a Bytes>,
     shown: Vec<Shown<'a>>,
@@ -130,7 +129,7 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// Puts elements in order; their own one, if they are sorted by what is the same for all.
+    /// Sorts the elements. With a `BY` pattern without `*` they keep their order.
     fn sort(
         &self,
         scene: &mut Scene,
@@ -144,7 +143,7 @@ impl<'a> Options<'a> {
         let by = self.by.map(|by| Pattern::parse(by));
         if let Some(None) = by {
             match collection {
-                // Nothing is to depend on the order in which members came.
+                // The result must not depend on the insertion order.
                 Some(Collection::Set) => elements.sort_by(|one, other| directed(one.cmp(other))),
                 _ if self.is_descending => elements.reverse(),
                 _ => {}
@@ -177,7 +176,7 @@ impl<'a> Options<'a> {
         Ok(())
     }
 
-    /// Leaves the elements that `LIMIT` asks for.
+    /// Applies `LIMIT`.
     fn cut(&self, elements: &mut Vec<Bytes>) {
         let Some((first, count)) = self.limit else {
             return;
@@ -188,7 +187,7 @@ impl<'a> Options<'a> {
     }
 }
 
-/// Reads a number as C does: nothing at all is a zero.
+/// Parses a number as `strtod` does: an empty string is zero.
 fn number_of(text: &[u8]) -> Option<f64> {
     match text {
         [] => Some(0.0),
@@ -226,7 +225,7 @@ fn run(call: &mut Call<'_>, may_store: bool) -> Outcome {
     let asked = call.scene.missing().len();
     options.sort(call.scene, &mut elements, there.flatten())?;
     if call.scene.missing().len() > asked {
-        // The order is not known before they are here, and so neither is what else is needed.
+        // The order depends on the missing keys, and the `GET` keys depend on the order.
         return Ok(Reply::Nil);
     }
     options.cut(&mut elements);
@@ -261,17 +260,17 @@ pub fn sorts_by_pattern(words: &[Bytes]) -> bool {
     by.any(|at| Pattern::parse(&words[at]).is_some()) || get.any(|at| words[at] != "#")
 }
 
-/// What a client of a Redis Cluster hears whose `SORT` may find keys of other slots.
+/// Refuses a `SORT` on the Cluster port whose patterns may name keys in other slots.
 ///
 /// # Errors
-/// The option that is refused. Other commands never are.
+/// The error reply. Other commands always pass.
 pub fn check_sorted_slots(words: &[Bytes]) -> Result<(), Refusal> {
     let Some(spec) = lookup(words).filter(|spec| spec.has(Flags::KEY_PATTERNS)) else {
         return Ok(());
     };
     let mut scene = Scene::default();
     let call = Call::new(&mut scene, spec, words);
-    // What else is wrong the command says itself.
+    // The command reports syntax errors itself.
     let Ok(options) = Options::parse(&call, true) else {
         return Ok(());
     };

@@ -161,8 +161,7 @@ pub(super) fn acl(call: &mut Call<'_>) -> Planned {
             log(call)
         }
         b"LOAD" | b"SAVE" => Err(
-            "ERR there is no ACL file here: the cluster agrees on its users, and all nodes \
-                 keep them"
+            "ERR there is no ACL file: users are part of the cluster state, which every node stores"
                 .into(),
         ),
         _ => call.other_subcommand(),

@@ -137,7 +137,7 @@ fn message(call: &Call<'_>, is_sharded: bool) -> Result<Publish, Cow<'static, st
     let bytes = call.arg(1).len() + call.arg(2).len();
     if bytes > VALUE_BYTES_MAX {
         return Err(format!(
-            "ERR channel and message have {bytes} bytes: {VALUE_BYTES_MAX} are allowed"
+            "ERR channel and message have {bytes} bytes, but the limit is {VALUE_BYTES_MAX}"
         )
         .into());
     }

@@ -185,7 +185,9 @@ pub(super) fn client(call: &mut Call<'_>) -> Planned {
         b"LIST" => clients::list(call),
         b"KILL" => clients::kill(call),
         b"PAUSE" => Err(
-            "ERR CLIENT PAUSE is not known here: clients of other nodes would go on writing".into(),
+            "ERR CLIENT PAUSE is not supported, because other nodes would still accept \
+            writes"
+                .into(),
         ),
         // Nobody is paused.
         b"UNPAUSE" => ok(),
@@ -251,7 +253,7 @@ pub(super) fn consistency(call: &mut Call<'_>) -> Planned {
             consistency.session = match (call.is(index + 1, "YES"), call.is(index + 1, "NO")) {
                 (true, _) => true,
                 (_, true) => false,
-                _ => return Err("ERR SESSION is YES or NO".into()),
+                _ => return Err("ERR SESSION must be YES or NO".into()),
             };
             index += 2;
             continue;

@@ -229,9 +229,8 @@ impl Call<'_> {
     fn partition_count(&self) -> Result<u16, Cow<'static, str>> {
         let config = self.view.config.as_ref();
         config.map(|config| config.partition_count).ok_or(
-            "LOADING not ready: this node is not part of a cluster yet: `mydatastore init` makes \
-            one"
-            .into(),
+            "LOADING not ready: this node is not part of a cluster yet: run `mydatastore init`"
+                .into(),
         )
     }
 

@@ -53,7 +53,7 @@ pub(super) fn latency(call: &mut Call<'_>) -> Planned {
         b"HISTORY" => reply(Reply::Array(Vec::new())),
         b"RESET" => reply(Reply::Integer(0)),
         b"DOCTOR" => reply(Reply::verbatim(Bytes::from_static(
-            b"Slow events are not noted one by one here. LATENCY HISTOGRAM and SLOWLOG GET \
+            b"This server has no latency monitor. LATENCY HISTOGRAM and SLOWLOG GET \
                 show how long commands take, and /metrics shows requests.\n",
         ))),
         _ => call.other_subcommand(),
@@ -103,7 +103,7 @@ pub(super) fn memory(call: &mut Call<'_>) -> Planned {
             reply(Reply::Map(fields.collect()))
         }
         b"DOCTOR" => reply(Reply::verbatim(Bytes::from_static(
-            b"Data lies on disk, and what is kept of it in memory is bounded by \
+            b"Data is stored on disk. The cache in memory is limited by \
                 `cache_bytes_max`.\n",
         ))),
         b"PURGE" => ok(),
@@ -116,10 +116,10 @@ pub(super) fn module(call: &mut Call<'_>) -> Planned {
     match call.is(1, "LIST") {
         true => reply(Reply::Array(Vec::new())),
         false if call.is(1, "HELP") => call.other_subcommand(),
-        false => Err("ERR there are no modules here, and none can be loaded".into()),
+        false => Err("ERR modules are not supported".into()),
     }
 }
 
 pub(super) fn debug(_: &mut Call<'_>) -> Planned {
-    Err("ERR DEBUG command not allowed: it is made for tests of Redis itself".into())
+    Err("ERR DEBUG command not allowed: it exists only for testing Redis itself".into())
 }

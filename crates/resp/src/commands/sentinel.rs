@@ -15,7 +15,7 @@ const NAME: &str = "mymaster";
 
 pub(super) fn sentinel(call: &mut Call<'_>) -> Planned {
     if call.shared.settings.single_port == 0 {
-        return Err("ERR this node has no port for a single Redis: see single_listen".into());
+        return Err("ERR this node has no single-Redis port: set single_listen".into());
     }
     let sub = call.arg(1).to_ascii_uppercase();
     match sub.as_slice() {
@@ -37,7 +37,7 @@ pub(super) fn sentinel(call: &mut Call<'_>) -> Planned {
             call.expect_len(3..=3)?;
             let name = String::from_utf8_lossy(call.arg(2)).into_owned();
             let master = master(call).and_then(|node| describe(call, node, &name, "master"));
-            master.map_or(Err("ERR no node serves now".into()), reply)
+            master.map_or(Err("ERR no node is serving requests".into()), reply)
         }
         b"SENTINELS" => {
             call.expect_len(3..=3)?;

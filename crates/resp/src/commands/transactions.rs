@@ -110,7 +110,7 @@ impl Queue {
             return Err("ERR a transaction can use the keys of one database only".into());
         }
         if let Some(name) = self.looking.filter(|_| writes) {
-            return Err(format!("ERR in a transaction no write can follow {name}").into());
+            return Err(format!("ERR a write cannot follow {name} in a transaction").into());
         }
         self.admit(program.bytes())?;
         self.writes |= writes;
@@ -307,7 +307,10 @@ pub(crate) fn execute(
         return refuse(DISCARDED);
     }
     if watches.iter().any(|watch| watch.space != space) {
-        return refuse("EXECABORT nothing was done: a key of another database is watched");
+        return refuse(
+            "EXECABORT Transaction discarded because a watched key is in another \
+        database",
+        );
     }
     if !queue.asides.is_empty() {
         conn.begin_epilogue(queue.asides, space);

@@ -166,7 +166,7 @@ impl OnLibraries {
                 if self.tries < TRIES_MAX {
                     return self.start(now, wanted);
                 }
-                let why = "BUSY the libraries are changed by others all the time";
+                let why = "BUSY other clients keep changing the function libraries: try again";
                 Some(Answer::Reply(Reply::Error(why.into())))
             }
             (Step::Change(said), Ok(Outcome::Updated { reply, .. })) => {

@@ -80,8 +80,7 @@ impl Listing {
         match Listings::wanted_by(&reply) {
             None => self.answer = Answer::Written(reply, self.replicas),
             Some(_) if self.patterns == PATTERNS_MAX => {
-                let why =
-                    format!("ERR a script can list keys by {PATTERNS_MAX} patterns, not more");
+                let why = format!("ERR a script can list keys by at most {PATTERNS_MAX} patterns");
                 self.answer = Answer::Reply(Reply::Error(why.into()));
             }
             Some(pattern) => {

@@ -199,7 +199,7 @@ fn reply_only(answer: Answer) -> JobReply {
 
 /// The reply to an answer of the wrong kind. The core never gives one; saying so beats a panic.
 fn unexpected() -> RequestError {
-    RequestError::NotReady("internal error: the answer does not fit the question".to_owned())
+    RequestError::NotReady("internal error: the response does not match the request".to_owned())
 }
 
 fn failed(error: &RequestError) -> Reply {

@@ -12,6 +12,7 @@ mod scripts;
 mod series;
 mod single;
 mod strangers;
+mod table;
 mod tracking;
 mod transactions;
 

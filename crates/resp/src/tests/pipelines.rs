@@ -256,7 +256,7 @@ fn a_client_that_does_not_read_is_paused_and_then_ended_with_an_error() {
     let reply_bytes = VALUE_BYTES_MAX + "$16777216\r\n\r\n".len();
     let replies = UNTAKEN_MAX / VALUE_BYTES_MAX;
     let last_words = String::from_utf8_lossy(&output[replies * reply_bytes..]);
-    assert!(last_words.starts_with("-ERR too many replies wait"));
+    assert!(last_words.starts_with("-ERR too many replies are unread"));
     assert!(last_words.ends_with("\r\n") && last_words.len() < 500);
 }
 

@@ -95,7 +95,7 @@ fn commands_without_a_vote_have_their_places_among_the_replies() {
 fn what_would_not_be_one_step_discards_the_transaction() {
     for (commands, why) in [
         ("incr k;select 1;incr k", "one database only"),
-        ("keys *;incr k", "no write can follow KEYS"),
+        ("keys *;incr k", "a write cannot follow KEYS"),
         ("incr k;flushdb", "FLUSHDB cannot be part"),
     ] {
         let said = heard(

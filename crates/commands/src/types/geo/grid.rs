@@ -1,25 +1,25 @@
-//! Places on earth as cells of a grid, and cells as numbers.
+//! The geohash grid.
 //!
-//! Longitudes and latitudes are halved as often as a cell has steps. Its number has the bits of
-//! both halvings in turn, so that cells near each other mostly have numbers near each other. A
-//! member's score is the number of its cell in the finest grid.
+//! Each step halves the ranges of longitude and latitude. A cell's number interleaves the bits of
+//! both, so nearby cells mostly have nearby numbers. A member's score is the number of its cell in
+//! the finest grid.
 
 use std::ops::Range;
 
 /// Steps of the finest grid.
 pub(super) const STEPS_MAX: u32 = 26;
 
-/// As Redis takes it.
+/// The value that Redis uses.
 const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
 
-/// Half of the earth's girth in Mercator's projection.
+/// Half the equator in the Mercator projection.
 const MERCATOR_MAX_M: f64 = 20_037_726.37;
 
 const LONGITUDE_MAX: f64 = 180.0;
 /// Where Mercator's projection ends.
 const LATITUDE_MAX: f64 = 85.051_128_78;
 
-/// A place in degrees.
+/// A point in degrees.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct Place {
     pub(super) longitude: f64,
@@ -31,7 +31,7 @@ impl Place {
         self.longitude.abs() <= LONGITUDE_MAX && self.latitude.abs() <= LATITUDE_MAX
     }
 
-    /// The middle of a member's cell.
+    /// The center of the cell with this score.
     pub(super) fn of_score(score: f64) -> Place {
         let middle = Cell::of_number((score as i64).cast_unsigned())
             .area()
@@ -42,17 +42,17 @@ impl Place {
         }
     }
 
-    /// The score of a member that is here.
+    /// The score of a member at this point.
     pub(super) fn score(self) -> u64 {
         Cell::at(self, STEPS_MAX, LATITUDE_MAX).number()
     }
 
-    /// Its geohash as other programs know it: of a grid that reaches to the poles.
+    /// The standard geohash, whose grid extends to the poles.
     pub(super) fn geohash(self) -> Vec<u8> {
         const DIGITS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
         let number = Cell::at(self, STEPS_MAX, 90.0).number();
         let digit = |index: u32| DIGITS[(number >> (47 - 5 * index) & 0x1f) as usize];
-        // There are no bits for the last of the usual eleven.
+        // The score has no bits for the eleventh character.
         (0..10).map(digit).chain([b'0']).collect()
     }
 
@@ -75,7 +75,7 @@ impl Place {
     }
 }
 
-/// From the least to the greatest longitude and latitude.
+/// A bounding box.
 #[derive(Clone, Copy, Debug)]
 struct Area {
     least: Place,
@@ -90,7 +90,7 @@ impl Area {
         }
     }
 
-    /// What reaches so many meters from a place to each side.
+    /// The box that extends these distances from a point.
     fn around(place: Place, width_m: f64, height_m: f64) -> Area {
         let up = (height_m / EARTH_RADIUS_M).to_degrees();
         // Meridians are closest at the side that is nearer to a pole.
@@ -183,7 +183,7 @@ impl Cell {
         }
     }
 
-    /// The cell so many columns to the east and rows to the north; behind the last is the first.
+    /// The cell this many columns east and rows north. The grid wraps around.
     fn neighbour(self, east: i32, north: i32) -> Cell {
         let mask = (1 << self.steps) - 1;
         let moved = |number: u32, by: i32| match by {
@@ -219,7 +219,7 @@ const AROUND: [(i32, i32); 9] = [
     (-1, -1),
 ];
 
-/// How fine the grid can be for a cell and its neighbours to hold a circle.
+/// The finest grid in which a cell and its neighbours contain a circle.
 fn steps_for(radius_m: f64, latitude: f64) -> u32 {
     if radius_m == 0.0 {
         return STEPS_MAX;
@@ -234,9 +234,9 @@ fn steps_for(radius_m: f64, latitude: f64) -> u32 {
     steps.clamp(1, STEPS_MAX as i32) as u32
 }
 
-/// The scores among which all members are that lie so many meters around a place: `width_m` and
-/// `height_m` to each side, and `radius_m` to the corners. They come in the order in which Redis
-/// looks through them, which its answers show.
+/// The score ranges that contain all members near a point: within `width_m` and `height_m` to each
+/// side, and `radius_m` to the corners. They are in the order in which Redis searches them, because
+/// unsorted replies show that order.
 pub(super) fn scores_around(
     place: Place,
     (width_m, height_m, radius_m): (f64, f64, f64),
@@ -254,7 +254,7 @@ pub(super) fn scores_around(
     }
     let middle = at(steps);
     let within = middle.area();
-    // Whether what is asked for reaches over this side of the cell in the middle.
+    // Whether the search area crosses this side of the center cell.
     let is_reached = |(east, north): &(i32, i32)| {
         let is_beyond = match east {
             1 => within.greatest.longitude <= asked.greatest.longitude,
@@ -271,8 +271,8 @@ pub(super) fn scores_around(
     let mut cells: Vec<Cell> = Vec::new();
     for step in AROUND.iter().filter(|step| steps < 2 || is_reached(step)) {
         let cell = middle.neighbour(step.0, step.1);
-        // In a coarse grid neighbours can be the same. Redis sees that of those behind each other,
-        // but for the first.
+        // In a coarse grid, neighbours can be the same cell. Redis skips consecutive duplicates,
+        // except of the first cell.
         if cells.len() < 2 || cells.last() != Some(&cell) {
             cells.push(cell);
         }

@@ -1,4 +1,4 @@
-//! Places on earth. They are members of sorted sets, whose scores say where they are.
+//! Geospatial indexes: sorted sets whose scores are geohashes.
 
 mod grid;
 pub(crate) mod search;
@@ -11,19 +11,22 @@ use self::grid::Place;
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome};
 use crate::spec::{Spec, commands};
-use crate::types::zset::{Scored, SortedSet, mark_of_score, zadd};
+use crate::types::zset::{Scored, SortedSet, sort_key_of_score, zadd};
 use crate::{Args, Refusal, Reply};
 
 impl SortedSet {
-    /// The members with scores from the first one on and below the second.
+    /// The members in a half-open range of scores.
     fn within(&self, scores: &Range<f64>) -> impl Iterator<Item = &Scored> {
-        let before = |end: f64| self.entries.count_before(&mark_of_score(end).to_be_bytes());
+        let before = |end: f64| {
+            self.entries
+                .count_before(&sort_key_of_score(end).to_be_bytes())
+        };
         let within = before(scores.start)..before(scores.end);
         self.entries.range(within).map(|(_, entry)| entry)
     }
 }
 
-/// Reads a longitude and, behind it, a latitude.
+/// Reads a longitude and a latitude.
 fn place_at(call: &Call<'_>, index: usize) -> Result<Place, Refusal> {
     let place = Place {
         longitude: call.float(index)?,
@@ -49,7 +52,7 @@ fn unit_at(call: &Call<'_>, index: usize) -> Result<f64, Refusal> {
     Ok(unit.1)
 }
 
-/// A distance as it is shown.
+/// Formats a distance.
 fn distance_reply(distance: f64) -> Reply {
     Reply::Bulk(format!("{distance:.4}").into())
 }
@@ -89,7 +92,7 @@ fn geoadd(call: &mut Call<'_>) -> Outcome {
     zadd(&mut Call::new(call.scene, call.spec, &words))
 }
 
-/// Where each of the members is that a command names.
+/// The coordinates of the members that the command names.
 fn places_of(call: &mut Call<'_>) -> Result<Vec<Option<Place>>, Refusal> {
     let members = call.rest(2);
     let set = call.see::<SortedSet>(1)?;

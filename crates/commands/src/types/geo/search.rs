@@ -1,4 +1,4 @@
-//! Members that are near a place.
+//! Searches by radius and by box.
 
 use bytes::Bytes;
 
@@ -10,7 +10,7 @@ use crate::spec::{Spec, commands};
 use crate::types::zset::SortedSet;
 use crate::{Args, Change, Refusal, Reply, options};
 
-/// Which words a command has.
+/// The argument layout of a command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     /// A place, a radius, then options.
@@ -19,7 +19,7 @@ enum Kind {
     AroundMember,
     /// Options only: the place and the shape are among them.
     Search,
-    /// A key that gets the result, then the words of a search.
+    /// A destination key, then the arguments of a search.
     SearchAndStore,
 }
 
@@ -29,7 +29,7 @@ impl Kind {
     }
 }
 
-/// How far members may be away, in a unit of so many meters.
+/// The search area, and the meters of its unit.
 #[derive(Clone, Copy)]
 struct Shape {
     extent: Extent,
@@ -68,7 +68,7 @@ impl Shape {
         })
     }
 
-    /// Meters to each side, to the top, and to what is farthest.
+    /// The distances in meters to the side, the top and the farthest point.
     fn reach_m(self) -> (f64, f64, f64) {
         let (width, height, farthest) = match self.extent {
             Extent::Radius(radius) => (radius, radius, radius),
@@ -81,7 +81,7 @@ impl Shape {
         (width * unit_m, height * unit_m, farthest * unit_m)
     }
 
-    /// How many meters a place is away, if it is within reach.
+    /// The distance of a point in meters, if it is inside the shape.
     fn distance(self, center: Place, place: Place) -> Option<f64> {
         let (width_m, height_m, farthest_m) = self.reach_m();
         let distance_m = center.distance(place);
@@ -99,18 +99,18 @@ impl Shape {
     }
 }
 
-/// How the place in the middle is given.
+/// How the center is given.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Center {
     Member,
     Degrees,
 }
 
-/// What a command asks for.
+/// The parsed arguments.
 #[derive(Default)]
 struct Search {
     given_by: Option<Center>,
-    /// None where there is no key that could hold the member.
+    /// None if the key does not exist.
     center: Option<Place>,
     shape: Option<Shape>,
     with_distance: bool,
@@ -118,13 +118,13 @@ struct Search {
     with_place: bool,
     is_descending: Option<bool>,
     count: Option<usize>,
-    /// Whatever is found first.
+    /// `ANY`: stop at the first matches.
     any: bool,
     target: Option<Bytes>,
     stores_distances: bool,
 }
 
-/// What was found.
+/// A matching member.
 struct Hit {
     member: Bytes,
     score: f64,
@@ -161,7 +161,7 @@ impl Search {
             }
             Kind::AroundMember => {
                 search.center = place_of_member(call, key, call.word(2))?;
-                // Redis does not look at the radius where there is nothing.
+                // Redis does not check the radius if the key does not exist.
                 if search.center.is_some() {
                     search.shape = Some(Shape::radius_at(call, 3)?);
                 }
@@ -272,7 +272,7 @@ impl Search {
         }
     }
 
-    /// What is there, in the order that is asked for.
+    /// The matching members in the requested order.
     fn hits(&self, set: &SortedSet) -> Vec<Hit> {
         let Some((center, shape)) = self.center.zip(self.shape) else {
             return Vec::new();
@@ -293,7 +293,7 @@ impl Search {
             true => near.take(count).collect(),
             false => near.collect(),
         };
-        // The first ones are the nearest, unless it does not matter which.
+        // `COUNT` without `ANY` implies ascending order.
         let is_sorted = self.count.is_some() && !self.any;
         match self.is_descending.or(is_sorted.then_some(false)) {
             Some(false) => hits.sort_by(|one, other| one.distance_m.total_cmp(&other.distance_m)),

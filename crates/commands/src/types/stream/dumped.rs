@@ -8,8 +8,8 @@
 //! consumer  name | seen ms | active ms | pending: id
 //! ```
 //!
-//! Several of anything stand behind their number. Where an entry has the fields of its node, only
-//! values are there. The first forms lack what was counted since, and when a consumer was active.
+//! Every list is preceded by its length. An entry with the fields of its node has only values.
+//! Older types lack the counters and the consumers' active times.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use crate::Refusal;
 use crate::dump::packed::{Listpack, listpack};
 use crate::dump::raw::{BAD_DATA, Reader, Writer};
 
-/// Entries of a node that is written.
+/// The most entries written into one node.
 const NODE_ENTRIES: usize = 100;
 
 /// Flags of an entry.
@@ -118,7 +118,7 @@ fn node_of(first: Id, entries: &[&(Id, Vec<Bytes>)]) -> Vec<u8> {
     node.finish()
 }
 
-/// `is_counted`: it says what was ever added. `has_times`: and when consumers were active.
+/// `is_counted`: the dump has `entries-added`. `has_times`: it has the consumers' active times.
 pub(crate) fn read(
     reader: &mut Reader,
     is_counted: bool,
@@ -160,7 +160,7 @@ pub(crate) fn read(
 fn read_node(stream: &mut Stream, first: Id, node: &[Bytes]) -> Option<()> {
     let mut parts = node.iter();
     let number = |part: &Bytes| str::from_utf8(part).ok()?.parse::<i64>().ok();
-    // How many there are and were is found out below.
+    // The counts of live and deleted entries are not needed.
     parts.nth(1)?;
     let count = usize::try_from(number(parts.next()?)?).ok()?;
     let fields = parts.as_slice().get(..count)?;
@@ -184,7 +184,7 @@ fn read_node(stream: &mut Stream, first: Id, node: &[Bytes]) -> Option<()> {
             pairs.extend_from_slice(own);
             parts = parts.as_slice()[own.len()..].iter();
         }
-        // How many elements these were, for those who read backwards.
+        // The entry's element count, which is for reading backwards.
         parts.next()?;
         if flags & DELETED != 0 {
             continue;
@@ -242,7 +242,7 @@ fn read_group(
             return Err(BAD_DATA.into());
         }
     }
-    // Each is somebody's, and nobody else's.
+    // Each pending entry must belong to exactly one consumer.
     let is_owned = |pending: &Pending| group.consumers.contains_key(&pending.consumer);
     if owned != all.len() || !all.values().all(is_owned) {
         return Err(BAD_DATA.into());

@@ -9,42 +9,42 @@ use crate::options::XREAD;
 use crate::spec::{Spec, commands};
 use crate::{Args, Flags, Refusal, Reply, integer};
 
-/// Entries that are removed together where the length need not be exact.
+/// Approximate trimming removes entries in blocks of this size.
 const BLOCK: usize = 100;
 
-/// Entries that are removed at once then, at most, unless the command says otherwise.
+/// The default `LIMIT` of approximate trimming.
 const LIMIT: usize = 100 * BLOCK;
 
 const INVALID_ID: &str = "ERR Invalid stream ID specified as stream command argument";
 
-/// What is to stay of a stream.
+/// Which entries trimming keeps.
 #[derive(Clone, Copy)]
 enum Keep {
     Newest(usize),
     From(Id),
 }
 
-/// How a stream is cut.
+/// The trimming options.
 struct Trim {
     keep: Keep,
-    /// For those that need not be exact: how many are removed, at most.
+    /// For approximate trimming, the most entries to remove.
     limit: Option<usize>,
 }
 
-/// What stands before the id of `XADD`, and behind the key of `XTRIM`.
+/// The options of `XADD` and `XTRIM`.
 struct Options {
     trim: Option<Trim>,
     makes_no_stream: bool,
-    /// Where the words go on.
+    /// The position of the next argument.
     at: usize,
 }
 
-/// An id that is no more than that.
+/// Parses a plain ID.
 pub(super) fn id(word: &[u8]) -> Result<Id, Refusal> {
     Id::parse(word, 0).ok_or(INVALID_ID.into())
 }
 
-/// An end of a range: an id, `-`, `+`, or one behind `(`, which is not in it.
+/// Parses a range bound: an ID, `-`, `+`, or an exclusive ID after `(`.
 pub(super) fn bound(word: &[u8], is_end: bool) -> Result<Id, Refusal> {
     let missing = if is_end { u64::MAX } else { 0 };
     let parse = |word: &[u8]| Id::parse(word, missing).ok_or(INVALID_ID);
@@ -137,11 +137,11 @@ fn options(call: &Call<'_>, is_add: bool) -> Result<Options, Refusal> {
 }
 
 impl Stream {
-    /// Removes the oldest entries; says how many.
+    /// Removes the oldest entries and returns their number.
     fn trim(&mut self, trim: &Trim) -> usize {
         let surplus = match trim.keep {
             Keep::Newest(length) => self.entries.len().saturating_sub(length),
-            Keep::From(id) => self.entries.count_before(&id.mark()),
+            Keep::From(id) => self.entries.count_before(&id.sort_key()),
         };
         let removed = match trim.limit {
             Some(limit) if surplus == self.entries.len() && surplus <= limit => surplus,
@@ -152,7 +152,7 @@ impl Stream {
         removed
     }
 
-    /// The id of a new entry: what the word says, or what follows from the time.
+    /// The ID of a new entry, from the argument or from the time.
     fn next_id(&self, word: &[u8], now_ms: u64) -> Result<Id, Refusal> {
         const TOO_SMALL: &str =
             "ERR The ID specified in XADD is equal or smaller than the target stream top item";
@@ -340,7 +340,7 @@ fn xsetid(call: &mut Call<'_>) -> Outcome {
     Ok(Reply::Ok)
 }
 
-/// What `XREAD` and `XREADGROUP` are asked.
+/// The arguments of `XREAD` and `XREADGROUP`.
 pub(super) struct Reading<'a> {
     pub(super) count: usize,
     pub(super) group: Option<(&'a Bytes, &'a Bytes)>,
@@ -416,7 +416,7 @@ pub(super) fn reading<'a>(call: &Call<'a>) -> Result<Reading<'a>, Refusal> {
     Ok(reading)
 }
 
-/// What was read of each key; nothing, if there was nothing at all.
+/// The entries by key, or nil if there are none.
 pub(super) fn read_reply(read: Vec<(Reply, Reply)>) -> Reply {
     match read.is_empty() {
         true => Reply::NilArray,

@@ -1,4 +1,4 @@
-//! Groups of consumers: each entry goes to one of them, until it is acknowledged.
+//! Consumer groups: each entry is delivered to one consumer, and is pending until acknowledged.
 
 use bytes::Bytes;
 
@@ -9,16 +9,16 @@ use crate::call::{Call, Outcome, count_of, flag};
 use crate::spec::{Spec, commands};
 use crate::{Args, Refusal, Reply, integer};
 
-/// Entries that `XAUTOCLAIM` takes, unless it says how many.
+/// The default `COUNT` of `XAUTOCLAIM`.
 const CLAIMED: usize = 100;
 
-/// The most that may be asked for. Redis names no other reason beyond it.
+/// The largest `COUNT` that Redis accepts.
 const CLAIMED_MAX: usize = i64::MAX as usize / 16;
 
-/// Entries that it looks at for each that it may take.
+/// `XAUTOCLAIM` scans this many entries for each one that it may claim.
 const LOOKED_AT: usize = 10;
 
-/// That a consumer has asked in vain is stored no more often than this.
+/// A poll that delivers nothing updates the consumer's seen time at most this often.
 const SEEN_GRAIN_MS: u64 = 1_000;
 
 /// The only keyspace event of the commands that deliver and claim entries.
@@ -37,17 +37,17 @@ fn no_group(key: &Bytes, group: &Bytes) -> Refusal {
 }
 
 impl Group {
-    /// A consumer asks, and may get nothing. Whether that alone is to be stored.
-    fn greet(&mut self, name: &Bytes, now_ms: u64) -> bool {
+    /// Records a consumer's poll. Returns whether that alone has to be stored.
+    fn record_poll(&mut self, name: &Bytes, now_ms: u64) -> bool {
         let known = self.consumers.get(name);
-        let is_news = known.is_none_or(|it| now_ms.saturating_sub(it.seen_ms) >= SEEN_GRAIN_MS);
-        if is_news {
+        let must_store = known.is_none_or(|it| now_ms.saturating_sub(it.seen_ms) >= SEEN_GRAIN_MS);
+        if must_store {
             self.see(name, now_ms);
         }
-        is_news
+        must_store
     }
 
-    /// The consumer is there, and was just heard of.
+    /// Creates the consumer if necessary, and updates its seen time.
     fn see(&mut self, name: &Bytes, now_ms: u64) -> &mut Consumer {
         let consumer = self.consumers.entry(name.clone()).or_default();
         consumer.seen_ms = now_ms;
@@ -174,7 +174,7 @@ fn xgroup(call: &mut Call<'_>) -> Outcome {
     Ok(reply)
 }
 
-/// Gives a consumer what its group has not delivered yet.
+/// Delivers the group's new entries to a consumer.
 fn deliver(
     stream: &mut Stream,
     (name, consumer): (&Bytes, &Bytes),
@@ -216,7 +216,7 @@ fn deliver(
     replies
 }
 
-/// Gives a consumer again what it has not acknowledged.
+/// Delivers a consumer's pending entries again.
 fn deliver_again(
     stream: &mut Stream,
     (name, consumer): (&Bytes, &Bytes),
@@ -289,7 +289,7 @@ fn xreadgroup(call: &mut Call<'_>) -> Outcome {
             continue;
         };
         let is_new = !its.consumers.contains_key(consumer);
-        let is_news = its.greet(consumer, now_ms);
+        let must_store = its.record_poll(consumer, now_ms);
         let (who, count) = ((group, consumer), reading.count);
         let replies = match after {
             None => deliver(stream, who, count, reading.needs_no_ack, now_ms),
@@ -298,7 +298,7 @@ fn xreadgroup(call: &mut Call<'_>) -> Outcome {
         let is_read = after.is_some() || !replies.is_empty();
         if is_new {
             call.changed_key(key, NEW_CONSUMER);
-        } else if is_read || is_news {
+        } else if is_read || must_store {
             call.scene.changed(key);
         }
         if is_read {
@@ -400,7 +400,7 @@ fn xpending(call: &mut Call<'_>) -> Outcome {
     Ok(Reply::Array(pending.collect()))
 }
 
-/// The group that a claim is about, out of its stream for as long as that is looked into.
+/// A copy of the group that a claim changes. [`put_back`] stores it.
 fn group_of(call: &mut Call<'_>) -> Result<Group, Refusal> {
     let (key, name) = (call.word(1), call.word(2));
     let stream = call.see::<Stream>(1)?;
@@ -419,12 +419,12 @@ fn put_back(call: &mut Call<'_>, group: Group) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// What a claim makes of what it takes.
+/// How a claim changes a pending entry.
 struct Claim {
     consumer: Bytes,
     delivered_ms: u64,
     deliveries: Option<u64>,
-    /// Only the ids are wanted: that is no delivery.
+    /// `JUSTID`: the claim does not count as a delivery.
     is_quiet: bool,
 }
 
@@ -499,13 +499,13 @@ fn xclaim(call: &mut Call<'_>) -> Outcome {
         }
         at += 1;
     }
-    let mut is_changed = group.greet(&claim.consumer, now_ms) || last > group.last;
+    let mut is_changed = group.record_poll(&claim.consumer, now_ms) || last > group.last;
     group.last = group.last.max(last);
     let mut replies = Vec::new();
     let stream = call.edit::<Stream>(1)?.ok_or(NOT_AN_INTEGER)?;
     for id in ids {
         let Some(fields) = stream.fields_of(id) else {
-            // What is gone needs nobody's acknowledgement.
+            // A deleted entry needs no acknowledgement.
             is_changed |= group.pending.remove(id);
             continue;
         };
@@ -557,7 +557,7 @@ fn xautoclaim(call: &mut Call<'_>) -> Outcome {
         }
     }
     let mut group = group_of(call)?;
-    let is_news = group.greet(&claim.consumer, now_ms);
+    let must_store = group.record_poll(&claim.consumer, now_ms);
     let looked_at = count.saturating_mul(LOOKED_AT);
     let candidates = group
         .pending
@@ -590,7 +590,7 @@ fn xautoclaim(call: &mut Call<'_>) -> Outcome {
         replies.push(claim.reply(id, &fields));
         count -= 1;
     };
-    if is_news || !replies.is_empty() || !gone.is_empty() {
+    if must_store || !replies.is_empty() || !gone.is_empty() {
         put_back(call, group)?;
     }
     Ok(Reply::Array(vec![

@@ -1,4 +1,4 @@
-//! `XINFO`: what there is to know of a stream.
+//! `XINFO`.
 
 use bytes::Bytes;
 
@@ -7,7 +7,7 @@ use crate::call::{Call, Outcome};
 use crate::spec::{Spec, commands};
 use crate::{Args, Reply};
 
-/// Entries that `XINFO STREAM FULL` shows, unless it says how many.
+/// The default `COUNT` of `XINFO STREAM FULL`.
 const SHOWN: usize = 10;
 
 fn named(pairs: Vec<(&'static str, Reply)>) -> Reply {
@@ -31,9 +31,9 @@ fn entry(entry: Option<&(Id, Vec<Bytes>)>) -> Reply {
     entry.map_or(Reply::Nil, |(id, fields)| entry_reply(*id, fields))
 }
 
-/// What both forms of `XINFO STREAM` begin with.
+/// The fields that both forms of `XINFO STREAM` begin with.
 fn head(stream: &Stream) -> Vec<(&'static str, Reply)> {
-    // Redis says here how its tree is built; there is none.
+    // Redis describes its radix tree here, which does not exist in this database.
     let nodes = u64::from(!stream.entries.is_empty());
     vec![
         ("length", Reply::length(stream.entries.len())),

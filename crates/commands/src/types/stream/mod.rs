@@ -1,4 +1,4 @@
-//! Streams: entries in the order of their ids, and groups of consumers that share them out.
+//! Streams: entries in the order of their ids, and their consumer groups.
 //!
 //! ```text
 //! stream    last id | added | greatest deleted id | groups | entries
@@ -8,10 +8,9 @@
 //! consumer  name | seen ms | active ms + 1
 //! ```
 //!
-//! Several of anything but entries stand behind their number. Numbers are written as the lengths of
-//! parts are, an id as two of them. A stream without entries is one all the same.
-//! [`pending`] has a chapter of its own. The homes of trees are named in the opposite order of
-//! their tops.
+//! Every list except that of the entries is preceded by its length. Numbers are varints, and an ID
+//! is two of them. A stream may be empty. [`pending`] describes its own format. The locations of
+//! the trees are stored in the reverse order of their roots.
 
 pub(crate) mod dumped;
 pub(crate) mod entries;
@@ -27,17 +26,17 @@ use mds_types::{Body, Collection};
 
 use self::pending::{Pending, PendingList};
 use crate::Reply;
-use crate::btree::pages::{Desk, HOMES_MAX, Opened, Shelf, paged, whole};
+use crate::btree::pages::{Opened, PageReader, PageWriter, TREES_MAX, paged, whole};
 use crate::btree::{Entry, Tree, cmp_numbered};
 use crate::part::{
     measure_part, number_at, part_bytes, put_number, put_part, read_number, take_number, take_part,
 };
 use crate::value::{Data, Form, within_data};
 
-/// Bytes of the numbers that belong to an entry, a consumer or what it has not acknowledged.
+/// The bytes counted for the numbers of an entry, a consumer or a pending entry.
 const NUMBERS_BYTES: usize = 40;
 
-/// The name of an entry.
+/// The ID of an entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) struct Id {
     ms: u64,
@@ -51,7 +50,7 @@ impl Id {
         seq: u64::MAX,
     };
 
-    /// Reads an id. `seq` stands for its second part, if that is not said.
+    /// Parses an ID. `seq` is the default of its second part.
     fn parse(word: &[u8], seq: u64) -> Option<Id> {
         let text = std::str::from_utf8(word).ok()?;
         let (ms, seq) = match text.split_once('-') {
@@ -84,21 +83,21 @@ impl Id {
         }
     }
 
-    fn mark(self) -> Bytes {
-        let mut mark = BytesMut::with_capacity(16);
-        mark.put_u64(self.ms);
-        mark.put_u64(self.seq);
-        mark.freeze()
+    fn sort_key(self) -> Bytes {
+        let mut sort_key = BytesMut::with_capacity(16);
+        sort_key.put_u64(self.ms);
+        sort_key.put_u64(self.seq);
+        sort_key.freeze()
     }
 
-    fn cmp_mark(self, mark: &[u8]) -> Ordering {
-        cmp_numbered(self.ms, &self.seq.to_be_bytes(), mark)
+    fn cmp_sort_key(self, sort_key: &[u8]) -> Ordering {
+        cmp_numbered(self.ms, &self.seq.to_be_bytes(), sort_key)
     }
 
-    /// Compares the id that is written at the beginning of these bytes.
-    fn cmp_written(mut bytes: &[u8], mark: &[u8]) -> Option<Ordering> {
+    /// Compares the encoded ID at the start of these bytes.
+    fn cmp_written(mut bytes: &[u8], sort_key: &[u8]) -> Option<Ordering> {
         let (ms, seq) = (read_number(&mut bytes)?, read_number(&mut bytes)?);
-        Some(Id { ms, seq }.cmp_mark(mark))
+        Some(Id { ms, seq }.cmp_sort_key(sort_key))
     }
 
     fn reply(self) -> Reply {
@@ -123,7 +122,7 @@ fn digits(text: &str) -> Option<u64> {
     text.parse().ok().filter(|_| is_number)
 }
 
-/// An entry: its fields and values in turn.
+/// An entry: its ID, and alternating fields and values.
 type StreamEntry = (Id, Vec<Bytes>);
 
 impl Entry for StreamEntry {
@@ -149,7 +148,7 @@ impl Entry for StreamEntry {
             at += taken;
             Some(number)
         };
-        // The two of its id, and how many parts follow.
+        // The two numbers of the ID, and the number of parts.
         let (_, _, parts) = (number()?, number()?, number()?);
         let mut all = NUMBERS_BYTES;
         for _ in 0..parts {
@@ -165,20 +164,20 @@ impl Entry for StreamEntry {
         NUMBERS_BYTES + parts.sum::<usize>()
     }
 
-    fn cmp_written(bytes: &[u8], mark: &[u8]) -> Option<Ordering> {
-        Id::cmp_written(bytes, mark)
+    fn cmp_written(bytes: &[u8], sort_key: &[u8]) -> Option<Ordering> {
+        Id::cmp_written(bytes, sort_key)
     }
 
-    fn cmp_mark(&self, mark: &[u8]) -> Ordering {
-        self.0.cmp_mark(mark)
+    fn cmp_sort_key(&self, sort_key: &[u8]) -> Ordering {
+        self.0.cmp_sort_key(sort_key)
     }
 
-    fn mark(&self) -> Bytes {
-        self.0.mark()
+    fn sort_key(&self) -> Bytes {
+        self.0.sort_key()
     }
 }
 
-/// What is at a key of this type.
+/// A decoded stream.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stream {
     entries: Tree<StreamEntry>,
@@ -187,7 +186,7 @@ pub(crate) struct Stream {
     added: u64,
     greatest_deleted: Id,
     groups: BTreeMap<Bytes, Group>,
-    /// It is there, whatever it holds.
+    /// The stream exists, even without entries.
     is_made: bool,
 }
 
@@ -195,7 +194,7 @@ pub(crate) struct Stream {
 struct Group {
     /// The last entry that was delivered.
     last: Id,
-    /// How many entries there were up to that one, if it is known.
+    /// `entries-read`, if it is known.
     read: Option<u64>,
     consumers: BTreeMap<Bytes, Consumer>,
     pending: PendingList,
@@ -204,7 +203,7 @@ struct Group {
 #[derive(Clone, Copy, Debug, Default)]
 struct Consumer {
     seen_ms: u64,
-    /// When it got something last.
+    /// The time of its last delivery.
     active_ms: Option<u64>,
 }
 
@@ -218,7 +217,7 @@ pub fn entries_added(body: &Body) -> Option<u64> {
     let Body::Collection(Collection::Stream, bytes) = body else {
         return None;
     };
-    let bytes = &mut Opened::new(bytes.clone(), Shelf::default())?.bytes;
+    let bytes = &mut Opened::new(bytes.clone(), PageReader::default())?.bytes;
     Id::take(bytes)?;
     take_number(bytes)
 }
@@ -239,22 +238,25 @@ impl Form for Stream {
             let name = take_part(&mut opened.bytes)?;
             stream.groups.insert(name, Group::take(&mut opened)?);
         }
-        stream.entries = match opened.homes.pop() {
-            Some(home) => Tree::take_top(home, opened.bytes, opened.shelf)?,
+        stream.entries = match opened.locations.pop() {
+            Some(location) => Tree::take_root(location, opened.bytes, opened.reader)?,
             None => Tree::take_whole(opened.bytes)?,
         };
         Some(stream)
     }
 
-    fn encode(&mut self, desk: &mut Desk<'_>) -> Bytes {
-        let is_whole = self.entries.pack(desk);
-        self.pack_groups(desk);
-        let of_groups = self.groups.values().flat_map(|group| group.pending.homes());
-        let mut homes: Vec<_> = of_groups.chain(self.entries.home()).collect();
-        homes.reverse();
-        let mut out = match homes.is_empty() {
+    fn encode(&mut self, writer: &mut PageWriter<'_>) -> Bytes {
+        let is_whole = self.entries.pack(writer);
+        self.pack_groups(writer);
+        let of_groups = self
+            .groups
+            .values()
+            .flat_map(|group| group.pending.locations());
+        let mut locations: Vec<_> = of_groups.chain(self.entries.location()).collect();
+        locations.reverse();
+        let mut out = match locations.is_empty() {
             true => whole(self.bytes()),
-            false => paged(&homes),
+            false => paged(&locations),
         };
         self.last.put(&mut out);
         put_number(&mut out, self.added);
@@ -266,7 +268,7 @@ impl Form for Stream {
         }
         match is_whole {
             true => self.entries.put_whole(&mut out),
-            false => self.entries.put_top(&mut out),
+            false => self.entries.put_root(&mut out),
         }
         out.freeze()
     }
@@ -329,15 +331,15 @@ impl Group {
 }
 
 impl Stream {
-    /// Groups have pages as long as the record can name their trees beside that of the entries.
-    fn pack_groups(&mut self, desk: &mut Desk<'_>) {
+    /// A group gets pages only while the record has room for the locations of its trees.
+    fn pack_groups(&mut self, writer: &mut PageWriter<'_>) {
         let lists = self.groups.values().map(|group| &group.pending);
-        let mut homes = 1 + lists.flat_map(PendingList::homes).count();
+        let mut locations = 1 + lists.flat_map(PendingList::locations).count();
         for Group { pending, .. } in self.groups.values_mut() {
-            let own = pending.homes().count();
-            if own > 0 || desk.pages_pending && homes + 2 <= HOMES_MAX {
-                pending.pack(desk);
-                homes = homes - own + pending.homes().count();
+            let own = pending.locations().count();
+            if own > 0 || writer.pages_pending && locations + 2 <= TREES_MAX {
+                pending.pack(writer);
+                locations = locations - own + pending.locations().count();
             }
         }
     }
@@ -347,11 +349,11 @@ impl Stream {
     }
 
     fn remove(&mut self, id: Id) -> bool {
-        self.entries.take_out(&id.mark()).is_some()
+        self.entries.take_out(&id.sort_key()).is_some()
     }
 
     fn fields_of(&self, id: Id) -> Option<Vec<Bytes>> {
-        let (_, (_, fields)) = self.entries.find(&id.mark())?;
+        let (_, (_, fields)) = self.entries.find(&id.sort_key())?;
         Some(fields)
     }
 
@@ -365,13 +367,15 @@ impl Stream {
 
     /// The entries from one id to another.
     fn between(&self, first: Id, last: Id) -> impl DoubleEndedIterator<Item = &StreamEntry> {
-        let end = last.next().map(|id| self.entries.count_before(&id.mark()));
+        let end = last
+            .next()
+            .map(|id| self.entries.count_before(&id.sort_key()));
         let end = end.unwrap_or(self.entries.len());
-        let places = self.entries.count_before(&first.mark())..end;
+        let places = self.entries.count_before(&first.sort_key())..end;
         self.entries.range(places).map(|(_, entry)| entry)
     }
 
-    /// The entries behind an id.
+    /// The entries after an ID.
     fn behind(&self, id: Id) -> impl Iterator<Item = &StreamEntry> {
         let first = id.next().filter(|_| id < self.last);
         first
@@ -379,7 +383,7 @@ impl Stream {
             .flat_map(|first| self.between(first, Id::MAX))
     }
 
-    /// The entries with their fields, for people.
+    /// The entries with their IDs as text.
     pub(crate) fn into_entries(self) -> Vec<(String, Vec<(Bytes, Bytes)>)> {
         let pair = |pair: &[Bytes]| Some((pair.first()?.clone(), pair.get(1)?.clone()));
         let entries = self.entries.iter().map(|(id, fields)| {
@@ -389,13 +393,13 @@ impl Stream {
         entries.collect()
     }
 
-    /// Whether something behind an id was deleted by its name: then entries cannot be counted.
+    /// Whether `XDEL` removed an entry after this ID, so that entries cannot be counted.
     fn has_gaps_behind(&self, id: Id) -> bool {
         let deleted = self.greatest_deleted;
         !self.entries.is_empty() && deleted != Id::ZERO && deleted >= self.first().max(id)
     }
 
-    /// How many entries were ever added up to this one, if that can be told.
+    /// The number of entries ever added up to this ID, if it can be computed.
     fn count_to(&self, id: Id) -> Option<u64> {
         if self.added == 0 {
             return Some(0);
@@ -414,15 +418,15 @@ impl Stream {
         }
     }
 
-    /// How many entries a group has before it, if that can be told.
+    /// The number of entries not yet delivered to a group, if it can be computed.
     fn lag(&self, group: &Group) -> Option<i64> {
-        // All that is left lies before it, whatever was trimmed away unread.
+        // All remaining entries are undelivered, however many were trimmed.
         if self.entries.is_empty() || group.last.max(self.greatest_deleted) < self.first() {
             return Some(self.entries.len() as i64);
         }
         let read = group.read.filter(|_| !self.has_gaps_behind(group.last));
         let read = read.or_else(|| self.count_to(group.last));
-        // Both can be set by hand, to whatever.
+        // Clients can set both to any value.
         read.map(|read| self.added.wrapping_sub(read) as i64)
     }
 }

@@ -1,11 +1,11 @@
-//! What a group has delivered, and nobody has acknowledged.
+//! The pending entries list: entries that a group has delivered and that are not acknowledged.
 //!
-//! A few of these lie in the record of their stream. Many have two trees of their own: so a group
-//! that acknowledges late, or never, does not make each change of its stream dearer.
+//! A short list is stored in the stream's record. A long one has two trees of its own, so that a
+//! slow consumer does not make every change of the stream more expensive.
 //!
 //! ```text
 //! few          how many | id | place of the consumer | delivered ms | deliveries ...
-//! many         2^64 - 1 | top of the tree by id | top of that by consumer          tops are parts
+//! many         2^64 - 1 | root of the tree by id | root of that by consumer        roots are parts
 //! by id        id | delivered ms | deliveries | consumer
 //! by consumer  a part: consumer | id 16
 //! ```
@@ -18,13 +18,13 @@ use std::ops::Range;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::{Id, NUMBERS_BYTES};
-use crate::btree::pages::{Desk, Home, Opened};
+use crate::btree::pages::{Location, Opened, PageWriter};
 use crate::btree::{Entry, Tree};
 use crate::part::{
     part_bytes, put_number, put_part, read_number, read_part, take_number, take_part,
 };
 
-/// In the place of their number: they lie in pages. No version takes it for a number.
+/// Replaces the count if the entries are in pages. No version reads it as a valid count.
 const MANY: u64 = u64::MAX;
 
 /// An entry that was delivered and not acknowledged.
@@ -72,30 +72,30 @@ impl Entry for Pending {
         NUMBERS_BYTES + part_bytes(self.consumer.len())
     }
 
-    fn mark(&self) -> Bytes {
-        self.id.mark()
+    fn sort_key(&self) -> Bytes {
+        self.id.sort_key()
     }
 
-    fn cmp_written(bytes: &[u8], mark: &[u8]) -> Option<Ordering> {
-        Id::cmp_written(bytes, mark)
+    fn cmp_written(bytes: &[u8], sort_key: &[u8]) -> Option<Ordering> {
+        Id::cmp_written(bytes, sort_key)
     }
 
-    fn cmp_mark(&self, mark: &[u8]) -> Ordering {
-        self.id.cmp_mark(mark)
+    fn cmp_sort_key(&self, sort_key: &[u8]) -> Ordering {
+        self.id.cmp_sort_key(sort_key)
     }
 }
 
-/// A consumer and the id of an entry that it has.
+/// An index entry: a consumer and the ID of one of its pending entries.
 #[derive(Clone, Debug)]
 struct Owned(Bytes);
 
 impl Owned {
     fn new(consumer: &[u8], id: Id) -> Owned {
-        let mut mark = BytesMut::with_capacity(part_bytes(consumer.len()) + size_of::<Id>());
-        put_part(&mut mark, consumer);
-        mark.put_u64(id.ms);
-        mark.put_u64(id.seq);
-        Owned(mark.freeze())
+        let mut sort_key = BytesMut::with_capacity(part_bytes(consumer.len()) + size_of::<Id>());
+        put_part(&mut sort_key, consumer);
+        sort_key.put_u64(id.ms);
+        sort_key.put_u64(id.seq);
+        Owned(sort_key.freeze())
     }
 
     fn id(&self) -> Option<Id> {
@@ -125,31 +125,31 @@ impl Entry for Owned {
         Entry::bytes(&self.0)
     }
 
-    fn mark(&self) -> Bytes {
+    fn sort_key(&self) -> Bytes {
         self.0.clone()
     }
 
-    fn cmp_written(mut bytes: &[u8], mark: &[u8]) -> Option<Ordering> {
-        Some(read_part(&mut bytes)?.cmp(mark))
+    fn cmp_written(mut bytes: &[u8], sort_key: &[u8]) -> Option<Ordering> {
+        Some(read_part(&mut bytes)?.cmp(sort_key))
     }
 }
 
-/// Where those of a consumer are, from an id on.
+/// The range of a consumer's index entries, starting at an ID.
 fn places_of(index: &Tree<Owned>, consumer: &[u8], first: Id) -> Range<usize> {
     let behind_last = [&Owned::new(consumer, Id::MAX).0[..], &[0]].concat();
     index.count_before(&Owned::new(consumer, first).0)..index.count_before(&behind_last)
 }
 
-/// All of one group.
+/// The pending entries of one group.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PendingList {
     by_id: Tree<Pending>,
-    /// Once they lie in pages.
+    /// The index, which exists only if the entries are in pages.
     by_consumer: Option<Tree<Owned>>,
 }
 
 impl PendingList {
-    /// Of entries in the order of their ids.
+    /// A list of entries that are sorted by ID.
     pub(super) fn of(entries: impl IntoIterator<Item = Pending>) -> PendingList {
         PendingList {
             by_id: Tree::of(entries),
@@ -162,10 +162,10 @@ impl PendingList {
     }
 
     pub(super) fn get(&self, id: Id) -> Option<Pending> {
-        Some(self.by_id.find(&id.mark())?.1)
+        Some(self.by_id.find(&id.sort_key())?.1)
     }
 
-    /// Adds one, or replaces that with its id.
+    /// Adds an entry, or replaces the one with its ID.
     pub(super) fn put(&mut self, pending: Pending) {
         let (id, consumer) = (pending.id, pending.consumer.clone());
         let before = self.by_id.put(pending).map(|before| before.consumer);
@@ -179,16 +179,16 @@ impl PendingList {
         }
     }
 
-    /// Whether it was there.
+    /// Returns whether the entry existed.
     pub(super) fn remove(&mut self, id: Id) -> bool {
-        let removed = self.by_id.take_out(&id.mark());
+        let removed = self.by_id.take_out(&id.sort_key());
         if let (Some(removed), Some(index)) = (&removed, &mut self.by_consumer) {
             index.take_out(&Owned::new(&removed.consumer, id).0);
         }
         removed.is_some()
     }
 
-    /// Removes all of a consumer; says how many.
+    /// Removes a consumer's entries and returns their number.
     pub(super) fn remove_all_of(&mut self, consumer: &[u8]) -> usize {
         let before = self.len();
         let Some(index) = &mut self.by_consumer else {
@@ -198,7 +198,7 @@ impl PendingList {
         };
         let places = places_of(index, consumer, Id::ZERO);
         if 2 * places.len() >= before {
-            // No more stay than go.
+            // At most half of the entries stay, so rebuild the list from them.
             let others = index
                 .range(0..places.start)
                 .chain(index.range(places.end..before));
@@ -210,7 +210,7 @@ impl PendingList {
                 .range(places.clone())
                 .filter_map(|(_, owned)| owned.id())
             {
-                self.by_id.take_out(&id.mark());
+                self.by_id.take_out(&id.sort_key());
             }
             index.cut(places.clone());
         }
@@ -222,7 +222,7 @@ impl PendingList {
         Some((self.by_id.first()?.id, self.by_id.last()?.id))
     }
 
-    /// How many a consumer has.
+    /// The number of a consumer's entries.
     pub(super) fn count_of(&self, consumer: &[u8]) -> usize {
         match &self.by_consumer {
             Some(index) => places_of(index, consumer, Id::ZERO).len(),
@@ -230,7 +230,7 @@ impl PendingList {
         }
     }
 
-    /// Those from an id on, ascending: of one consumer, or of all.
+    /// The entries from an ID on, ascending, of one consumer or of all.
     pub(super) fn since<'a>(
         &'a self,
         first: Id,
@@ -238,8 +238,8 @@ impl PendingList {
     ) -> Box<dyn Iterator<Item = Pending> + 'a> {
         if let (Some(consumer), Some(index)) = (consumer, &self.by_consumer) {
             let owned = index.range(places_of(index, consumer, first));
-            // Where a page is missing the run does not count. Were the entry left out, whoever
-            // wants ten would go on through all.
+            // A run with a missing page is discarded. Skipping such entries would make a caller
+            // that wants ten scan them all.
             return Box::new(owned.filter_map(|(_, owned)| owned.id()).map(|id| {
                 self.get(id).unwrap_or(Pending {
                     id,
@@ -249,7 +249,7 @@ impl PendingList {
                 })
             }));
         }
-        let places = self.by_id.count_before(&first.mark())..self.len();
+        let places = self.by_id.count_before(&first.sort_key())..self.len();
         let all = self.by_id.range(places).map(|(_, one)| one);
         Box::new(
             all.filter(move |one| consumer.is_none_or(|it| one.consumer == it))
@@ -257,21 +257,21 @@ impl PendingList {
         )
     }
 
-    /// Makes it one that shares no pages with the one that it is a copy of.
+    /// Copies all entries, so that a clone shares no pages with its original.
     pub(super) fn detach(&mut self) {
         self.by_id.detach();
         self.by_consumer = None;
     }
 
-    /// The homes of its trees: two, or none.
-    pub(super) fn homes(&self) -> impl Iterator<Item = &Home> {
-        let of_index = self.by_consumer.iter().filter_map(Tree::home);
-        self.by_id.home().into_iter().chain(of_index)
+    /// The locations of its trees: two, or none.
+    pub(super) fn locations(&self) -> impl Iterator<Item = &Location> {
+        let of_index = self.by_consumer.iter().filter_map(Tree::location);
+        self.by_id.location().into_iter().chain(of_index)
     }
 
-    /// Makes it ready to be stored, in pages if there are many.
-    pub(super) fn pack(&mut self, desk: &mut Desk<'_>) {
-        if self.by_id.pack(desk) {
+    /// Prepares the list for storage, in pages if it is long.
+    pub(super) fn pack(&mut self, writer: &mut PageWriter<'_>) {
+        if self.by_id.pack(writer) {
             self.by_consumer = None;
             return;
         }
@@ -284,15 +284,15 @@ impl PendingList {
             all.sort_unstable_by(|one, other| one.0.cmp(&other.0));
             Tree::of(all)
         });
-        index.pack_in_pages(desk);
+        index.pack_in_pages(writer);
     }
 
     /// `consumers`: those of its group, sorted.
     pub(super) fn write(&self, consumers: &[Bytes], out: &mut BytesMut) {
         if let Some(index) = &self.by_consumer {
             put_number(out, MANY);
-            self.by_id.put_top_as_part(out);
-            return index.put_top_as_part(out);
+            self.by_id.put_root_as_part(out);
+            return index.put_root_as_part(out);
         }
         put_number(out, self.len() as u64);
         for pending in self.by_id.iter() {
@@ -304,14 +304,15 @@ impl PendingList {
         }
     }
 
-    /// Reads what [`PendingList::write`] wrote. Trees take their homes from the end of the list.
+    /// Reads what [`PendingList::write`] wrote. Trees take their locations from the end of the
+    /// list.
     pub(super) fn read(consumers: &[Bytes], opened: &mut Opened) -> Option<PendingList> {
         let bytes = &mut opened.bytes;
         let count = take_number(bytes)?;
         if count == MANY {
             return Some(PendingList {
-                by_id: Tree::take_top_as_part(opened)?,
-                by_consumer: Some(Tree::take_top_as_part(opened)?),
+                by_id: Tree::take_root_as_part(opened)?,
+                by_consumer: Some(Tree::take_root_as_part(opened)?),
             });
         }
         let entries = (0..count).map(|_| {

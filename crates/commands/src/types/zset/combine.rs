@@ -1,4 +1,4 @@
-//! Sorted sets made of others. Sets take part too, with a score of one for each member.
+//! Unions, intersections and differences of sorted sets. A member of a plain set has the score 1.
 
 use bytes::Bytes;
 use indexmap::{IndexMap, IndexSet};
@@ -12,17 +12,17 @@ use crate::types::set::{Set, limit};
 use crate::value::Form;
 use crate::{Change, Refusal};
 
-/// What becomes of members.
+/// How members are combined.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operation {
     Union,
     Intersection,
     Difference,
-    /// Of the intersection, no more than is asked for.
+    /// The size of the intersection, up to a limit.
     Count,
 }
 
-/// What becomes of scores.
+/// How scores are combined.
 #[derive(Clone, Copy)]
 enum Aggregate {
     Sum,
@@ -35,7 +35,7 @@ impl Aggregate {
         match self {
             Aggregate::Sum => {
                 let sum = one + other;
-                // Infinity and its opposite are nothing together.
+                // As in Redis, `inf + -inf` is zero.
                 if sum.is_nan() { 0.0 } else { sum }
             }
             Aggregate::Least => one.min(other),
@@ -62,8 +62,8 @@ fn scores(call: &mut Call<'_>, key: &Bytes) -> Result<Vec<(Bytes, f64)>, Refusal
         .collect())
 }
 
-/// A command's keys and options, and what comes of them: the words from `at` on, the number of
-/// keys first.
+/// Parses `numkeys` at `at`, the keys and the options. Returns the result, and whether `WITHSCORES`
+/// was given.
 fn combined(
     call: &mut Call<'_>,
     operation: Operation,
@@ -112,7 +112,7 @@ fn combined(
             return Err(SYNTAX_ERROR.into());
         }
     }
-    // By member: the score, and in how many sets it was so far.
+    // For each member: its score, and the number of sets that had it so far.
     let mut result: IndexMap<Bytes, (f64, usize)> = IndexMap::new();
     let mut sets: Vec<_> = sets.into_iter().zip(weights).collect();
     if operation != Operation::Difference {

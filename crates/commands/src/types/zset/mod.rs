@@ -16,7 +16,7 @@ use std::collections::HashMap;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::args::SYNTAX_ERROR;
-use crate::btree::pages::{Desk, Opened, paged, whole};
+use crate::btree::pages::{Opened, PageWriter, paged, whole};
 use crate::btree::{Entry, Spot, Tree, cmp_numbered};
 use crate::call::{Call, Draw, Outcome, Scan, count_of};
 use crate::fields::Field;
@@ -26,13 +26,13 @@ use crate::types::keys::PACKED_MAX;
 use crate::value::{Data, Form, within_data};
 use crate::{Args, Refusal, Reply, double_text, parse_double};
 
-/// Members are looked for one by one until so many have been passed by; then by an index.
+/// Members are searched linearly until this many entries have been scanned. Then an index is built.
 const PASSED_MAX: usize = 512;
 
 /// A member and its score.
 pub(crate) type Scored = (f64, Bytes);
 
-/// What is at a key of this type.
+/// A decoded sorted set.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SortedSet {
     pub(crate) entries: Tree<Scored>,
@@ -42,9 +42,9 @@ pub(crate) struct SortedSet {
 /// The scores by member.
 #[derive(Clone, Debug)]
 enum Index {
-    /// There is none yet: so many entries were passed by.
+    /// No index yet. Counts the entries scanned.
     None(usize),
-    /// Made once there were many members to look for.
+    /// Built in memory after many searches.
     Map(HashMap<Bytes, f64>),
     /// Stored beside the entries.
     Tree(Tree<Field>),
@@ -56,9 +56,9 @@ impl Default for Index {
     }
 }
 
-/// Bytes that are in the order of scores.
-pub(crate) fn mark_of_score(score: f64) -> u64 {
-    // There are two zeros.
+/// Maps a score to a number with the same order.
+pub(crate) fn sort_key_of_score(score: f64) -> u64 {
+    // Negative zero equals zero.
     let bits = if score == 0.0 { 0 } else { score.to_bits() };
     match bits >> 63 {
         0 => bits | 1 << 63,
@@ -66,11 +66,11 @@ pub(crate) fn mark_of_score(score: f64) -> u64 {
     }
 }
 
-fn mark_of(score: f64, member: &[u8]) -> Bytes {
-    let mut mark = BytesMut::with_capacity(8 + member.len());
-    mark.put_u64(mark_of_score(score));
-    mark.put_slice(member);
-    mark.freeze()
+fn sort_key_of(score: f64, member: &[u8]) -> Bytes {
+    let mut sort_key = BytesMut::with_capacity(8 + member.len());
+    sort_key.put_u64(sort_key_of_score(score));
+    sort_key.put_slice(member);
+    sort_key.freeze()
 }
 
 impl Entry for Scored {
@@ -100,17 +100,17 @@ impl Entry for Scored {
         size_of::<f64>() + part_bytes(self.1.len())
     }
 
-    fn mark(&self) -> Bytes {
-        mark_of(self.0, &self.1)
+    fn sort_key(&self) -> Bytes {
+        sort_key_of(self.0, &self.1)
     }
 
-    fn cmp_written(mut bytes: &[u8], mark: &[u8]) -> Option<Ordering> {
-        let score = mark_of_score(bytes.try_get_f64_le().ok()?);
-        Some(cmp_numbered(score, read_part(&mut bytes)?, mark))
+    fn cmp_written(mut bytes: &[u8], sort_key: &[u8]) -> Option<Ordering> {
+        let score = sort_key_of_score(bytes.try_get_f64_le().ok()?);
+        Some(cmp_numbered(score, read_part(&mut bytes)?, sort_key))
     }
 
-    fn cmp_mark(&self, mark: &[u8]) -> Ordering {
-        cmp_numbered(mark_of_score(self.0), &self.1, mark)
+    fn cmp_sort_key(&self, sort_key: &[u8]) -> Ordering {
+        cmp_numbered(sort_key_of_score(self.0), &self.1, sort_key)
     }
 }
 
@@ -130,9 +130,9 @@ impl Form for SortedSet {
     within_data!(SortedSet entries);
 
     fn decode(mut opened: Opened) -> Option<SortedSet> {
-        if !opened.homes.is_empty() {
-            let index = Tree::take_top_as_part(&mut opened)?;
-            let entries = Tree::take_top(opened.homes.pop()?, opened.bytes, opened.shelf)?;
+        if !opened.locations.is_empty() {
+            let index = Tree::take_root_as_part(&mut opened)?;
+            let entries = Tree::take_root(opened.locations.pop()?, opened.bytes, opened.reader)?;
             return Some(SortedSet {
                 entries,
                 index: Index::Tree(index),
@@ -141,7 +141,7 @@ impl Form for SortedSet {
         let entries: Tree<Scored> = Tree::take_whole(opened.bytes)?;
         let is_sorted = entries
             .iter()
-            .map(|(score, member)| (mark_of_score(*score), member))
+            .map(|(score, member)| (sort_key_of_score(*score), member))
             .is_sorted_by(|one, next| one < next);
         is_sorted.then(|| SortedSet {
             entries,
@@ -149,9 +149,9 @@ impl Form for SortedSet {
         })
     }
 
-    fn encode(&mut self, desk: &mut Desk<'_>) -> Bytes {
-        if self.entries.pack(desk) {
-            // What the other tree holds is dead with it.
+    fn encode(&mut self, writer: &mut PageWriter<'_>) -> Bytes {
+        if self.entries.pack(writer) {
+            // The stored index becomes garbage with the tree.
             self.index = Index::default();
             let mut out = whole(self.entries.bytes());
             self.entries.put_whole(&mut out);
@@ -163,22 +163,22 @@ impl Form for SortedSet {
                 .iter()
                 .map(|(score, member)| field(*score, member));
             let mut fields: Vec<Field> = fields.collect();
-            fields.sort_by_cached_key(Entry::mark);
+            fields.sort_by_cached_key(Entry::sort_key);
             self.index = Index::Tree(Tree::of(fields));
         }
         let Index::Tree(index) = &mut self.index else {
             return Bytes::new();
         };
-        index.pack_in_pages(desk);
-        let homes: Vec<_> = self
+        index.pack_in_pages(writer);
+        let locations: Vec<_> = self
             .entries
-            .home()
+            .location()
             .into_iter()
-            .chain(index.home())
+            .chain(index.location())
             .collect();
-        let mut out = paged(&homes);
-        index.put_top_as_part(&mut out);
-        self.entries.put_top(&mut out);
+        let mut out = paged(&locations);
+        index.put_root_as_part(&mut out);
+        self.entries.put_root(&mut out);
         out.freeze()
     }
 
@@ -189,10 +189,10 @@ impl Form for SortedSet {
 }
 
 impl SortedSet {
-    /// Of members that are each there once, in any order.
+    /// A set of distinct members, given in any order.
     pub(crate) fn of(mut entries: Vec<Scored>) -> SortedSet {
         entries.sort_unstable_by(|(score, member), (other_score, other)| {
-            let scores = mark_of_score(*score).cmp(&mark_of_score(*other_score));
+            let scores = sort_key_of_score(*score).cmp(&sort_key_of_score(*other_score));
             scores.then_with(|| member.cmp(other))
         });
         SortedSet {
@@ -201,7 +201,7 @@ impl SortedSet {
         }
     }
 
-    /// The score of a member. Whoever looks for many makes an index.
+    /// The score of a member. Many calls build an index.
     fn score(&mut self, member: &[u8]) -> Option<f64> {
         if let Index::None(passed) = &mut self.index {
             *passed += self.entries.len();
@@ -222,22 +222,22 @@ impl SortedSet {
             }
             Index::Map(index) => index.get(member).copied(),
             Index::Tree(index) => {
-                let (_, found) = index.find(&Field::mark_of(member))?;
+                let (_, found) = index.find(&Field::sort_key_of(member))?;
                 Some(score_in(&found))
             }
         }
     }
 
-    /// The score of a member that may get another, and where it belongs in a stored index.
+    /// The score of a member that is about to change, and its position in a stored index.
     fn seek(&mut self, member: &[u8]) -> (Option<f64>, Option<Spot<Field>>) {
         let Index::Tree(index) = &self.index else {
             return (self.score(member), None);
         };
-        let spot = index.seek(&Field::mark_of(member));
+        let spot = index.seek(&Field::sort_key_of(member));
         (spot.entry.as_ref().map(score_in), Some(spot))
     }
 
-    /// Puts a member in its place that was just sought; `old` is its score now.
+    /// Sets the score of a member after [`SortedSet::seek`]. `old` is its current score.
     fn set(&mut self, member: &Bytes, old: Option<f64>, spot: Option<Spot<Field>>, score: f64) {
         if let Some(old) = old {
             self.remove_entry(member, old);
@@ -253,7 +253,7 @@ impl SortedSet {
     }
 
     fn remove_entry(&mut self, member: &[u8], score: f64) {
-        self.entries.take_out(&mark_of(score, member));
+        self.entries.take_out(&sort_key_of(score, member));
     }
 
     fn remove(&mut self, member: &[u8], score: f64) {
@@ -266,11 +266,11 @@ impl SortedSet {
         match &mut self.index {
             Index::None(_) => {}
             Index::Map(index) => drop(index.remove(member)),
-            Index::Tree(index) => drop(index.take_out(&Field::mark_of(member))),
+            Index::Tree(index) => drop(index.take_out(&Field::sort_key_of(member))),
         }
     }
 
-    /// Takes entries out, by their places.
+    /// Removes and returns a range of entries.
     fn take(&mut self, places: std::ops::Range<usize>) -> Vec<Scored> {
         let taken = self.entries.range(places.clone());
         let taken: Vec<Scored> = taken.map(|(_, entry)| entry.clone()).collect();
@@ -284,7 +284,7 @@ impl SortedSet {
         taken
     }
 
-    /// Removes entries, by their places. Where fewer stay than go, these get a new index.
+    /// Removes a range of entries. If fewer than half stay, the index is rebuilt.
     fn cut(&mut self, places: std::ops::Range<usize>) {
         if places.len() > self.entries.len() / 2 {
             self.entries.cut(places);
@@ -305,7 +305,7 @@ impl SortedSet {
             .collect()
     }
 
-    /// How many members there are, and the longest of them, if they are few.
+    /// The number of members and, in a small set, the length of the longest.
     pub(crate) fn extent(&self) -> (usize, usize) {
         let some = self.entries.iter().take(PACKED_MAX + 1);
         let longest = some.map(|(_, member)| member.len()).max();
@@ -317,7 +317,7 @@ fn pair((score, member): Scored) -> (Reply, Reply) {
     (Reply::Bulk(member), Reply::double(score))
 }
 
-/// Members, with their scores if these are wanted.
+/// A reply of members, optionally with their scores.
 fn shown(entries: impl Iterator<Item = Scored>, with_scores: bool) -> Reply {
     match with_scores {
         true => Reply::Pairs(entries.map(pair).collect()),
@@ -384,7 +384,7 @@ impl Conditions {
         }
     }
 
-    /// Whether a member with this score may get another.
+    /// Whether the options allow this change of a score.
     fn allow(self, old: Option<f64>, new: f64) -> bool {
         match old {
             None => !self.only_old,
@@ -513,7 +513,7 @@ fn rank(call: &mut Call<'_>, is_reverse: bool) -> Outcome {
     let member = call.word(2);
     let found = call.see::<SortedSet>(1)?.and_then(|set| {
         let score = set.score_of(member)?;
-        let (place, _) = set.entries.find(&mark_of(score, member))?;
+        let (place, _) = set.entries.find(&sort_key_of(score, member))?;
         let rank = match is_reverse {
             true => set.entries.len() - 1 - place,
             false => place,
@@ -543,7 +543,7 @@ enum End {
     Greatest,
 }
 
-/// Takes members off an end; none if there is no set.
+/// Pops members from one end. None if the set does not exist.
 fn take(
     call: &mut Call<'_>,
     key: &Bytes,
@@ -586,7 +586,7 @@ fn pop(call: &mut Call<'_>, end: End) -> Outcome {
     };
     let taken = take(call, call.word(1), end, count)?.unwrap_or_default();
     Ok(match call.len() {
-        // One is not within a list of its own.
+        // Without a count the reply is flat.
         2 => {
             let both = taken.into_iter().map(pair);
             Reply::Array(both.flat_map(|(member, score)| [member, score]).collect())
@@ -636,7 +636,7 @@ fn pop_several(call: &mut Call<'_>, at: usize) -> Outcome {
         return Err(SYNTAX_ERROR.into());
     };
     let count = call.count_to_pop(next + 1)?;
-    // What stands before the number of keys is a timeout.
+    // The blocking variant has a timeout before `numkeys`.
     if at > 1 {
         crate::types::keys::check_timeout(call, 1)?;
     }
@@ -708,13 +708,13 @@ impl Scan<'_> {
     }
 }
 
-/// A bound on scores or their like, as text; `(` before it leaves itself out.
+/// Parses a score bound. A leading `(` makes it exclusive.
 fn bound_of(text: &[u8]) -> Option<(f64, bool)> {
     let (text, is_open) = match text {
         [b'(', rest @ ..] => (rest, true),
         _ => (text, false),
     };
-    // For Redis, no digits at all are a zero here.
+    // Redis reads an empty bound as zero.
     let bound = if text.is_empty() {
         Some(0.0)
     } else {
@@ -723,7 +723,7 @@ fn bound_of(text: &[u8]) -> Option<(f64, bool)> {
     Some((bound?, is_open))
 }
 
-/// Reads a weight or the like.
+/// Parses a float, with a specific error message.
 fn number_or(call: &Call<'_>, index: usize, why: &'static str) -> Result<f64, Refusal> {
     call.float(index).map_err(|_| why.into())
 }

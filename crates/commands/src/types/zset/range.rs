@@ -1,23 +1,23 @@
-//! Parts of sorted sets: by rank, by score, and by the members' bytes where all scores are equal.
+//! Ranges of sorted sets: by rank, by score, and lexicographic if all scores are equal.
 
 use std::ops::Range as Places;
 
 use bytes::Bytes;
 
-use super::{SortedSet, bound_of, mark_of, mark_of_score, shown};
+use super::{SortedSet, bound_of, shown, sort_key_of, sort_key_of_score};
 use crate::Args;
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome, count_of, places_between};
 use crate::spec::{Spec, commands};
 use crate::{Change, Refusal};
 
-/// An end of a part of the members, by their bytes.
+/// A bound of a lexicographic range.
 #[derive(Clone, Debug)]
 enum Bytewise {
     First,
     Last,
     From(Bytes),
-    /// Itself left out.
+    /// An exclusive bound.
     Behind(Bytes),
 }
 
@@ -32,7 +32,7 @@ impl Bytewise {
         }
     }
 
-    /// Whether a member lies before a part that begins here.
+    /// Whether a member is before the range that starts at this bound.
     fn is_after(&self, member: &[u8]) -> bool {
         match self {
             Bytewise::First => false,
@@ -42,7 +42,7 @@ impl Bytewise {
         }
     }
 
-    /// Whether a member lies within a part that ends here.
+    /// Whether a member is within the range that ends at this bound.
     fn is_end_for(&self, member: &[u8]) -> bool {
         match self {
             Bytewise::First => false,
@@ -54,32 +54,32 @@ impl Bytewise {
 }
 
 impl Bytewise {
-    /// How many members lie before a part that begins here, if all have this score.
+    /// The number of members before the range that starts here, if all have this score.
     fn count_before(&self, set: &SortedSet, score: f64) -> usize {
         match self {
             Bytewise::First => 0,
             Bytewise::Last => set.entries.len(),
-            Bytewise::From(bound) => set.entries.count_before(&mark_of(score, bound)),
+            Bytewise::From(bound) => set.entries.count_before(&sort_key_of(score, bound)),
             Bytewise::Behind(bound) => {
                 let next = [&bound[..], &[0]].concat();
-                set.entries.count_before(&mark_of(score, &next))
+                set.entries.count_before(&sort_key_of(score, &next))
             }
         }
     }
 
-    /// How many members there are up to the end of a part that ends here.
+    /// The number of members up to the end of the range that ends here.
     fn count_to(&self, set: &SortedSet, score: f64) -> usize {
         match self {
             Bytewise::First => 0,
             Bytewise::Last => set.entries.len(),
-            // What is an end for a part is a beginning for what follows, the other way round.
+            // An inclusive end is an exclusive start of the rest, and vice versa.
             Bytewise::From(bound) => Bytewise::Behind(bound.clone()).count_before(set, score),
             Bytewise::Behind(bound) => Bytewise::From(bound.clone()).count_before(set, score),
         }
     }
 }
 
-/// A part of a sorted set. Ranks may count from its end.
+/// A range of a sorted set. Negative ranks count from the end.
 #[derive(Clone, Debug)]
 enum Part {
     Ranks(i64, i64),
@@ -87,7 +87,7 @@ enum Part {
     Members(Bytewise, Bytewise),
 }
 
-/// How the bounds of a part are meant.
+/// What the bounds of a range refer to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum By {
     Rank,
@@ -113,7 +113,7 @@ impl Part {
         })
     }
 
-    /// The places of its members.
+    /// The positions of its members.
     fn places(&self, set: &SortedSet, is_reverse: bool) -> Places<usize> {
         let length = set.entries.len();
         let places = match self {
@@ -125,10 +125,10 @@ impl Part {
                 }
             }
             Part::Scores((first, is_first_open), (last, is_last_open)) => {
-                // Behind the members with a score lie those with the next one.
+                // The members after a score start at the next representable score.
                 let before = |score: f64, is_behind: bool| {
-                    let mark = mark_of_score(score).saturating_add(u64::from(is_behind));
-                    set.entries.count_before(&mark.to_be_bytes())
+                    let sort_key = sort_key_of_score(score).saturating_add(u64::from(is_behind));
+                    set.entries.count_before(&sort_key.to_be_bytes())
                 };
                 before(*first, *is_first_open)..before(*last, !is_last_open)
             }
@@ -144,8 +144,8 @@ impl Part {
                     let end = last.count_to(set, *score);
                     return first.count_before(set, *score).min(end)..end;
                 }
-                // Where scores differ the members are in no order. Then Redis takes what follows on
-                // the first that fits.
+                // With different scores the names are not sorted. Redis then takes the run that
+                // starts at the first match.
                 let mut members = set.entries.range(0..length);
                 let start = members.find(|(_, (_, member))| !first.is_after(member));
                 let start = start.map_or(length, |(place, _)| place);
@@ -160,7 +160,7 @@ impl Part {
     }
 }
 
-/// What `LIMIT` leaves: so many are passed over, and so many follow at most.
+/// The offset and the count of `LIMIT`.
 #[derive(Clone, Copy)]
 struct Limit {
     offset: i64,
@@ -214,7 +214,7 @@ fn check_options(by: By, is_limited: bool, with_scores: bool) -> Result<(), Refu
     Ok(())
 }
 
-/// The commands that are named after what they go by.
+/// The commands whose name selects the kind of range, such as `ZRANGEBYSCORE`.
 fn named(call: &mut Call<'_>, by: By, is_reverse: bool) -> Outcome {
     let (mut with_scores, mut limit, mut index) = (false, None, 4);
     while index < call.len() {
@@ -264,7 +264,7 @@ fn zrevrangebylex(call: &mut Call<'_>) -> Outcome {
     named(call, By::Member, true)
 }
 
-/// `ZRANGE` and `ZRANGESTORE`: the key is in place `key`, the bounds follow.
+/// `ZRANGE` and `ZRANGESTORE`: the source is at position `key`, and the bounds follow.
 fn range(
     call: &mut Call<'_>,
     key: usize,
