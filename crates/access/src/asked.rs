@@ -134,11 +134,11 @@ mod tests {
                     words.push(vocabulary[(number - 1) % vocabulary.len()].clone());
                     number = (number - 1) / vocabulary.len();
                 }
-                let mut scene = mds_commands::Scene::new(0, 1 << 20, 1);
-                scene.run(&split(first)).unwrap();
-                succeeded += usize::from(scene.run(&words).is_ok());
+                let mut db = mds_commands::WorkingSet::new(0, 1 << 20, 1);
+                db.run(&split(first)).unwrap();
+                succeeded += usize::from(db.run(&words).is_ok());
                 let asked = Asked::of(&words).unwrap();
-                for (key, stored) in scene.into_results().filter(|(key, _)| key != "a") {
+                for (key, stored) in db.into_results().filter(|(key, _)| key != "a") {
                     let mut needs = asked.keys.iter().filter(|(named, _)| *named == key);
                     let is_checked = match stored {
                         Some(_) => needs.any(|(_, need)| need.writes),

@@ -9,7 +9,7 @@ use rustc_hash::FxHashMap;
 use super::args::{Args, NOT_POSITIVE, SYNTAX_ERROR};
 use super::fields::{self, Field, Fields};
 use super::value::Form;
-use super::{Change, Group, Refusal, Scene, Spec, glob};
+use super::{Change, Group, Refusal, Spec, WorkingSet, glob};
 use crate::btree::Tree;
 use crate::{Reply, integer};
 
@@ -18,7 +18,7 @@ pub(crate) type Outcome = Result<Reply, Refusal>;
 
 /// What the function of a command gets: its arguments, and the keys that it works on.
 pub(crate) struct Call<'a> {
-    pub(crate) scene: &'a mut Scene,
+    pub(crate) db: &'a mut WorkingSet,
     pub(crate) spec: &'static Spec,
     pub(crate) words: &'a [Bytes],
 }
@@ -34,8 +34,8 @@ impl Args for Call<'_> {
 }
 
 impl<'a> Call<'a> {
-    pub(crate) fn new(scene: &'a mut Scene, spec: &'static Spec, words: &'a [Bytes]) -> Call<'a> {
-        Call { scene, spec, words }
+    pub(crate) fn new(db: &'a mut WorkingSet, spec: &'static Spec, words: &'a [Bytes]) -> Call<'a> {
+        Call { db, spec, words }
     }
 
     /// All words from `index` on.
@@ -55,21 +55,21 @@ impl<'a> Call<'a> {
     }
 
     pub(crate) fn see<F: Form>(&mut self, index: usize) -> Result<Option<&F>, Refusal> {
-        self.scene.see(self.word(index))
+        self.db.see(self.word(index))
     }
 
     pub(crate) fn edit<F: Form>(&mut self, index: usize) -> Result<Option<&mut F>, Refusal> {
-        self.scene.edit(self.word(index))
+        self.db.edit(self.word(index))
     }
 
     pub(crate) fn fill<F: Form>(&mut self, index: usize) -> Result<&mut F, Refusal> {
-        self.scene.fill(self.word(index))
+        self.db.fill(self.word(index))
     }
 
     /// Deletes the key in argument `index`, and returns whether it existed.
     pub(crate) fn delete(&mut self, index: usize) -> bool {
         self.notify(self.word(index), Change::Generic, "del");
-        self.scene.replace(self.word(index), None).is_some()
+        self.db.replace(self.word(index), None).is_some()
     }
 
     /// How many elements `LMPOP` and its kin take: one, or what stands here behind `COUNT`.
@@ -141,7 +141,7 @@ impl<'a> Scan<'a> {
             Group::Set => Collection::Set,
             _ => Collection::SortedSet,
         };
-        let there = call.scene.value(call.word(1));
+        let there = call.db.value(call.word(1));
         if there.and_then(|value| value.data.collection()) != Some(scanned) {
             // Then Redis does not look at the options.
             return Ok(Scan {
@@ -229,7 +229,7 @@ impl Draw {
             return Err(why.into());
         }
         if number < -DRAWN_MAX {
-            return Err(call.scene.over_limit(why));
+            return Err(call.db.over_limit(why));
         }
         let count = number.unsigned_abs() as usize;
         Ok(match number < 0 {

@@ -1,8 +1,8 @@
 //! Keyspace events: Redis' notifications about changes of keys.
 //!
-//! A command's function reports its events through its [`Call`]. The scene adds `new` before the
-//! first event of a key that the command created, and `del` after the event that emptied a
-//! collection. If events are enabled ([`Scene::tell`]) they become messages, which the caller
+//! A command's function reports its events through its [`Call`]. The working set adds `new` before
+//! the first event of a key that the command created, and `del` after the event that emptied a
+//! collection. If events are enabled ([`WorkingSet::tell`]) they become messages, which the caller
 //! publishes once the result is stored. Names and order are those of Redis.
 
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use mds_types::Body;
 use rustc_hash::FxHashSet;
 
 use super::call::{Call, Outcome, count_of};
-use super::{Found, Group, Published, Scene, Spec, Stored};
+use super::{Found, Group, Published, Spec, Stored, WorkingSet};
 
 /// What kind of change it is. The numbers are what nodes tell each other.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -169,7 +169,7 @@ impl std::fmt::Display for Events {
     }
 }
 
-/// What a scene tells.
+/// What a working set tells.
 #[derive(Default, Debug)]
 pub(crate) struct Teller {
     events: Events,
@@ -184,7 +184,7 @@ impl Teller {
     }
 }
 
-impl Scene {
+impl WorkingSet {
     /// Tells of changes from here on. The keys are those of a numbered database.
     pub fn tell(&mut self, events: Events, database: u8) {
         (self.teller.events, self.teller.database) = (events, database);
@@ -195,9 +195,9 @@ impl Scene {
         self.teller.is_on()
     }
 
-    /// Puts a key here, as [`Scene::place`]. If the time of what was found is over, it is taken
-    /// away and that is told: whoever stores it is the only one who does. Where nobody is to hear
-    /// of it, it stays until it is collected.
+    /// Puts a key here, as [`WorkingSet::place`]. If the time of what was found is over, it is
+    /// taken away and that is told: whoever stores it is the only one who does. Where nobody is to
+    /// hear of it, it stays until it is collected.
     pub fn place_or_bury(&mut self, key: Bytes, found: Option<Found>) {
         let now_ms = self.now_ms();
         let is_over = |found: &Found| {
@@ -255,7 +255,7 @@ impl Scene {
     }
 
     /// Turns the events of a command into messages, or drops them if it failed. `existed`: its
-    /// [`Scene::existing_keys`] before it ran.
+    /// [`WorkingSet::existing_keys`] before it ran.
     pub(crate) fn publish_events(&mut self, existed: Option<FxHashSet<Bytes>>, is_ok: bool) {
         let Some(mut existed) = existed else { return };
         let pending = std::mem::take(&mut self.teller.pending);
@@ -278,14 +278,14 @@ impl Scene {
 impl Call<'_> {
     /// Emits an event. A `del` of a key that did not exist is dropped.
     pub(crate) fn notify(&mut self, key: &Bytes, change: Change, event: &'static str) {
-        if self.scene.tells() {
-            self.scene.teller.pending.push((key.clone(), change, event));
+        if self.db.tells() {
+            self.db.teller.pending.push((key.clone(), change, event));
         }
     }
 
     /// Emits the event of a command that replaced a key, or `del` if its result was empty.
     pub(crate) fn notify_stored(&mut self, key: &Bytes, change: Change, event: &'static str) {
-        match self.scene.is_there(key) {
+        match self.db.is_there(key) {
             true => self.notify(key, change, event),
             false => self.notify(key, Change::Generic, "del"),
         }
@@ -293,7 +293,7 @@ impl Call<'_> {
 
     /// Marks a key as changed, and emits the event in the class of the command's group.
     pub(crate) fn changed_key(&mut self, key: &Bytes, event: &'static str) {
-        self.scene.changed(key);
+        self.db.changed(key);
         let change = match self.spec.group {
             Group::String | Group::Bitmap | Group::HyperLogLog => Change::String,
             Group::Hash => Change::Hash,
@@ -334,8 +334,8 @@ mod tests {
     }
 
     /// The key and the event of each message on a key's channel.
-    fn said(scene: &mut Scene) -> String {
-        let messages = scene.take_messages().into_iter();
+    fn said(db: &mut WorkingSet) -> String {
+        let messages = db.take_messages().into_iter();
         let said = messages.map(|message| {
             let channel = String::from_utf8(message.channel.to_vec()).unwrap();
             let key = channel.strip_prefix("__keyspace@9__:").unwrap().to_owned();
@@ -348,12 +348,12 @@ mod tests {
     fn each_command_tells_what_redis_tells() {
         let mut differ = Vec::new();
         for block in include_str!("../testdata/events.txt").split("\n\n") {
-            let mut scene = Scene::new(NOW_MS, 1 << 20, 7);
-            scene.tell(Events::parse("KAn").unwrap(), 9);
+            let mut db = WorkingSet::new(NOW_MS, 1 << 20, 7);
+            db.tell(Events::parse("KAn").unwrap(), 9);
             for line in block.lines().filter(|line| !line.starts_with('#')) {
                 let (command, told) = line.split_once(" =>").unwrap();
-                scene.run(&words_of(command)).unwrap();
-                let (told, said) = (told.trim(), said(&mut scene));
+                db.run(&words_of(command)).unwrap();
+                let (told, said) = (told.trim(), said(&mut db));
                 if said != told {
                     differ.push(format!("{command}: {said:?}, not {told:?}"));
                 }
@@ -364,15 +364,15 @@ mod tests {
 
     #[test]
     fn what_is_taken_back_is_not_told() {
-        let mut scene = Scene::new(NOW_MS, 1 << 20, 7);
-        scene.tell(Events::parse("KA").unwrap(), 9);
-        scene.begin_step();
-        scene.run(&words_of("set a 1")).unwrap();
-        scene.end_step(false);
-        assert_eq!(said(&mut scene), "");
-        scene.run(&words_of("lpush a 1")).unwrap();
-        scene.run(&words_of("incr a")).unwrap_err();
-        assert_eq!(said(&mut scene), "a lpush");
+        let mut db = WorkingSet::new(NOW_MS, 1 << 20, 7);
+        db.tell(Events::parse("KA").unwrap(), 9);
+        db.begin_step();
+        db.run(&words_of("set a 1")).unwrap();
+        db.end_step(false);
+        assert_eq!(said(&mut db), "");
+        db.run(&words_of("lpush a 1")).unwrap();
+        db.run(&words_of("incr a")).unwrap_err();
+        assert_eq!(said(&mut db), "a lpush");
     }
 
     #[test]
@@ -384,11 +384,11 @@ mod tests {
             version: None,
         };
         for (letters, told) in [("Kx", "k expired"), ("Kg", ""), ("x", "")] {
-            let mut scene = Scene::new(NOW_MS, 1 << 20, 7);
-            scene.tell(Events::parse(letters).unwrap(), 9);
-            scene.place_or_bury(key.clone(), Some(found.clone()));
-            assert_eq!(said(&mut scene), told, "{letters}");
-            let stored = scene.into_results().next().unwrap().1;
+            let mut db = WorkingSet::new(NOW_MS, 1 << 20, 7);
+            db.tell(Events::parse(letters).unwrap(), 9);
+            db.place_or_bury(key.clone(), Some(found.clone()));
+            assert_eq!(said(&mut db), told, "{letters}");
+            let stored = db.into_results().next().unwrap().1;
             assert_eq!(stored.is_some(), !told.is_empty(), "{letters}");
         }
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::Scene;
+use super::WorkingSet;
 
 /// Keys that garbage collection believes to have expired.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -14,11 +14,11 @@ pub struct Expiry {
 }
 
 impl Expiry {
-    /// Deletes the keys that have expired both by `by_ms` and by the scene's clock, and returns
-    /// their number.
-    pub fn run(&self, scene: &mut Scene) -> usize {
+    /// Deletes the keys that have expired both by `by_ms` and by the working set's clock, and
+    /// returns their number.
+    pub fn run(&self, db: &mut WorkingSet) -> usize {
         let keys = self.keys.iter();
-        keys.filter(|key| scene.delete_expired(key, self.by_ms))
+        keys.filter(|key| db.delete_expired(key, self.by_ms))
             .count()
     }
 }

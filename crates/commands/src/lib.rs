@@ -2,8 +2,8 @@
 //!
 //! A command is a row ([`Spec`]) and a function, which stand together in the module of its type. A
 //! caller (a Paxos round, a script, a transaction, or a node that has read a key) puts records into
-//! a [`Scene`], runs commands on it, and takes out the records to store. Nothing here does I/O or
-//! waits, so a command can run as often as necessary.
+//! a [`WorkingSet`], runs commands on it, and takes out the records to store. Nothing here does I/O
+//! or waits, so a command can run as often as necessary.
 //!
 //! Every value that is not a string is a *collection*. A short one is stored in its own record, a
 //! long one in the pages of a B-tree. Only the part that a command reads is decoded.
@@ -16,7 +16,7 @@
 //! | `call.rs`, `args.rs`, `options.rs` | the arguments of one call |
 //! | `reply.rs`, `number/` | replies, and numbers as Redis parses and formats them |
 //! | `database.rs` | the numbered databases, as key prefixes |
-//! | `scene.rs`, `value.rs` | the keys that commands work on, and their values |
+//! | `working_set.rs`, `value.rs` | the keys that commands work on, and their values |
 //! | `events.rs` | keyspace events |
 //! | `eviction.rs`, `expiry.rs` | deletions that nodes start themselves |
 //! | `btree/`, `fields.rs`, `part.rs` | long collections |
@@ -42,7 +42,6 @@ mod options;
 mod part;
 mod rebuild;
 mod reply;
-mod scene;
 mod server;
 mod show;
 mod space;
@@ -52,6 +51,7 @@ mod table;
 mod tests;
 mod types;
 mod value;
+mod working_set;
 
 use std::borrow::Cow;
 
@@ -64,7 +64,6 @@ pub use expiry::Expiry;
 pub use number::{LongDouble, double_text, integer, parse_double};
 pub use options::Syntax;
 pub use reply::Reply;
-pub use scene::{Found, Published, Scene, Stored};
 pub use server::Handler;
 pub use show::{Elements, bytes_in_pages, elements};
 pub use space::{Growth, OUT_OF_SPACE};
@@ -73,6 +72,7 @@ pub use table::{all, find, find_public, lookup};
 pub use types::keys::{Wait, type_name};
 pub use types::sort::{check_sorted_slots, sorts_by_pattern};
 pub use types::stream::entries_added;
+pub use working_set::{Found, Published, Stored, WorkingSet};
 
 /// Why a command is refused, as its client hears it.
 pub type Refusal = Cow<'static, str>;

@@ -83,7 +83,7 @@ impl Syntax {
 
 #[cfg(test)]
 mod tests {
-    use crate::{Events, Scene, Wait};
+    use crate::{Events, Wait, WorkingSet};
 
     use super::*;
 
@@ -112,15 +112,15 @@ mod tests {
 
     #[test]
     fn the_notification_names_the_key_that_was_stored() {
-        let mut scene = Scene::new(0, 1 << 20, 1);
+        let mut db = WorkingSet::new(0, 1 << 20, 1);
         for key in ["list", "out", "first"] {
-            scene.place(key.into(), None);
+            db.place(key.into(), None);
         }
-        scene.run(&split("RPUSH list 1")).unwrap();
-        scene.tell(Events::parse("El").unwrap(), 0);
+        db.run(&split("RPUSH list 1")).unwrap();
+        db.tell(Events::parse("El").unwrap(), 0);
         let sort = split("SORT list BY store STORE first STORE out");
-        scene.run(&sort).unwrap();
-        let keys = scene.take_messages().into_iter().map(|said| said.message);
+        db.run(&sort).unwrap();
+        let keys = db.take_messages().into_iter().map(|said| said.message);
         assert_eq!(keys.collect::<Vec<_>>(), ["out"]);
     }
 }

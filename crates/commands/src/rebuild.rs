@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use super::{Refusal, Scene};
+use super::{Refusal, WorkingSet};
 use crate::Reply;
 
-impl Scene {
+impl WorkingSet {
     /// Puts a collection in the place of what is at a key: the one that this command makes of its
     /// words behind the key, or nothing if there are none.
     ///

@@ -86,7 +86,7 @@ fn echo(call: &mut Call<'_>) -> Outcome {
 }
 
 fn time(call: &mut Call<'_>) -> Outcome {
-    let now_ms = call.scene.now_ms();
+    let now_ms = call.db.now_ms();
     let parts = [now_ms / 1_000, now_ms % 1_000 * 1_000];
     let parts = parts.map(|part| Reply::Bulk(part.to_string().into()));
     Ok(Reply::Array(parts.into()))

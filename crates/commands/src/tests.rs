@@ -79,35 +79,31 @@ impl Bench {
         };
         let (mut known, mut rounds): (Vec<Bytes>, _) = (Vec::new(), 0);
         loop {
-            let mut scene = Scene::new(NOW_MS, BYTES_MAX, 7);
-            scene.set_trees(vote, self.sizes);
-            scene.set_level(self.level.unwrap_or(FeatureLevel::KNOWN));
+            let mut db = WorkingSet::new(NOW_MS, BYTES_MAX, 7);
+            db.set_trees(vote, self.sizes);
+            db.set_level(self.level.unwrap_or(FeatureLevel::KNOWN));
             for key in &known {
                 let found = self.keys.get(key).map(|stored| Found {
                     body: stored.body.clone(),
                     expires_at_ms: stored.expires_at_ms,
                     version: Some(Version::default()),
                 });
-                scene.place(key.clone(), found);
+                db.place(key.clone(), found);
             }
-            let reply = scene.run(command);
-            scene.settle();
-            if scene.missing().is_empty() {
-                assert!(!scene.is_torn(), "{command:?}");
+            let reply = db.run(command);
+            db.settle();
+            if db.missing().is_empty() {
+                assert!(!db.is_torn(), "{command:?}");
                 let is_refused = reply.is_err();
-                assert!(!is_refused || !scene.is_changed(), "{command:?}");
-                for (key, stored) in scene.into_results() {
+                assert!(!is_refused || !db.is_changed(), "{command:?}");
+                for (key, stored) in db.into_results() {
                     self.keep(key, stored);
                 }
                 return (reply.unwrap_or_else(Reply::Error), known);
             }
-            known.extend_from_slice(scene.missing());
+            known.extend_from_slice(db.missing());
             rounds += 1;
-            assert!(
-                rounds < 20,
-                "{command:?} asks for ever: {:?}",
-                scene.missing()
-            );
+            assert!(rounds < 20, "{command:?} asks for ever: {:?}", db.missing());
         }
     }
 
@@ -350,22 +346,19 @@ fn no_command_panics_or_leaves_what_cannot_be_read() {
 
 #[test]
 fn a_script_that_fails_leaves_nothing() {
-    let mut scene = Scene::new(NOW_MS, BYTES_MAX, 0);
+    let mut db = WorkingSet::new(NOW_MS, BYTES_MAX, 0);
     for key in ["l", "s"] {
-        scene.place(Bytes::from_static(key.as_bytes()), None);
+        db.place(Bytes::from_static(key.as_bytes()), None);
     }
-    scene.run(&split("RPUSH l a")).unwrap();
-    scene.begin_step();
-    scene.run(&split("RPUSH l b")).unwrap();
-    scene.run(&split("SET s x")).unwrap();
-    scene.end_step(false);
-    assert_eq!(
-        show(&scene.run(&split("LRANGE l 0 -1")).unwrap()),
-        "[\"a\"]"
-    );
-    assert!(!scene.is_there(b"s"));
-    scene.settle();
-    let changed = scene.into_results().filter(|(_, stored)| stored.is_some());
+    db.run(&split("RPUSH l a")).unwrap();
+    db.begin_step();
+    db.run(&split("RPUSH l b")).unwrap();
+    db.run(&split("SET s x")).unwrap();
+    db.end_step(false);
+    assert_eq!(show(&db.run(&split("LRANGE l 0 -1")).unwrap()), "[\"a\"]");
+    assert!(!db.is_there(b"s"));
+    db.settle();
+    let changed = db.into_results().filter(|(_, stored)| stored.is_some());
     assert_eq!(changed.count(), 1);
 }
 
@@ -590,8 +583,9 @@ fn commands_that_name_their_help_have_it() {
     }
 }
 
-/// A scene with a paged list at `k` that expires at `NOW_MS + 10`, and a sweep of all its pages.
-fn list_to_sweep(now_ms: u64) -> (Scene, Sweep) {
+/// A working set with a paged list at `k` that expires at `NOW_MS + 10`, and a sweep of all its
+/// pages.
+fn list_to_sweep(now_ms: u64) -> (WorkingSet, Sweep) {
     let mut bench = Bench::with_small_pages();
     for number in 0..60 {
         bench.run(&split(&format!("RPUSH k element-{number}")));
@@ -600,44 +594,44 @@ fn list_to_sweep(now_ms: u64) -> (Scene, Sweep) {
     let pages = bench.keys.keys().filter(|key| is_page(key)).cloned();
     let pages: Vec<Bytes> = pages.collect();
     let (tree, _) = TreeName::of_page(&pages[0]).unwrap();
-    let mut scene = Scene::new(now_ms, BYTES_MAX, 7);
+    let mut db = WorkingSet::new(now_ms, BYTES_MAX, 7);
     for (key, stored) in &bench.keys {
         let found = Found {
             body: stored.body.clone(),
             expires_at_ms: stored.expires_at_ms,
             version: None,
         };
-        scene.place(key.clone(), Some(found));
+        db.place(key.clone(), Some(found));
     }
     let owner = Some("k".into());
-    (scene, Sweep { tree, owner, pages })
+    (db, Sweep { tree, owner, pages })
 }
 
 /// A clock that is set back must find the collection whole.
 #[test]
 fn an_expired_collection_keeps_its_pages_until_it_is_deleted() {
-    let (mut scene, sweep) = list_to_sweep(NOW_MS + 10);
-    assert_eq!(sweep.run(&mut scene), None);
-    assert!(!scene.is_changed());
-    scene.place("k".into(), None);
-    assert_eq!(sweep.run(&mut scene), Some(sweep.pages.len()));
+    let (mut db, sweep) = list_to_sweep(NOW_MS + 10);
+    assert_eq!(sweep.run(&mut db), None);
+    assert!(!db.is_changed());
+    db.place("k".into(), None);
+    assert_eq!(sweep.run(&mut db), Some(sweep.pages.len()));
 }
 
 #[test]
 fn a_collection_that_is_renamed_in_the_vote_of_a_sweep_keeps_its_pages() {
-    let (mut scene, sweep) = list_to_sweep(NOW_MS);
-    scene.place("other".into(), None);
-    assert_eq!(scene.run(&split("RENAME k other")), Ok(Reply::Ok));
-    assert_eq!(sweep.run(&mut scene), None);
+    let (mut db, sweep) = list_to_sweep(NOW_MS);
+    db.place("other".into(), None);
+    assert_eq!(db.run(&split("RENAME k other")), Ok(Reply::Ok));
+    assert_eq!(sweep.run(&mut db), None);
 }
 
 #[test]
 fn a_key_is_deleted_as_expired_only_by_both_clocks_and_if_it_was_not_written() {
     let deleted = |now_ms, by_ms, command: &str| {
-        let (mut scene, _) = list_to_sweep(NOW_MS + now_ms);
-        scene.run(&split(command)).unwrap();
+        let (mut db, _) = list_to_sweep(NOW_MS + now_ms);
+        db.run(&split(command)).unwrap();
         let (keys, by_ms) = (vec!["k".into()], NOW_MS + by_ms);
-        Expiry { keys, by_ms }.run(&mut scene)
+        Expiry { keys, by_ms }.run(&mut db)
     };
     assert_eq!(deleted(10, 10, "EXISTS k"), 1);
     assert_eq!(deleted(9, 10, "EXISTS k"), 0);
@@ -651,20 +645,20 @@ fn a_key_that_was_written_since_it_was_chosen_is_not_evicted() {
         hlc: Hlc(hlc),
         node: NodeId(1),
     };
-    let mut scene = Scene::new(NOW_MS, BYTES_MAX, 0);
-    scene.tell(Events::parse("Ee").unwrap(), 3);
+    let mut db = WorkingSet::new(NOW_MS, BYTES_MAX, 0);
+    db.tell(Events::parse("Ee").unwrap(), 3);
     for (key, hlc) in [("old", 5), ("new", 6)] {
         let found = Found {
             body: Body::Value("v".into()),
             expires_at_ms: None,
             version: Some(version(hlc)),
         };
-        scene.place(key.into(), Some(found));
+        db.place(key.into(), Some(found));
     }
     let chosen = Eviction(vec![("old".into(), version(5)), ("new".into(), version(5))]);
-    assert_eq!(chosen.run(&mut scene), 1);
-    assert!(scene.is_there(b"new") && !scene.is_there(b"old"));
-    assert_eq!(scene.take_messages()[0].channel, "__keyevent@3__:evicted");
+    assert_eq!(chosen.run(&mut db), 1);
+    assert!(db.is_there(b"new") && !db.is_there(b"old"));
+    assert_eq!(db.take_messages()[0].channel, "__keyevent@3__:evicted");
 }
 
 #[test]
@@ -746,12 +740,12 @@ fn a_group_that_never_acknowledges_keeps_its_record_short_once_all_nodes_can_rea
         XPENDING x g -> [999 "0-2" "0-1000" [["c" "999"]]]"#,
     );
     assert!(bench.record_of("x").len() < 1_000);
-    let mut scene = Scene::new(NOW_MS, BYTES_MAX, 7);
-    scene.write(&"x".into(), bench.keys[&b"x"[..]].clone());
-    scene.lend(usize::MAX, move |name| Some(bench.record_of(name)));
-    let again = scene.run(&split("XREADGROUP GROUP g c COUNT 1 STREAMS x 0-500"));
+    let mut db = WorkingSet::new(NOW_MS, BYTES_MAX, 7);
+    db.write(&"x".into(), bench.keys[&b"x"[..]].clone());
+    db.lend(usize::MAX, move |name| Some(bench.record_of(name)));
+    let again = db.run(&split("XREADGROUP GROUP g c COUNT 1 STREAMS x 0-500"));
     assert_eq!(show(&again.unwrap()), r#"["x":[["0-501" ["a" "b"]]]]"#);
-    assert!(scene.pages_lent() < 40, "{}", scene.pages_lent());
+    assert!(db.pages_lent() < 40, "{}", db.pages_lent());
 }
 
 #[test]

@@ -11,7 +11,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use counting::{Usage, measure};
-use mds_commands::{Found, PageCache, Reply, Scene, Sizes, is_page};
+use mds_commands::{Found, PageCache, Reply, Sizes, WorkingSet, is_page};
 use mds_types::{Hlc, Version};
 
 const SMALL: usize = 2_000;
@@ -39,26 +39,26 @@ struct Database {
 }
 
 impl Database {
-    fn scene(&mut self) -> Scene {
-        let mut scene = Scene::new(1_000, 16 << 20, 0);
+    fn working_set(&mut self) -> WorkingSet {
+        let mut db = WorkingSet::new(1_000, 16 << 20, 0);
         self.votes += 1;
         let vote = Version {
             hlc: Hlc(self.votes),
             ..Version::default()
         };
-        scene.set_trees(vote, Sizes::default());
+        db.set_trees(vote, Sizes::default());
         let pages = self.pages.get_or_insert_with(|| PageCache::new(1 << 30));
-        scene.lend_from(usize::MAX, pages);
+        db.lend_from(usize::MAX, pages);
         for (key, found) in &self.records {
-            scene.place(key.clone(), Some(found.clone()));
+            db.place(key.clone(), Some(found.clone()));
         }
-        scene
+        db
     }
 
     fn store(&mut self, commands: &[Vec<Bytes>]) {
-        let mut scene = self.scene();
-        run(&mut scene, commands);
-        for (key, stored) in scene.into_results() {
+        let mut db = self.working_set();
+        run(&mut db, commands);
+        for (key, stored) in db.into_results() {
             let Some(stored) = stored else { continue };
             let found = Found {
                 body: stored.body,
@@ -98,7 +98,10 @@ impl Database {
         let Some(key) = text.strip_prefix("dump:") else {
             return text.to_owned().into();
         };
-        match self.scene().run(&["DUMP".into(), key.to_owned().into()]) {
+        match self
+            .working_set()
+            .run(&["DUMP".into(), key.to_owned().into()])
+        {
             Ok(Reply::Bulk(dump)) => dump,
             other => panic!("{other:?}"),
         }
@@ -112,12 +115,12 @@ impl Database {
     }
 
     fn usage(&mut self, case: &str, size: usize) -> Usage {
-        let (commands, mut scene) = (self.commands(case, size), self.scene());
+        let (commands, mut db) = (self.commands(case, size), self.working_set());
         measure(|| {
-            run(&mut scene, &commands);
-            scene.settle();
-            assert!(!scene.is_short_of_pages() && !scene.is_torn(), "{case}");
-            scene.into_results().for_each(drop);
+            run(&mut db, &commands);
+            db.settle();
+            assert!(!db.is_short_of_pages() && !db.is_torn(), "{case}");
+            db.into_results().for_each(drop);
         })
     }
 }
@@ -133,9 +136,9 @@ fn word(kind: &str, number: usize) -> Bytes {
     }
 }
 
-fn run(scene: &mut Scene, commands: &[Vec<Bytes>]) {
+fn run(db: &mut WorkingSet, commands: &[Vec<Bytes>]) {
     for words in commands {
-        if let Err(why) = scene.run(words) {
+        if let Err(why) = db.run(words) {
             panic!("{:?}: {why}", words[0]);
         }
     }

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use client::Redis;
-use mds_commands::{Flags, Found, Group, Reply, Scene, Sizes, Stored, parse_double};
+use mds_commands::{Flags, Found, Group, Reply, Sizes, Stored, WorkingSet, parse_double};
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Hlc, NodeId, Version};
 
@@ -161,26 +161,26 @@ impl Pair {
             late_bytes_max: 80,
         };
         let mut keys: Vec<Bytes> = Vec::new();
-        let (reply, scene) = loop {
-            let mut scene = Scene::new(NOW_MS, 1 << 20, 1);
-            scene.set_trees(name, sizes);
+        let (reply, db) = loop {
+            let mut db = WorkingSet::new(NOW_MS, 1 << 20, 1);
+            db.set_trees(name, sizes);
             for key in &keys {
                 let found = self.stored.get(key).map(|stored| Found {
                     body: stored.body.clone(),
                     expires_at_ms: stored.expires_at_ms,
                     version: None,
                 });
-                scene.place(key.clone(), found);
+                db.place(key.clone(), found);
             }
-            let reply = scene.run(command);
-            scene.settle();
-            if scene.missing().is_empty() {
-                assert!(!scene.is_torn(), "{command:?}");
-                break (reply, scene);
+            let reply = db.run(command);
+            db.settle();
+            if db.missing().is_empty() {
+                assert!(!db.is_torn(), "{command:?}");
+                break (reply, db);
             }
-            keys.extend_from_slice(scene.missing());
+            keys.extend_from_slice(db.missing());
         };
-        for (key, changed) in scene.into_results() {
+        for (key, changed) in db.into_results() {
             match changed {
                 None => {}
                 Some(one) if one.body == Body::Tombstone => drop(self.stored.remove(&key)),

@@ -11,7 +11,7 @@
 use bytes::Bytes;
 use mds_commands::database::{client_key, database_of, key_in};
 use mds_commands::{
-    Events, Found, Growth, PageCache, Published, Reply, Scene, Sizes, Stored, is_in_pages,
+    Events, Found, Growth, PageCache, Published, Reply, Sizes, Stored, WorkingSet, is_in_pages,
 };
 use mds_types::{FeatureLevel, Record, Version};
 
@@ -41,7 +41,7 @@ pub struct Environment {
 /// Programs that run one after the other on the same records. Each sees the writes of the earlier.
 #[derive(Debug)]
 pub struct Execution<'a> {
-    scene: Scene,
+    db: WorkingSet,
     keys: &'a [Bytes],
     database: Option<u8>,
     is_blind: bool,
@@ -78,23 +78,23 @@ impl<'a> Execution<'a> {
         (pages, pages_max): (&PageCache, usize),
     ) -> Execution<'a> {
         let database = keys.first().and_then(|key| database_of(key));
-        let mut scene = Scene::new(
+        let mut db = WorkingSet::new(
             environment.now_ms,
             environment.value_bytes_max,
             environment.seed,
         );
-        scene.set_trees(environment.tree_name, environment.sizes);
-        scene.set_level(environment.level);
-        scene.set_growth(environment.growth);
-        scene.tell(environment.events, database.unwrap_or(0));
+        db.set_trees(environment.tree_name, environment.sizes);
+        db.set_level(environment.level);
+        db.set_growth(environment.growth);
+        db.tell(environment.events, database.unwrap_or(0));
         for (key, record) in keys.iter().zip(records) {
-            scene.place_or_bury(client_key(key), record.map(Found::of));
+            db.place_or_bury(client_key(key), record.map(Found::of));
         }
         if records.iter().flatten().any(|it| is_in_pages(&it.body)) {
-            scene.lend_from(pages_max, pages);
+            db.lend_from(pages_max, pages);
         }
         Execution {
-            scene,
+            db,
             keys,
             database,
             is_blind: true,
@@ -104,40 +104,40 @@ impl<'a> Execution<'a> {
     /// Runs a program and returns its reply. `None`: it needs a larger allowance, and has changed
     /// nothing.
     pub fn run(&mut self, program: &Program, mut allowance: Allowance) -> Option<Reply> {
-        let reply = program.run_within(&mut self.scene, &mut allowance)?;
+        let reply = program.run_within(&mut self.db, &mut allowance)?;
         self.is_blind = self.is_blind && program.is_blind();
         Some(reply)
     }
 
     /// Overwrites a key, as a plain write does.
     pub fn write(&mut self, key: &Bytes, stored: Stored) {
-        self.scene.write_plainly(&client_key(key), stored);
+        self.db.write_plainly(&client_key(key), stored);
     }
 
     /// A number that grows with every change.
     pub fn changes(&self) -> u64 {
-        self.scene.changes()
+        self.db.changes()
     }
 
     /// Ends the execution.
     pub fn finish(self) -> Effects {
-        let (mut scene, database) = (self.scene, self.database);
-        scene.settle();
+        let (mut db, database) = (self.db, self.database);
+        db.settle();
         let stored_key = |key: &Bytes| database.map_or_else(|| key.clone(), |it| key_in(it, key));
-        // The scene lists the given keys first, in their order.
+        // The working set lists the given keys first, in their order.
         let write = |(index, (key, stored)): (usize, (Bytes, Option<Stored>))| {
             let (stored, given) = (stored?, self.keys.get(index).cloned());
             Some((given.unwrap_or_else(|| stored_key(&key)), stored))
         };
         Effects {
-            messages: scene.take_messages(),
+            messages: db.take_messages(),
             is_blind: self.is_blind,
-            missing: scene.missing().iter().map(stored_key).collect(),
-            pages_wanted: scene.pages_wanted().iter().map(stored_key).collect(),
-            pages_lent: scene.pages_lent(),
-            is_torn: scene.is_torn(),
-            names_trees: scene.names_trees(),
-            writes: scene.into_results().enumerate().filter_map(write).collect(),
+            missing: db.missing().iter().map(stored_key).collect(),
+            pages_wanted: db.pages_wanted().iter().map(stored_key).collect(),
+            pages_lent: db.pages_lent(),
+            is_torn: db.is_torn(),
+            names_trees: db.names_trees(),
+            writes: db.into_results().enumerate().filter_map(write).collect(),
         }
     }
 }

@@ -5,13 +5,13 @@
 //! 1. A program carries its [words](Program::words), the form in which nodes send it to each other.
 //!    Parsing them gives the same program again, on older nodes too.
 //! 2. A front-end builds a program once. Only a node that receives words parses them.
-//! 3. Running a program changes nothing but the scene, so a run can be repeated or discarded.
+//! 3. Running a program changes nothing but the working set, so a run can be repeated or discarded.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::{Eviction, Expiry, Flags, Growth, Litter, Reply, Scene, Spec, Sweep, find};
+use mds_commands::{Eviction, Expiry, Flags, Growth, Litter, Reply, Spec, Sweep, WorkingSet, find};
 
 use crate::{Allowance, Script, TIME_MAX, Transaction};
 
@@ -170,24 +170,22 @@ impl Program {
     }
 
     /// Runs it with the largest allowance, and returns its reply.
-    pub fn run(&self, scene: &mut Scene) -> Reply {
-        let reply = self.run_within(scene, &mut Allowance::full(TIME_MAX));
+    pub fn run(&self, db: &mut WorkingSet) -> Reply {
+        let reply = self.run_within(db, &mut Allowance::full(TIME_MAX));
         reply.unwrap_or(Reply::Nil)
     }
 
     /// Runs it and returns its reply. `None`: it needs a larger allowance, and has changed nothing.
-    pub fn run_within(&self, scene: &mut Scene, allowance: &mut Allowance) -> Option<Reply> {
+    pub fn run_within(&self, db: &mut WorkingSet, allowance: &mut Allowance) -> Option<Reply> {
         Some(match &self.kind {
-            Kind::Command(spec) => scene
-                .run_spec(spec, &self.words)
-                .unwrap_or_else(Reply::Error),
-            Kind::Script(script) => script.run_within(scene, allowance)?,
-            Kind::Transaction(transaction) => transaction.run_within(scene, allowance)?,
+            Kind::Command(spec) => db.run_spec(spec, &self.words).unwrap_or_else(Reply::Error),
+            Kind::Script(script) => script.run_within(db, allowance)?,
+            Kind::Transaction(transaction) => transaction.run_within(db, allowance)?,
             Kind::Maintenance(task) => match &**task {
-                Maintenance::Sweep(sweep) => sweep.run(scene).map_or(Reply::Nil, Reply::length),
-                Maintenance::Litter(litter) => Reply::length(litter.run(scene)),
-                Maintenance::Eviction(eviction) => Reply::length(eviction.run(scene)),
-                Maintenance::Expiry(expiry) => Reply::length(expiry.run(scene)),
+                Maintenance::Sweep(sweep) => sweep.run(db).map_or(Reply::Nil, Reply::length),
+                Maintenance::Litter(litter) => Reply::length(litter.run(db)),
+                Maintenance::Eviction(eviction) => Reply::length(eviction.run(db)),
+                Maintenance::Expiry(expiry) => Reply::length(expiry.run(db)),
             },
         })
     }

@@ -3,7 +3,7 @@
 //! **Invariants**
 //!
 //! 1. A command that fails as it would in Redis fails alone, and the others take effect.
-//! 2. A command that exceeds a limit of this database ([`Scene::over_limit`]) aborts the whole
+//! 2. A command that exceeds a limit of this database ([`WorkingSet::over_limit`]) aborts the whole
 //!    transaction, even if a script catches the error. In Redis it would have succeeded, so
 //!    applications do not expect a part of their transaction to be missing.
 //! 3. The commands of a [batch](Transaction::batch) are independent: each fails alone.
@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::{Growth, OUT_OF_SPACE, Refusal, Reply, Scene};
+use mds_commands::{Growth, OUT_OF_SPACE, Refusal, Reply, WorkingSet};
 use mds_types::{FeatureLevel, Hlc, NodeId, Version, planted};
 
 use crate::words::{number, number_of};
@@ -167,9 +167,13 @@ impl Transaction {
     }
 
     /// None: its scripts need a greater allowance, and nothing has changed.
-    pub(crate) fn run_within(&self, scene: &mut Scene, allowance: &mut Allowance) -> Option<Reply> {
+    pub(crate) fn run_within(
+        &self,
+        db: &mut WorkingSet,
+        allowance: &mut Allowance,
+    ) -> Option<Reply> {
         // As in Redis, one command that is refused for lack of space discards them all.
-        if scene.growth() == Growth::Refused
+        if db.growth() == Growth::Refused
             && !self.is_batch
             && self.commands.iter().any(Program::needs_space)
         {
@@ -177,25 +181,25 @@ impl Transaction {
             return Some(Reply::Error(why.into()));
         }
         let is_as_watched = |(key, watched): &(Bytes, Watched)| match watched {
-            Watched::Absent => !scene.is_there(key),
+            Watched::Absent => !db.is_there(key),
             Watched::AbsentSince(since) => {
-                scene.is_absent_since(key, *since) || planted!(WatchSeesNoVersion)
+                db.is_absent_since(key, *since) || planted!(WatchSeesNoVersion)
             }
             Watched::Version(version) => {
-                scene.version(key) == Some(*version) || planted!(WatchSeesNoVersion)
+                db.version(key) == Some(*version) || planted!(WatchSeesNoVersion)
             }
         };
         if !self.watched.iter().all(is_as_watched) {
             return Some(Reply::NilArray);
         }
         let mut attempt = |undoes_each| {
-            scene.begin_step();
-            let outcome = self.run_all(scene, allowance, undoes_each);
-            scene.end_step(outcome.is_ok());
+            db.begin_step();
+            let outcome = self.run_all(db, allowance, undoes_each);
+            db.end_step(outcome.is_ok());
             outcome
         };
-        // To undo one script, the scene copies each collection that it changes. For many scripts
-        // on one collection that is quadratic, so it is done only once a script has failed.
+        // To undo one script, the working set copies each collection that it changes. For many
+        // scripts on one collection that is quadratic, so it is done only once a script has failed.
         let outcome = match attempt(self.is_batch) {
             Err(Abort::ScriptFailed) => attempt(true),
             outcome => outcome,
@@ -210,16 +214,16 @@ impl Transaction {
     /// Runs the commands in order. `undoes_each`: a script that fails is taken back alone.
     fn run_all(
         &self,
-        scene: &mut Scene,
+        db: &mut WorkingSet,
         allowance: &mut Allowance,
         undoes_each: bool,
     ) -> Result<Vec<Reply>, Abort> {
         let (mut steps, mut bytes) = (0, 0);
         let mut replies = Vec::with_capacity(self.commands.len());
-        // Other requests may have run on this scene before.
-        scene.take_exceeded_limit();
+        // Other requests may have run on this working set before.
+        db.take_exceeded_limit();
         for (number, command) in (1..).zip(&self.commands) {
-            steps += scene.steps_of(command.spec(), command.words());
+            steps += db.steps_of(command.spec(), command.words());
             if steps > STEPS_MAX {
                 return Err(Abort::Limit(
                     format!("{STOPPED}: its commands process too much data").into(),
@@ -231,16 +235,16 @@ impl Transaction {
             }
             let reply = match command.script() {
                 Some(script) if !undoes_each => {
-                    let outcome = script.run_without_undo(scene, allowance);
+                    let outcome = script.run_without_undo(db, allowance);
                     outcome.ok_or(Abort::Allowance)?.ok()
                 }
-                _ => match command.run_within(scene, allowance) {
+                _ => match command.run_within(db, allowance) {
                     None if may_wait => break,
                     None => return Err(Abort::Allowance),
                     reply => reply,
                 },
             };
-            if let Some(why) = scene.take_exceeded_limit().filter(|_| !self.is_batch) {
+            if let Some(why) = db.take_exceeded_limit().filter(|_| !self.is_batch) {
                 let why = why.strip_prefix("ERR ").unwrap_or(&why);
                 let why = format!("{STOPPED}: command {number} exceeds a limit: {why}");
                 return Err(Abort::Limit(why.into()));
@@ -325,32 +329,32 @@ mod tests {
         }
     }
 
-    /// A scene with the keys `k`, where this is, and `l`, where nothing is.
-    fn scene(bytes_max: usize, current: Option<(Bytes, Version)>) -> Scene {
-        let mut scene = Scene::new(1_000, bytes_max, 0);
+    /// A working set with the keys `k`, where this is, and `l`, where nothing is.
+    fn working_set(bytes_max: usize, current: Option<(Bytes, Version)>) -> WorkingSet {
+        let mut db = WorkingSet::new(1_000, bytes_max, 0);
         let found = current.map(|(bytes, version)| Found {
             body: Body::Value(bytes),
             expires_at_ms: None,
             version: Some(version),
         });
-        scene.place("k".into(), found);
-        scene.place("l".into(), None);
-        scene
+        db.place("k".into(), found);
+        db.place("l".into(), None);
+        db
     }
 
-    fn run(text: &str, watched: Option<Watched>, scene: &mut Scene) -> Reply {
+    fn run(text: &str, watched: Option<Watched>, db: &mut WorkingSet) -> Reply {
         let watched = watched.map(|watched| ("k".into(), watched));
         let sent = Transaction::new(commands(text), watched.into_iter().collect());
         let arrived = Transaction::parse(&sent.words()).unwrap().unwrap();
         assert_eq!(arrived, sent);
-        Program::from(arrived).run(scene)
+        Program::from(arrived).run(db)
     }
 
     #[test]
     fn its_commands_see_each_other_and_one_that_fails_leaves_the_others() {
-        let mut scene = scene(100, None);
+        let mut db = working_set(100, None);
         let text = "incr k;append k x;incr k;rpush l a b;rename l k;llen k";
-        let Reply::Array(replies) = run(text, None, &mut scene) else {
+        let Reply::Array(replies) = run(text, None, &mut db) else {
             panic!("no list");
         };
         assert_eq!(replies[..2], [Reply::Integer(1), Reply::Integer(2)]);
@@ -359,7 +363,7 @@ mod tests {
             replies[3..],
             [Reply::Integer(2), Reply::Ok, Reply::Integer(2)]
         );
-        assert!(scene.is_changed() && scene.is_there(b"k") && !scene.is_there(b"l"));
+        assert!(db.is_changed() && db.is_there(b"k") && !db.is_there(b"l"));
     }
 
     #[test]
@@ -371,9 +375,9 @@ mod tests {
             (Watched::Absent, present()),
             (Watched::AbsentSince(Some(version(5))), present()),
         ] {
-            let mut scene = scene(100, current);
-            assert_eq!(run("incr k", Some(watched), &mut scene), Reply::NilArray);
-            assert!(!scene.is_changed());
+            let mut db = working_set(100, current);
+            assert_eq!(run("incr k", Some(watched), &mut db), Reply::NilArray);
+            assert!(!db.is_changed());
         }
         for (watched, current) in [
             (Watched::Version(version(5)), present()),
@@ -381,8 +385,8 @@ mod tests {
             (Watched::AbsentSince(None), None),
             (Watched::AbsentSince(Some(version(5))), None),
         ] {
-            let mut scene = scene(100, current);
-            assert_ne!(run("incr k", Some(watched), &mut scene), Reply::NilArray);
+            let mut db = working_set(100, current);
+            assert_ne!(run("incr k", Some(watched), &mut db), Reply::NilArray);
         }
     }
 
@@ -390,10 +394,10 @@ mod tests {
     fn what_would_hold_up_all_others_is_stopped() {
         let long = Bytes::from(vec![b'x'; 16 << 20]);
         let apply = |command: &str, count: usize| {
-            let mut scene = scene(32 << 20, Some((long.clone(), version(1))));
+            let mut db = working_set(32 << 20, Some((long.clone(), version(1))));
             let commands = vec![commands(command)[0].clone(); count];
-            let reply = Program::from(Transaction::new(commands, Vec::new())).run(&mut scene);
-            (scene.is_changed(), reply)
+            let reply = Program::from(Transaction::new(commands, Vec::new())).run(&mut db);
+            (db.is_changed(), reply)
         };
         for (command, count) in [("append k x", 100), ("get k", 2)] {
             let (is_changed, reply) = apply(command, count);

@@ -9,15 +9,15 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mds_commands::{Reply, Scene};
+use mds_commands::{Reply, WorkingSet};
 use mds_exec::{Allowance, Program, Script, Transaction, limit_time};
 
-fn scene(bytes_max: usize) -> Scene {
-    let mut scene = Scene::new(1_000, bytes_max, 0);
+fn working_set(bytes_max: usize) -> WorkingSet {
+    let mut db = WorkingSet::new(1_000, bytes_max, 0);
     for key in ["key", "other"] {
-        scene.place(key.into(), None);
+        db.place(key.into(), None);
     }
-    scene
+    db
 }
 
 fn script(text: &str, arguments: Vec<Bytes>) -> Program {
@@ -27,7 +27,7 @@ fn script(text: &str, arguments: Vec<Bytes>) -> Program {
 }
 
 fn reply(text: &str) -> Reply {
-    script(text, Vec::new()).run(&mut scene(16 << 20))
+    script(text, Vec::new()).run(&mut working_set(16 << 20))
 }
 
 fn eval(text: &str) -> Program {
@@ -46,10 +46,8 @@ fn transaction(commands: Vec<Program>) -> Program {
     Transaction::new(commands, Vec::new()).into()
 }
 
-fn within(time: Duration, program: &Program, scene: &mut Scene) -> Reply {
-    program
-        .run_within(scene, &mut Allowance::full(time))
-        .unwrap()
+fn within(time: Duration, program: &Program, db: &mut WorkingSet) -> Reply {
+    program.run_within(db, &mut Allowance::full(time)).unwrap()
 }
 
 fn is_error(reply: &Reply, part: &str) -> bool {
@@ -102,13 +100,13 @@ fn a_limit_aborts_the_whole_transaction() {
                 failing.clone(),
                 command("incr key"),
             ];
-            let mut scene = scene(1_000);
+            let mut db = working_set(1_000);
             let all = transaction(commands);
-            let reply = within(TIME, &all, &mut scene);
+            let reply = within(TIME, &all, &mut db);
             let why = "wrote nothing: command 3 exceeds a limit";
             assert!(is_error(&reply, why), "case {case}: {reply:?}");
-            assert!(!scene.is_changed() && !scene.is_there(b"key"));
-            assert_eq!(scene.take_messages(), []);
+            assert!(!db.is_changed() && !db.is_there(b"key"));
+            assert_eq!(db.take_messages(), []);
         }
     }
 }
@@ -116,26 +114,26 @@ fn a_limit_aborts_the_whole_transaction() {
 #[test]
 fn scripts_that_use_up_their_steps_together_write_nothing() {
     let job = eval("for _ = 1, 100000 do end return redis.call('rpush', KEYS[1], 'job')");
-    let mut scene = scene(1_000);
+    let mut db = working_set(1_000);
     let all = transaction(vec![job; 400]);
-    let reply = within(TIME, &all, &mut scene);
+    let reply = within(TIME, &all, &mut db);
     assert!(is_error(&reply, "too many steps"), "{reply:?}");
-    assert!(!scene.is_there(b"key"));
+    assert!(!db.is_there(b"key"));
 }
 
 #[test]
 fn a_limit_leaves_the_other_commands_of_a_pipeline_and_later_transactions() {
     let incr = eval("return redis.call('incr', KEYS[1])");
     for (case, failing) in over_limits().into_iter().enumerate() {
-        let mut scene = scene(1_000);
-        let alone = within(TIME, &failing, &mut scene);
+        let mut db = working_set(1_000);
+        let alone = within(TIME, &failing, &mut db);
         let series = Transaction::batch(vec![failing.clone(), incr.clone()]);
-        let replies = within(TIME, &series.into(), &mut scene);
+        let replies = within(TIME, &series.into(), &mut db);
         let expected = Reply::Array(vec![alone, Reply::Integer(1)]);
         assert_eq!(replies, expected, "case {case}");
-        within(TIME, &failing, &mut scene);
+        within(TIME, &failing, &mut db);
         let next = transaction(vec![incr.clone()]);
-        assert_eq!(next.run(&mut scene), Reply::Array(vec![Reply::Integer(2)]));
+        assert_eq!(next.run(&mut db), Reply::Array(vec![Reply::Integer(2)]));
     }
 }
 
@@ -143,7 +141,7 @@ fn a_limit_leaves_the_other_commands_of_a_pipeline_and_later_transactions() {
 fn a_script_that_fails_by_itself_is_taken_back_alone() {
     let push = |then: &str| eval(&format!("redis.call('rpush', KEYS[1], 'x') {then}"));
     let commands = vec![push(""), push("error('no')"), push(""), command("llen key")];
-    let Reply::Array(replies) = transaction(commands).run(&mut scene(1_000)) else {
+    let Reply::Array(replies) = transaction(commands).run(&mut working_set(1_000)) else {
         panic!("the transaction was aborted");
     };
     assert!(is_error(&replies[1], "no"));
@@ -157,7 +155,7 @@ fn scripts_of_a_transaction_do_not_copy_their_collection_each() {
     reply("return 1");
     let [few, many] = [300, 3_000].map(|count| {
         let all = transaction(vec![job.clone(); count]);
-        counting::measure(|| assert!(matches!(all.run(&mut scene(1_000)), Reply::Array(_))))
+        counting::measure(|| assert!(matches!(all.run(&mut working_set(1_000)), Reply::Array(_))))
     });
     let is_linear = many.allocated < 17 * few.allocated && many.peak < 17 * few.peak;
     assert!(is_linear, "{few:?}, then {many:?}");
@@ -192,10 +190,9 @@ fn ticking() -> Duration {
 #[test]
 fn the_time_limit_stops_conversions_and_single_slow_instructions() {
     limit_time(ticking);
-    let mut scene = scene(16 << 20);
+    let mut db = working_set(16 << 20);
     let many = vec![Bytes::from_static(b"x"); 50_000];
-    scene
-        .run(&[words("rpush key"), many.clone()].concat())
+    db.run(&[words("rpush key"), many.clone()].concat())
         .unwrap();
     let json = format!("[{}1]", "1,".repeat(5_000));
     for (text, arguments) in [
@@ -212,7 +209,7 @@ fn the_time_limit_stops_conversions_and_single_slow_instructions() {
             vec![vec![b'x'; 20_000].into()],
         ),
     ] {
-        let reply = within(TIME, &script(text, arguments), &mut scene);
+        let reply = within(TIME, &script(text, arguments), &mut db);
         assert!(is_error(&reply, "takes too long"), "{text}");
     }
 }

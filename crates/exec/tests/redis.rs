@@ -16,7 +16,7 @@ mod client;
 
 use bytes::Bytes;
 use client::Redis;
-use mds_commands::{Found, Reply, Scene, Stored};
+use mds_commands::{Found, Reply, Stored, WorkingSet};
 use mds_exec::{Libraries, Policy, Program, Script};
 use mds_types::Body;
 
@@ -35,15 +35,15 @@ fn scripts_do_what_they_do_in_redis() {
     for text in SCRIPTS.split("\n\n").filter(|text| !text.starts_with("--")) {
         let [theirs] = redis.ask([&["EVAL", text, "1", "key", "me", "60000"]]);
         let arguments = vec!["me".into(), "60000".into()];
-        let mut scene = Scene::new(NOW_MS, BYTES_MAX, 0);
+        let mut db = WorkingSet::new(NOW_MS, BYTES_MAX, 0);
         let found = stored.as_ref().map(|stored| Found {
             body: stored.body.clone(),
             expires_at_ms: stored.expires_at_ms,
             version: None,
         });
-        scene.place("key".into(), found);
+        db.place("key".into(), found);
         let ours = match Script::new(text.to_owned().into(), vec!["key".into()], arguments) {
-            Ok(script) => Program::from(script).run(&mut scene),
+            Ok(script) => Program::from(script).run(&mut db),
             Err(why) => Reply::Error(why.into()),
         };
         // As the client of this test, which speaks RESP 2, would hear it.
@@ -52,7 +52,7 @@ fn scripts_do_what_they_do_in_redis() {
             Reply::Boolean(yes) => Reply::Integer(yes.into()),
             other => other,
         };
-        if let Some((_, Some(changed))) = scene.into_results().next() {
+        if let Some((_, Some(changed))) = db.into_results().next() {
             stored = Some(changed);
         }
         let left = match &stored {
@@ -163,8 +163,8 @@ fn functions_do_what_they_do_in_redis() {
             assert_eq!(ours, theirs, "{text}");
         }
     }
-    let mut scene = Scene::new(NOW_MS, BYTES_MAX, 0);
-    scene.place("key".into(), None);
+    let mut db = WorkingSet::new(NOW_MS, BYTES_MAX, 0);
+    db.place("key".into(), None);
     for (name, is_read) in CALLS {
         let command = if *is_read { "FCALL_RO" } else { "FCALL" };
         let [theirs] = redis.ask([&[command, name, "1", "key", "a", "b"]]);
@@ -179,8 +179,8 @@ fn functions_do_what_they_do_in_redis() {
                 let given = (vec!["key".into()], vec!["a".into(), "b".into()]);
                 let script = Script::of_function(library.text.clone(), name, given.0, given.1);
                 match function.is_read() {
-                    true => Program::from(script.read_only()).run(&mut scene),
-                    false => Program::from(script).run(&mut scene),
+                    true => Program::from(script.read_only()).run(&mut db),
+                    false => Program::from(script).run(&mut db),
                 }
             }
         };

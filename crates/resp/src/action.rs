@@ -1,7 +1,7 @@
 //! What a command wants done, and what its answer becomes.
 
 use bytes::Bytes;
-use mds_commands::{Events, Found, Reply, Scene, WRONG_TYPE, type_name};
+use mds_commands::{Events, Found, Reply, WRONG_TYPE, WorkingSet, type_name};
 use mds_exec::Program;
 use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_node::front::Errand;
@@ -148,9 +148,9 @@ impl Then {
             (Then::Type, None) => Reply::Status("none"),
             (Then::Written | Then::Updated(_) | Then::Watching(_), _) => Reply::Ok,
             (Then::Command(command), _) => {
-                let mut scene = Scene::new(now.wall_ms(), BYTES_MAX, now.mono_ns);
-                scene.place(key.clone(), found);
-                command.run(&mut scene)
+                let mut db = WorkingSet::new(now.wall_ms(), BYTES_MAX, now.mono_ns);
+                db.place(key.clone(), found);
+                command.run(&mut db)
             }
         }
     }

@@ -13,7 +13,7 @@ use mds_types::Body;
 
 use super::pages::{Location, PageWriter, TreeName};
 use crate::part::{put_number, read_number};
-use crate::{Scene, Stored};
+use crate::{Stored, WorkingSet};
 
 /// Lists have page numbers above this, and all other pages below.
 const LISTS_FROM: u64 = 1 << 63;
@@ -91,9 +91,9 @@ impl Litter {
     }
 
     /// Deletes the list and its pages, if they still exist. Returns the number of pages deleted.
-    pub fn run(&self, scene: &mut Scene) -> usize {
+    pub fn run(&self, db: &mut WorkingSet) -> usize {
         let mut count = 0;
-        let list = scene.page(&self.list).unwrap_or_default();
+        let list = db.page(&self.list).unwrap_or_default();
         let mut numbers = &list[..];
         while let Some(number) = read_number(&mut numbers) {
             // The write is blind. If the key was not loaded, the caller loads it and runs again.
@@ -101,9 +101,9 @@ impl Litter {
                 body: Body::Tombstone,
                 expires_at_ms: None,
             };
-            scene.write(&self.tree.page(number), tombstone);
+            db.write(&self.tree.page(number), tombstone);
             count += 1;
         }
-        count + usize::from(scene.replace(&self.list, None).is_some())
+        count + usize::from(db.replace(&self.list, None).is_some())
     }
 }

@@ -32,7 +32,7 @@ pub(crate) use super::orphans::Dropped;
 pub use super::orphans::Litter;
 pub use super::reader::PageCache;
 pub(crate) use super::reader::PageReader;
-use crate::Scene;
+use crate::WorkingSet;
 
 const WHOLE: u8 = 0;
 const PAGED: u8 = 1;
@@ -225,20 +225,16 @@ impl Sweep {
     /// another owner by now, or if its owner still names it.
     ///
     /// The check uses the owner as it was loaded: an earlier command of the same Paxos round may
-    /// have renamed it, which the owner page shows only when the scene is settled.
-    pub fn run(&self, scene: &mut Scene) -> Option<usize> {
-        let is_alive = scene.page(&self.tree.owner_page()).is_some_and(|owner| {
+    /// have renamed it, which the owner page shows only when the working set is settled.
+    pub fn run(&self, db: &mut WorkingSet) -> Option<usize> {
+        let is_alive = db.page(&self.tree.owner_page()).is_some_and(|owner| {
             let is_named = |record| self.tree.is_named_by(record);
-            self.owner.as_ref() != Some(&owner)
-                || scene.paged_as_found(&owner).is_some_and(is_named)
+            self.owner.as_ref() != Some(&owner) || db.paged_as_found(&owner).is_some_and(is_named)
         });
         if is_alive && !planted!(LivingTreeSwept) {
             return None;
         }
-        let deleted = self
-            .pages
-            .iter()
-            .filter_map(|page| scene.replace(page, None));
+        let deleted = self.pages.iter().filter_map(|page| db.replace(page, None));
         Some(deleted.count())
     }
 }

@@ -26,7 +26,7 @@ use crate::types::set::Set;
 use crate::types::stream::{Stream, dumped as stream};
 use crate::types::zset::SortedSet;
 use crate::value::{Data, Form, Value};
-use crate::{Args, Change, Refusal, Reply, Scene, double_text, parse_double};
+use crate::{Args, Change, Refusal, Reply, WorkingSet, double_text, parse_double};
 
 /// The version and the checksum.
 const FOOTER_BYTES: usize = 10;
@@ -66,7 +66,7 @@ mod form {
 }
 
 fn dump(call: &mut Call<'_>) -> Outcome {
-    let Some(value) = call.scene.value(call.word(1)) else {
+    let Some(value) = call.db.value(call.word(1)) else {
         return Ok(Reply::Nil);
     };
     let (mut out, mut format) = (Writer::default(), FORMAT);
@@ -228,26 +228,26 @@ impl Dumped {
     }
 
     /// Replaces the value at a key.
-    fn put(self, scene: &mut Scene, key: &Bytes) -> Result<(), Refusal> {
+    fn put(self, db: &mut WorkingSet, key: &Bytes) -> Result<(), Refusal> {
         match self {
             Dumped::String(bytes) => {
-                scene.check_length(bytes.len())?;
+                db.check_length(bytes.len())?;
                 let value = Value {
                     data: Data::String(bytes),
                     expires_at_ms: None,
                 };
-                scene.replace(key, Some(value));
+                db.replace(key, Some(value));
             }
             Dumped::Stream(stream) => {
                 // A dump has field names once for many entries, so it can be far smaller. No Paxos
                 // round stores this much; refuse it before its pages are built.
                 if stream.bytes() > 2 * VALUE_BYTES_MAX {
-                    return Err(scene.over_limit(TOO_LONG));
+                    return Err(db.over_limit(TOO_LONG));
                 }
-                scene.put(key, stream);
+                db.put(key, stream);
             }
             Dumped::Made(command, words, elements) => {
-                let made = scene.rebuild(key, command, words)?;
+                let made = db.rebuild(key, command, words)?;
                 if made != Reply::length(elements) {
                     return Err(BAD_DATA.into());
                 }
@@ -307,34 +307,34 @@ impl Options {
 fn restore(call: &mut Call<'_>) -> Outcome {
     let options = Options::parse(call)?;
     let key = call.word(1);
-    if !options.is_replacing && call.scene.value(key).is_some() {
+    if !options.is_replacing && call.db.value(key).is_some() {
         return Err("BUSYKEY Target key name already exists.".into());
     }
     let ttl_ms = u64::try_from(call.integer(2)?);
     let ttl_ms = ttl_ms.map_err(|_| "ERR Invalid TTL value, must be >= 0")?;
-    let now_ms = call.scene.now_ms();
+    let now_ms = call.db.now_ms();
     let expires_at_ms = match ttl_ms {
         0 => None,
         at_ms if options.is_ttl_absolute => Some(at_ms),
         ttl_ms => Some(now_ms.saturating_add(ttl_ms)),
     };
-    let dumped = Dumped::read(call.word(3), call.scene.bytes_max());
+    let dumped = Dumped::read(call.word(3), call.db.bytes_max());
     let dumped = dumped.map_err(|why| match why == TOO_LONG {
-        true => call.scene.over_limit(why),
+        true => call.db.over_limit(why),
         false => why,
     })?;
-    call.scene.begin_step();
-    let outcome = dumped.put(call.scene, key);
-    call.scene.end_step(outcome.is_ok());
+    call.db.begin_step();
+    let outcome = dumped.put(call.db, key);
+    call.db.end_step(outcome.is_ok());
     outcome?;
     if expires_at_ms.is_some() {
-        let value = call.scene.replace(key, None);
+        let value = call.db.replace(key, None);
         let is_alive = expires_at_ms > Some(now_ms);
         let value = value.filter(|_| is_alive).map(|value| Value {
             expires_at_ms,
             ..value
         });
-        call.scene.replace(key, value);
+        call.db.replace(key, value);
     }
     call.notify_stored(key, Change::Generic, "restore");
     Ok(Reply::Ok)
@@ -357,18 +357,18 @@ mod tests {
         assert_eq!(CHECKSUM.checksum(b"123456789"), 0xe9c6_d914_c4b8_d9ca);
     }
 
-    fn run(scene: &mut Scene, words: &[&[u8]]) -> Result<Reply, Refusal> {
+    fn run(db: &mut WorkingSet, words: &[&[u8]]) -> Result<Reply, Refusal> {
         let words: Vec<Bytes> = words
             .iter()
             .map(|word| Bytes::copy_from_slice(word))
             .collect();
-        scene.run(&words)
+        db.run(&words)
     }
 
-    fn scene() -> Scene {
-        let mut scene = Scene::new(1_000, 1 << 20, 0);
-        scene.place("k".into(), None);
-        scene
+    fn working_set() -> WorkingSet {
+        let mut db = WorkingSet::new(1_000, 1 << 20, 0);
+        db.place("k".into(), None);
+        db
     }
 
     /// A dump with its footer.
@@ -378,11 +378,11 @@ mod tests {
         dump
     }
 
-    fn restore(dump: &[u8]) -> Result<Scene, Refusal> {
-        let mut scene = scene();
-        let outcome = run(&mut scene, &[b"RESTORE", b"k", b"0", dump]);
-        assert!(scene.is_there(b"k") == outcome.is_ok() && scene.missing().is_empty());
-        outcome.map(|_| scene)
+    fn restore(dump: &[u8]) -> Result<WorkingSet, Refusal> {
+        let mut db = working_set();
+        let outcome = run(&mut db, &[b"RESTORE", b"k", b"0", dump]);
+        assert!(db.is_there(b"k") == outcome.is_ok() && db.missing().is_empty());
+        outcome.map(|_| db)
     }
 
     #[test]
@@ -398,8 +398,8 @@ mod tests {
             (number, "1234567"),
             (packed, &unpacked),
         ] {
-            let mut scene = restore(dump).unwrap();
-            let value = run(&mut scene, &[b"GET", b"k"]);
+            let mut db = restore(dump).unwrap();
+            let value = run(&mut db, &[b"GET", b"k"]);
             assert_eq!(value, Ok(Reply::Bulk(text.to_owned().into())));
         }
     }
@@ -426,12 +426,12 @@ mod tests {
         ] {
             let mut words = vec![&b"RESTORE"[..], b"k", ttl.as_bytes(), &dump];
             words.extend(options.split(' ').map(str::as_bytes));
-            assert_eq!(run(&mut scene(), &words), Err(why.into()));
+            assert_eq!(run(&mut working_set(), &words), Err(why.into()));
         }
-        let mut scene = restore(&dump).unwrap();
-        let again = run(&mut scene, &[b"RESTORE", b"k", b"x", b"what"]);
+        let mut db = restore(&dump).unwrap();
+        let again = run(&mut db, &[b"RESTORE", b"k", b"x", b"what"]);
         assert_eq!(again, Err("BUSYKEY Target key name already exists.".into()));
-        let again = run(&mut scene, &[b"RESTORE", b"k", b"0", b"what", b"REPLACE"]);
+        let again = run(&mut db, &[b"RESTORE", b"k", b"0", b"what", b"REPLACE"]);
         let why = "ERR DUMP payload version or checksum are wrong";
         assert_eq!(again, Err(why.into()));
     }
@@ -457,13 +457,13 @@ mod tests {
         let length = (ziplist.len() as u32 + 4).to_le_bytes();
         ziplist = [&length, &ziplist[..]].concat();
         let packed = [&[ziplist.len() as u8][..], &ziplist].concat();
-        let mut scene = restore(&whole(&[&[form::LIST_PACKED], &packed[..]].concat(), 6)).unwrap();
-        let shown = run(&mut scene, &[b"LRANGE", b"k", b"0", b"-1"]);
+        let mut db = restore(&whole(&[&[form::LIST_PACKED], &packed[..]].concat(), 6)).unwrap();
+        let shown = run(&mut db, &[b"LRANGE", b"k", b"0", b"-1"]);
         assert_eq!(shown, Ok(Reply::Array(expected)));
         let of_one = [&[form::LIST_OF_PACKED, 1], &packed[..]].concat();
         assert!(restore(&whole(&of_one, 7)).is_ok());
-        let mut scene = restore(&whole(&[&[form::HASH_PACKED], &packed[..]].concat(), 6)).unwrap();
-        let value = run(&mut scene, &[b"HGET", b"k", b"-128"]);
+        let mut db = restore(&whole(&[&[form::HASH_PACKED], &packed[..]].concat(), 6)).unwrap();
+        let value = run(&mut db, &[b"HGET", b"k", b"-128"]);
         assert_eq!(value, Ok(Reply::Bulk("256".into())));
     }
 
@@ -481,7 +481,7 @@ mod tests {
 
     #[test]
     fn a_stream_that_expands_beyond_what_can_be_stored_is_refused() {
-        let (mut source, name) = (scene(), Bytes::from(vec![b'f'; 400_000]));
+        let (mut source, name) = (working_set(), Bytes::from(vec![b'f'; 400_000]));
         let add = ["XADD".into(), "k".into(), "*".into(), name, "v".into()];
         for _ in 0..100 {
             source.run(&add).unwrap();
@@ -501,10 +501,10 @@ mod tests {
             (&[b"1009", b"ABSTTL"], Some(9)),
             (&[b"1000", b"ABSTTL"], Some(-1)),
         ] {
-            let mut scene = scene();
+            let mut db = working_set();
             let restore = [&[b"RESTORE", &b"k"[..], words[0], &dump], &words[1..]].concat();
-            assert_eq!(run(&mut scene, &restore), Ok(Reply::Ok));
-            let ttl = run(&mut scene, &[b"PTTL", b"k"]);
+            assert_eq!(run(&mut db, &restore), Ok(Reply::Ok));
+            let ttl = run(&mut db, &[b"PTTL", b"k"]);
             let expected = match left_ms {
                 None => -1,
                 Some(-1) => -2,
@@ -533,16 +533,16 @@ mod tests {
             b"\x00\xc3\x0e2\x01aa\xe0\x15\x00\x00b\xe0\x06\x01\x01ba",
         ];
         let made = commands.map(|command| {
-            let mut scene = scene();
+            let mut db = working_set();
             let words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
-            run(&mut scene, &words).unwrap();
+            run(&mut db, &words).unwrap();
             if command.starts_with("XADD") {
-                run(&mut scene, &[b"XGROUP", b"CREATE", b"k", b"g", b"0"]).unwrap();
+                run(&mut db, &[b"XGROUP", b"CREATE", b"k", b"g", b"0"]).unwrap();
                 let read = "XREADGROUP GROUP g c STREAMS k >";
                 let read: Vec<&[u8]> = read.split(' ').map(str::as_bytes).collect();
-                run(&mut scene, &read).unwrap();
+                run(&mut db, &read).unwrap();
             }
-            match run(&mut scene, &[b"DUMP", b"k"]) {
+            match run(&mut db, &[b"DUMP", b"k"]) {
                 Ok(Reply::Bulk(dump)) => dump[..dump.len() - FOOTER_BYTES].to_vec(),
                 other => panic!("{other:?}"),
             }

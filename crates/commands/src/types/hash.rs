@@ -194,7 +194,7 @@ fn hrandfield(call: &mut Call<'_>) -> Outcome {
         return Err(SYNTAX_ERROR.into());
     }
     let words = call.len();
-    let mut random = call.scene.random().split();
+    let mut random = call.db.random().split();
     let hash = call.see::<Hash>(1)?;
     let places = draw.places(hash.map_or(0, |hash| hash.fields.len()), &mut random);
     let drawn = places.into_iter().filter_map(|place| {

@@ -11,7 +11,9 @@ use crate::types::list::List;
 use crate::types::set::Set;
 use crate::types::zset::SortedSet;
 use crate::value::{Data, Value};
-use crate::{Args, Change, Flags, Places, Refusal, Reply, Scene, integer, lookup, parse_double};
+use crate::{
+    Args, Change, Flags, Places, Refusal, Reply, WorkingSet, integer, lookup, parse_double,
+};
 
 const NO_SUCH_KEY: &str = "ERR no such key";
 
@@ -104,12 +106,12 @@ fn del(call: &mut Call<'_>) -> Outcome {
 
 fn exists(call: &mut Call<'_>) -> Outcome {
     let keys = call.rest(1).iter();
-    let there = keys.filter(|key| call.scene.value(key).is_some());
+    let there = keys.filter(|key| call.db.value(key).is_some());
     count_of(there.count())
 }
 
 fn type_of(call: &mut Call<'_>) -> Outcome {
-    let value = call.scene.value(call.word(1));
+    let value = call.db.value(call.word(1));
     Ok(Reply::Status(value.map_or("none", |value| {
         type_name(value.data.collection())
     })))
@@ -130,17 +132,17 @@ pub fn type_name(collection: Option<Collection>) -> &'static str {
 
 fn rename_to(call: &mut Call<'_>, only_if_absent: bool) -> Result<bool, Refusal> {
     let (source, target) = (call.word(1), call.word(2));
-    if call.scene.value(source).is_none() {
+    if call.db.value(source).is_none() {
         return Err(NO_SUCH_KEY.into());
     }
     if source == target {
         return Ok(!only_if_absent);
     }
-    if only_if_absent && call.scene.value(target).is_some() {
+    if only_if_absent && call.db.value(target).is_some() {
         return Ok(false);
     }
-    let value = call.scene.replace(source, None);
-    call.scene.replace(target, value);
+    let value = call.db.replace(source, None);
+    call.db.replace(target, value);
     // As in Redis, the target is new even if it existed.
     call.notify(target, Change::New, "new");
     call.notify(source, Change::Generic, "rename_from");
@@ -178,20 +180,20 @@ fn copy(call: &mut Call<'_>) -> Outcome {
     if source == target {
         return Err("ERR source and destination objects are the same".into());
     }
-    let Some(value) = call.scene.copy(source)? else {
+    let Some(value) = call.db.copy(source)? else {
         return flag(false);
     };
-    if !is_replacing && call.scene.value(target).is_some() {
+    if !is_replacing && call.db.value(target).is_some() {
         return flag(false);
     }
-    call.scene.replace(target, Some(value));
+    call.db.replace(target, Some(value));
     call.notify(target, Change::New, "new");
     call.notify(target, Change::Generic, "copy_to");
     flag(true)
 }
 
 fn mget(call: &mut Call<'_>) -> Outcome {
-    let value = |key| match call.scene.value(key).map(|value| &value.data) {
+    let value = |key| match call.db.value(key).map(|value| &value.data) {
         Some(Data::String(bytes)) => Reply::Bulk(bytes.clone()),
         _ => Reply::Nil,
     };
@@ -204,13 +206,13 @@ fn set_all(call: &mut Call<'_>) {
             data: Data::String(pair[1].clone()),
             expires_at_ms: None,
         };
-        call.scene.replace(&pair[0], Some(value));
+        call.db.replace(&pair[0], Some(value));
         call.notify(&pair[0], Change::String, "set");
     }
 }
 
 fn mset(call: &mut Call<'_>) -> Outcome {
-    call.scene.check_arguments(call.words)?;
+    call.db.check_arguments(call.words)?;
     if call.len().is_multiple_of(2) {
         return Err(call.wrong_number());
     }
@@ -219,19 +221,19 @@ fn mset(call: &mut Call<'_>) -> Outcome {
 }
 
 fn msetnx(call: &mut Call<'_>) -> Outcome {
-    call.scene.check_arguments(call.words)?;
+    call.db.check_arguments(call.words)?;
     if call.len().is_multiple_of(2) {
         return Err(call.wrong_number());
     }
     let mut keys = call.rest(1).iter().step_by(2);
-    if keys.any(|key| call.scene.value(key).is_some()) {
+    if keys.any(|key| call.db.value(key).is_some()) {
         return flag(false);
     }
     set_all(call);
     flag(true)
 }
 
-impl Scene {
+impl WorkingSet {
     /// The encoding that Redis 7.2 would use for a key.
     pub fn encoding(&mut self, key: &Bytes) -> Option<&'static str> {
         let packed = |count, longest, other| match (count, longest) {

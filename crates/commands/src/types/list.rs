@@ -178,7 +178,7 @@ fn take(
     side: Side,
     count: usize,
 ) -> Result<Option<Vec<Reply>>, Refusal> {
-    let Some(list) = call.scene.edit::<List>(key)? else {
+    let Some(list) = call.db.edit::<List>(key)? else {
         return Ok(None);
     };
     let count = count.min(list.elements.len());
@@ -277,13 +277,13 @@ fn shift(call: &mut Call<'_>, from: Side, to: Side) -> Outcome {
     // Check the target's type before anything is popped.
     call.see::<List>(2)?;
     let Some(element) = call
-        .scene
+        .db
         .edit::<List>(source)?
         .and_then(|list| list.pop(from))
     else {
         return Ok(Reply::Nil);
     };
-    call.scene.fill::<List>(target)?.push(to, element.clone());
+    call.db.fill::<List>(target)?.push(to, element.clone());
     call.changed(2, to.push_event());
     call.changed(1, from.pop_event());
     Ok(Reply::Bulk(element))

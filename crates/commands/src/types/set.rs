@@ -122,7 +122,7 @@ fn spop(call: &mut Call<'_>) -> Outcome {
         2 => 1,
         _ => call.count(2)?,
     };
-    let mut random = call.scene.random().split();
+    let mut random = call.db.random().split();
     let mut taken = Vec::new();
     if let Some(set) = call.edit::<Set>(1)? {
         let places = Draw::Different(count).places(set.members.len(), &mut random);
@@ -151,7 +151,7 @@ fn srandmember(call: &mut Call<'_>) -> Outcome {
     }
     let draw = Draw::parse(call)?;
     let words = call.len();
-    let mut random = call.scene.random().split();
+    let mut random = call.db.random().split();
     let set = call.see::<Set>(1)?;
     let places = draw.places(set.map_or(0, |set| set.members.len()), &mut random);
     let drawn = places.into_iter();
@@ -202,7 +202,7 @@ fn combined(
     keys: &[Bytes],
 ) -> Result<IndexSet<Bytes>, Refusal> {
     let (first, others) = keys.split_first().ok_or(SYNTAX_ERROR)?;
-    let first = call.scene.see::<Set>(first)?;
+    let first = call.db.see::<Set>(first)?;
     let mut result: IndexSet<Bytes> = first
         .iter()
         .flat_map(|set| set.members())
@@ -210,7 +210,7 @@ fn combined(
         .collect();
     let mut subtracted = IndexSet::new();
     for key in others {
-        let other = call.scene.see::<Set>(key)?;
+        let other = call.db.see::<Set>(key)?;
         let holds = |member: &Bytes| other.is_some_and(|other| other.members.contains(member));
         match operation {
             Operation::Union => {
@@ -242,7 +242,7 @@ fn show(call: &mut Call<'_>, operation: Operation) -> Outcome {
 fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Outcome {
     let result = combined(call, operation, call.rest(2))?;
     let count = result.len();
-    call.scene.put(call.word(1), Set::of(result));
+    call.db.put(call.word(1), Set::of(result));
     call.notify_stored(call.word(1), Change::Set, event);
     count_of(count)
 }

@@ -20,7 +20,7 @@ use crate::types::list::List;
 use crate::types::set::Set;
 use crate::types::zset::SortedSet;
 use crate::value::Data;
-use crate::{Args, Change, Flags, Refusal, Reply, Scene, WRONG_TYPE, lookup, parse_double};
+use crate::{Args, Change, Flags, Refusal, Reply, WRONG_TYPE, WorkingSet, lookup, parse_double};
 
 impl Hash {
     fn value_of(&self, field: &[u8]) -> Option<Bytes> {
@@ -62,18 +62,18 @@ impl<'a> Pattern<'a> {
     }
 
     /// The value that it names for an element.
-    fn value(self, scene: &mut Scene, element: &[u8]) -> Option<Bytes> {
+    fn value(self, db: &mut WorkingSet, element: &[u8]) -> Option<Bytes> {
         let key = Bytes::from([self.before, element, self.behind].concat());
         let can_be = (1..=KEY_BYTES_MAX).contains(&key.len());
         // Access control does not see these keys, and internal names need rights of their own.
         let is_internal = key == LIBRARIES || database_of(&key).is_some();
-        if !can_be || is_internal || scene.missing().len() >= ASKED_MAX {
+        if !can_be || is_internal || db.missing().len() >= ASKED_MAX {
             return None;
         }
         match self.field {
             // A key of another type has no such field.
-            Some(field) => scene.see::<Hash>(&key).ok()??.value_of(field),
-            None => match &scene.value(&key)?.data {
+            Some(field) => db.see::<Hash>(&key).ok()??.value_of(field),
+            None => match &db.value(&key)?.data {
                 Data::String(bytes) => Some(bytes.clone()),
                 _ => None,
             },
@@ -132,7 +132,7 @@ impl<'a> Options<'a> {
     /// Sorts the elements. With a `BY` pattern without `*` they keep their order.
     fn sort(
         &self,
-        scene: &mut Scene,
+        db: &mut WorkingSet,
         elements: &mut Vec<Bytes>,
         collection: Option<Collection>,
     ) -> Result<(), Refusal> {
@@ -151,7 +151,7 @@ impl<'a> Options<'a> {
             return Ok(());
         }
         let mut value = |element: &Bytes| match by.flatten() {
-            Some(by) => by.value(scene, element),
+            Some(by) => by.value(db, element),
             None => Some(element.clone()),
         };
         if self.is_alphabetic {
@@ -216,15 +216,15 @@ fn elements_at(call: &mut Call<'_>, collection: Option<Collection>) -> Result<Ve
 
 fn run(call: &mut Call<'_>, may_store: bool) -> Outcome {
     let options = Options::parse(call, may_store)?;
-    let there = call.scene.value(call.word(1));
+    let there = call.db.value(call.word(1));
     let there = there.map(|value| value.data.collection());
     let mut elements = match there {
         Some(collection) => elements_at(call, collection)?,
         None => Vec::new(),
     };
-    let asked = call.scene.missing().len();
-    options.sort(call.scene, &mut elements, there.flatten())?;
-    if call.scene.missing().len() > asked {
+    let asked = call.db.missing().len();
+    options.sort(call.db, &mut elements, there.flatten())?;
+    if call.db.missing().len() > asked {
         // The order depends on the missing keys, and the `GET` keys depend on the order.
         return Ok(Reply::Nil);
     }
@@ -232,7 +232,7 @@ fn run(call: &mut Call<'_>, may_store: bool) -> Outcome {
     let replies = elements.into_iter().flat_map(|element| {
         let value = |shown: &Shown<'_>| match shown {
             Shown::Element => Some(element.clone()),
-            Shown::Value(pattern) => pattern.value(call.scene, &element),
+            Shown::Value(pattern) => pattern.value(call.db, &element),
             Shown::Nothing => None,
         };
         match options.shown.is_empty() {
@@ -248,7 +248,7 @@ fn run(call: &mut Call<'_>, may_store: bool) -> Outcome {
     };
     let count = replies.len();
     let elements = replies.into_iter().map(Option::unwrap_or_default);
-    call.scene.rebuild(target, "RPUSH", elements.collect())?;
+    call.db.rebuild(target, "RPUSH", elements.collect())?;
     call.notify_stored(target, Change::List, "sortstore");
     count_of(count)
 }
@@ -268,8 +268,8 @@ pub fn check_sorted_slots(words: &[Bytes]) -> Result<(), Refusal> {
     let Some(spec) = lookup(words).filter(|spec| spec.has(Flags::KEY_PATTERNS)) else {
         return Ok(());
     };
-    let mut scene = Scene::default();
-    let call = Call::new(&mut scene, spec, words);
+    let mut db = WorkingSet::default();
+    let call = Call::new(&mut db, spec, words);
     // The command reports syntax errors itself.
     let Ok(options) = Options::parse(&call, true) else {
         return Ok(());

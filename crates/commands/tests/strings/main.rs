@@ -12,7 +12,7 @@ mod tables;
 mod versions;
 
 use bytes::Bytes;
-use mds_commands::{Reply, Scene, Spec, find};
+use mds_commands::{Reply, Spec, WorkingSet, find};
 use one_key::{Change, Value, change_of};
 
 const NOW_MS: u64 = 1_700_000_000_000;
@@ -58,12 +58,12 @@ fn apply_at(
     words: &[Bytes],
     keys: &[(&str, Option<&Value>)],
 ) -> (Change, Reply) {
-    let mut scene = Scene::new(now_ms, bytes_max, 0);
+    let mut db = WorkingSet::new(now_ms, bytes_max, 0);
     for (key, value) in keys {
-        scene.place(unescape(key), value.map(|value| value.found(None)));
+        db.place(unescape(key), value.map(|value| value.found(None)));
     }
-    let run = |scene: &mut Scene| scene.run(words).unwrap_or_else(Reply::Error);
-    change_of(scene, keys.last().unwrap().0, run)
+    let run = |db: &mut WorkingSet| db.run(words).unwrap_or_else(Reply::Error);
+    change_of(db, keys.last().unwrap().0, run)
 }
 
 fn spec_of(words: &[Bytes]) -> &'static Spec {

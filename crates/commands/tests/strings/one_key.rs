@@ -2,7 +2,7 @@
 //! file too.
 
 use bytes::Bytes;
-use mds_commands::{Found, Reply, Scene};
+use mds_commands::{Found, Reply, WorkingSet};
 use mds_types::{Body, Version};
 
 /// A string with its expiry time.
@@ -32,12 +32,12 @@ pub(crate) enum Change {
 
 /// Calls `run`, and returns its change to `key` with its reply.
 pub(crate) fn change_of(
-    mut scene: Scene,
+    mut db: WorkingSet,
     key: &str,
-    run: impl FnOnce(&mut Scene) -> Reply,
+    run: impl FnOnce(&mut WorkingSet) -> Reply,
 ) -> (Change, Reply) {
-    let reply = run(&mut scene);
-    let stored = scene.into_results().find(|(name, _)| name == key);
+    let reply = run(&mut db);
+    let stored = db.into_results().find(|(name, _)| name == key);
     let stored = stored.and_then(|(_, stored)| stored);
     let change = match stored.map(|stored| (stored.body, stored.expires_at_ms)) {
         None => Change::Nothing,

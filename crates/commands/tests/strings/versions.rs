@@ -1,6 +1,6 @@
 //! Writes on condition of a version.
 
-use mds_commands::{Flags, Reply, Scene};
+use mds_commands::{Flags, Reply, WorkingSet};
 use mds_types::{Hlc, NodeId, Version};
 
 use super::{Change, NOW_MS, change_of, check, spec_of, split, value};
@@ -15,9 +15,9 @@ fn outcome(words: &str, before: &str, version: Option<Version>) -> (bool, Reply)
     let words = split(words);
     let spec = spec_of(&words);
     assert!(spec.has(Flags::VERSIONED) && !spec.is_blind(&words) && spec.writes_with(&words));
-    let mut scene = Scene::new(NOW_MS, 9, 0);
-    scene.place("k".into(), value(before).map(|value| value.found(version)));
-    let (change, reply) = change_of(scene, "k", |scene| scene.run(&words).unwrap());
+    let mut db = WorkingSet::new(NOW_MS, 9, 0);
+    db.place("k".into(), value(before).map(|value| value.found(version)));
+    let (change, reply) = change_of(db, "k", |db| db.run(&words).unwrap());
     (change != Change::Nothing, reply)
 }
 

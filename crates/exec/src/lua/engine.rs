@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_access::User;
-use mds_commands::{Refusal, Reply, Scene};
+use mds_commands::{Refusal, Reply, WorkingSet};
 use mds_types::FeatureLevel;
 use mlua::Error;
 use mlua::chunk::ChunkMode;
@@ -51,7 +51,7 @@ const PRELUDE: &str = include_str!("prelude.lua");
 /// What the functions of a state share.
 #[derive(Clone, Default)]
 pub(crate) struct Host {
-    pub(crate) scene: Rc<RefCell<Scene>>,
+    pub(crate) db: Rc<RefCell<WorkingSet>>,
     pub(crate) meter: Rc<Meter>,
     pub(crate) random: Rc<Random>,
     /// The script wants the replies of commands as RESP 3 has them.
@@ -139,12 +139,12 @@ impl Engine {
         })
     }
 
-    /// Runs a script on a scene. What it has written there counts only if it ends well. None: it
-    /// needs a greater allowance.
+    /// Runs a script on a working set. What it has written there counts only if it ends well. None:
+    /// it needs a greater allowance.
     pub(crate) fn run(
         &mut self,
         task: &Task<'_>,
-        scene: &mut Scene,
+        db: &mut WorkingSet,
         allowance: &mut Allowance,
     ) -> Option<Result<Reply, Refusal>> {
         let script = match task.function {
@@ -153,9 +153,9 @@ impl Engine {
         };
         let host = &self.host;
         host.meter.begin(*allowance);
-        host.random.seed(scene.random().draw() as u32);
+        host.random.seed(db.random().draw() as u32);
         host.is_resp3.set(false);
-        std::mem::swap(scene, &mut host.scene.borrow_mut());
+        std::mem::swap(db, &mut host.db.borrow_mut());
         host.user.replace(task.user.cloned());
         host.listings.replace(task.listings.cloned());
         host.name.replace(match task.function {
@@ -164,7 +164,7 @@ impl Engine {
         });
         let outcome = script.and_then(|script| self.returned(script, task));
         *allowance = host.meter.rest();
-        std::mem::swap(scene, &mut host.scene.borrow_mut());
+        std::mem::swap(db, &mut host.db.borrow_mut());
         host.name.take();
         host.listings.take();
         if let Some(why) = host.unlisted.take() {
@@ -174,7 +174,7 @@ impl Engine {
             return None;
         }
         if let Some(why) = host.meter.exceeded_limit() {
-            scene.over_limit(why);
+            db.over_limit(why);
         }
         match host.meter.why_stopped() {
             Some(why) => Some(Err(why.into())),
@@ -208,7 +208,7 @@ impl Engine {
             items: REPLY_ITEMS_MAX,
             bytes: REPLY_BYTES_MAX,
             is_resp3: self.host.is_resp3.get(),
-            has_all_types: self.host.scene.borrow().level() >= FeatureLevel::ALL_REPLY_TYPES,
+            has_all_types: self.host.db.borrow().level() >= FeatureLevel::ALL_REPLY_TYPES,
         };
         let value = returned.get(1).unwrap_or(&Value::Nil);
         match returned.front() {

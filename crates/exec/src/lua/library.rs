@@ -288,7 +288,7 @@ fn name_of(text: &[u8]) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use mds_commands::{Found, Scene};
+    use mds_commands::{Found, WorkingSet};
     use mds_types::Body;
 
     use super::*;
@@ -383,15 +383,15 @@ mod tests {
             ),
         ] {
             let arrived = Program::parse(script.words()).unwrap();
-            let mut scene = Scene::new(1, 1 << 20, 0);
+            let mut db = WorkingSet::new(1, 1 << 20, 0);
             let found = Found {
                 body: Body::Value("old".into()),
                 expires_at_ms: None,
                 version: None,
             };
-            scene.place("key".into(), Some(found));
-            assert_eq!(arrived.run(&mut scene), expected);
-            assert_eq!(scene.is_changed(), expected == Reply::Ok);
+            db.place("key".into(), Some(found));
+            assert_eq!(arrived.run(&mut db), expected);
+            assert_eq!(db.is_changed(), expected == Reply::Ok);
         }
     }
 }

@@ -1,13 +1,14 @@
 //! `KEYS` and `SCAN` in scripts.
 //!
-//! A scene has only the keys that were put there. So a script that asks which there are is broken
-//! off, with an error that names its pattern. Whoever gave it lists these keys, and gives it again
-//! with the list: it is of a moment before the script, but for what the script has done itself.
+//! A working set has only the keys that were put there. So a script that asks which there are is
+//! broken off, with an error that names its pattern. Whoever gave it lists these keys, and gives it
+//! again with the list: it is of a moment before the script, but for what the script has done
+//! itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use mds_commands::{Refusal, Reply, Scene, glob, integer};
+use mds_commands::{Refusal, Reply, WorkingSet, glob, integer};
 
 use crate::words::{number, number_of};
 
@@ -44,12 +45,12 @@ impl Listings {
     }
 
     /// Answers `KEYS`, or `SCAN`, which returns all at once.
-    pub(crate) fn answer(&self, words: &[Bytes], scene: &mut Scene) -> Result<Reply, Unanswered> {
+    pub(crate) fn answer(&self, words: &[Bytes], db: &mut WorkingSet) -> Result<Reply, Unanswered> {
         let refuse = |why: &'static str| Err(Unanswered::Refused(why.into()));
         let is_keys = words[0].eq_ignore_ascii_case(b"keys");
         let all = |keys: BTreeSet<Bytes>| Reply::Array(keys.into_iter().map(Reply::Bulk).collect());
         let options = match (is_keys, &words[1..]) {
-            (true, [pattern]) => return self.matching(pattern, scene).map(all),
+            (true, [pattern]) => return self.matching(pattern, db).map(all),
             (false, [cursor, options @ ..]) if number_of(cursor).is_some() => options,
             (false, [_, ..]) => return refuse("ERR invalid cursor"),
             _ => return refuse("ERR Wrong number of args calling Redis command from script"),
@@ -63,24 +64,24 @@ impl Listings {
                 _ => return refuse("ERR syntax error"),
             }
         }
-        let mut keys = self.matching(pattern, scene)?;
+        let mut keys = self.matching(pattern, db)?;
         if let Some(wanted) = type_name {
             keys.retain(|key| {
-                let its = scene.run(&[Bytes::from_static(b"TYPE"), key.clone()]);
+                let its = db.run(&[Bytes::from_static(b"TYPE"), key.clone()]);
                 matches!(its, Ok(Reply::Status(its)) if wanted.eq_ignore_ascii_case(its.as_bytes()))
             });
         }
         Ok(Reply::Array(vec![Reply::text("0"), all(keys)]))
     }
 
-    fn matching(&self, pattern: &[u8], scene: &Scene) -> Result<BTreeSet<Bytes>, Unanswered> {
+    fn matching(&self, pattern: &[u8], db: &WorkingSet) -> Result<BTreeSet<Bytes>, Unanswered> {
         let Some(listed) = self.0.get(pattern) else {
             let bytes: String = pattern.iter().map(|byte| format!(" {byte}")).collect();
             return Err(Unanswered::Unlisted(format!("{WANTED}{bytes}")));
         };
         let mut keys: BTreeSet<Bytes> = listed.iter().cloned().collect();
-        for key in scene.keys().filter(|key| glob::matches(pattern, key)) {
-            match scene.is_there(key) {
+        for key in db.keys().filter(|key| glob::matches(pattern, key)) {
+            match db.is_there(key) {
                 true => keys.insert(key.clone()),
                 false => keys.remove(key),
             };
@@ -89,8 +90,8 @@ impl Listings {
     }
 
     /// What an answer counts for among a script's steps, at most.
-    pub(crate) fn steps(&self, scene: &Scene) -> usize {
-        20 * (self.0.values().map(Vec::len).sum::<usize>() + scene.keys().count())
+    pub(crate) fn steps(&self, db: &WorkingSet) -> usize {
+        20 * (self.0.values().map(Vec::len).sum::<usize>() + db.keys().count())
     }
 
     pub(crate) fn words(&self) -> Vec<Bytes> {

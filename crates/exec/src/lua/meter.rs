@@ -4,7 +4,7 @@
 //! single steps are slow, because they work on long strings, a clock ends it too, if the thread has
 //! one.
 //!
-//! A script has no effect but on its scene. So it is tried with a [brief](Allowance::BRIEF)
+//! A script has no effect but on its working set. So it is tried with a [brief](Allowance::BRIEF)
 //! allowance where others wait for the thread, and if that is too little it begins anew elsewhere.
 
 use std::cell::Cell;
@@ -183,7 +183,7 @@ impl Meter {
         self.charge(0)
     }
 
-    /// So much stays on the scene.
+    /// So much stays on the working set.
     pub(crate) fn hold(&self, bytes: usize) -> Result<(), Stopped> {
         self.fit(bytes)?;
         let mut allowance = self.allowance.get();

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use mds_access::Asked;
 use mds_commands::{
-    Args, Flags, Handler, Published, Refusal, Reply, Scene, double_text, find_public,
+    Args, Flags, Handler, Published, Refusal, Reply, WorkingSet, double_text, find_public,
 };
 use mlua::{Lua, MultiValue, Table, Value, Variadic};
 
@@ -143,9 +143,9 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
             _ => return error("ERR Lua redis lib command arguments must be strings or integers"),
         });
     }
-    let mut scene = host.scene.borrow_mut();
+    let mut db = host.db.borrow_mut();
     let spec = find_public(&command[0]);
-    let steps = scene.steps_of(spec, &command);
+    let steps = db.steps_of(spec, &command);
     host.meter.charge(steps).map_err(stopped)?;
     let Some(spec) = spec else {
         return error(UNKNOWN);
@@ -173,24 +173,24 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
             message: message.clone(),
             is_sharded: spec.handler == Handler::Spublish,
         };
-        return match scene.publish(published) {
+        return match db.publish(published) {
             // Who hears it is known when the script is over.
             Ok(()) => Ok((Value::Integer(0), Value::Nil)),
             Err(why) => error(&why),
         };
     }
-    let length = |scene: &Scene| command.get(1).map_or(0, |key| scene.string_bytes(key));
-    let (changes, before) = (scene.changes(), length(&scene));
+    let length = |db: &WorkingSet| command.get(1).map_or(0, |key| db.string_bytes(key));
+    let (changes, before) = (db.changes(), length(&db));
     let outcome = match spec.handler {
-        Handler::Keys | Handler::Scan => list(host, &command, &mut scene).map_err(stopped)?,
-        _ => scene.run_spec(spec, &command),
+        Handler::Keys | Handler::Scan => list(host, &command, &mut db).map_err(stopped)?,
+        _ => db.run_spec(spec, &command),
     };
-    if scene.changes() > changes {
+    if db.changes() > changes {
         // A few words make a long value, as those of `SETRANGE` do.
-        let grown = length(&scene).saturating_sub(before);
+        let grown = length(&db).saturating_sub(before);
         host.meter.hold(grown.max(bytes)).map_err(stopped)?;
     }
-    if !scene.missing().is_empty() || scene.is_short_of_pages() {
+    if !db.missing().is_empty() || db.is_short_of_pages() {
         host.meter.go_on_blind();
     }
     match outcome {
@@ -215,13 +215,13 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
 fn list(
     host: &Host,
     command: &[Bytes],
-    scene: &mut Scene,
+    db: &mut WorkingSet,
 ) -> Result<Result<Reply, Refusal>, Stopped> {
     let Some(listings) = &*host.listings.borrow() else {
-        return Ok(Err(scene.over_limit(NO_LISTINGS)));
+        return Ok(Err(db.over_limit(NO_LISTINGS)));
     };
-    host.meter.charge(listings.steps(scene))?;
-    match listings.answer(command, scene) {
+    host.meter.charge(listings.steps(db))?;
+    match listings.answer(command, db) {
         Ok(reply) => Ok(Ok(reply)),
         Err(Unanswered::Refused(why)) => Ok(Err(why)),
         Err(Unanswered::Unlisted(why)) => {

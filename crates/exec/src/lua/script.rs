@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_access::User;
-use mds_commands::{Growth, OUT_OF_SPACE, Refusal, Reply, Scene};
+use mds_commands::{Growth, OUT_OF_SPACE, Refusal, Reply, WorkingSet};
 use mds_types::planted;
 
 use super::engine::{Engine, Task};
@@ -231,17 +231,21 @@ impl Script {
     }
 
     /// None: it needs a greater allowance, and has changed nothing.
-    pub(crate) fn run_within(&self, scene: &mut Scene, allowance: &mut Allowance) -> Option<Reply> {
-        scene.begin_step();
-        let outcome = self.run_without_undo(scene, allowance);
-        scene.end_step(matches!(outcome, Some(Ok(_))) || planted!(FailedScriptKept));
+    pub(crate) fn run_within(
+        &self,
+        db: &mut WorkingSet,
+        allowance: &mut Allowance,
+    ) -> Option<Reply> {
+        db.begin_step();
+        let outcome = self.run_without_undo(db, allowance);
+        db.end_step(matches!(outcome, Some(Ok(_))) || planted!(FailedScriptKept));
         Some(outcome?.unwrap_or_else(Reply::Error))
     }
 
     /// As [`Script::run_within`], but the caller has to take back its writes unless it succeeds.
     pub(crate) fn run_without_undo(
         &self,
-        scene: &mut Scene,
+        db: &mut WorkingSet,
         allowance: &mut Allowance,
     ) -> Option<Result<Reply, Refusal>> {
         let task = Task {
@@ -252,20 +256,20 @@ impl Script {
             user: self.user.as_ref(),
             listings: self.listings.as_ref(),
         };
-        let growth = scene.growth();
+        let growth = db.growth();
         if growth != Growth::Allowed {
             match self.growth_on_low_disk() {
                 Growth::Refused => return Some(Err(OUT_OF_SPACE.into())),
-                within => scene.set_growth(within),
+                within => db.set_growth(within),
             }
         }
-        scene.set_read_only(self.is_read_only);
-        let outcome = match with_engine(|engine| engine.run(&task, scene, allowance)) {
+        db.set_read_only(self.is_read_only);
+        let outcome = match with_engine(|engine| engine.run(&task, db, allowance)) {
             Ok(outcome) => outcome,
             Err(why) => Some(Err(why.into())),
         };
-        scene.set_read_only(false);
-        scene.set_growth(growth);
+        db.set_read_only(false);
+        db.set_growth(growth);
         outcome
     }
 }

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use mds_commands::{Reply, Scene};
+use mds_commands::{Reply, WorkingSet};
 
 use self::one_key::{Change, Value, change_of};
 use crate::{Allowance, Program, SCRIPT_BYTES_MAX, Script, Transaction, check, limit_time};
@@ -26,9 +26,9 @@ trait OnOneKey {
 
 impl OnOneKey for Program {
     fn apply(&self, now_ms: u64, bytes_max: usize, current: Option<&Value>) -> (Change, Reply) {
-        let mut scene = Scene::new(now_ms, bytes_max, 0);
-        scene.place("key".into(), current.map(|value| value.found(None)));
-        change_of(scene, "key", |scene| self.run(scene))
+        let mut db = WorkingSet::new(now_ms, bytes_max, 0);
+        db.place("key".into(), current.map(|value| value.found(None)));
+        change_of(db, "key", |db| self.run(db))
     }
 }
 
@@ -137,7 +137,7 @@ fn what_has_expired_is_not_there() {
 #[test]
 fn random_numbers_differ_from_run_to_run_unless_they_are_seeded() {
     let runs = |text: &str| {
-        let run = |seed| script(text, &[]).run(&mut Scene::new(NOW_MS, BYTES_MAX, seed));
+        let run = |seed| script(text, &[]).run(&mut WorkingSet::new(NOW_MS, BYTES_MAX, seed));
         [run(1), run(2)]
     };
     let [first, second] = runs("return tostring(math.random())");
@@ -231,7 +231,8 @@ fn whatever_a_script_tries_it_is_stopped() {
         "while true do redis.log(redis.LOG_DEBUG, 'again') end",
     ] {
         let within = |mut allowance| {
-            script(endless, &[]).run_within(&mut Scene::new(NOW_MS, BYTES_MAX, 0), &mut allowance)
+            script(endless, &[])
+                .run_within(&mut WorkingSet::new(NOW_MS, BYTES_MAX, 0), &mut allowance)
         };
         assert_eq!(within(Allowance::BRIEF), None, "{endless}");
         let why = format!("{:?}", within(Allowance::full(Duration::from_millis(50))));
@@ -287,7 +288,7 @@ fn a_script_travels_as_words() {
     assert_eq!(words[2..4], ["1", "key"]);
     let arrived = Program::parse(words.clone()).expect("a script");
     assert!(!arrived.is_blind() && !arrived.is_versioned());
-    let said = arrived.run(&mut Scene::new(NOW_MS, BYTES_MAX, 0));
+    let said = arrived.run(&mut WorkingSet::new(NOW_MS, BYTES_MAX, 0));
     assert_eq!(said, Reply::Array(vec![bulk("key"), bulk("a"), bulk("b")]));
     let parse = |name: &'static str| Program::parse([name.into(), "key".into()]);
     for name in ["GET", "HSET"] {
@@ -298,11 +299,11 @@ fn a_script_travels_as_words() {
 
 #[test]
 fn a_script_may_ask_for_keys_that_it_was_not_given() {
-    let mut scene = Scene::new(NOW_MS, BYTES_MAX, 0);
-    scene.place(Bytes::from_static(b"key"), None);
+    let mut db = WorkingSet::new(NOW_MS, BYTES_MAX, 0);
+    db.place(Bytes::from_static(b"key"), None);
     let push = "redis.call('rpush', KEYS[1] .. ':more', 'a') return redis.call('llen', 'other')";
-    assert_eq!(script(push, &[]).run(&mut scene), Reply::Integer(0));
-    assert_eq!(scene.missing(), ["key:more", "other"]);
+    assert_eq!(script(push, &[]).run(&mut db), Reply::Integer(0));
+    assert_eq!(db.missing(), ["key:more", "other"]);
 }
 
 #[test]
@@ -423,18 +424,17 @@ fn no_script_sees_that_a_brief_allowance_is_too_little() {
         "return #select(2, pcall(redis.call, 'get', KEYS[1]))".to_owned(),
         "return #redis.call('get', KEYS[1])".to_owned(),
     ] {
-        let mut scene = Scene::new(NOW_MS, 1 << 22, 0);
-        scene.place("key".into(), None);
-        scene
-            .run(&["SET".into(), "key".into(), vec![0; 1 << 21].into()])
+        let mut db = WorkingSet::new(NOW_MS, 1 << 22, 0);
+        db.place("key".into(), None);
+        db.run(&["SET".into(), "key".into(), vec![0; 1 << 21].into()])
             .unwrap();
         let script = script(&text, &[]);
         assert_eq!(
-            script.run_within(&mut scene, &mut { Allowance::BRIEF }),
+            script.run_within(&mut db, &mut { Allowance::BRIEF }),
             None,
             "{text}"
         );
-        assert_eq!(script.run(&mut scene), Reply::Integer(1 << 21), "{text}");
+        assert_eq!(script.run(&mut db), Reply::Integer(1 << 21), "{text}");
     }
 }
 
@@ -445,11 +445,11 @@ fn the_scripts_of_a_transaction_share_one_allowance() {
         &[],
     );
     let all = Program::from(Transaction::new(vec![count; 100], Vec::new()));
-    let mut scene = Scene::new(NOW_MS, BYTES_MAX, 0);
-    scene.place("key".into(), None);
-    assert_eq!(all.run_within(&mut scene, &mut { Allowance::BRIEF }), None);
+    let mut db = WorkingSet::new(NOW_MS, BYTES_MAX, 0);
+    db.place("key".into(), None);
+    assert_eq!(all.run_within(&mut db, &mut { Allowance::BRIEF }), None);
     assert_eq!(
-        all.run(&mut scene),
+        all.run(&mut db),
         Reply::Array((1..=100).map(Reply::Integer).collect())
     );
 }

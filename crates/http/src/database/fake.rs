@@ -14,7 +14,7 @@ use mds_cluster::{
     ClusterView, MemberStage, MemberView, PeerView, RequestFate, RingRequest, Standing,
     TransitionView,
 };
-use mds_commands::{Found, Scene};
+use mds_commands::{Found, WorkingSet};
 use mds_exec::Program;
 use mds_node::api::{Described, Holding, Op, Outcome, Request, RequestError, Survey};
 use mds_node::core::{Condition, Copying, CoreStats, SyncReport};
@@ -252,10 +252,10 @@ impl State {
     fn update(&mut self, request: &Request, key: &Bytes, program: &Program) -> Outcome {
         let record = self.records.get(key);
         let version = record.map(|record| record.version);
-        let mut scene = Scene::new(0, usize::MAX, 0);
-        scene.place(program.words()[1].clone(), record.map(Found::of));
-        let reply = program.run(&mut scene);
-        let stored = scene.into_results().find_map(|(_, stored)| stored);
+        let mut db = WorkingSet::new(0, usize::MAX, 0);
+        db.place(program.words()[1].clone(), record.map(Found::of));
+        let reply = program.run(&mut db);
+        let stored = db.into_results().find_map(|(_, stored)| stored);
         let written = stored.map(|it| self.write(request, key, it.body, it.expires_at_ms));
         let version = match written {
             Some(Outcome::Written { version, .. }) => version,

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use mds_commands::{Args, Flags, Reply, Scene, Spec, Wait};
+use mds_commands::{Args, Flags, Reply, Spec, Wait, WorkingSet};
 use mds_exec::{Allowance, Program};
 use mds_node::api::{Now, Op};
 use mds_types::limits::VALUE_BYTES_MAX;
@@ -38,8 +38,8 @@ pub(super) fn run(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
     let (keys, writes) = keys_of(spec, program.words());
     if keys.is_empty() {
         // The command reports its own errors.
-        let mut scene = Scene::new(call.now.wall_ms(), VALUE_BYTES_MAX, call.now.mono_ns);
-        return reply(program.run(&mut scene));
+        let mut db = WorkingSet::new(call.now.wall_ms(), VALUE_BYTES_MAX, call.now.mono_ns);
+        return reply(program.run(&mut db));
     }
     check_slots(call, &keys)?;
     check_found(call, &program)?;
@@ -68,12 +68,12 @@ pub(super) fn run(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
 /// # Errors
 /// The keys of a Paxos round for it, if it uses keys after all, publishes, or takes long.
 pub(crate) fn run_without_keys(now: Now, program: &Program) -> Result<Reply, Vec<Bytes>> {
-    let mut scene = Scene::new(now.wall_ms(), VALUE_BYTES_MAX, now.mono_ns);
-    let said = program.run_within(&mut scene, &mut { Allowance::BRIEF });
-    if !scene.missing().is_empty() {
-        return Err(scene.missing().to_vec());
+    let mut db = WorkingSet::new(now.wall_ms(), VALUE_BYTES_MAX, now.mono_ns);
+    let said = program.run_within(&mut db, &mut { Allowance::BRIEF });
+    if !db.missing().is_empty() {
+        return Err(db.missing().to_vec());
     }
-    let said = said.filter(|_| scene.take_messages().is_empty());
+    let said = said.filter(|_| db.take_messages().is_empty());
     said.ok_or_else(|| vec![idle_key(now)])
 }
 

@@ -1,7 +1,7 @@
 //! What `OBJECT` and `MEMORY` tell of a value: tools ask it of every key that they show.
 
 use bytes::Bytes;
-use mds_commands::{Args, Found, Reply, Scene, bytes_in_pages};
+use mds_commands::{Args, Found, Reply, WorkingSet, bytes_in_pages};
 use mds_node::api::Now;
 use mds_types::Body;
 use mds_types::limits::{KEY_BYTES_MAX, RECORD_BYTES_MAX, VALUE_BYTES_MAX};
@@ -33,9 +33,9 @@ impl Question {
     pub(crate) fn answer(self, now: Now, key: &Bytes, found: Option<Found>) -> Reply {
         match self {
             Question::Encoding => {
-                let mut scene = Scene::new(now.wall_ms(), VALUE_BYTES_MAX, 0);
-                scene.place(key.clone(), found);
-                scene.encoding(key).map_or(Reply::Nil, Reply::text)
+                let mut db = WorkingSet::new(now.wall_ms(), VALUE_BYTES_MAX, 0);
+                db.place(key.clone(), found);
+                db.encoding(key).map_or(Reply::Nil, Reply::text)
             }
             Question::IdleSeconds => {
                 let version = found.and_then(|found| found.version);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use mds_commands::{Args, Scene, Spec, Stored};
+use mds_commands::{Args, Spec, Stored, WorkingSet};
 use mds_node::api::{Change, Op};
 use mds_types::Body;
 use mds_types::limits::VALUE_BYTES_MAX;
@@ -73,10 +73,10 @@ pub(super) fn restore(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
         return keyed::run(call, spec);
     }
     // The node that stores the value checks its length.
-    let mut scene = Scene::new(call.now.wall_ms(), VALUE_BYTES_MAX, 0);
-    scene.place(call.command.share(1), None);
-    with_words(call, |words| scene.run_spec(spec, words))?;
-    match scene.into_results().next() {
+    let mut db = WorkingSet::new(call.now.wall_ms(), VALUE_BYTES_MAX, 0);
+    db.place(call.command.share(1), None);
+    with_words(call, |words| db.run_spec(spec, words))?;
+    match db.into_results().next() {
         Some((_, Some(stored))) => write(call, spec, stored),
         _ => keyed::run(call, spec),
     }

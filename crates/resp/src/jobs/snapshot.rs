@@ -13,7 +13,7 @@
 //! on R replicas are asked.
 
 use bytes::Bytes;
-use mds_commands::{Found, PageCache, Reply, Scene, is_page};
+use mds_commands::{Found, PageCache, Reply, WorkingSet, is_page};
 use mds_exec::{Allowance, Program};
 use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_types::limits::VALUE_BYTES_MAX;
@@ -132,32 +132,32 @@ impl Snapshot {
             self.named == 1 || self.before == self.versions[..self.named] || planted!(LooksOnce);
         if is_one_moment {
             let seed = self.now.mono_ns;
-            let mut scene = Scene::new(self.now.wall_ms(), VALUE_BYTES_MAX, seed);
+            let mut db = WorkingSet::new(self.now.wall_ms(), VALUE_BYTES_MAX, seed);
             for (key, found) in self.keys.iter().zip(&self.found) {
-                scene.place(key.clone(), found.clone());
+                db.place(key.clone(), found.clone());
             }
             if let Some(pages) = &self.pages {
-                scene.lend_from(FEW_PAGES, pages);
+                db.lend_from(FEW_PAGES, pages);
             }
             let mut allowance = Allowance::BRIEF;
-            let Some(said) = self.program.run_within(&mut scene, &mut allowance) else {
+            let Some(said) = self.program.run_within(&mut db, &mut allowance) else {
                 return self.vote(wanted);
             };
-            scene.settle();
-            let missing = scene.missing();
-            if missing.is_empty() && !scene.is_torn() {
+            db.settle();
+            let missing = db.missing();
+            if missing.is_empty() && !db.is_torn() {
                 (self.answer, self.is_answered_from_read) = (Some(said), true);
                 return self.keep_pages();
             }
             let are_pages = missing.iter().all(|key| is_page(key));
-            if are_pages && !scene.is_torn() {
+            if are_pages && !db.is_torn() {
                 self.keys.extend_from_slice(missing);
                 self.found.resize(self.keys.len(), None);
                 self.versions.resize(self.keys.len(), None);
                 return self.want_more(wanted);
             }
             let (named, pages) = self.versions.split_at(self.named);
-            let is_overtaken = scene.is_torn() && pages.iter().max() > named.iter().max();
+            let is_overtaken = db.is_torn() && pages.iter().max() > named.iter().max();
             if is_overtaken && pages.len() <= FEW_PAGES && self.rounds > 0 {
                 return self.vote(wanted);
             }
@@ -270,17 +270,17 @@ mod tests {
             hlc: Hlc(5),
             node: NodeId(1),
         };
-        let mut scene = Scene::new(0, 100_000, 1);
+        let mut db = WorkingSet::new(0, 100_000, 1);
         let sizes = Sizes {
             whole_bytes_max: 100,
             page_bytes_max: 100,
             late_bytes_max: 50,
         };
-        scene.set_trees(vote, sizes);
+        db.set_trees(vote, sizes);
         let elements: Vec<String> = (0..90).map(|number| format!("element-{number}")).collect();
         let push = format!("RPUSH k {}", elements.join(" "));
-        scene.run(&words(&push)).unwrap();
-        let stored = scene.into_results();
+        db.run(&words(&push)).unwrap();
+        let stored = db.into_results();
         let stored = stored.filter_map(|(key, stored)| Some((key, stored?)));
         let keys: BTreeMap<Bytes, Stored> = stored.collect();
 

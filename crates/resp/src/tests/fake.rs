@@ -11,7 +11,7 @@ use mds_access::password::sha256_hex;
 use mds_access::{Secret, User, Users};
 use mds_cluster::{ClusterView, MemberStage, MemberView, PeerView, Standing};
 use mds_commands::database::{client_key, database_of, key_in};
-use mds_commands::{Found, Published, Reply, Scene};
+use mds_commands::{Found, Published, Reply, WorkingSet};
 use mds_exec::Program;
 use mds_node::api::{Events, Now, Op, Outcome, Request, RequestError, Submit, Tag};
 use mds_node::front::{Errand, ErrandDone, ErrandError};
@@ -225,24 +225,24 @@ impl FakeCore {
                 };
                 // With all keys that it asks for.
                 let (reply, results) = loop {
-                    let mut scene = Scene::new(now_ms, 1 << 20, 1);
-                    scene.tell(self.events, database_of(&keys[0]).unwrap_or(0));
+                    let mut db = WorkingSet::new(now_ms, 1 << 20, 1);
+                    db.tell(self.events, database_of(&keys[0]).unwrap_or(0));
                     for key in &keys {
                         let found = self.records.get(key).map(Found::of);
-                        scene.place_or_bury(client_key(key), found);
+                        db.place_or_bury(client_key(key), found);
                     }
-                    let reply = program.run(&mut scene);
-                    scene.settle();
-                    if scene.missing().is_empty() {
-                        self.say(scene.take_messages());
-                        break (reply, scene.into_results().collect::<Vec<_>>());
+                    let reply = program.run(&mut db);
+                    db.settle();
+                    if db.missing().is_empty() {
+                        self.say(db.take_messages());
+                        break (reply, db.into_results().collect::<Vec<_>>());
                     }
                     let database = database_of(&keys[0]);
                     let inner = |key: &Bytes| match database {
                         Some(database) => key_in(database, key),
                         None => key.clone(),
                     };
-                    keys.extend(scene.missing().iter().map(inner));
+                    keys.extend(db.missing().iter().map(inner));
                 };
                 for (key, (_, stored)) in keys.into_iter().zip(results) {
                     if let Some(stored) = stored {

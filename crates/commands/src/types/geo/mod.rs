@@ -89,7 +89,7 @@ fn geoadd(call: &mut Call<'_>) -> Outcome {
         let score = place_at(call, index)?.score();
         words.extend([score.to_string().into(), member.clone()]);
     }
-    zadd(&mut Call::new(call.scene, call.spec, &words))
+    zadd(&mut Call::new(call.db, call.spec, &words))
 }
 
 /// The coordinates of the members that the command names.

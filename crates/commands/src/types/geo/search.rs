@@ -137,7 +137,7 @@ fn place_of_member(
     key: &Bytes,
     member: &Bytes,
 ) -> Result<Option<Place>, Refusal> {
-    let Some(set) = call.scene.see::<SortedSet>(key)? else {
+    let Some(set) = call.db.see::<SortedSet>(key)? else {
         return Ok(None);
     };
     let score = set.score_of(member);
@@ -325,10 +325,10 @@ fn search(call: &mut Call<'_>, kind: Kind, is_read: bool) -> Outcome {
         Kind::SearchAndStore => call.word(2),
         _ => call.word(1),
     };
-    call.scene.see::<SortedSet>(key)?;
+    call.db.see::<SortedSet>(key)?;
     let search = Search::parse(call, kind, key, is_read)?;
     let unit_m = search.shape.map_or(1.0, |shape| shape.unit_m);
-    let set = call.scene.see::<SortedSet>(key)?;
+    let set = call.db.see::<SortedSet>(key)?;
     let hits = set.map_or_else(Vec::new, |set| search.hits(set));
     let Some(target) = &search.target else {
         let replies = hits.into_iter().map(|hit| search.reply(hit, unit_m));
@@ -339,7 +339,7 @@ fn search(call: &mut Call<'_>, kind: Kind, is_read: bool) -> Outcome {
         true => (hit.distance_m / unit_m, hit.member),
         false => (hit.score, hit.member),
     });
-    call.scene.put(target, SortedSet::of(entries.collect()));
+    call.db.put(target, SortedSet::of(entries.collect()));
     let event = if kind.is_search() {
         "geosearchstore"
     } else {

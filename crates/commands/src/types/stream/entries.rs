@@ -201,7 +201,7 @@ fn xadd(call: &mut Call<'_>) -> Outcome {
     if options.makes_no_stream && call.see::<Stream>(1)?.is_none() {
         return Ok(Reply::Nil);
     }
-    let now_ms = call.scene.now_ms();
+    let now_ms = call.db.now_ms();
     let stream = call.fill::<Stream>(1)?;
     let id = stream.next_id(word, now_ms)?;
     stream.insert(id, fields.to_vec());
@@ -428,7 +428,7 @@ fn xread(call: &mut Call<'_>) -> Outcome {
     let reading = reading(call)?;
     let mut after = Vec::with_capacity(reading.keys.len());
     for (key, word) in reading.keys.iter().zip(reading.ids) {
-        let stream = call.scene.see::<Stream>(key)?;
+        let stream = call.db.see::<Stream>(key)?;
         after.push(match &word[..] {
             b"$" => stream.map_or(Id::ZERO, |stream| stream.last),
             b">" => {
@@ -443,7 +443,7 @@ fn xread(call: &mut Call<'_>) -> Outcome {
     }
     let mut read = Vec::new();
     for (key, after) in reading.keys.iter().zip(after) {
-        let Some(stream) = call.scene.see::<Stream>(key)? else {
+        let Some(stream) = call.db.see::<Stream>(key)? else {
             continue;
         };
         let entries = stream.behind(after).take(reading.count);

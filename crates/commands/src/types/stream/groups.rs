@@ -110,7 +110,7 @@ fn xgroup(call: &mut Call<'_>) -> Outcome {
         }
         _ => {}
     }
-    let now_ms = call.scene.now_ms();
+    let now_ms = call.db.now_ms();
     let consumer = call.word(4).clone();
     let (reply, event) = match &subcommand[..] {
         "CREATE" => {
@@ -257,7 +257,7 @@ fn xreadgroup(call: &mut Call<'_>) -> Outcome {
     };
     let mut after = Vec::with_capacity(reading.keys.len());
     for (key, word) in reading.keys.iter().zip(reading.ids) {
-        let stream = call.scene.see::<Stream>(key)?;
+        let stream = call.db.see::<Stream>(key)?;
         if !stream.is_some_and(|stream| stream.groups.contains_key(group)) {
             return Err(format!(
                 "NOGROUP No such key '{}' or consumer group '{}' in XREADGROUP with GROUP option",
@@ -279,10 +279,10 @@ fn xreadgroup(call: &mut Call<'_>) -> Outcome {
             word => Some(id(word)?),
         });
     }
-    let now_ms = call.scene.now_ms();
+    let now_ms = call.db.now_ms();
     let mut read = Vec::new();
     for (key, after) in reading.keys.iter().zip(after) {
-        let Some(stream) = call.scene.edit::<Stream>(key)? else {
+        let Some(stream) = call.db.edit::<Stream>(key)? else {
             continue;
         };
         let Some(its) = stream.groups.get_mut(group) else {
@@ -299,7 +299,7 @@ fn xreadgroup(call: &mut Call<'_>) -> Outcome {
         if is_new {
             call.changed_key(key, NEW_CONSUMER);
         } else if is_read || must_store {
-            call.scene.changed(key);
+            call.db.changed(key);
         }
         if is_read {
             read.push((Reply::Bulk(key.clone()), Reply::Array(replies)));
@@ -326,7 +326,7 @@ fn xack(call: &mut Call<'_>) -> Outcome {
     let acked = ids.iter().filter(|id| group.pending.remove(**id));
     let acked = acked.count();
     if acked > 0 {
-        call.scene.changed(call.word(1));
+        call.db.changed(call.word(1));
     }
     count_of(acked)
 }
@@ -354,7 +354,7 @@ fn xpending(call: &mut Call<'_>) -> Outcome {
         wanted = Some((first, last, count));
     }
     let consumer = call.rest(at + 3).first();
-    let now_ms = call.scene.now_ms();
+    let now_ms = call.db.now_ms();
     let stream = call.see::<Stream>(1)?;
     let group = stream.and_then(|stream| stream.groups.get(name));
     let group = group.ok_or_else(|| no_group(key, name))?;
@@ -414,7 +414,7 @@ fn put_back(call: &mut Call<'_>, group: Group) -> Result<(), Refusal> {
     let stream = call.edit::<Stream>(1)?;
     match stream.and_then(|stream| stream.groups.insert(name.clone(), group)) {
         Some(old) if old.consumers.len() < consumers => call.changed_key(key, NEW_CONSUMER),
-        _ => call.scene.changed(key),
+        _ => call.db.changed(key),
     }
     Ok(())
 }
@@ -460,7 +460,7 @@ fn xclaim(call: &mut Call<'_>) -> Outcome {
     let idle_ms = least_idle_ms(call, "XCLAIM")?;
     let words = call.rest(5).iter();
     let ids: Vec<Id> = words.map_while(|word| Id::parse(word, 0)).collect();
-    let now_ms = call.scene.now_ms();
+    let now_ms = call.db.now_ms();
     let mut claim = Claim {
         consumer: call.word(3).clone(),
         delivered_ms: now_ms,
@@ -534,7 +534,7 @@ fn xclaim(call: &mut Call<'_>) -> Outcome {
 fn xautoclaim(call: &mut Call<'_>) -> Outcome {
     let idle_ms = least_idle_ms(call, "XAUTOCLAIM")?;
     let first = bound(call.word(5), false)?;
-    let now_ms = call.scene.now_ms();
+    let now_ms = call.db.now_ms();
     let mut claim = Claim {
         consumer: call.word(3).clone(),
         delivered_ms: now_ms,

@@ -142,7 +142,7 @@ fn groups_info(call: &mut Call<'_>) -> Outcome {
 
 fn consumers_info(call: &mut Call<'_>) -> Outcome {
     let (key, name) = (call.word(2), call.word(3));
-    let now_ms = call.scene.now_ms();
+    let now_ms = call.db.now_ms();
     let stream = call.see::<Stream>(2)?.ok_or("ERR no such key")?;
     let group = stream.groups.get(name).ok_or_else(|| {
         format!(

@@ -90,7 +90,7 @@ fn bitop(call: &mut Call<'_>) -> Outcome {
         call.delete(2);
         return count_of(0);
     }
-    call.scene.check_length(length)?;
+    call.db.check_length(length)?;
     let mut result = padded(&sources[0], length);
     if call.is(1, "NOT") {
         result.iter_mut().for_each(|byte| *byte = !*byte);
@@ -156,9 +156,9 @@ pub(super) fn offset(text: &[u8]) -> Result<u64, Refusal> {
 pub(super) fn length_for(call: &Call<'_>, offset: u64) -> Result<usize, Refusal> {
     usize::try_from(offset / 8)
         .ok()
-        .filter(|&byte| byte < call.scene.bytes_max())
+        .filter(|&byte| byte < call.db.bytes_max())
         .map(|byte| byte + 1)
-        .ok_or_else(|| call.scene.over_limit(INVALID_OFFSET))
+        .ok_or_else(|| call.db.over_limit(INVALID_OFFSET))
 }
 
 /// Counts the set bits in an inclusive range.

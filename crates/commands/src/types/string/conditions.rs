@@ -52,8 +52,8 @@ impl<'a> Condition<'a> {
     /// Evaluates it on the command's first key.
     pub(super) fn holds(self, call: &mut Call<'_>) -> Result<bool, Refusal> {
         Ok(match self {
-            Condition::Absent => call.scene.value(call.word(1)).is_none(),
-            Condition::Present => call.scene.value(call.word(1)).is_some(),
+            Condition::Absent => call.db.value(call.word(1)).is_none(),
+            Condition::Present => call.db.value(call.word(1)).is_some(),
             Condition::Equal(bytes) => call.string(1)?.is_some_and(|text| text.bytes == bytes),
             Condition::Different(bytes) => !Condition::Equal(bytes).holds(call)?,
             Condition::DigestEqual(digest) => match call.string(1)? {

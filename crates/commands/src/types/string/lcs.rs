@@ -36,8 +36,8 @@ fn lcs(call: &mut Call<'_>) -> Outcome {
         Err(_) => Err("ERR The specified keys must contain string values"),
     };
     let (first, second) = (string(1)?, string(2)?);
-    let lengths = Lengths::of(&first, &second, call.scene.bytes_max());
-    let lengths = lengths.ok_or_else(|| call.scene.over_limit(NO_MEMORY))?;
+    let lengths = Lengths::of(&first, &second, call.db.bytes_max());
+    let lengths = lengths.ok_or_else(|| call.db.over_limit(NO_MEMORY))?;
     let length = Reply::length(lengths.at(first.len(), second.len()) as usize);
     if wants_length {
         return Ok(length);

@@ -54,7 +54,7 @@ fn reply_with(text: Option<Text>) -> Reply {
 impl Call<'_> {
     /// The string at the key in argument `index`.
     fn string(&mut self, index: usize) -> Result<Option<Text>, Refusal> {
-        let Some(value) = self.scene.value(self.word(index)) else {
+        let Some(value) = self.db.value(self.word(index)) else {
             return Ok(None);
         };
         match &value.data {
@@ -75,8 +75,8 @@ impl Call<'_> {
 
     /// Refuses a string of this length if it exceeds the size limit.
     fn check_string_length(&self, length: usize) -> Result<(), Refusal> {
-        match length > self.scene.bytes_max() {
-            true => Err(self.scene.over_limit(TOO_LONG)),
+        match length > self.db.bytes_max() {
+            true => Err(self.db.over_limit(TOO_LONG)),
             false => Ok(()),
         }
     }
@@ -87,7 +87,7 @@ impl Call<'_> {
             data: Data::String(text.bytes),
             expires_at_ms: text.expires_at_ms,
         };
-        self.scene.replace(self.word(index), Some(value));
+        self.db.replace(self.word(index), Some(value));
         self.notify(self.word(index), Change::String, event);
     }
 }

@@ -143,10 +143,10 @@ impl<'a> Set<'a> {
             true => call.string(1)?,
             false => None,
         };
-        let expires_at_ms = self.expires_at_ms(call.words, call.scene.now_ms())?;
+        let expires_at_ms = self.expires_at_ms(call.words, call.db.now_ms())?;
         let holds = self.condition.map_or(Ok(true), |it| it.holds(call))?;
         if holds && self.keeps_ttl {
-            let current = call.scene.value(call.word(1));
+            let current = call.db.value(call.word(1));
             let expires_at_ms = current.and_then(|value| value.expires_at_ms);
             call.check_string_length(self.value.len())?;
             let bytes = self.value.clone();
@@ -175,7 +175,7 @@ pub(super) fn overwrite(
     expires_at_ms: Option<u64>,
 ) -> Result<(), Refusal> {
     call.check_string_length(value.len())?;
-    if expires_at_ms.is_some_and(|at_ms| at_ms <= call.scene.now_ms()) {
+    if expires_at_ms.is_some_and(|at_ms| at_ms <= call.db.now_ms()) {
         call.delete(1);
         return Ok(());
     }

@@ -80,7 +80,7 @@ fn getex(call: &mut Call<'_>) -> Outcome {
         return Ok(Reply::Nil);
     };
     if let Some(deadline) = deadline {
-        let at_ms = deadline.expires_at_ms(call.words, call.scene.now_ms())?;
+        let at_ms = deadline.expires_at_ms(call.words, call.db.now_ms())?;
         expire_at(call, at_ms);
     } else if persists {
         remove_expiry(call);

@@ -25,7 +25,7 @@ fn put(call: &mut Call<'_>) -> Outcome {
     if let Some(reply) = options.failure(call) {
         return Ok(reply);
     }
-    let now_ms = call.scene.now_ms();
+    let now_ms = call.db.now_ms();
     let at_ms = options
         .deadline
         .map(|it| it.expires_at_ms(call.words, now_ms));
@@ -76,10 +76,10 @@ impl Options {
     /// The reply if the condition fails. A key that an earlier command of the same batch has
     /// changed has no version yet, so only `*` matches it.
     fn failure(&self, call: &mut Call<'_>) -> Option<Reply> {
-        if call.scene.value(call.word(1)).is_none() {
+        if call.db.value(call.word(1)).is_none() {
             return (!self.wanted.is_empty()).then_some(Reply::Nil);
         }
-        let version = call.scene.version(call.word(1));
+        let version = call.db.version(call.word(1));
         let has = |tags: &[Tag]| tags.iter().any(|tag| tag.is_none() || *tag == version);
         let holds = (self.wanted.is_empty() || has(&self.wanted)) && !has(&self.unwanted);
         (!holds).then_some(Reply::Integer(0))

@@ -46,16 +46,13 @@ impl Aggregate {
 
 /// The members and scores of one key.
 fn scores(call: &mut Call<'_>, key: &Bytes) -> Result<Vec<(Bytes, f64)>, Refusal> {
-    let collection = call
-        .scene
-        .value(key)
-        .and_then(|value| value.data.collection());
+    let collection = call.db.value(key).and_then(|value| value.data.collection());
     if collection == Some(Set::COLLECTION) {
-        let set = call.scene.see::<Set>(key)?;
+        let set = call.db.see::<Set>(key)?;
         let members = set.iter().flat_map(|set| set.members());
         return Ok(members.map(|member| (member.clone(), 1.0)).collect());
     }
-    let set = call.scene.see::<SortedSet>(key)?;
+    let set = call.db.see::<SortedSet>(key)?;
     let entries = set.iter().flat_map(|set| set.entries());
     Ok(entries
         .map(|(score, member)| (member.clone(), *score))
@@ -168,7 +165,7 @@ fn show(call: &mut Call<'_>, operation: Operation) -> Outcome {
 fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Outcome {
     let (result, _) = combined(call, operation, 2)?;
     let count = result.entries.len();
-    call.scene.put(call.word(1), result);
+    call.db.put(call.word(1), result);
     call.notify_stored(call.word(1), Change::SortedSet, event);
     count_of(count)
 }

@@ -550,7 +550,7 @@ fn take(
     end: End,
     count: usize,
 ) -> Result<Option<Vec<Scored>>, Refusal> {
-    let Some(set) = call.scene.edit::<SortedSet>(key)? else {
+    let Some(set) = call.db.edit::<SortedSet>(key)? else {
         return Ok(None);
     };
     let length = set.entries.len();
@@ -666,7 +666,7 @@ fn zrandmember(call: &mut Call<'_>) -> Outcome {
         return Err(SYNTAX_ERROR.into());
     }
     let words = call.len();
-    let mut random = call.scene.random().split();
+    let mut random = call.db.random().split();
     let set = call.see::<SortedSet>(1)?;
     let places = draw.places(set.map_or(0, |set| set.entries.len()), &mut random);
     let drawn = places

@@ -185,7 +185,7 @@ fn select(
     part: &Part,
     (is_reverse, limit): (bool, Limit),
 ) -> Result<Vec<super::Scored>, Refusal> {
-    let Some(set) = call.scene.see::<SortedSet>(key)? else {
+    let Some(set) = call.db.see::<SortedSet>(key)? else {
         return Ok(Vec::new());
     };
     let Ok(offset) = usize::try_from(limit.offset) else {
@@ -310,7 +310,7 @@ fn zrange(call: &mut Call<'_>) -> Outcome {
 fn zrangestore(call: &mut Call<'_>) -> Outcome {
     let (found, _) = range(call, 2, false)?;
     let count = found.len();
-    call.scene.put(call.word(1), SortedSet::of(found));
+    call.db.put(call.word(1), SortedSet::of(found));
     call.notify_stored(call.word(1), Change::SortedSet, "zrangestore");
     count_of(count)
 }

@@ -1,10 +1,10 @@
-//! The keys that commands work on, and how far these have come.
+//! The working set: the keys that commands run on, with the changes made so far.
 //!
 //! **Invariants**
 //!
-//! 1. A key that nobody has put here is absent to commands, and named in [`Scene::missing`]:
-//!    whoever stores what comes out has to begin anew with it.
-//! 2. What a command leaves unchanged is not taken off, so that nobody stores it again.
+//! 1. A key that the caller has not placed is absent to commands, and is listed in
+//!    [`WorkingSet::missing`]. The caller must read it and run the commands again.
+//! 2. Only changed keys are returned for storing.
 //! 3. No key holds an empty collection.
 //!
 //! The pages of long collections are keys too, hidden from clients ([`crate::btree::pages`]).
@@ -29,29 +29,29 @@ use crate::btree::pages::{
     Opened, PageCache, PageName, PageReader, PageWriter, Sizes, is_page, paged_record,
 };
 
-/// Where a value is not what its record says.
+/// The error for a collection that cannot be decoded.
 const DAMAGED: &str =
     "ERR the value at this key is damaged, or has a type that needs a newer version";
 
-/// Steps that a command counts for, besides what it has to look at.
+/// The base cost of a command, in steps.
 const RUN_STEPS: usize = 20;
 
-/// Bytes that are looked at in one step.
+/// The bytes that cost one more step.
 const BYTES_PER_STEP: usize = 256;
 
-/// What was found at a key.
+/// The stored state of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Found {
-    /// What is there; a tombstone is nothing.
+    /// Its value, or a tombstone.
     pub body: Body,
-    /// Milliseconds since 1970, from which on nothing is there.
+    /// The Unix time in milliseconds at which it expires.
     pub expires_at_ms: Option<u64>,
     /// Its version, if that is known.
     pub version: Option<Version>,
 }
 
 impl Found {
-    /// What a record says.
+    /// The state in a record.
     pub fn of(record: &Record) -> Found {
         Found {
             body: record.body.clone(),
@@ -61,12 +61,12 @@ impl Found {
     }
 }
 
-/// What is to be stored at a key.
+/// The new state of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Stored {
-    /// What it holds from now on; a tombstone is nothing.
+    /// Its value, or a tombstone.
     pub body: Body,
-    /// Milliseconds since 1970, from which on nothing is there.
+    /// The Unix time in milliseconds at which it expires.
     pub expires_at_ms: Option<u64>,
 }
 
@@ -84,40 +84,40 @@ struct Cell {
     is_changed: bool,
 }
 
-/// What can be taken back.
+/// A savepoint.
 #[derive(Debug)]
 struct Step {
-    /// What cells were before it.
+    /// The previous state of the cells that have changed since.
     before: BTreeMap<usize, Cell>,
     changes: u64,
     messages: usize,
 }
 
-/// A message that a script hands out.
+/// A pub/sub message from a script, or a keyspace event.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Published {
-    /// Where.
+    /// Its channel.
     pub channel: Bytes,
-    /// What is said.
+    /// Its payload.
     pub message: Bytes,
-    /// Only for those that listen to this as a sharded channel.
+    /// It is for the subscribers of a sharded channel.
     pub is_sharded: bool,
 }
 
-/// See the module's chapter.
+/// The keys that commands run on.
 #[derive(Debug)]
-pub struct Scene {
+pub struct WorkingSet {
     cells: IndexMap<Bytes, Cell>,
     missing: Vec<Bytes>,
-    /// Cells that the command in hand may have emptied.
+    /// Cells that the running command may have emptied.
     edited: Vec<usize>,
     steps: Vec<Step>,
     messages: Vec<Published>,
-    /// Counts what was changed, so that one can tell whether a command did.
+    /// Counts changes, which shows whether a command has made any.
     changes: u64,
     now_ms: u64,
     bytes_max: usize,
-    /// See [`Scene::over_limit`].
+    /// See [`WorkingSet::over_limit`].
     exceeded_limit: RefCell<Option<Refusal>>,
     is_read_only: bool,
     growth: Growth,
@@ -125,24 +125,24 @@ pub struct Scene {
     reader: PageReader,
     sizes: Sizes,
     level: FeatureLevel,
-    vote: Version,
+    tree_name: Version,
     /// Trees were named after it.
     names_trees: bool,
-    /// What is told of changes.
+    /// The state of keyspace events.
     pub(crate) teller: Teller,
 }
 
-impl Default for Scene {
-    fn default() -> Scene {
-        Scene::new(0, 0, 0)
+impl Default for WorkingSet {
+    fn default() -> WorkingSet {
+        WorkingSet::new(0, 0, 0)
     }
 }
 
-impl Scene {
-    /// A scene without keys. `now_ms` counts from 1970; no value becomes longer than `bytes_max`;
-    /// what is drawn by lot depends on `seed`.
-    pub fn new(now_ms: u64, bytes_max: usize, seed: u64) -> Scene {
-        Scene {
+impl WorkingSet {
+    /// An empty working set. `now_ms` is the Unix time, `bytes_max` the size limit of a value, and
+    /// `seed` the seed of commands such as `SPOP`.
+    pub fn new(now_ms: u64, bytes_max: usize, seed: u64) -> WorkingSet {
+        WorkingSet {
             cells: IndexMap::new(),
             missing: Vec::new(),
             edited: Vec::new(),
@@ -158,7 +158,7 @@ impl Scene {
             reader: PageReader::default(),
             sizes: Sizes::default(),
             level: FeatureLevel::KNOWN,
-            vote: Version::default(),
+            tree_name: Version::default(),
             names_trees: false,
             teller: Teller::default(),
         }
@@ -166,20 +166,20 @@ impl Scene {
 
     /// Sets the unique name for new B-trees, and how long collections are split into pages.
     pub fn set_trees(&mut self, name: Version, sizes: Sizes) {
-        (self.vote, self.sizes) = (name, sizes);
+        (self.tree_name, self.sizes) = (name, sizes);
     }
 
-    /// What is stored or answered has to be understood by nodes that know no more than this.
+    /// Restricts stored values and replies to what nodes of this feature level understand.
     pub fn set_level(&mut self, level: FeatureLevel) {
         self.level = level;
     }
 
-    /// What all nodes know.
+    /// The cluster's feature level.
     pub fn level(&self) -> FeatureLevel {
         self.level
     }
 
-    /// Puts a key here, by the name that commands have for it.
+    /// Adds a key, under its client's name for it.
     pub fn place(&mut self, key: Bytes, found: Option<Found>) {
         let is_alive = |found: &Found| found.expires_at_ms.is_none_or(|at_ms| at_ms > self.now_ms);
         let version = found.as_ref().and_then(|found| found.version);
@@ -217,8 +217,8 @@ impl Scene {
         self.cells.insert(key, cell);
     }
 
-    /// Lets commands look into so many pages that nobody has put here, wherever these come from:
-    /// what links to a page knows its hash.
+    /// Lets commands read up to `pages_max` pages that were not placed. Any source will do, because
+    /// the link to a page contains its hash.
     pub fn lend(&mut self, pages_max: usize, page: impl Fn(&Bytes) -> Option<Bytes> + 'static) {
         let lender = move |name: &PageName| {
             let page = page(&Bytes::copy_from_slice(name))?;
@@ -227,19 +227,19 @@ impl Scene {
         self.reader.set_lender(Box::new(lender), pages_max);
     }
 
-    /// As [`Scene::lend`], from a cache, which knows the hashes already.
+    /// As [`WorkingSet::lend`], from a cache, which knows the hashes already.
     pub fn lend_from(&mut self, pages_max: usize, cache: &PageCache) {
         let cache = cache.clone();
         let lender = move |name: &PageName| cache.get(name);
         self.reader.set_lender(Box::new(lender), pages_max);
     }
 
-    /// The pages that commands wanted to look into, and that nobody has put here or lent.
+    /// The pages that commands tried to read, and that were neither placed nor lent.
     pub fn pages_wanted(&self) -> Vec<Bytes> {
         self.reader.missing()
     }
 
-    /// Into how many of these they have looked.
+    /// The number of lent pages that commands have read.
     pub fn pages_lent(&self) -> usize {
         self.reader.lent()
     }
@@ -249,8 +249,8 @@ impl Scene {
         self.now_ms
     }
 
-    /// Makes what commands have changed ready to be stored, and looks for what they have missed.
-    /// To be called behind the last one, before one asks for what is missing.
+    /// Encodes the changed collections, which may reveal more missing pages. Call it after the last
+    /// command and before [`WorkingSet::missing`].
     pub fn settle(&mut self) {
         let (mut written, mut trees) = (Vec::new(), 0);
         let changed = self.cells.iter_mut().filter(|(_, cell)| cell.is_changed);
@@ -271,7 +271,7 @@ impl Scene {
                 sizes: self.sizes,
                 pages_pending: self.level >= FeatureLevel::PENDING_PAGES,
                 bytes_max: self.bytes_max,
-                ballot: self.vote,
+                ballot: self.tree_name,
                 trees: &mut trees,
                 written: &mut written,
             });
@@ -294,24 +294,24 @@ impl Scene {
         }
     }
 
-    /// Keys that commands have asked for, and that nobody has put here.
+    /// Keys that commands have used, and that were not placed.
     pub fn missing(&self) -> &[Bytes] {
         &self.missing
     }
 
-    /// Whether what is to be stored has the name of its vote.
+    /// Whether the results contain the name given to [`WorkingSet::set_trees`].
     pub fn names_trees(&self) -> bool {
         self.names_trees
     }
 
-    /// Commands have looked into pages that nobody has put here or lent: what they have made does
-    /// not count.
+    /// Whether commands have read pages that were neither placed nor lent. Their results are then
+    /// invalid.
     pub fn is_short_of_pages(&self) -> bool {
         self.reader.is_short()
     }
 
-    /// Pages were not what their collection says of them: it was changed while they were read, or
-    /// it is damaged. What commands have made of it does not count.
+    /// Whether a page did not match its link, because the collection changed while it was read or
+    /// is damaged. The results are then invalid.
     pub fn is_torn(&self) -> bool {
         self.reader.is_torn()
     }
@@ -331,25 +331,25 @@ impl Scene {
         self.growth = growth;
     }
 
-    /// The version of what is at a key, if something is, and no command has changed it.
+    /// The version of a key that exists and that no command has changed.
     pub fn version(&self, key: &[u8]) -> Option<Version> {
         let cell = self.cells.get(key)?;
         cell.version.filter(|_| cell.value.is_some())
     }
 
-    /// Whether nothing is at a key, and nothing has been since its record had this version, or
-    /// since it had none. A tombstone that was collected cannot tell.
+    /// Whether a key has been absent ever since its record had this version, or since it had no
+    /// record. A tombstone that garbage collection has removed goes unnoticed.
     pub fn is_absent_since(&self, key: &[u8], version: Option<Version>) -> bool {
         let cell = self.cells.get(key);
         cell.is_none_or(|cell| cell.value.is_none() && !cell.is_changed && cell.version <= version)
     }
 
-    /// The keys that were put here or asked for, without pages.
+    /// The keys that were placed or used, without pages.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         self.cells.keys().filter(|key| !is_page(key))
     }
 
-    /// Whether something is at a key.
+    /// Whether a key exists.
     pub fn is_there(&self, key: &[u8]) -> bool {
         self.cells.get(key).is_some_and(|cell| cell.value.is_some())
     }
@@ -373,7 +373,7 @@ impl Scene {
         self.changes
     }
 
-    /// Writes a key, whatever is there.
+    /// Overwrites a key.
     pub fn write(&mut self, key: &Bytes, stored: Stored) {
         self.changes += 1;
         let index = self.index_of(key);
@@ -394,7 +394,7 @@ impl Scene {
         };
     }
 
-    /// The keys with what is to be stored there, if anything is.
+    /// All keys, each with its new state if it has changed.
     pub fn into_results(mut self) -> impl Iterator<Item = (Bytes, Option<Stored>)> {
         self.settle();
         self.cells.into_iter().map(|(key, cell)| {
@@ -409,7 +409,7 @@ impl Scene {
         })
     }
 
-    /// From here on [`Scene::end_step`] can take back what is done. Steps may lie within others.
+    /// Sets a savepoint. Savepoints can be nested.
     pub fn begin_step(&mut self) {
         self.steps.push(Step {
             before: BTreeMap::new(),
@@ -418,7 +418,7 @@ impl Scene {
         });
     }
 
-    /// Keeps what was done since [`Scene::begin_step`], or takes it back.
+    /// Releases the last savepoint, or rolls back to it.
     pub fn end_step(&mut self, is_kept: bool) {
         let Some(step) = self.steps.pop() else {
             return;
@@ -436,17 +436,17 @@ impl Scene {
         }
     }
 
-    /// Hands a message out, once what is done here is stored.
+    /// Queues a message, to be published once the results are stored.
     ///
     /// # Errors
-    /// If nothing may be written here.
+    /// If the working set is read-only.
     pub fn publish(&mut self, message: Published) -> Result<(), Refusal> {
         self.check_write()?;
         self.messages.push(message);
         Ok(())
     }
 
-    /// What was to be handed out.
+    /// Takes the queued messages.
     pub fn take_messages(&mut self) -> Vec<Published> {
         std::mem::take(&mut self.messages)
     }
@@ -463,7 +463,7 @@ impl Scene {
     /// Runs a command whose row has been looked up.
     ///
     /// # Errors
-    /// As [`Scene::run`].
+    /// As [`WorkingSet::run`].
     pub fn run_spec(&mut self, spec: &'static Spec, words: &[Bytes]) -> Result<Reply, Refusal> {
         let row = words.get(1).map_or(spec, |argument| spec.resolve(argument));
         let existed = self.existing_keys(row, words);
@@ -500,12 +500,12 @@ impl Scene {
         why
     }
 
-    /// The last error given to [`Scene::over_limit`] since this was last called.
+    /// The last error given to [`WorkingSet::over_limit`] since this was last called.
     pub fn take_exceeded_limit(&mut self) -> Option<Refusal> {
         self.exceeded_limit.take()
     }
 
-    /// What a command counts for among the steps that a script may take.
+    /// The cost of a command in steps, for the limits of scripts and transactions.
     pub fn steps_of(&self, spec: Option<&Spec>, words: &[Bytes]) -> usize {
         let row = spec.map(|spec| spec.resolve(words.arg(1)));
         let keys = row.into_iter().flat_map(|row| row.keys.of(words));
@@ -515,7 +515,7 @@ impl Scene {
                 None => 0,
                 Some(value) => match &value.data {
                     Data::String(bytes) | Data::Closed(_, bytes) => bytes.len(),
-                    // It was decoded before; what lies in pages is not, but for a part.
+                    // It is decoded already, except for most of its pages.
                     open => open.bytes().min(self.sizes.whole_bytes_max) / 16,
                 },
             }
@@ -526,7 +526,7 @@ impl Scene {
 
     // ---- for the commands ---------------------------------------------------------------------
 
-    /// What is drawn by lot.
+    /// The random number generator.
     pub fn random(&mut self) -> &mut SplitMix64 {
         &mut self.random
     }
@@ -601,7 +601,7 @@ impl Scene {
         self.cells[index].paged.as_ref()
     }
 
-    /// What is at a key, as it is.
+    /// The value of a key, without decoding it.
     pub(crate) fn value(&mut self, key: &Bytes) -> Option<&Value> {
         let index = self.index_of(key);
         self.cells[index].value.as_ref()
@@ -620,7 +620,7 @@ impl Scene {
         Ok(F::of(&value.data))
     }
 
-    /// The collection at a key, to be changed; [`Scene::changed`] says that it was.
+    /// The collection at a key, to be changed; [`WorkingSet::changed`] says that it was.
     pub(crate) fn edit<F: Form>(&mut self, key: &Bytes) -> Result<Option<&mut F>, Refusal> {
         if self.see::<F>(key)?.is_none() {
             return Ok(None);
@@ -631,8 +631,8 @@ impl Scene {
         Ok(value.as_mut().and_then(|value| F::of_mut(&mut value.data)))
     }
 
-    /// The collection at a key, to be filled: where nothing is there is a new one, which is gone
-    /// again if it stays empty.
+    /// The collection at a key, to be filled. An absent key gets a new one, which is removed again
+    /// if it stays empty.
     pub(crate) fn fill<F: Form>(&mut self, key: &Bytes) -> Result<&mut F, Refusal> {
         if self.see::<F>(key)?.is_none() {
             self.cell(key).value = Some(Value {
@@ -643,14 +643,14 @@ impl Scene {
         self.edit(key)?.ok_or(DAMAGED.into())
     }
 
-    /// A command has changed what is at a key.
+    /// Marks a key as changed.
     pub(crate) fn changed(&mut self, key: &Bytes) {
         self.changes += 1;
         let cell = self.cell(key);
         (cell.is_changed, cell.version) = (true, None);
     }
 
-    /// Puts something in the place of what is at a key, or nothing; returns what was there.
+    /// Replaces or deletes the value of a key, and returns the old value.
     pub(crate) fn replace(&mut self, key: &Bytes, value: Option<Value>) -> Option<Value> {
         let cell = self.cell(key);
         let is_changed = value.is_some() || cell.value.is_some();
@@ -694,7 +694,7 @@ impl Scene {
         Ok(Some(value))
     }
 
-    /// Puts a collection in the place of what is at a key; nothing, if it is empty.
+    /// Replaces the value of a key by a collection. An empty one deletes the key.
     pub(crate) fn put<F: Form>(&mut self, key: &Bytes, form: F) {
         let value = (!form.is_empty()).then(|| Value {
             data: form.into(),
