@@ -7,13 +7,13 @@
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::os::fd::AsRawFd;
+use std::sync::Arc;
 use std::time::Duration;
 
+use polling::{Event, PollMode, Poller};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::channel::{Channel, Encryption};
-use super::epoll::{Epoll, Interest};
 use super::wire::{Answer, Strange, Wire};
 
 /// Bytes that are read at a time, at least.
@@ -65,6 +65,46 @@ pub(super) enum State {
     GivenUp,
 }
 
+/// A socket that is registered with a poller until it is dropped. Events are level-triggered:
+/// unread bytes are reported again.
+#[derive(Debug)]
+struct Registered {
+    channel: Channel,
+    poller: Arc<Poller>,
+    interest: Event,
+}
+
+impl Registered {
+    /// Registers a socket that is still connecting. It becomes writable when that has ended.
+    fn new(channel: Channel, poller: &Arc<Poller>, token: usize) -> io::Result<Registered> {
+        let (poller, interest) = (Arc::clone(poller), Event::all(token));
+        // SAFETY: `drop` deletes the socket from the poller before the socket is closed.
+        unsafe { poller.add_with_mode(channel.socket(), interest, PollMode::Level)? };
+        Ok(Registered {
+            channel,
+            poller,
+            interest,
+        })
+    }
+
+    /// Chooses whether the poller reports room to write. It always reports bytes to read.
+    fn watch_writable(&mut self, is_wanted: bool) -> io::Result<()> {
+        if self.interest.writable == is_wanted {
+            return Ok(());
+        }
+        self.interest.writable = is_wanted;
+        self.poller
+            .modify_with_mode(self.channel.socket(), self.interest, PollMode::Level)
+    }
+}
+
+impl Drop for Registered {
+    fn drop(&mut self) {
+        // If this fails, closing the socket removes it.
+        let _ = self.poller.delete(self.channel.socket());
+    }
+}
+
 /// A connection to a target.
 #[derive(Debug)]
 pub(super) struct Connection {
@@ -77,8 +117,7 @@ pub(super) struct Connection {
     addr: SocketAddr,
     encryption: Option<Encryption>,
     pub(super) wire: Wire,
-    channel: Option<Channel>,
-    interest: Interest,
+    socket: Option<Registered>,
     pub(super) state: State,
     input: Vec<u8>,
     /// The part of the input that was read and not yet understood.
@@ -111,8 +150,7 @@ impl Connection {
             addr: target.1,
             encryption,
             wire,
-            channel: None,
-            interest: Interest::ReadWrite,
+            socket: None,
             state: State::Down { retry_ns: 0 },
             input: vec![0; READ_BYTES],
             input_start: 0,
@@ -127,33 +165,33 @@ impl Connection {
     }
 
     /// Begins to connect.
-    pub(super) fn open(&mut self, epoll: &Epoll, now_ns: u64) -> io::Result<()> {
+    pub(super) fn open(&mut self, poller: &Arc<Poller>, now_ns: u64) -> io::Result<()> {
         self.close();
         let socket = Socket::new(
             Domain::for_address(self.addr),
-            Type::STREAM.nonblocking(),
+            Type::STREAM,
             Some(Protocol::TCP),
         )?;
+        socket.set_nonblocking(true)?;
         socket.set_tcp_nodelay(true)?;
         match socket.connect(&self.addr.into()) {
             Err(error) if error.raw_os_error() != Some(libc::EINPROGRESS) => return Err(error),
             _ => {}
         }
-        let stream = TcpStream::from(socket);
-        self.interest = Interest::ReadWrite;
-        epoll.add(stream.as_raw_fd(), self.token, self.interest)?;
-        self.channel = Some(Channel::new(stream, self.encryption.as_ref())?);
+        let channel = Channel::new(TcpStream::from(socket), self.encryption.as_ref())?;
+        self.socket = Some(Registered::new(channel, poller, self.token)?);
         let until_ns = now_ns + CONNECT_PATIENCE.as_nanos() as u64;
         self.state = State::Connecting { until_ns };
         Ok(())
     }
 
     /// After connecting has ended: fails if it ended badly, else greets.
-    pub(super) fn connected(&mut self, epoll: &Epoll) -> io::Result<()> {
+    pub(super) fn connected(&mut self) -> io::Result<()> {
         let State::Connecting { until_ns } = self.state else {
             return Ok(());
         };
-        if let Some(error) = self.channel()?.socket().take_error()? {
+        let socket = self.socket.as_ref().ok_or(io::ErrorKind::NotConnected)?;
+        if let Some(error) = socket.channel.socket().take_error()? {
             return Err(error);
         }
         let left = self.wire.greet(&mut self.output);
@@ -161,7 +199,7 @@ impl Connection {
             0 => State::Up,
             left => State::Greeting { left, until_ns },
         };
-        self.flush(epoll)
+        self.flush()
     }
 
     /// Whether a time that it was given is over.
@@ -178,7 +216,7 @@ impl Connection {
 
     /// Forgets the socket and all that was in the buffers.
     pub(super) fn close(&mut self) {
-        self.channel = None;
+        self.socket = None;
         self.input_start = 0;
         self.input_end = 0;
         self.output.clear();
@@ -198,12 +236,13 @@ impl Connection {
             }
         }
         let Connection {
-            channel,
+            socket,
             input,
             input_end,
             ..
         } = self;
-        let channel = channel.as_mut().ok_or(io::ErrorKind::NotConnected)?;
+        let socket = socket.as_mut().ok_or(io::ErrorKind::NotConnected)?;
+        let channel = &mut socket.channel;
         let room = &mut input[*input_end..];
         let room_bytes = room.len();
         match channel.read(room) {
@@ -257,14 +296,15 @@ impl Connection {
     }
 
     /// Writes what there is to write, as far as there is room.
-    pub(super) fn flush(&mut self, epoll: &Epoll) -> io::Result<()> {
+    pub(super) fn flush(&mut self) -> io::Result<()> {
         let Connection {
-            channel,
+            socket,
             output,
             written,
             ..
         } = self;
-        let channel = channel.as_mut().ok_or(io::ErrorKind::NotConnected)?;
+        let socket = socket.as_mut().ok_or(io::ErrorKind::NotConnected)?;
+        let channel = &mut socket.channel;
         while *written < output.len() {
             match channel.write(&output[*written..]) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
@@ -282,21 +322,8 @@ impl Connection {
             output.clear();
             *written = 0;
         }
-        let wanted = match channel.wants_room(has_more) {
-            true => Interest::ReadWrite,
-            false => Interest::Read,
-        };
-        if wanted != self.interest {
-            self.interest = wanted;
-            epoll.change(channel.socket().as_raw_fd(), self.token, wanted)?;
-        }
-        Ok(())
-    }
-
-    fn channel(&self) -> io::Result<&Channel> {
-        self.channel
-            .as_ref()
-            .ok_or(io::ErrorKind::NotConnected.into())
+        let wants_room = channel.wants_room(has_more);
+        socket.watch_writable(wants_room)
     }
 }
 

@@ -13,7 +13,7 @@
 //!   percentiles.
 //! - **Cost is the kernel's accounting** of all processes of the cluster (`processes`), not of the
 //!   one that is asked.
-//! - **It is cheap**: it shares a machine with what it measures. One thread, one epoll, one read
+//! - **It is cheap**: it shares a machine with what it measures. One thread, one poller, one read
 //!   and one write for each batch of a connection, and nothing is allocated for a request
 //!   (`worker`, `connection`).
 //! - **The same seed gives the same operations** (`random`, `workload`): in each thread, one
@@ -29,7 +29,6 @@
 mod assembly;
 mod channel;
 mod connection;
-mod epoll;
 mod keys;
 mod phase;
 mod plan;
@@ -41,7 +40,6 @@ mod report;
 mod run;
 mod schedule;
 mod shared;
-mod sockets;
 pub mod svg;
 pub mod table;
 mod tally;

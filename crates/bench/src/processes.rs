@@ -7,19 +7,28 @@
 //! clusters on the same machine do, nor other clients. It holds for any system whose nodes talk to
 //! each other by TCP: replicas of Redis are found as well as members of etcd.
 //!
-//! All of it is read from `/proc`. The figure is user + system time as the kernel accounts it, in
-//! clock ticks of 10 ms on most machines, so a window should last for seconds. A process that ends
-//! in the window counts up to the last look at it (there is one each second), one that is started
-//! in it from its start.
+//! All of it is read from `/proc`, so servers are only found on Linux. The figure is user + system
+//! time as the kernel accounts it, in clock ticks of 10 ms on most machines, so a window should
+//! last for seconds. A process that ends in the window counts up to the last look at it (there is
+//! one each second), one that is started in it from its start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
 
-use super::sockets::{self, Socket};
+use system::{processes, sockets, used};
 
 /// Letters of a command line that a report shows.
 const COMMAND_SHOWN_MAX: usize = 120;
+
+/// A TCP socket of this machine.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Socket {
+    local: SocketAddr,
+    remote: SocketAddr,
+    is_listening: bool,
+    /// Identifies the socket among the open files of a process.
+    inode: u64,
+}
 
 /// A process of this machine.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -135,48 +144,6 @@ fn servers(
     found
 }
 
-/// All processes that this user may look into.
-fn processes() -> Vec<Process> {
-    let own = std::process::id();
-    let Ok(entries) = std::fs::read_dir("/proc") else {
-        return Vec::new();
-    };
-    let pids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok());
-    pids.filter(|pid| *pid != own).filter_map(process).collect()
-}
-
-fn process(pid: u32) -> Option<Process> {
-    let home = Path::new("/proc").join(pid.to_string());
-    let command = std::fs::read(home.join("cmdline")).ok()?;
-    let command = command
-        .split(|&byte| byte == 0)
-        .filter(|word| !word.is_empty());
-    let command: Vec<String> = command
-        .map(|word| String::from_utf8_lossy(word).into_owned())
-        .collect();
-    let program = std::fs::read_link(home.join("exe"))
-        .ok()?
-        .to_string_lossy()
-        .into_owned();
-    // A program that was built anew still runs from its old file.
-    let program = program.trim_end_matches(" (deleted)").to_owned();
-    let inode = |entry: std::io::Result<std::fs::DirEntry>| {
-        let link = std::fs::read_link(entry.ok()?.path()).ok()?;
-        let link = link.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?;
-        link.parse().ok()
-    };
-    let inodes = std::fs::read_dir(home.join("fd"))
-        .ok()?
-        .filter_map(inode)
-        .collect();
-    Some(Process {
-        pid,
-        program,
-        command,
-        inodes,
-    })
-}
-
 /// What a process has used since its start.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct Used {
@@ -197,32 +164,78 @@ impl Used {
     }
 }
 
-/// Reads `/proc/PID/stat`.
-fn used_in(stat: &str, hertz: u64) -> Option<Used> {
-    // The name stands in parentheses, and may contain any of them.
-    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
-    let number = |field: usize| fields.get(field)?.parse::<u64>().ok();
-    let us = |ticks: u64| ticks.saturating_mul(1_000_000) / hertz.max(1);
-    // Fields 14, 15 and 22 of proc_pid_stat(5), the first here being field 3.
-    Some(Used {
-        user_us: us(number(11)?),
-        system_us: us(number(12)?),
-        started: number(19)?,
-    })
+#[cfg(target_os = "linux")]
+mod system {
+    use procfs::net::TcpState;
+    use procfs::process::FDTarget;
+
+    use super::{Process, Socket, SocketAddr, Used};
+
+    /// All TCP sockets. An IPv4-mapped address is returned as the IPv4 address.
+    pub(super) fn sockets() -> Vec<Socket> {
+        let canonical = |addr: SocketAddr| SocketAddr::new(addr.ip().to_canonical(), addr.port());
+        let tables = [procfs::net::tcp(), procfs::net::tcp6()];
+        let entries = tables.into_iter().flatten().flatten();
+        let sockets = entries.map(|entry| Socket {
+            local: canonical(entry.local_address),
+            remote: canonical(entry.remote_address),
+            is_listening: entry.state == TcpState::Listen,
+            inode: entry.inode,
+        });
+        sockets.collect()
+    }
+
+    /// All other processes that this user may inspect.
+    pub(super) fn processes() -> Vec<Process> {
+        let all = procfs::process::all_processes().into_iter().flatten();
+        let all = all.filter_map(|found| process(&found.ok()?));
+        all.filter(|one| one.pid != std::process::id()).collect()
+    }
+
+    pub(super) fn process(found: &procfs::process::Process) -> Option<Process> {
+        let program = found.exe().ok()?;
+        let inodes = found.fd().ok()?.filter_map(|file| match file.ok()?.target {
+            FDTarget::Socket(inode) => Some(inode),
+            _ => None,
+        });
+        Some(Process {
+            pid: found.pid.try_into().ok()?,
+            // A program that was rebuilt still runs from its old file.
+            program: program
+                .to_string_lossy()
+                .trim_end_matches(" (deleted)")
+                .to_owned(),
+            command: found.cmdline().unwrap_or_default(),
+            inodes: inodes.collect(),
+        })
+    }
+
+    pub(super) fn used(pid: u32) -> Option<Used> {
+        let found = procfs::process::Process::new(pid.try_into().ok()?);
+        let stat = found.ok()?.stat().ok()?;
+        let us = |ticks: u64| ticks.saturating_mul(1_000_000) / procfs::ticks_per_second();
+        Some(Used {
+            user_us: us(stat.utime),
+            system_us: us(stat.stime),
+            started: stat.starttime,
+        })
+    }
 }
 
-fn used(pid: u32, hertz: u64) -> Option<Used> {
-    used_in(
-        &std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?,
-        hertz,
-    )
-}
+/// Without `/proc` no server is found, and the report says that the figure is unavailable.
+#[cfg(not(target_os = "linux"))]
+mod system {
+    pub(super) fn sockets() -> Vec<super::Socket> {
+        Vec::new()
+    }
 
-/// Clock ticks a second.
-fn hertz() -> u64 {
-    // SAFETY: a number in, a number out.
-    let hertz = unsafe { libc::sysconf(libc::_SC_CLK_TCK) };
-    u64::try_from(hertz).unwrap_or(100).max(1)
+    pub(super) fn processes() -> Vec<super::Process> {
+        Vec::new()
+    }
+
+    pub(super) fn used(_pid: u32) -> Option<super::Used> {
+        None
+    }
 }
 
 /// What this process itself has used.
@@ -261,7 +274,6 @@ impl Watched {
 pub(super) struct Watch {
     targets: Vec<SocketAddr>,
     named: Named,
-    hertz: u64,
     watched: Vec<Watched>,
 }
 
@@ -271,7 +283,6 @@ impl Watch {
         let mut watch = Watch {
             targets,
             named,
-            hertz: hertz(),
             watched: Vec::new(),
         };
         watch.find(|used| used);
@@ -279,10 +290,10 @@ impl Watch {
     }
 
     fn find(&mut self, first: impl Fn(Used) -> Used) {
-        let sockets = sockets::all();
+        let sockets = sockets();
         let processes = processes();
         for (pid, why) in servers(&self.targets, &self.named, &sockets, &processes) {
-            let Some(now) = used(pid, self.hertz) else {
+            let Some(now) = used(pid) else {
                 continue;
             };
             let is_known = |known: &Watched| known.pid == pid && known.last.started == now.started;
@@ -307,7 +318,7 @@ impl Watch {
     /// Looks at them.
     pub(super) fn look(&mut self) {
         for watched in &mut self.watched {
-            match used(watched.pid, self.hertz) {
+            match used(watched.pid) {
                 Some(now) if now.started == watched.last.started => watched.last = now,
                 _ => watched.ended = true,
             }
@@ -422,21 +433,26 @@ mod tests {
     }
 
     #[test]
-    fn processor_time_is_read_past_any_name() {
-        let stat = "42 (a) b) (c) S 1 1 1 0 -1 4194560 9 0 0 0 250 50 0 0 20 0 7 0 8913 1 1 1";
-        let expected = Used {
-            user_us: 2_500_000,
-            system_us: 500_000,
-            started: 8_913,
-        };
-        assert_eq!(used_in(stat, 100), Some(expected));
-        assert_eq!(used_in("42 (x) S 1", 100), None);
-        assert_eq!(used_in("", 100), None);
+    #[cfg(target_os = "linux")]
+    fn a_socket_is_found_with_its_owner() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let addr = listener.local_addr().unwrap();
+        let client = std::net::TcpStream::connect(addr).unwrap();
+        let sockets = sockets();
+        let outgoing =
+            |one: &&Socket| one.local == client.local_addr().unwrap() && one.remote == addr;
+        assert!(!sockets.iter().find(outgoing).unwrap().is_listening);
+        let own = system::process(&procfs::process::Process::myself().unwrap()).unwrap();
+        assert_eq!(
+            servers(&[addr], &Named::default(), &sockets, &[own]),
+            BTreeMap::from([(std::process::id(), Why::Listens)])
+        );
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn a_listening_process_is_watched() {
-        let own = used(std::process::id(), hertz()).unwrap();
+        let own = used(std::process::id()).unwrap();
         assert!(own.started > 0);
         let (user, system) = own_us();
         assert!(user + system > 0);

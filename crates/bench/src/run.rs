@@ -15,7 +15,6 @@ use tokio::sync::mpsc;
 
 use super::assembly::Cpu;
 use super::connection::Connection;
-use super::epoll;
 use super::plan::{Plan, Until};
 use super::processes::{Named, Watch, own_us};
 use super::progress::Progress;
@@ -338,7 +337,6 @@ struct Thread {
 
 impl Thread {
     fn main(self, orders: &std::sync::mpsc::Receiver<Order>) {
-        epoll::wake_on_time();
         if let Err(why) = self.serve(orders) {
             let _ = self.say.blocking_send(Said::Failed(why));
         }

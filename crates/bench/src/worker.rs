@@ -1,5 +1,5 @@
-//! One thread of the load generator: its connections, one epoll, and no task, lock or allocation
-//! for a request.
+//! One thread of the load generator: its connections, one poller, and no task or allocation for a
+//! request.
 //!
 //! It connects, then carries out phases that it is given. In a closed loop each connection sends
 //! `pipeline` requests at once, and the next so many when all of them are answered. In an open loop
@@ -15,8 +15,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use polling::{Event, Events, Poller};
+
 use super::connection::{Connection, State};
-use super::epoll::{Epoll, Event};
 use super::phase::Phase;
 use super::shared::Shared;
 use super::tally::Slice;
@@ -49,7 +50,8 @@ pub(super) struct Manners {
 pub(super) struct Worker {
     shared: Arc<Shared>,
     manners: Manners,
-    epoll: Epoll,
+    /// Its timeouts are finer than a millisecond, which an open loop needs to keep its pace.
+    poller: Arc<Poller>,
     connections: Vec<Connection>,
     /// Connections that could take a request, open loop only.
     free: VecDeque<usize>,
@@ -68,7 +70,7 @@ impl Worker {
         Ok(Worker {
             shared,
             manners,
-            epoll: Epoll::new()?,
+            poller: Arc::new(Poller::new()?),
             free: VecDeque::with_capacity(connections.len()),
             dirty: Vec::with_capacity(connections.len()),
             connections,
@@ -84,23 +86,20 @@ impl Worker {
     pub(super) fn connect(&mut self) -> Result<(), (usize, String)> {
         let now_ns = self.shared.clock.now_ns();
         for connection in &mut self.connections {
-            let opened = connection.open(&self.epoll, now_ns);
+            let opened = connection.open(&self.poller, now_ns);
             opened.map_err(|error| (connection.target, error.to_string()))?;
         }
+        let mut events = Events::new();
         while self
             .connections
             .iter()
             .any(|connection| connection.state != State::Up)
         {
             let failed = |error: io::Error| (0, error.to_string());
-            let count = self
-                .epoll
-                .wait(Duration::from_nanos(LOOK_NS))
-                .map_err(failed)?;
-            for index in 0..count {
-                let event = self.epoll.event(index);
-                let connection = &mut self.connections[event.token];
-                greet(connection, &self.epoll, event).map_err(|why| (connection.target, why))?;
+            self.wait(&mut events, LOOK_NS).map_err(failed)?;
+            for event in events.iter() {
+                let connection = &mut self.connections[event.key];
+                greet(connection, event).map_err(|why| (connection.target, why))?;
             }
             let now_ns = self.shared.clock.now_ns();
             if let Some(slow) = self
@@ -137,6 +136,7 @@ impl Worker {
         std::thread::sleep(Duration::from_nanos(early_ns));
         self.begin_phase(phase);
         let mut ended_sending_ns = None;
+        let mut events = Events::new();
         loop {
             let now_ns = self.shared.clock.now_ns();
             let stopped = self.shared.stop.load(Ordering::Relaxed);
@@ -158,15 +158,21 @@ impl Worker {
                 self.send_due(phase, now_ns);
             }
             let timeout_ns = self.until_next(phase, self.shared.clock.now_ns());
-            let count = self.epoll.wait(Duration::from_nanos(timeout_ns))?;
-            for index in 0..count {
-                let event = self.epoll.event(index);
+            self.wait(&mut events, timeout_ns)?;
+            for event in events.iter() {
                 self.on_event(phase, event);
             }
         }
         let ended_ns = ended_sending_ns.unwrap_or_else(|| self.shared.clock.now_ns());
         self.end_phase(phase, ended_ns, tell);
         Ok(())
+    }
+
+    /// Replaces `events` by the next ones, or by none after the timeout.
+    fn wait(&self, events: &mut Events, timeout_ns: u64) -> io::Result<usize> {
+        events.clear();
+        self.poller
+            .wait(events, Some(Duration::from_nanos(timeout_ns)))
     }
 
     fn begin_phase(&mut self, phase: &mut Phase) {
@@ -258,7 +264,7 @@ impl Worker {
             if let State::Down { retry_ns } = connection.state
                 && retry_ns <= now_ns
                 && phase.is_sending
-                && let Err(error) = connection.open(&self.epoll, now_ns)
+                && let Err(error) = connection.open(&self.poller, now_ns)
             {
                 self.broke(phase, token, "DISCONNECTED", &error.to_string());
             }
@@ -273,26 +279,24 @@ impl Worker {
     }
 
     fn on_event(&mut self, phase: &mut Phase, event: Event) {
-        let connection = &mut self.connections[event.token];
+        let connection = &mut self.connections[event.key];
         match connection.state {
             State::Up => {
                 let served = self.serve(phase, event);
                 if let Err((kind, why)) = served {
-                    self.broke(phase, event.token, kind, &why);
+                    self.broke(phase, event.key, kind, &why);
                 }
             }
-            State::Connecting { .. } | State::Greeting { .. } => {
-                match greet(connection, &self.epoll, event) {
-                    Err(why) => self.broke(phase, event.token, "DISCONNECTED", &why),
-                    Ok(()) if connection.state == State::Up => {
-                        connection.tries = 0;
-                        phase.tally.connections.reconnected += 1;
-                        let now_ns = self.shared.clock.now_ns();
-                        self.is_up(phase, event.token, now_ns);
-                    }
-                    Ok(()) => {}
+            State::Connecting { .. } | State::Greeting { .. } => match greet(connection, event) {
+                Err(why) => self.broke(phase, event.key, "DISCONNECTED", &why),
+                Ok(()) if connection.state == State::Up => {
+                    connection.tries = 0;
+                    phase.tally.connections.reconnected += 1;
+                    let now_ns = self.shared.clock.now_ns();
+                    self.is_up(phase, event.key, now_ns);
                 }
-            }
+                Ok(()) => {}
+            },
             State::Down { .. } | State::GivenUp => {}
         }
     }
@@ -304,7 +308,7 @@ impl Worker {
             return;
         }
         self.fill(phase, token, now_ns);
-        if let Err(error) = self.connections[token].flush(&self.epoll) {
+        if let Err(error) = self.connections[token].flush() {
             self.broke(phase, token, "DISCONNECTED", &error.to_string());
         }
     }
@@ -318,9 +322,9 @@ impl Worker {
             };
             ("DISCONNECTED", text)
         };
-        let token = event.token;
+        let token = event.key;
         let connection = &mut self.connections[token];
-        let mut is_more = event.is_readable;
+        let mut is_more = event.readable;
         while is_more {
             is_more = connection.read().map_err(disconnected)?;
             let now_ns = self.shared.clock.now_ns();
@@ -343,7 +347,7 @@ impl Worker {
                 fill(phase, connection, self.manners.pipeline, now_ns);
             }
         }
-        connection.flush(&self.epoll).map_err(disconnected)?;
+        connection.flush().map_err(disconnected)?;
         if phase.schedule.is_some() && connection.pending.len() < self.manners.pipeline {
             self.queue(token);
         }
@@ -392,7 +396,7 @@ impl Worker {
             }
         }
         while let Some(token) = self.dirty.pop() {
-            if let Err(error) = self.connections[token].flush(&self.epoll) {
+            if let Err(error) = self.connections[token].flush() {
                 self.broke(phase, token, "DISCONNECTED", &error.to_string());
             }
         }
@@ -437,12 +441,12 @@ fn fill(phase: &mut Phase, connection: &mut Connection, pipeline: usize, now_ns:
 }
 
 /// Brings a connection that is being made a step further.
-fn greet(connection: &mut Connection, epoll: &Epoll, event: Event) -> Result<(), String> {
+fn greet(connection: &mut Connection, event: Event) -> Result<(), String> {
     let in_words = |error: io::Error| error.to_string();
-    if matches!(connection.state, State::Connecting { .. }) && event.is_writable {
-        return connection.connected(epoll).map_err(in_words);
+    if matches!(connection.state, State::Connecting { .. }) && event.writable {
+        return connection.connected().map_err(in_words);
     }
-    if event.is_readable {
+    if event.readable {
         connection.read().map_err(in_words)?;
     }
     while let State::Greeting { left, until_ns } = connection.state {
@@ -459,5 +463,5 @@ fn greet(connection: &mut Connection, epoll: &Epoll, event: Event) -> Result<(),
             left => State::Greeting { left, until_ns },
         };
     }
-    connection.flush(epoll).map_err(in_words)
+    connection.flush().map_err(in_words)
 }

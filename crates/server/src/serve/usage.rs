@@ -1,63 +1,36 @@
-//! What this process takes of the machine, for Redis tools that ask for it: read from `/proc`,
-//! which is memory of the kernel's.
+//! The memory and CPU time of this process, for `INFO`. They are read from `/proc`.
 
 use crate::resp::Usage;
 
-/// Ticks in a second, as `/proc` counts the time of processors, whatever the kernel runs with.
-const TICKS_PER_S: u64 = 100;
-
-/// What the process takes now; none where there is no `/proc`.
+/// The current usage; `None` if `/proc` cannot be read.
+#[cfg(target_os = "linux")]
 pub(super) fn now() -> Option<Usage> {
-    let read = |path: &str| std::fs::read_to_string(path).ok();
-    let status = read("/proc/self/status")?;
-    let (user_ms, system_ms) = times_of(&read("/proc/self/stat")?)?;
+    use procfs::Current;
+
+    let process = procfs::process::Process::myself().ok()?;
+    let (status, stat) = (process.status().ok()?, process.stat().ok()?);
+    let ms = |ticks: u64| ticks * 1_000 / procfs::ticks_per_second();
     Some(Usage {
-        memory_bytes: bytes_of(&status, "VmRSS:")?,
-        memory_peak_bytes: bytes_of(&status, "VmHWM:")?,
-        machine_bytes: bytes_of(&read("/proc/meminfo")?, "MemTotal:")?,
-        user_ms,
-        system_ms,
+        memory_bytes: status.vmrss? * 1024,
+        memory_peak_bytes: status.vmhwm? * 1024,
+        machine_bytes: procfs::Meminfo::current().ok()?.mem_total,
+        user_ms: ms(stat.utime),
+        system_ms: ms(stat.stime),
     })
 }
 
-/// A field in kilobytes, such as `VmRSS:     1234 kB`.
-fn bytes_of(text: &str, name: &str) -> Option<u64> {
-    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
-    let kilobytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    Some(kilobytes * 1024)
+/// The usage is only available on Linux.
+#[cfg(not(target_os = "linux"))]
+pub(super) fn now() -> Option<Usage> {
+    None
 }
 
-/// The time that all threads have run, for the process and for the kernel. In front stands the name
-/// of the program in brackets, which may hold anything.
-fn times_of(stat: &str) -> Option<(u64, u64)> {
-    let (_, fields) = stat.rsplit_once(')')?;
-    let mut times = fields.split_ascii_whitespace().skip(11);
-    let mut next_ms = || {
-        let ticks: u64 = times.next()?.parse().ok()?;
-        Some(ticks * 1_000 / TICKS_PER_S)
-    };
-    Some((next_ms()?, next_ms()?))
-}
-
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
-    use super::*;
-
     #[test]
-    fn fields_are_found_where_the_kernel_writes_them() {
-        let status = "Name:\tx\nVmHWM:\t    2048 kB\nVmRSS:\t       4 kB\n";
-        assert_eq!(bytes_of(status, "VmRSS:"), Some(4096));
-        assert_eq!(bytes_of(status, "VmSwap:"), None);
-        let stat = "7 (a) b (c)) S 1 7 7 0 -1 4194304 9 0 0 0 250 31 0 0 20 0 9 0 100 0 0";
-        assert_eq!(times_of(stat), Some((2_500, 310)));
-        assert_eq!(times_of("7 (a) S 1"), None);
-    }
-
-    #[test]
-    #[cfg(target_os = "linux")]
-    fn a_process_takes_something() {
-        let usage = now().unwrap();
-        assert!(usage.memory_bytes > 0 && usage.memory_peak_bytes >= usage.memory_bytes);
+    fn memory_is_counted_in_bytes() {
+        let usage = super::now().unwrap();
+        assert!(usage.memory_bytes > 1 << 20 && usage.memory_peak_bytes >= usage.memory_bytes);
         assert!(usage.machine_bytes > usage.memory_bytes);
     }
 }
