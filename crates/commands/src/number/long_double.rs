@@ -8,7 +8,7 @@
 
 use std::fmt;
 
-use super::big::Big;
+use num_bigint::BigUint;
 
 /// A text that is longer is no number (Redis' `MAX_LONG_DOUBLE_CHARS`).
 const TEXT_BYTES_MAX: usize = 5 * 1_024 - 1;
@@ -55,13 +55,13 @@ impl LongDouble {
         } else if let [b'0', b'x' | b'X', digits @ ..] = text {
             let (digits, exponent) = Digits::parse(digits, 16, b'p')?;
             let exponent = exponent.checked_sub(4 * digits.fraction)?;
-            LongDouble::ratio(digits.number, Big::of(1), exponent)?
+            LongDouble::ratio(digits.number, 1_u8.into(), exponent)?
         } else {
             let (mut digits, exponent) = Digits::parse(text, 10, b'e')?;
             let exponent = exponent.checked_sub(digits.fraction)?;
-            let mut divisor = Big::of(1);
+            let mut divisor = BigUint::from(1_u8);
             let power = match exponent {
-                _ if digits.number.is_zero() => None,
+                _ if digits.number == BigUint::ZERO => None,
                 0.. => Some(&mut digits.number),
                 _ => Some(&mut divisor),
             };
@@ -69,7 +69,7 @@ impl LongDouble {
                 if exponent.abs() > DECIMAL_EXPONENT_MAX {
                     return None;
                 }
-                power.multiply_power_of_ten(exponent.unsigned_abs());
+                *power *= BigUint::from(10_u8).pow(exponent.unsigned_abs());
             }
             LongDouble::ratio(digits.number, divisor, 0)?
         };
@@ -80,31 +80,24 @@ impl LongDouble {
     }
 
     /// The number nearest to `dividend / divisor * 2^exponent`; of two, the even one.
-    fn ratio(mut dividend: Big, mut divisor: Big, exponent: i32) -> Option<LongDouble> {
-        if dividend.is_zero() {
+    fn ratio(mut dividend: BigUint, mut divisor: BigUint, exponent: i32) -> Option<LongDouble> {
+        if dividend == BigUint::ZERO {
             return Some(LongDouble::of(false, 0, 0));
         }
-        // Brings the quotient to between one and two, so that its digits follow one by one.
+        // Brings the quotient to between one and two.
         let mut shift =
             i32::try_from(dividend.bits()).ok()? - i32::try_from(divisor.bits()).ok()?;
         match shift {
-            0.. => divisor.shift_left(shift.unsigned_abs()),
-            _ => dividend.shift_left(shift.unsigned_abs()),
+            0.. => divisor <<= shift,
+            _ => dividend <<= -shift,
         }
         if dividend < divisor {
-            dividend.shift_left(1);
+            dividend <<= 1;
             shift -= 1;
         }
-        let mut quotient = 0_u128;
-        for _ in 0..=64 {
-            quotient <<= 1;
-            if dividend >= divisor {
-                dividend.subtract(&divisor);
-                quotient |= 1;
-            }
-            dividend.shift_left(1);
-        }
-        let is_inexact = u128::from(!dividend.is_zero());
+        dividend <<= 64;
+        let quotient = u128::try_from(&dividend / &divisor).ok()?;
+        let is_inexact = u128::from(dividend % divisor != BigUint::ZERO);
         let top = exponent.checked_add(shift)?;
         (EXPONENT_MIN..=EXPONENT_MAX).contains(&top).then_some(())?;
         let number = LongDouble::of(false, quotient << 1 | is_inexact, top - 65);
@@ -174,9 +167,7 @@ impl LongDouble {
 impl fmt::Display for LongDouble {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = if self.exponent >= 0 {
-            let mut whole = Big::of(self.mantissa);
-            whole.shift_left(self.exponent.unsigned_abs());
-            whole.to_string()
+            (BigUint::from(self.mantissa) << self.exponent).to_string()
         } else {
             let units = u128::from(self.mantissa) * FRACTION_UNITS;
             let shift = self.exponent.unsigned_abs();
@@ -200,7 +191,7 @@ impl fmt::Display for LongDouble {
 
 /// The digits of a number, without its point.
 struct Digits {
-    number: Big,
+    number: BigUint,
     /// How many of them were behind the point.
     fraction: i32,
 }
@@ -218,10 +209,10 @@ impl Digits {
         if digits.len() == usize::from(point.is_some()) {
             return None;
         }
-        let mut number = Big::default();
+        let mut number = BigUint::ZERO;
         for (at, digit) in digits.iter().enumerate() {
             if Some(at) != point {
-                number.multiply_add(base, char::from(*digit).to_digit(base)?);
+                number = number * base + char::from(*digit).to_digit(base)?;
             }
         }
         let fraction = i32::try_from(fraction).ok()?;

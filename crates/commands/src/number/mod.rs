@@ -1,6 +1,5 @@
 //! Numbers as Redis parses and formats them.
 
-mod big;
 mod double;
 mod long_double;
 
