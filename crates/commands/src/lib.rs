@@ -56,7 +56,7 @@ mod working_set;
 use std::borrow::Cow;
 
 pub use args::{Args, NOT_AN_INTEGER, SYNTAX_ERROR, wrong_number};
-pub use btree::pages::{Litter, PageCache, Sizes, Sweep, TreeName, is_in_pages, is_page};
+pub use btree::pages::{OrphanList, PageCache, Sizes, Sweep, TreeName, is_in_pages, is_page};
 pub use dump::{dump_of_libraries, libraries_of_dump};
 pub use events::{Change, Events};
 pub use eviction::Eviction;

@@ -11,7 +11,9 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::{Eviction, Expiry, Flags, Growth, Litter, Reply, Spec, Sweep, WorkingSet, find};
+use mds_commands::{
+    Eviction, Expiry, Flags, Growth, OrphanList, Reply, Spec, Sweep, WorkingSet, find,
+};
 
 use crate::{Allowance, Script, TIME_MAX, Transaction};
 
@@ -36,7 +38,7 @@ pub enum Maintenance {
     /// Deletes the pages of a collection that no longer exists.
     Sweep(Sweep),
     /// Deletes pages that a collection has cut off.
-    Litter(Litter),
+    OrphanList(OrphanList),
     /// Evicts keys from a database that exceeds its memory limit.
     Eviction(Eviction),
     /// Deletes expired keys.
@@ -183,7 +185,7 @@ impl Program {
             Kind::Transaction(transaction) => transaction.run_within(db, allowance)?,
             Kind::Maintenance(task) => match &**task {
                 Maintenance::Sweep(sweep) => sweep.run(db).map_or(Reply::Nil, Reply::length),
-                Maintenance::Litter(litter) => Reply::length(litter.run(db)),
+                Maintenance::OrphanList(list) => Reply::length(list.run(db)),
                 Maintenance::Eviction(eviction) => Reply::length(eviction.run(db)),
                 Maintenance::Expiry(expiry) => Reply::length(expiry.run(db)),
             },

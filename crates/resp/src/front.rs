@@ -149,11 +149,6 @@ impl RespFront {
         self.pending.len()
     }
 
-    /// Commands executed since the start.
-    pub fn command_count(&self) -> u64 {
-        self.shared.commands
-    }
-
     /// As if this node had been restarted, or the next call went to another.
     #[cfg(test)]
     pub(super) fn forget_cursors(&mut self) {

@@ -64,19 +64,19 @@ impl PageWriter<'_> {
 
 impl TreeName {
     /// A name that sorts after the tree's data pages and before its lists of orphans.
-    pub fn before_litter(&self) -> Bytes {
+    pub fn before_orphan_lists(&self) -> Bytes {
         self.page(LISTS_FROM)
     }
 }
 
 /// Deletes a list of orphaned pages, and the pages on it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Litter {
+pub struct OrphanList {
     tree: TreeName,
     list: Bytes,
 }
 
-impl Litter {
+impl OrphanList {
     /// The most pages on one list.
     pub const PAGES_MAX: usize = LISTED_MAX;
 
@@ -84,10 +84,10 @@ impl Litter {
     pub const BYTES_MAX: usize = LISTED_BYTES_MAX;
 
     /// The deletion of the page with this name, if that page is a list.
-    pub fn of_page(name: &Bytes) -> Option<Litter> {
+    pub fn of_page(name: &Bytes) -> Option<OrphanList> {
         let (tree, _) = TreeName::of_page(name)?;
         let list = name.clone();
-        (list > tree.before_litter()).then_some(Litter { tree, list })
+        (list > tree.before_orphan_lists()).then_some(OrphanList { tree, list })
     }
 
     /// Deletes the list and its pages, if they still exist. Returns the number of pages deleted.

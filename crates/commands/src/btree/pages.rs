@@ -29,7 +29,7 @@ use mds_types::{Body, Collection, Hlc, NodeId, Version, planted};
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use super::orphans::Dropped;
-pub use super::orphans::Litter;
+pub use super::orphans::OrphanList;
 pub use super::reader::PageCache;
 pub(crate) use super::reader::PageReader;
 use crate::WorkingSet;

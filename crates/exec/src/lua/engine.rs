@@ -25,7 +25,7 @@ use super::random::Random;
 use super::values::{self, REPLY_BYTES_MAX, REPLY_ITEMS_MAX, Room, Unfit};
 use super::{bits, json, msgpack, redis, sha1_hex, structs, text};
 
-/// Texts that are kept compiled, at most; beyond that all are compiled anew.
+/// Texts that are kept compiled, at most; beyond that all are compiled again.
 const COMPILED_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// What each of them counts for beside its length.
@@ -41,7 +41,7 @@ const STATE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// string takes a protected call.
 const UNCOUNTED_BYTES_MAX: usize = 4 * 1024;
 
-/// What Lua says when it gets no more; it reports that to nobody.
+/// Lua's message when it is out of memory. It calls no error handler then.
 const NO_MEMORY: &str = "not enough memory";
 
 const TEXT_TOO_LONG: &str = "the text is longer than a script may be";
@@ -56,7 +56,7 @@ pub(crate) struct Host {
     pub(crate) random: Rc<Random>,
     /// The script wants the replies of commands as RESP 3 has them.
     pub(crate) is_resp3: Rc<Cell<bool>>,
-    /// Whose rights commands need; none: nobody's.
+    /// The user whose rights commands need; none if they are not checked.
     pub(crate) user: Rc<RefCell<Option<Arc<User>>>>,
     pub(crate) listings: Rc<RefCell<Option<Arc<Listings>>>>,
     /// The script was broken off for want of a listing, with this error.
@@ -88,7 +88,7 @@ pub(crate) struct Task<'a> {
     pub(crate) function: Option<&'a Bytes>,
     pub(crate) keys: &'a [Bytes],
     pub(crate) arguments: &'a [Bytes],
-    /// Whose rights its commands need; none: nobody's.
+    /// The user whose rights its commands need; none if they are not checked.
     pub(crate) user: Option<&'a Arc<User>>,
     pub(crate) listings: Option<&'a Arc<Listings>>,
 }
@@ -387,7 +387,7 @@ fn host_functions(lua: &Lua, host: &Host) -> mlua::Result<mlua::Table> {
     table.raw_set("text_too_long", lua.create_function(too_long)?)?;
     text::add_gmatch_steps(lua, &table, &host.meter)?;
     let meter = host.meter.clone();
-    // Every error comes by here that anybody catches: nobody goes on after memory has run out.
+    // Every error that a script catches passes here: no script continues without memory.
     let caught = move |lua: &Lua, problem: Value| {
         let problem = plain(lua, problem);
         if problem.as_ref().map_or(true, is_no_memory) {

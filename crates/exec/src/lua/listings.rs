@@ -1,7 +1,7 @@
 //! `KEYS` and `SCAN` in scripts.
 //!
 //! A working set has only the keys that were put there. So a script that asks which there are is
-//! broken off, with an error that names its pattern. Whoever gave it lists these keys, and gives it
+//! broken off, with an error that names its pattern. The front-end lists these keys, and gives it
 //! again with the list: it is of a moment before the script, but for what the script has done
 //! itself.
 

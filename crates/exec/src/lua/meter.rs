@@ -5,7 +5,7 @@
 //! one.
 //!
 //! A script has no effect but on its working set. So it is tried with a [brief](Allowance::BRIEF)
-//! allowance where others wait for the thread, and if that is too little it begins anew elsewhere.
+//! allowance where others wait for the thread, and if that is too little it starts again elsewhere.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::patches::GARBAGE_BYTES_MAX;
 /// Steps of a script: its instructions, and what library functions count for.
 pub const STEPS_MAX: usize = 200_000_000;
 
-/// Time of a script, where there is a clock. Replicas leave a vote its keys for a little longer.
+/// Time of a script, where there is a clock. Replicas leave a round its keys a little longer.
 pub const TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Memory that a script may take.

@@ -260,7 +260,7 @@ impl Attempt<'_> {
     }
 
     /// Matches all items from `item` on, and returns where they end. Captures need not be taken
-    /// back: whoever comes by an item again sets them anew.
+    /// back: a later visit of an item sets them again.
     fn go(&mut self, mut item: usize, mut at: usize) -> Result<Option<usize>, Stopped> {
         let items = self.items;
         loop {

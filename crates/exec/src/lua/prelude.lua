@@ -52,7 +52,7 @@ function builtins.unpack(list, ...)
     return raw_unpack(list, ...)
 end
 
--- Nobody may catch that the script is stopped.
+-- A script must not catch the error that stops it.
 local function caught(problem)
     problem = host.caught(problem)
     if host.is_stopped() then

@@ -226,7 +226,7 @@ fn list(
         Err(Unanswered::Refused(why)) => Ok(Err(why)),
         Err(Unanswered::Unlisted(why)) => {
             host.unlisted.set(Some(why));
-            // So that nobody catches it.
+            // So that the script cannot catch it.
             host.meter.exhaust();
             Err(Stopped)
         }

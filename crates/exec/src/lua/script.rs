@@ -44,7 +44,7 @@ pub struct Script {
     is_read_only: bool,
     /// Whose rights its commands need, unless these are all that there are.
     user: Option<Arc<User>>,
-    /// None: nobody would list keys for it.
+    /// None if no front-end would list keys for it.
     listings: Option<Arc<Listings>>,
 }
 

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use mds_commands::database::{client_key, database_of, key_in};
-use mds_commands::{Litter, Sweep, TreeName};
+use mds_commands::{OrphanList, Sweep, TreeName};
 use mds_storage::store::{Purpose, StoreError, StoreReader};
 use mds_types::{Collection, PartitionId, Record};
 
@@ -16,7 +16,7 @@ const SCAN_STEP: (usize, usize) = (1_024, 1024 * 1024);
 const PAGES_WITH_OWNER: (usize, usize) = (64, 256 * 1024);
 
 /// Pages and bytes of the later votes on a tree, at most.
-const PAGES_WITHOUT_OWNER: (usize, usize) = (Litter::PAGES_MAX, Litter::BYTES_MAX);
+const PAGES_WITHOUT_OWNER: (usize, usize) = (OrphanList::PAGES_MAX, OrphanList::BYTES_MAX);
 
 /// Something that is, or will become, garbage. Keys are as the cluster knows them.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -44,7 +44,7 @@ pub enum Candidate {
         /// Which of the two it is.
         is_page: bool,
     },
-    /// The owner page of a tree that may be orphaned, or a page that lists [`Litter`].
+    /// The owner page of a tree that may be orphaned, or an [`OrphanList`].
     Orphans(Bytes),
 }
 
@@ -108,11 +108,11 @@ fn tree_of(record: &Record) -> Option<TreeName> {
     Some(tree)
 }
 
-/// What a record says by itself: that it expires, or lists litter.
+/// What a record says by itself: that it expires, or lists orphaned pages.
 fn of_record(record: &Record) -> Option<Candidate> {
     if record.collection() == Some(Collection::Page) {
-        let litter = Litter::of_page(&client_key(&record.key));
-        return litter.map(|_| Candidate::Orphans(record.key.clone()));
+        let list = OrphanList::of_page(&client_key(&record.key));
+        return list.map(|_| Candidate::Orphans(record.key.clone()));
     }
     record.value()?;
     Some(Candidate::Expiring {
@@ -201,7 +201,7 @@ fn scan(
         skipped_to = match ownership(reader, &tree, key)? {
             Ownership::Alive => {
                 candidates.extend(of_record(record));
-                beside(key, &tree.before_litter())
+                beside(key, &tree.before_orphan_lists())
             }
             Ownership::Orphaned(_) => {
                 candidates.push(Candidate::Orphans(beside(key, &tree.owner_page())));

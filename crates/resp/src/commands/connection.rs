@@ -262,7 +262,7 @@ pub(super) fn consistency(call: &mut Call<'_>) -> Planned {
         let quorum = |name: &str| match u8::try_from(number) {
             Ok(quorum) if (1..=replicas).contains(&quorum) => Ok(Some(quorum)),
             _ => Err(format!(
-                "ERR {name} is {number}: it has to be 1 to n, and n is {replicas}"
+                "ERR {name} is {number}: it must be from 1 to n, and n is {replicas}"
             )),
         };
         if call.is(index, "R") {

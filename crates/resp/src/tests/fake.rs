@@ -204,7 +204,7 @@ impl FakeCore {
                 })
             }
             Op::Put { key, .. } if key.is_empty() => Err(RequestError::BadRequest(
-                "key is empty: it has to be 1 to 32768 bytes".into(),
+                "key is empty: it must be from 1 to 32768 bytes".into(),
             )),
             Op::Put {
                 key,

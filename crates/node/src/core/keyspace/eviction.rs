@@ -29,7 +29,7 @@ use crate::core::paxos::{Caller, Completion};
 use crate::store_io::{ReadAnswer, ReadQuery, ReplyTo, Ticket};
 use lru::LruIndex;
 
-/// Keys of a database with a limit, at most; more are evicted. Each takes about 200 bytes of memory.
+/// Keys of a database with a limit, at most; more are evicted. Each takes about 200 bytes.
 const KEYS_MAX: usize = 16_000_000;
 
 /// How long a node has to be in contact with the leader before it evicts.

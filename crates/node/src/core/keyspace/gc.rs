@@ -17,7 +17,7 @@
 //! 2. A key is deleted only if it has expired on the slowest known clock of the cluster, and all
 //!    of its replicas hold the expired record (see `paxos/evaluate/expiry.rs`).
 //! 3. A page is deleted only if its tree's owner does not name the tree
-//!    ([`Sweep`](mds_commands::Sweep)), or if it is listed as [`Litter`].
+//!    ([`Sweep`](mds_commands::Sweep)), or if it is on an [`OrphanList`].
 //! 4. No candidate is lost: it is in the index, in a deletion, or its partition will be scanned.
 //! 5. The deletions in flight are bounded in number, keys and bytes, and nothing else limits their
 //!    rate: when one ends, the next one begins in the same turn. If that is too slow, clients are
@@ -31,7 +31,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use mds_commands::database::{client_key, database_of};
-use mds_commands::{Expiry, Litter, Reply};
+use mds_commands::{Expiry, OrphanList, Reply};
 use mds_exec::Maintenance;
 use mds_types::slot::slot_of;
 use mds_types::{FeatureLevel, PartitionId};
@@ -318,12 +318,12 @@ impl Collector {
         let partition = cx.partition_of(&page);
         if !is_collector_of(cx, partition) {
             self.scans.missed(partition, cx.now.mono_ns);
-        } else if let Some(litter) = Litter::of_page(&client_key(&page)) {
+        } else if let Some(list) = OrphanList::of_page(&client_key(&page)) {
             let load = Load {
-                keys: Litter::PAGES_MAX,
-                bytes: Litter::BYTES_MAX,
+                keys: OrphanList::PAGES_MAX,
+                bytes: OrphanList::BYTES_MAX,
             };
-            let command = Maintenance::Litter(litter);
+            let command = Maintenance::OrphanList(list);
             self.delete(cx, vec![page], load, None, command);
         } else {
             let id = self.begin(Deletion {

@@ -135,7 +135,7 @@ fn with_jobs(count: usize) -> Trio {
 #[test]
 fn a_sweep_goes_on_behind_the_tombstones_that_it_has_left() {
     let mut trio = with_jobs(10_000);
-    assert!(pages(&mut trio)[0] > 2 * mds_commands::Litter::PAGES_MAX);
+    assert!(pages(&mut trio)[0] > 2 * mds_commands::OrphanList::PAGES_MAX);
     assert_eq!(trio.command(1, "DEL queue"), Ok(Reply::Integer(1)));
     trio.pass_ms(1_500);
     assert_eq!(pages(&mut trio), [0, 0, 0]);

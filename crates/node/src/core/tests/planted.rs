@@ -13,8 +13,7 @@ use super::drafts::{Mishap, is_done_once, orphaned};
 use super::scripts::eval;
 use super::votes::{KEYS, STEPS_MAX, cut_short, read, replicas, transaction, update, voting};
 use super::*;
-use crate::core::update::Errand;
-use crate::core::vote::Caller;
+use crate::core::paxos::Caller;
 use crate::store_io::StoreQueue;
 
 #[test]
@@ -226,9 +225,10 @@ fn pages_that_only_seemed_to_be_dead_stay() {
             owner: Some("h".into()),
             pages: keys[..keys.len() - 1].to_vec(),
         };
-        let errand = Errand::of_node(Caller::Collector(0), keys, now.mono_ns + 1_000_000_000);
-        node.core
-            .enqueue(now, errand, Some(Maintenance::Sweep(sweep)));
+        let (task, deadline_ns) = (Maintenance::Sweep(sweep), now.mono_ns + 1_000_000_000);
+        node.core.with_proposer(now, |proposer, cx| {
+            proposer.submit(cx, Caller::Gc(0), keys, task, deadline_ns)
+        });
         usize::from(trio.command(first, "HINCRBY h field-9 1") != Ok(Reply::Integer(8)))
     });
 }
