@@ -1,6 +1,6 @@
 //! The store: the one door to user data.
 //!
-//! Every change to user data goes through [`Store::merge`]: a record that wins over what is there,
+//! All user data enters through [`Store::merge_joint`]: a record that wins over what is there,
 //! by the merge law, is appended to the log as one frame (so the record and its epoch row cannot
 //! part), becomes visible in the active table, and reaches the engine and the epoch index in the
 //! background. A record that does not win leaves no trace.
