@@ -53,12 +53,13 @@ fn copies() {
         COPY a d REPLACE      | -    | =    | 0
         ",
     );
+    let refusal = "ERR COPY to another database is not supported, because it cannot be atomic";
+    check("before", &format!("COPY a d DB 1 | v | = | {refusal}"));
     check(
         "before",
         r"
         COPY a d              | v    | =    | 0
         COPY a d replace      | v @9 | v @9 | 1
-        COPY a d DB 1 | v | = | ERR a key cannot be copied to another database: it is elsewhere
         COPY a d DB x         | v    | =    | ERR value is not an integer or out of range
         COPY a d DB           | v    | =    | ERR syntax error
         COPY a a              | v    | =    | ERR source and destination objects are the same
