@@ -195,9 +195,9 @@ impl WorkingSet {
         self.teller.is_on()
     }
 
-    /// Puts a key here, as [`WorkingSet::place`]. If the time of what was found is over, it is
-    /// taken away and that is told: whoever stores it is the only one who does. Where nobody is to
-    /// hear of it, it stays until it is collected.
+    /// Adds a key, as [`WorkingSet::place`] does. If it has expired and `expired` events are on, it
+    /// is deleted, and only the proposer that commits the deletion publishes the event. Otherwise
+    /// it stays until garbage collection deletes it.
     pub fn place_or_bury(&mut self, key: Bytes, found: Option<Found>) {
         let now_ms = self.now_ms();
         let is_over = |found: &Found| {

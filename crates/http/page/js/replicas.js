@@ -41,10 +41,10 @@ export function judge({ replicas, hints, r, epoch }) {
   if (behind.length) {
     const keepers = [...new Set(hints.filter((hint) => behind.includes(hint.for)).map((hint) => hint.on))]
     const kept = keepers.length ? `hinted handoff from ${list(keepers)} or ` : ''
-    const mends = `Without a read, ${kept}anti-entropy for epoch ${epoch} will repair ${one ? 'it' : 'them'}.`
+    const repair = `Without a read, ${kept}anti-entropy for epoch ${epoch} will repair ${one ? 'it' : 'them'}.`
     return say(
       `${list(behind)} ${one ? 'is' : 'are'} behind.`,
-      `A read asks ${r} replicas, returns the newest version, and updates the stale ones (read repair). ${mends}`,
+      `A read asks ${r} replicas, returns the newest version, and updates the stale ones (read repair). ${repair}`,
     )
   }
   if (away.length === replicas.length) return say('No replica answers.', '')
