@@ -63,8 +63,17 @@ impl FeatureLevel {
     /// Replicas compare their records where the epoch index is lost, and the ledger records it.
     pub const FULL_REPAIR: FeatureLevel = FeatureLevel(7);
 
+    /// Hash fields that expire, and the other commands and options that came after Redis 7.2.
+    pub const REDIS_7_4: FeatureLevel = FeatureLevel(8);
+
+    /// A token admits a node to the cluster.
+    pub const JOIN_TOKENS: FeatureLevel = FeatureLevel(8);
+
+    /// Nodes tell each other their hot keys, slow commands and clients.
+    pub const ACTIVITY_REPORTS: FeatureLevel = FeatureLevel(8);
+
     /// What this version knows.
-    pub const KNOWN: FeatureLevel = FeatureLevel(7);
+    pub const KNOWN: FeatureLevel = FeatureLevel(8);
 }
 
 impl fmt::Display for FeatureLevel {
