@@ -179,6 +179,14 @@ impl WorkingSet {
         self.level
     }
 
+    /// Refuses `what` until the cluster has reached the feature level that it needs.
+    ///
+    /// # Errors
+    /// The error reply.
+    pub fn require(&self, needed: FeatureLevel, what: &str) -> Result<(), Refusal> {
+        crate::spec::require(self.level, needed, what)
+    }
+
     /// Adds a key, under its client's name for it.
     pub fn place(&mut self, key: Bytes, found: Option<Found>) {
         let is_alive = |found: &Found| found.expires_at_ms.is_none_or(|at_ms| at_ms > self.now_ms);
@@ -475,7 +483,7 @@ impl WorkingSet {
     fn call(&mut self, spec: &'static Spec, words: &[Bytes]) -> Result<Reply, Refusal> {
         let function = spec.run.ok_or_else(|| unknown_command(words))?;
         let row = spec.check(words)?;
-        row.check_level(self.level)?;
+        row.check_level(self.level, || words)?;
         if row.is_write(words) {
             self.begin_write(|| row.adds_data(words))?;
         }

@@ -58,8 +58,8 @@ fn each_command_has_one_row_and_code_that_serves_it() {
 fn a_command_is_refused_below_its_feature_level() {
     let mut spec = *find(b"hset").unwrap();
     spec.level = FeatureLevel(3);
-    assert_eq!(spec.check_level(FeatureLevel(3)), Ok(()));
-    let why = spec.check_level(FeatureLevel(2)).unwrap_err();
+    assert_eq!(spec.check_level(FeatureLevel(3), Vec::new), Ok(()));
+    let why = spec.check_level(FeatureLevel(2), Vec::new).unwrap_err();
     assert!(why.starts_with("ERR HSET needs feature level 3"), "{why}");
 }
 

@@ -24,6 +24,9 @@ use crate::{Handler, Refusal, Reply, Stored};
 /// Finds what a command does with its keys, if its options make that differ from its row.
 type Access = fn(&[Bytes]) -> Option<Need>;
 
+/// Names an option among these words that needs [`FeatureLevel::REDIS_7_4`].
+type NewOption = fn(&[Bytes]) -> Option<&'static str>;
+
 /// Parses a command as a form of `SET`.
 type AsSet = fn(&[Bytes]) -> Result<Set<'_>, Refusal>;
 
@@ -57,6 +60,7 @@ pub struct Spec {
     /// ACL categories that replace the one of its group.
     pub(crate) categories: &'static [Categories],
     pub(crate) access: Option<Access>,
+    pub(crate) new_option: Option<NewOption>,
     /// Recognizes the calls of a write command that only read.
     pub(crate) only_reads: Option<fn(&[Bytes]) -> bool>,
     /// Marks the forms of `SET`, which can be [blind writes](Spec::blind_write).
@@ -115,6 +119,7 @@ impl Spec {
         id: 0,
         categories: &[],
         access: None,
+        new_option: None,
         only_reads: None,
         set: None,
         run: None,
@@ -171,20 +176,25 @@ impl Spec {
         }
     }
 
-    /// Checks that all nodes of a cluster at this feature level know the command.
+    /// Checks that all nodes of a cluster at this feature level know the command and its options.
+    /// `words` is called only during an upgrade.
     ///
     /// # Errors
     /// The error reply.
-    pub fn check_level(&self, level: FeatureLevel) -> Result<(), Refusal> {
-        if level >= self.level {
-            return Ok(());
+    pub fn check_level<W: AsRef<[Bytes]>>(
+        &self,
+        level: FeatureLevel,
+        words: impl FnOnce() -> W,
+    ) -> Result<(), Refusal> {
+        require(level, self.level, self.name)?;
+        let new_option = self.new_option.filter(|_| level < FeatureLevel::REDIS_7_4);
+        match new_option.and_then(|find| find(words().as_ref())) {
+            Some(option) => {
+                let what = format!("{} {option}", self.name);
+                require(level, FeatureLevel::REDIS_7_4, &what)
+            }
+            None => Ok(()),
         }
-        let (name, needed, level) = (self.name, self.level.0, level.0);
-        Err(format!(
-            "ERR {name} needs feature level {needed}, but the cluster is at level {level}: \
-            finish the upgrade first"
-        )
-        .into())
     }
 
     /// Its flags in `COMMAND INFO`. With `movablekeys` a Cluster client asks for its keys.
@@ -293,6 +303,22 @@ impl Spec {
         )
         .into()
     }
+}
+
+/// Refuses `what` if the cluster's `level` is below the one that it needs.
+pub(crate) fn require(
+    level: FeatureLevel,
+    needed: FeatureLevel,
+    what: &str,
+) -> Result<(), Refusal> {
+    if level >= needed {
+        return Ok(());
+    }
+    Err(format!(
+        "ERR {what} needs feature level {needed}, but the cluster is at level {level}: \
+        finish the upgrade first"
+    )
+    .into())
 }
 
 impl std::fmt::Debug for Spec {

@@ -207,6 +207,9 @@ function scope.__index(own, name)
     local value = builtins[name]
     if value == nil and behind[name] then
         value = setmetatable({}, behind[name])
+    elseif name == 'server' then
+        -- Valkey's name for the same table.
+        value = own.redis
     end
     if value == nil then
         local why = "Script attempted to access nonexistent global variable '"
@@ -223,7 +226,7 @@ end
 -- What a library sees while it registers its functions: nothing but this.
 local while_loading = {}
 for name, value in globals.pairs(libraries.redis) do
-    if name == 'log' or name:match('^LOG_') or name:match('^REDIS_') then
+    if name == 'log' or name:match('^LOG_') or name:match('_VERSION') or name == 'SERVER_NAME' then
         while_loading[name] = value
     end
 end
@@ -339,7 +342,7 @@ local function load(library)
     local own = {}
     local scope_of_own = { __metatable = false, __newindex = scope.__newindex }
     function scope_of_own.__index(_, name)
-        if name ~= 'redis' then
+        if name ~= 'redis' and name ~= 'server' then
             absent(name)
         end
         return redis

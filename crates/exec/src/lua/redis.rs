@@ -14,8 +14,12 @@ use super::meter::Stopped;
 use super::{sha1_hex, values};
 
 /// What scripts are told of the version.
-const REDIS_VERSION: &str = "7.2.0";
-const REDIS_VERSION_NUM: u32 = 0x0007_0200;
+const REDIS_VERSION: &str = "7.4.0";
+const REDIS_VERSION_NUM: u32 = 0x0007_0400;
+
+/// The same for scripts that were written for Valkey.
+const VALKEY_VERSION: &str = "8.0.0";
+const VALKEY_VERSION_NUM: u32 = 0x0008_0000;
 
 /// Steps that a line for the log counts for.
 const LOG_STEPS: usize = 10_000;
@@ -42,6 +46,12 @@ pub(crate) fn library(lua: &Lua, host: &Host) -> mlua::Result<Table> {
     }
     redis.raw_set("REDIS_VERSION", REDIS_VERSION)?;
     redis.raw_set("REDIS_VERSION_NUM", REDIS_VERSION_NUM)?;
+    redis.raw_set("SERVER_NAME", "mydatastore")?;
+    redis.raw_set("VALKEY_VERSION", VALKEY_VERSION)?;
+    redis.raw_set("VALKEY_VERSION_NUM", VALKEY_VERSION_NUM)?;
+    // As in Redis outside a debugging session.
+    redis.raw_set("breakpoint", lua.create_function(|_, ()| Ok(false))?)?;
+    redis.raw_set("debug", lua.create_function(|_, ()| Ok(()))?)?;
     // What a script has written is always what is replicated.
     redis.raw_set("replicate_commands", lua.create_function(|_, ()| Ok(true))?)?;
     redis.raw_set("set_repl", lua.create_function(|_, _: Value| Ok(()))?)?;

@@ -572,3 +572,16 @@ fn a_search_is_charged_for_what_it_passes() {
         return n";
     assert_eq!(reply(text), Reply::Integer(20_001));
 }
+
+#[test]
+fn server_is_another_name_for_redis() {
+    let text = "server.call('set', KEYS[1], server.SERVER_NAME) \
+        return {server == redis, server.pcall('get', KEYS[1])}";
+    let expected = vec![Reply::Integer(1), bulk("mydatastore")];
+    assert_eq!(reply(text), Reply::Array(expected));
+    let library = "#!lua name=l\nserver.register_function('f', function() \
+        return server.call('ping') end)";
+    let script = Script::of_function(library.into(), "f".into(), Vec::new(), Vec::new());
+    let said = Program::from(script).answer(NOW_MS, None);
+    assert_eq!(said, Reply::Line("PONG".into()));
+}

@@ -370,7 +370,8 @@ fn plan_known(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
         true => acl::refusal(call, spec).or_else(|| channels::refusal(call, spec)),
         false => Some(wrong_number(row.name)),
     };
-    if let Some(why) = refusal.or_else(|| row.check_level(call.view.level).err()) {
+    let is_known = || row.check_level(call.view.level, || strings::words_of(call));
+    if let Some(why) = refusal.or_else(|| is_known().err()) {
         call.shared.tally.reject(spec.id);
         return Err(why);
     }
