@@ -186,16 +186,32 @@ impl Clocks {
         (self.unanimous.0..=self.unanimous.1).contains(&now.offset_us())
     }
 
+    /// How many of the other clocks lie within the bound of this offset.
+    fn near(&self, offset_us: i64) -> usize {
+        let bound_us = self.bound_us as i64;
+        let up_to = |offset_us: i64| self.offsets.partition_point(|other| *other <= offset_us);
+        up_to(offset_us.saturating_add(bound_us))
+            - up_to(offset_us.saturating_sub(bound_us).saturating_sub(1))
+    }
+
+    /// Whether this node's clock and those that agree with it are a majority of all members'.
+    pub fn is_confirmed(&self, now: Moment) -> bool {
+        2 * (self.near(now.offset_us()) + 1) > self.peers + 1
+    }
+
+    /// Whether the agreed time can replace this node's clock: two other clocks or more show it,
+    /// and they are at least half of the known ones.
+    pub fn is_agreed(&self, now: Moment) -> bool {
+        let showing = self.near(now.offset_us().clamp(self.between.0, self.between.1));
+        showing >= 2 && 2 * showing > self.offsets.len()
+    }
+
     /// Whether this node's clock is wrong now.
     pub fn wrong(&self, now: Moment) -> Option<WrongClock> {
-        let own = now.offset_us();
         if self.is_unanimous(now) {
             return None;
         }
-        let bound_us = self.bound_us as i64;
-        let up_to = |offset_us: i64| self.offsets.partition_point(|other| *other <= offset_us);
-        let agreeing = up_to(own.saturating_add(bound_us))
-            - up_to(own.saturating_sub(bound_us).saturating_sub(1));
+        let agreeing = self.near(now.offset_us());
         let (ahead_us, compared) = (self.ahead_us(now), self.offsets.len());
         let is_outvoted = 2 * (agreeing + 1) < compared + 1 || compared == 1 && self.peers > 1;
         (is_outvoted || ahead_us.unsigned_abs() > self.bound_us).then_some(WrongClock {
@@ -313,6 +329,15 @@ mod tests {
         let ahead = heard(&[0, 0, HOUR_US]).wrong(moment(5_000, HOUR_US));
         assert!(ahead.is_some());
         assert_eq!(heard(&[0, HOUR_US, HOUR_US]).wrong(moment(5_000, 0)), None);
+    }
+
+    #[test]
+    fn only_two_clocks_that_agree_can_replace_a_wrong_one() {
+        let ahead = moment(5_000, HOUR_US);
+        assert!(heard(&[0, 0]).is_agreed(ahead));
+        assert!(heard(&[0, 0, HOUR_US]).is_agreed(ahead));
+        assert!(!heard(&[0]).is_agreed(ahead));
+        assert!(!heard(&[0, -HOUR_US]).is_agreed(ahead));
     }
 
     #[test]

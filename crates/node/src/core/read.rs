@@ -75,7 +75,7 @@ pub(super) struct ReadOp {
     is_strict: bool,
     /// The version of the rings that it goes by.
     pub(super) ring: TopologyVersion,
-    started_ns: u64,
+    started: Now,
     deadline_ns: u64,
 }
 
@@ -175,7 +175,7 @@ impl Core {
                     r.min(options.write_quorum.unwrap_or(config.write_quorum))
                 }),
             ring: self.rings.version(),
-            started_ns: now.mono_ns,
+            started: now,
             deadline_ns,
         };
         let needed = op.quorum.needed();
@@ -319,7 +319,7 @@ impl Core {
         if op.repairing.is_some() {
             return;
         }
-        let latency_us = now.mono_ns.saturating_sub(op.started_ns) / 1_000;
+        let latency_us = now.mono_ns.saturating_sub(op.started.mono_ns) / 1_000;
         if let Some(record) = &record
             && self.clock.observe(time_us, record.version.hlc).is_err()
         {
@@ -476,6 +476,11 @@ impl Core {
                 }
                 Quorum::Met if op.quorum.may_answer(op.write_quorum) => {
                     let newest = op.quorum.newest();
+                    if newest.is_some_and(has_expiry)
+                        && let Err(error) = self.time.check_for_expiry(op.started, now, &self.links)
+                    {
+                        return self.end_read(now, id, Err(error));
+                    }
                     let outcome = visible(newest, now);
                     let is_dead = |record: &&Record| {
                         record.value().is_some() && record.visible_value(now.wall_ms()).is_none()
@@ -567,9 +572,14 @@ impl Core {
             self.traces
                 .note_answer(at, result.is_ok(), op.quorum.newest());
             self.traces.end(id);
-            self.finish_kind(now, op.started_ns, OpKind::Get, op.tag, result);
+            self.finish_kind(now, op.started.mono_ns, OpKind::Get, op.tag, result);
         }
     }
+}
+
+/// Whether what a client sees of a record depends on the time.
+pub(super) fn has_expiry(record: &Record) -> bool {
+    record.expires_at_ms.is_some()
 }
 
 /// What a client sees of a record.

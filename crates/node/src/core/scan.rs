@@ -17,6 +17,7 @@ use mds_types::planted;
 use mds_types::{Census, ClusterConfig, Epoch, NodeId, PartitionId, Record, TopologyVersion};
 
 use super::exchange::{ReplicaPage, ReplicaRequest};
+use super::read::has_expiry;
 use super::replica::PAGE_RECORDS_MAX;
 use super::requests::OpKind;
 use super::write::unavailable;
@@ -199,6 +200,13 @@ impl Core {
             };
             match op.quorum.outcome() {
                 Quorum::Met => {
+                    // A count does not say whether any of its keys has an expiry.
+                    let mut records = op.pages.iter().flat_map(|page| &page.records);
+                    if (op.limit == 0 || records.any(has_expiry))
+                        && let Err(error) = self.time.check_for_expiry(now, now, &self.links)
+                    {
+                        return self.end_scan(now, id, Err(error));
+                    }
                     let outcome = match op.limit {
                         0 => Outcome::Count(op.count),
                         limit => merge_pages(std::mem::take(&mut op.pages), limit as usize, now),

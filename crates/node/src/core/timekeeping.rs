@@ -24,6 +24,8 @@
 //! 5. The time of timestamps never stands still, so that of two consecutive writes through
 //!    different nodes the later one wins. While it is ahead of the wall clock it advances more
 //!    slowly ([`Lead`]), at the same pace on all nodes.
+//! 6. A node that cannot tell the time does not decide whether a key has expired: it refuses reads
+//!    and scans that find an expiry. Other reads continue.
 
 use mds_cluster::ClusterView;
 use mds_protocol::clocks::{Clocks, Moment, WrongClock};
@@ -189,6 +191,33 @@ impl Timekeeping {
             || !links.awaits_first_pong()
             || planted!(WrongClockBelieved);
         Ok(self.is_compared)
+    }
+
+    /// Checks that the time can decide what has expired for a request that began at `started`.
+    ///
+    /// # Errors
+    /// The clock is wrong and the other clocks cannot replace it, or it has not been compared yet.
+    /// Or the time has jumped since `started`, by which a front-end goes on to judge the answer.
+    pub(super) fn check_for_expiry(
+        &self,
+        started: Now,
+        now: Now,
+        links: &Links,
+    ) -> Result<(), RequestError> {
+        let own = moment(self.own_time(now));
+        let is_known = match self.wrong {
+            Some(_) => self.clocks.is_agreed(own),
+            None => self.is_compared || self.clocks.is_confirmed(own) || !links.awaits_first_pong(),
+        };
+        let expected_us = started.wall_us + now.mono_ns.saturating_sub(started.mono_ns) / 1_000;
+        if is_known && now.wall_us.abs_diff(expected_us) <= self.bound_us {
+            return Ok(());
+        }
+        Err(RequestError::NotReady(
+            "this node's clock is not confirmed by the other members, so the node cannot tell \
+             which keys have expired; retry, use another node, or check NTP"
+                .to_owned(),
+        ))
     }
 
     /// A new version above `above`, and its epoch. None until the clock has been compared and the

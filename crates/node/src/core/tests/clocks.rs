@@ -22,7 +22,7 @@ const JUMPS_US: [i64; 8] = [
     -72 * HOUR_US,
 ];
 
-fn assert_not_ready(answer: Result<Version, RequestError>) {
+fn assert_not_ready<T: std::fmt::Debug>(answer: Result<T, RequestError>) {
     let Err(RequestError::NotReady(why)) = answer else {
         panic!("{answer:?}");
     };
@@ -78,8 +78,8 @@ fn a_node_that_starts_with_a_wrong_clock_stamps_nothing() {
     }
 }
 
-#[test]
-fn values_do_not_expire_early_at_a_node_whose_clock_is_ahead() {
+/// A cluster in which `k` expires in a minute.
+fn with_expiring_key() -> Trio {
     let mut trio = Trio::new();
     let expires_at_ms = Some(trio.time().wall_ms() + 60_000);
     let op = Op::Put {
@@ -89,7 +89,43 @@ fn values_do_not_expire_early_at_a_node_whose_clock_is_ahead() {
     };
     let tag = trio.submit(1, op, RequestOptions::default());
     trio.answer(tag).unwrap().unwrap();
+    trio
+}
+
+#[test]
+fn values_do_not_expire_early_at_a_node_whose_clock_is_ahead() {
+    let mut trio = with_expiring_key();
     trio.ahead_us.insert(id(3), HOUR_US);
+    assert_eq!(trio.get(3, "k"), Ok(Some("v".to_owned())));
+}
+
+#[test]
+fn a_node_that_cannot_tell_the_time_refuses_only_reads_that_find_an_expiry() {
+    for jump_us in JUMPS_US {
+        let mut trio = with_expiring_key();
+        trio.put(1, "lasting", "v").unwrap();
+        trio.kill(3);
+        trio.restart(3);
+        trio.ahead_us.insert(id(3), jump_us);
+        trio.frozen.insert(id(2));
+        trio.revive(3);
+        trio.pass_ms(3_000);
+        assert_not_ready(trio.get(3, "k"));
+        assert_eq!(trio.get(3, "lasting"), Ok(Some("v".to_owned())));
+        trio.frozen.clear();
+        trio.pass_ms(3_000);
+        assert_eq!(trio.get(3, "k"), Ok(Some("v".to_owned())));
+    }
+}
+
+#[test]
+fn a_read_that_began_by_a_wrong_clock_finds_no_expiry_by_it() {
+    let mut trio = with_expiring_key();
+    trio.kill(3);
+    trio.restart(3);
+    trio.ahead_us.insert(id(3), HOUR_US);
+    trio.revive(3);
+    assert_not_ready(trio.get(3, "k"));
     assert_eq!(trio.get(3, "k"), Ok(Some("v".to_owned())));
 }
 
