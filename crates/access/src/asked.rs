@@ -1,7 +1,8 @@
 //! What a command in its words is about to do.
 
 use bytes::Bytes;
-use mds_commands::{Channels, Flags, Need, sorts_by_pattern};
+use mds_commands::database::DATABASE_COUNT;
+use mds_commands::{Categories, Channels, Flags, Handler, Need, integer, sorts_by_pattern};
 
 use crate::catalog::CommandId;
 use crate::internal::Naming;
@@ -9,11 +10,26 @@ use crate::internal::Naming;
 /// Longest name of a command.
 const NAME_BYTES_MAX: usize = 32;
 
+/// The databases that a command uses, besides those that internal key names refer to.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Databases {
+    /// None, or one that is not known here.
+    None,
+    /// One. The keys of the Cluster port count as database 0.
+    One(u8),
+    /// All of them.
+    All,
+}
+
 /// What a command is about to do.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Asked {
     /// The command, or its subcommand.
     pub command: CommandId,
+    /// Its first argument, for rules such as `+select|0`.
+    pub first_argument: Option<Bytes>,
+    /// The databases that it uses.
+    pub databases: Databases,
     /// The keys that it names, in order, and what it does with each.
     pub keys: Vec<(Bytes, Need)>,
     /// How these keys are named.
@@ -31,6 +47,8 @@ impl Asked {
     pub fn bare(command: CommandId) -> Asked {
         Asked {
             command,
+            first_argument: None,
+            databases: Databases::None,
             keys: Vec::new(),
             naming: Naming::Either,
             channels: Vec::new(),
@@ -64,14 +82,38 @@ impl Asked {
             Channels::First => words.get(1..2),
             Channels::All | Channels::Patterns => words.get(1..),
         };
+        let databases = match spec.handler {
+            Handler::FlushAll | Handler::Monitor => Databases::All,
+            Handler::Select => {
+                let number = words
+                    .get(1)
+                    .and_then(|word| u8::try_from(integer(word)?).ok());
+                let number = number.filter(|number| *number < DATABASE_COUNT);
+                number.map_or(Databases::None, Databases::One)
+            }
+            _ => Databases::None,
+        };
         Some(Asked {
             command,
+            first_argument: words.get(1).cloned(),
+            databases,
             keys: keys.map(|(at, need)| (words[at].clone(), need)).collect(),
             naming: Naming::Either,
             channels: channels.unwrap_or_default().to_vec(),
             are_patterns: spec.channels == Channels::Patterns,
-            finds_keys: spec.has(Flags::KEY_PATTERNS) && sorts_by_pattern(words),
+            finds_keys: spec.handler == Handler::Monitor
+                || spec.has(Flags::KEY_PATTERNS) && sorts_by_pattern(words),
         })
+    }
+
+    /// The command as it is run by a client that has selected this database.
+    pub fn in_database(mut self, database: u8) -> Asked {
+        let entry = self.command.entry();
+        let uses_keys = !self.keys.is_empty() || entry.categories.contains(Categories::KEYSPACE);
+        if uses_keys && self.databases == Databases::None {
+            self.databases = Databases::One(database);
+        }
+        self
     }
 }
 

@@ -43,9 +43,17 @@ static ALL: LazyLock<Vec<Entry>> = LazyLock::new(|| {
         }
     });
     let mut all: Vec<Entry> = served.chain(others).collect();
-    all.sort_unstable_by_key(|entry| entry.name);
+    all.sort_unstable_by_key(|entry| order(entry.name));
     all
 });
+
+/// Sorts subcommands right behind their command: `COMMAND|COUNT` comes before `COMMANDLOG`.
+fn order(name: &str) -> (&str, Option<&str>) {
+    match name.split_once('|') {
+        Some((command, subcommand)) => (command, Some(subcommand)),
+        None => (name, None),
+    }
+}
 
 /// All commands and subcommands, in the order of their names.
 pub fn all() -> &'static [Entry] {
@@ -60,7 +68,9 @@ pub(crate) fn count() -> usize {
 impl CommandId {
     /// The command of this name, in capitals.
     pub fn named(name: &str) -> Option<CommandId> {
-        let place = ALL.binary_search_by(|entry| entry.name.cmp(name)).ok()?;
+        let place = ALL
+            .binary_search_by_key(&order(name), |entry| order(entry.name))
+            .ok()?;
         Some(CommandId(place as u16))
     }
 
@@ -94,7 +104,7 @@ mod tests {
     #[test]
     fn commands_are_found_by_name_and_each_has_categories() {
         assert!(
-            ALL.is_sorted_by(|a, b| a.name < b.name),
+            ALL.is_sorted_by(|a, b| order(a.name) < order(b.name)),
             "a name is listed twice"
         );
         for (place, entry) in ALL.iter().enumerate() {

@@ -5,7 +5,7 @@
 //!
 //! | name | needs |
 //! |---|---|
-//! | a key of a database | the key as its client names it; `SELECT` unless it is database 0 |
+//! | a key of a database | its client's name; that database; `SELECT` unless it is 0 |
 //! | the function libraries | `FUNCTION DUMP` to read, `FUNCTION RESTORE` to write |
 //! | a page | all keys: its name does not say which collection it belongs to |
 
@@ -48,6 +48,15 @@ impl Naming {
             Naming::Either => (stored, Some(in_database(key)).filter(|it| *it != stored)),
         };
         std::iter::once(first).chain(second)
+    }
+
+    /// The database that this name refers to by itself.
+    pub(crate) fn database(self, key: &[u8]) -> Option<u8> {
+        match self {
+            Naming::InDatabase => None,
+            Naming::Either => database_of(key),
+            Naming::Stored => database_of(key).or(Some(0)),
+        }
     }
 
     /// The commands that a user must be allowed in order to use this name so.

@@ -27,7 +27,7 @@ pub mod rules;
 pub mod user;
 mod users;
 
-pub use asked::Asked;
+pub use asked::{Asked, Databases};
 pub use catalog::CommandId;
 pub use internal::Naming;
 pub use mds_commands::Need;

@@ -7,15 +7,19 @@
 //! | `#HASH` `!HASH` | the same by the SHA-256 of the password, or by what a user's line shows |
 //! | `nopass` `resetpass` | any password will do; it has none |
 //! | `+COMMAND` `-COMMAND` `+COMMAND\|SUB` `+@CATEGORY` | allows, forbids; later words prevail |
+//! | `+COMMAND\|ARGUMENT` | allows a command with this first argument, as in `+select\|0` |
+//! | `db=0,1` `alldbs` `resetdbs` | these databases, all, none; as in Valkey |
 //! | `~PATTERN` `%R~PATTERN` `%W~PATTERN` | keys: to read and write, one of the two |
 //! | `&PATTERN` | channels |
 //! | `allkeys` `resetkeys` `allchannels` `resetchannels` `allcommands` `nocommands` | all, none |
 //! | `(WORDS)` `clearselectors` | something else that it may do besides |
 //! | `reset` | as if it were new |
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use mds_commands::{Categories, Need};
+use mds_commands::{Categories, Need, integer};
+use mds_types::FeatureLevel;
 
 use crate::catalog::{self, CommandId};
 use crate::password::{Secret, sha256_hex};
@@ -39,6 +43,7 @@ pub enum RuleError {
 
 const SYNTAX: &str = "Syntax error";
 const UNKNOWN: &str = "Unknown command or category name in ACL";
+const NESTED: &str = "Allowing first-arg of a subcommand is not supported";
 const NO_PASSWORD: &str = "The password you are trying to remove from the user does not exist";
 const BAD_HASH: &str = "The password hash must be exactly 64 characters and contain only lowercase \
                         hexadecimal characters";
@@ -136,20 +141,51 @@ impl User {
         line
     }
 
-    /// What it may do, as `ACL GETUSER` shows it: commands, keys and channels of each permission,
-    /// the first one's first.
-    pub fn permissions_shown(&self) -> Vec<[String; 3]> {
-        let all = std::iter::once(&self.root).chain(&self.selectors);
-        let shown = all.map(|one| [one.commands.describe(), one.keys(), one.channels()]);
+    /// What it may do, as `ACL GETUSER` shows it: commands, keys, channels and databases of each
+    /// permission, the first one's first.
+    pub fn permissions_shown(&self) -> Vec<[String; 4]> {
+        let shown = self.permissions().map(|one| {
+            let databases = one.databases().unwrap_or("alldbs".to_owned());
+            let databases = databases.replace("resetdbs", "");
+            [
+                one.commands.describe(),
+                one.keys(),
+                one.channels(),
+                databases,
+            ]
+        });
         shown.collect()
+    }
+
+    /// The feature level at which all nodes understand its rules. An older node would turn it off.
+    pub fn level(&self) -> FeatureLevel {
+        let rules = self.permissions().flat_map(|one| &one.commands.rules);
+        let commands = rules.filter(|rule| !rule[1..].starts_with('@'));
+        let levels = commands.map(
+            |rule| match CommandId::named(&rule[1..].to_ascii_uppercase()) {
+                Some(command) => command
+                    .entry()
+                    .spec
+                    .map_or(FeatureLevel::FIRST, |it| it.level),
+                // It names a first argument.
+                None => FeatureLevel::REDIS_7_4,
+            },
+        );
+        let levels = levels.chain(self.has_databases().then_some(FeatureLevel::REDIS_7_4));
+        levels.max().unwrap_or_default()
     }
 }
 
 fn error(word: &str, why: &'static str) -> RuleError {
-    // A password is not said again, not even to whoever has said it.
-    let word = match word.chars().next() {
-        Some(sign @ ('>' | '<')) => format!("{sign}..."),
-        _ => word.to_owned(),
+    // A password is never repeated, not even to the client that has sent it.
+    let inner = word
+        .strip_prefix('(')
+        .unwrap_or_default()
+        .split_ascii_whitespace();
+    let mut words = std::iter::once(word).chain(inner);
+    let word = match words.find(|word| word.starts_with(['>', '<'])) {
+        Some(password) => format!("{}...", &password[..1]),
+        None => word.to_owned(),
     };
     RuleError::Word { word, why }
 }
@@ -173,11 +209,19 @@ fn permission(selector: &str) -> Result<Permission, RuleError> {
     let words = selector[1..selector.len() - 1].split_ascii_whitespace();
     for word in words {
         if word.ends_with(')') {
-            return Err(error(word, SYNTAX));
+            return Err(error(selector, SYNTAX));
         }
-        permission.apply(word).map_err(|why| error(word, why))?;
+        permission.apply(word).map_err(|why| error(selector, why))?;
     }
     Ok(permission)
+}
+
+fn databases(list: &str) -> Result<BTreeSet<u32>, &'static str> {
+    let number = |text: &str| {
+        let number = integer(text.as_bytes()).ok_or(SYNTAX)?;
+        u32::try_from(number).map_err(|_| "The provided database ID is out of range")
+    };
+    list.split(',').map(number).collect()
 }
 
 impl Permission {
@@ -193,6 +237,9 @@ impl Permission {
             "resetchannels" => self.channels.clear(),
             "allcommands" | "+@all" => self.commands.reset(true),
             "nocommands" | "-@all" => self.commands.reset(false),
+            "alldbs" => self.databases = None,
+            "resetdbs" => self.databases = Some(BTreeSet::new()),
+            lower if lower.starts_with("db=") => self.databases = Some(databases(&lower[3..])?),
             lower => match word.split_at_checked(1) {
                 Some(("~", pattern)) => self.add_key(pattern, Need::BOTH)?,
                 Some(("%", rest)) => self.add_some_key(rest)?,
@@ -206,7 +253,7 @@ impl Permission {
     }
 
     fn add_some_key(&mut self, rest: &str) -> Result<(), &'static str> {
-        let (may, pattern) = rest.split_once('~').ok_or(SYNTAX)?;
+        let (may, pattern) = rest.split_once('~').unwrap_or((rest, ""));
         let may = may.to_ascii_uppercase();
         let is_known = !may.is_empty() && may.bytes().all(|letter| matches!(letter, b'R' | b'W'));
         let need = Need {
@@ -265,12 +312,27 @@ impl Permission {
         shown.collect::<Vec<_>>().join(" ")
     }
 
+    /// The rule that restricts its databases.
+    fn databases(&self) -> Option<String> {
+        let numbers: Vec<String> = self
+            .databases
+            .as_ref()?
+            .iter()
+            .map(u32::to_string)
+            .collect();
+        Some(match numbers.is_empty() {
+            true => "resetdbs".to_owned(),
+            false => format!("db={}", numbers.join(",")),
+        })
+    }
+
     fn describe(&self) -> String {
         let channels = match self.has_all_channels() {
             true => self.channels(),
             false => format!("resetchannels {}", self.channels()),
         };
-        let parts = [self.keys(), channels, self.commands.describe()];
+        let databases = self.databases().unwrap_or_default();
+        let parts = [self.keys(), channels, databases, self.commands.describe()];
         let words = parts.iter().flat_map(|part| part.split_ascii_whitespace());
         words.collect::<Vec<_>>().join(" ")
     }
@@ -286,12 +348,23 @@ impl Commands {
                     self.set(CommandId(place as u16), is_allowed);
                 }
             }
-        } else {
-            let command = CommandId::named(&name.to_ascii_uppercase()).ok_or(UNKNOWN)?;
+        } else if let Some(command) = CommandId::named(&name.to_ascii_uppercase()) {
             self.set(command, is_allowed);
             for (sub, _) in command.subcommands() {
                 self.set(sub, is_allowed);
             }
+        } else {
+            let (name, argument) = name
+                .rsplit_once('|')
+                .filter(|_| is_allowed)
+                .ok_or(UNKNOWN)?;
+            let command = CommandId::named(&name.to_ascii_uppercase()).ok_or(UNKNOWN)?;
+            match argument {
+                _ if name.contains('|') => return Err(NESTED),
+                "" => return Err(SYNTAX),
+                _ if command.subcommands().next().is_some() => return Err(UNKNOWN),
+                _ => self.with_argument.insert((command, argument.to_owned())),
+            };
         }
         // Earlier words about the same, or a part of it, have no effect any more.
         self.rules.retain(|rule| {
@@ -399,6 +472,24 @@ mod tests {
     }
 
     #[test]
+    fn rules_that_older_nodes_cannot_read_need_their_level() {
+        let level = |rule| with(&[rule]).unwrap().level();
+        for rule in ["+get", "+client|unblock", "+monitor", "-@admin", "alldbs"] {
+            assert_eq!(level(rule), FeatureLevel::FIRST, "{rule}");
+        }
+        for rule in ["+select|0", "(db=1)", "resetdbs", "-commandlog|get"] {
+            assert_eq!(level(rule), FeatureLevel::REDIS_7_4, "{rule}");
+        }
+    }
+
+    #[test]
+    fn an_error_in_a_selector_shows_no_password() {
+        for selector in ["(>secret)", "(+nosuch >secret)"] {
+            assert!(!with(&[selector]).unwrap_err().contains("secret"));
+        }
+    }
+
+    #[test]
     fn passwords_come_and_go() {
         let user = with(&["on", ">one", ">two", ">one"]).unwrap();
         assert_eq!(user.passwords.len(), 2);
@@ -438,6 +529,11 @@ mod tests {
             Just("(+get ~x)"),
             Just("(&* +@all %W~*)"),
             Just("clearselectors"),
+            Just("+get|k"),
+            Just("db=1,0"),
+            Just("resetdbs"),
+            Just("alldbs"),
+            Just("(db=2 +select|2)"),
         ];
         prop_oneof![
             (sign, name).prop_map(|(sign, name)| format!("{sign}{name}")),

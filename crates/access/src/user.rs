@@ -1,9 +1,13 @@
 //! What one user may do.
 
-use bytes::Bytes;
-use mds_commands::{Need, glob};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use crate::asked::Asked;
+use bytes::Bytes;
+use mds_commands::database::DATABASE_COUNT;
+use mds_commands::{Flags, Need, glob};
+
+use crate::asked::{Asked, Databases};
 use crate::catalog::{self, CommandId};
 use crate::internal::{Naming, Object};
 use crate::password::Secret;
@@ -11,6 +15,8 @@ use crate::password::Secret;
 /// What a user may not do. Of several things the later one in this order is told.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Denied {
+    /// Use this database; or, without a number, all of them.
+    Database(Option<u8>),
     /// Give this command at all.
     Command,
     /// Use this key as it does.
@@ -45,6 +51,8 @@ pub(crate) struct Permission {
     pub(crate) commands: Commands,
     pub(crate) keys: Vec<KeyPattern>,
     pub(crate) channels: Vec<String>,
+    /// None: all.
+    pub(crate) databases: Option<BTreeSet<u32>>,
 }
 
 /// Keys, and what may be done with them.
@@ -59,6 +67,8 @@ pub(crate) struct KeyPattern {
 pub(crate) struct Commands {
     /// A bit for each of the catalog.
     allowed: Vec<u64>,
+    /// Commands that are allowed only with a first argument, which is in lower case.
+    pub(crate) with_argument: BTreeSet<(CommandId, String)>,
     /// Whether what is in no rule is allowed, also what later versions know.
     pub(crate) is_all: bool,
     /// What is allowed and forbidden beyond that, in order: with a sign, in small letters.
@@ -70,6 +80,7 @@ impl Commands {
         let words = catalog::count().div_ceil(64);
         Commands {
             allowed: vec![if is_all { u64::MAX } else { 0 }; words],
+            with_argument: BTreeSet::new(),
             is_all,
             rules: Vec::new(),
         }
@@ -81,6 +92,7 @@ impl Commands {
     }
 
     pub(crate) fn set(&mut self, command: CommandId, is_allowed: bool) {
+        self.with_argument.retain(|(its, _)| *its != command);
         let (word, bit) = (usize::from(command.0) / 64, 1 << (command.0 % 64));
         match is_allowed {
             true => self.allowed[word] |= bit,
@@ -88,8 +100,11 @@ impl Commands {
         }
     }
 
-    fn allows(&self, command: CommandId) -> bool {
+    fn allows(&self, command: CommandId, argument: Option<&[u8]>) -> bool {
+        let is_named =
+            |name: &str| argument.is_some_and(|it| it.eq_ignore_ascii_case(name.as_bytes()));
         self.allowed[usize::from(command.0) / 64] >> (command.0 % 64) & 1 == 1
+            || (self.with_argument.iter()).any(|(its, name)| *its == command && is_named(name))
     }
 
     /// Whether nothing is forbidden.
@@ -105,6 +120,7 @@ impl Permission {
             commands: Commands::new(false),
             keys: Vec::new(),
             channels: Vec::new(),
+            databases: None,
         }
     }
 
@@ -119,7 +135,27 @@ impl Permission {
     }
 
     fn allows_everything(&self) -> bool {
-        self.commands.allows_everything() && self.has_all_keys() && self.has_all_channels()
+        self.commands.allows_everything()
+            && self.has_all_keys()
+            && self.has_all_channels()
+            && self.databases.is_none()
+    }
+
+    fn allows_database(&self, database: u8) -> bool {
+        let allowed = self.databases.as_ref();
+        allowed.is_none_or(|allowed| allowed.contains(&database.into()))
+    }
+
+    fn check_databases(&self, asked: &Asked) -> Result<(), Denied> {
+        let used = match asked.databases {
+            Databases::All if (0..DATABASE_COUNT).all(|it| self.allows_database(it)) => None,
+            Databases::All => return Err(Denied::Database(None)),
+            Databases::One(database) => Some(database),
+            Databases::None => None,
+        };
+        let named = (asked.keys.iter()).filter_map(|(key, _)| asked.naming.database(key));
+        let denied = named.chain(used).find(|it| !self.allows_database(*it));
+        denied.map_or(Ok(()), |database| Err(Denied::Database(Some(database))))
     }
 
     /// The patterns of the keys that may be used so.
@@ -151,7 +187,11 @@ impl Permission {
     }
 
     fn check(&self, asked: &Asked) -> Result<(), Denied> {
-        if !self.commands.allows(asked.command) {
+        self.check_databases(asked)?;
+        if !self
+            .commands
+            .allows(asked.command, asked.first_argument.as_deref())
+        {
             return Err(Denied::Command);
         }
         let mut keys = asked.keys.iter();
@@ -191,7 +231,28 @@ impl User {
     /// Whether it may give a command at all, whatever the keys.
     pub fn may_give(&self, command: CommandId) -> bool {
         let mut all = self.permissions();
-        all.any(|one| one.commands.allows(command))
+        all.any(|one| one.commands.allows(command, None))
+    }
+
+    /// The user with only the permissions that apply in this database. A script runs as that one,
+    /// because it does not know its database.
+    pub fn in_database(self: &Arc<User>, database: u8) -> Arc<User> {
+        if self.permissions().all(|one| one.allows_database(database)) {
+            return self.clone();
+        }
+        let mut user = User::clone(self);
+        user.selectors.retain(|one| one.allows_database(database));
+        if !user.root.allows_database(database) {
+            user.root = Permission::none();
+        }
+        Arc::new(user)
+    }
+
+    /// Whether any of its permissions lets it read this key, named as the cluster stores it.
+    pub fn may_read(&self, key: &[u8]) -> bool {
+        let database = Naming::Stored.database(key).unwrap_or(0);
+        let mut all = self.permissions().filter(|it| it.allows_database(database));
+        all.any(|one| one.allows_key(Naming::Stored, key, Need::READ))
     }
 
     /// Whether it may do this.
@@ -200,7 +261,7 @@ impl User {
     /// What it may not do. Of several permissions that do not allow it, the one that comes closest
     /// says why.
     pub fn check(&self, asked: &Asked) -> Result<(), Denied> {
-        let mut closest = Denied::Command;
+        let mut closest = Denied::Database(None);
         for one in self.permissions() {
             match one.check(asked) {
                 Ok(()) => return self.check_names(asked),
@@ -213,7 +274,24 @@ impl User {
     /// Whether it has the commands that an internal key name needs: those that select the database
     /// or manage the function libraries. True for all other names.
     pub fn may_use_name(&self, naming: Naming, key: &[u8], need: Need) -> bool {
-        naming.commands(key, need).all(|it| self.may_give(it))
+        let database = naming.database(key);
+        let may_give = |command| {
+            let number = database.map(|number| number.to_string().into_bytes());
+            let mut all = self.permissions();
+            all.any(|one| one.commands.allows(command, number.as_deref()))
+        };
+        // A permission without keys, such as the root of a user with selectors, opens no database.
+        let may_use = |database| {
+            let mut all = self.permissions().filter(|one| !one.keys.is_empty());
+            all.any(|one| one.allows_database(database))
+        };
+        naming.commands(key, need).all(may_give)
+            && (!self.has_databases() || database.is_none_or(may_use))
+    }
+
+    /// Whether a rule restricts its databases.
+    pub fn has_databases(&self) -> bool {
+        self.permissions().any(|one| one.databases.is_some())
     }
 
     fn check_names(&self, asked: &Asked) -> Result<(), Denied> {
@@ -230,7 +308,13 @@ impl User {
         let (object, what) = match denied {
             Denied::Key(key) => (text(key), "key"),
             Denied::Channel(channel) => (text(channel), "channel"),
-            Denied::Command | Denied::FoundKeys => return self.refusal(command, denied),
+            Denied::Database(Some(number)) => {
+                let name = &self.name;
+                return format!("User {name} has no permissions to access database {number}");
+            }
+            Denied::Command | Denied::FoundKeys | Denied::Database(None) => {
+                return self.refusal(command, denied);
+            }
         };
         let name = &self.name;
         format!("User {name} has no permissions to access the '{object}' {what}")
@@ -245,14 +329,20 @@ impl User {
                 format!("User {name} has no permissions to run the '{command}' command")
             }
             Denied::Key(_) => "No permissions to access a key".to_owned(),
-            Denied::FoundKeys => {
-                "BY and GET of SORT need the permission to read all keys".to_owned()
-            }
+            Denied::FoundKeys => match command.entry() {
+                entry if entry.spec.is_some_and(|it| it.has(Flags::KEY_PATTERNS)) => {
+                    "BY and GET of SORT need the permission to read all keys".to_owned()
+                }
+                _ => "This shows the values of any key, so it needs the permission to read all \
+                      keys (%R~*)"
+                    .to_owned(),
+            },
+            Denied::Database(_) => "No permissions to access database".to_owned(),
             Denied::Channel(_) => "No permissions to access a channel".to_owned(),
         }
     }
 
-    fn permissions(&self) -> impl Iterator<Item = &Permission> {
+    pub(crate) fn permissions(&self) -> impl Iterator<Item = &Permission> {
         std::iter::once(&self.root).chain(&self.selectors)
     }
 }
@@ -300,6 +390,51 @@ mod tests {
         assert_eq!(ask(&user, "SET b v"), Ok(()));
         assert_eq!(ask(&user, "SET a v"), Err(Denied::Key("a".into())));
         assert_eq!(ask(&user, "DEL a"), Err(Denied::Command));
+    }
+
+    #[test]
+    fn a_command_may_be_allowed_for_one_first_argument() {
+        let confined = user("on ~* +get +select|3 +debug|SLEEP");
+        assert_eq!(ask(&confined, "SELECT 3"), Ok(()));
+        assert_eq!(ask(&confined, "SELECT 4"), Err(Denied::Command));
+        assert_eq!(ask(&confined, "DEBUG sleep 0"), Ok(()));
+        assert!(may_get(&confined, 3) && !may_get(&confined, 4));
+        let revoked = user("on +select|3 -@connection");
+        assert_eq!(ask(&revoked, "SELECT 3"), Err(Denied::Command));
+    }
+
+    /// Whether a user may read a key of a database by its internal name.
+    fn may_get(user: &User, database: u8) -> bool {
+        let key = mds_commands::database::key_in(database, b"k");
+        let get = CommandId::named("GET").unwrap();
+        user.check(&Asked::on_key(get, key)).is_ok()
+    }
+
+    #[test]
+    fn database_rules_hold_on_every_way_to_a_key() {
+        let user = Arc::new(user("on (db=1 ~* +@all) (db=2 ~* +get +select)"));
+        let ask_in = |database, line: &'static str| {
+            let words: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
+            user.check(&Asked::of(&words).unwrap().in_database(database))
+        };
+        for (database, line, is_allowed) in [
+            (1, "SET k v", true),
+            (2, "SET k v", false),
+            (0, "GET k", false),
+            (0, "KEYS *", false),
+            (0, "PING", true),
+            (0, "SELECT 2", true),
+            (1, "SELECT 3", false),
+            (1, "FLUSHDB", true),
+            (1, "FLUSHALL", false),
+            (1, "MONITOR", false),
+        ] {
+            assert_eq!(ask_in(database, line).is_ok(), is_allowed, "{line}");
+        }
+        assert!(may_get(&user, 2) && !may_get(&user, 3) && !may_get(&user, 0));
+        assert!(!user.may_use_name(Naming::Stored, b"of the Cluster port", Need::READ));
+        assert!(ask(&user.in_database(1), "SET k v").is_ok());
+        assert!(ask(&user.in_database(2), "SET k v").is_err());
     }
 
     #[test]

@@ -198,6 +198,14 @@ impl ClusterView {
         }
     }
 
+    /// The other members that may serve clients. Those that have left the ring and are down do not.
+    pub fn other_members(&self) -> impl Iterator<Item = NodeId> {
+        let members = self.members.iter().filter(|(node, member)| {
+            **node != self.me && (member.stage != MemberStage::Left || self.is_alive(**node))
+        });
+        members.map(|(node, _)| *node)
+    }
+
     /// How to reach a node: what it last said by gossip, else what Raft remembers.
     pub fn info(&self, node: NodeId) -> Option<&MemberInfo> {
         if node == self.me {

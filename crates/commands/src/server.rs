@@ -1,6 +1,8 @@
 //! The rows of the commands that need a connection or a node: pub/sub, transactions, scripting,
 //! administration. The RESP front-end binds their code to a [`Handler`].
 
+use mds_types::FeatureLevel;
+
 use crate::call::{Call, Outcome};
 use crate::spec::{Spec, commands};
 use crate::{Args, Reply};
@@ -13,10 +15,14 @@ pub enum Handler {
     /// The default: the command's function runs on its keys, after a read or in a Paxos round.
     Keyed,
     Acl,
+    Asking,
     Auth,
+    BgRewriteAof,
+    BgSave,
     Client,
     Cluster,
     Command,
+    CommandLog,
     Config,
     Consistency,
     DbSize,
@@ -36,10 +42,13 @@ pub enum Handler {
     Hello,
     Info,
     Keys,
+    LastSave,
     Latency,
+    Lolwut,
     Memory,
     Mget,
     Module,
+    Monitor,
     Mset,
     Multi,
     Object,
@@ -55,11 +64,13 @@ pub enum Handler {
     Reset,
     Restore,
     Role,
+    Save,
     Scan,
     Script,
     Select,
     Sentinel,
     Set,
+    Shutdown,
     Slowlog,
     Spublish,
     Ssubscribe,
@@ -70,6 +81,7 @@ pub enum Handler {
     Unsubscribe,
     Unwatch,
     Wait,
+    WaitAof,
     Watch,
 }
 
@@ -102,6 +114,9 @@ pub(crate) const KEYSPACE: &[Spec] = commands! { Generic:
     "WAIT" 3 [DEFERRED] NO_KEYS,
         "Returns at once how many other replicas have this connection's last write, at least",
         handler: Handler::Wait, categories: &[Acl::CONNECTION];
+    "WAITAOF" 4 [BLOCKING DEFERRED] NO_KEYS,
+        "Returns at once how many replicas have synced this connection's last write, at least",
+        handler: Handler::WaitAof, categories: &[Acl::CONNECTION];
     "OBJECT" -2 [DEFERRED] NO_KEYS, "Describes a value", handler: Handler::Object,
         subcommands: OBJECT;
 };
@@ -118,17 +133,18 @@ const OBJECT: &[Spec] = commands! { Generic:
 };
 
 pub(crate) const PUBSUB: &[Spec] = commands! { PubSub:
-    "SUBSCRIBE" -2 [PUBSUB NOSCRIPT ANYTIME SUBSCRIBER] NO_KEYS, "Subscribes to channels",
+    "SUBSCRIBE" -2 [PUBSUB NOSCRIPT ANYTIME SUBSCRIBER DEFERRED] NO_KEYS, "Subscribes to channels",
         handler: Handler::Subscribe, channels: Channels::All;
-    "PSUBSCRIBE" -2 [PUBSUB NOSCRIPT ANYTIME SUBSCRIBER] NO_KEYS, "Subscribes to channel patterns",
-        handler: Handler::Psubscribe, channels: Channels::Patterns;
-    "SSUBSCRIBE" -2 [PUBSUB NOSCRIPT ANYTIME SUBSCRIBER] all(META, META),
+    "PSUBSCRIBE" -2 [PUBSUB NOSCRIPT ANYTIME SUBSCRIBER DEFERRED] NO_KEYS,
+        "Subscribes to channel patterns", handler: Handler::Psubscribe,
+        channels: Channels::Patterns;
+    "SSUBSCRIBE" -2 [PUBSUB NOSCRIPT ANYTIME SUBSCRIBER DEFERRED] all(META, META),
         "Subscribes to shard channels", handler: Handler::Ssubscribe, channels: Channels::All;
-    "UNSUBSCRIBE" -1 [PUBSUB NOSCRIPT ANYTIME SUBSCRIBER] NO_KEYS, "Unsubscribes from channels",
-        handler: Handler::Unsubscribe;
-    "PUNSUBSCRIBE" -1 [PUBSUB NOSCRIPT ANYTIME SUBSCRIBER] NO_KEYS,
+    "UNSUBSCRIBE" -1 [PUBSUB NOSCRIPT ANYTIME SUBSCRIBER DEFERRED] NO_KEYS,
+        "Unsubscribes from channels", handler: Handler::Unsubscribe;
+    "PUNSUBSCRIBE" -1 [PUBSUB NOSCRIPT ANYTIME SUBSCRIBER DEFERRED] NO_KEYS,
         "Unsubscribes from channel patterns", handler: Handler::Punsubscribe;
-    "SUNSUBSCRIBE" -1 [PUBSUB NOSCRIPT ANYTIME SUBSCRIBER] all(META, META),
+    "SUNSUBSCRIBE" -1 [PUBSUB NOSCRIPT ANYTIME SUBSCRIBER DEFERRED] all(META, META),
         "Unsubscribes from shard channels", handler: Handler::Sunsubscribe;
     "PUBLISH" 3 [PUBSUB ANYTIME FAST DEFERRED] NO_KEYS, "Sends a message to a channel",
         handler: Handler::Publish, channels: Channels::First;
@@ -214,8 +230,8 @@ pub(crate) const CONNECTION: &[Spec] = commands! { Connection:
     "PING" -1 [FAST SUBSCRIBER] NO_KEYS => ping, "Returns PONG or its argument",
         handler: Handler::Ping;
     "ECHO" 2 [ANYTIME FAST] NO_KEYS => echo, "Returns its argument", handler: Handler::Echo;
-    "AUTH" -2 [NOSCRIPT ANYTIME FAST NO_AUTH ALLOW_BUSY] NO_KEYS, "Authenticates the connection",
-        handler: Handler::Auth;
+    "AUTH" -2 [NOSCRIPT ANYTIME FAST NO_AUTH ALLOW_BUSY DEFERRED] NO_KEYS,
+        "Authenticates the connection", handler: Handler::Auth;
     "HELLO" -1 [NOSCRIPT ANYTIME FAST NO_AUTH ALLOW_BUSY] NO_KEYS,
         "Selects RESP2 or RESP3 and describes the server", handler: Handler::Hello;
     "QUIT" -1 [NOSCRIPT ANYTIME FAST NO_AUTH ALLOW_BUSY IMMEDIATE SUBSCRIBER] NO_KEYS,
@@ -235,6 +251,9 @@ pub(crate) const CONNECTION: &[Spec] = commands! { Connection:
 const CLIENT: &[Spec] = commands! { Connection:
     "CLIENT|CACHING" 3 [NOSCRIPT ANYTIME] NO_KEYS, "Selects whether the next command is tracked",
         syntax: "YES|NO";
+    "CLIENT|CAPA" -3 [NOSCRIPT ANYTIME] NO_KEYS,
+        "Records a capability of the client; no node redirects it", syntax: "<capability> ...",
+        level: FeatureLevel::REDIS_7_4;
     "CLIENT|GETNAME" 2 [NOSCRIPT ANYTIME] NO_KEYS, "Returns the connection's name";
     "CLIENT|GETREDIR" 2 [NOSCRIPT ANYTIME] NO_KEYS, "Returns the ID that receives invalidations";
     "CLIENT|ID" 2 [NOSCRIPT ANYTIME] NO_KEYS, "Returns the connection's ID";
@@ -242,11 +261,11 @@ const CLIENT: &[Spec] = commands! { Connection:
     "CLIENT|KILL" -3 [ADMIN NOSCRIPT ANYTIME] NO_KEYS, "Closes connections",
         syntax: "<address> | <filter> <value> ...";
     "CLIENT|LIST" -2 [ADMIN NOSCRIPT ANYTIME] NO_KEYS, "Lists the connections",
-        syntax: "[TYPE <type> | ID <id> ...]";
+        syntax: "[<filter> <value> ...]";
     "CLIENT|NO-EVICT" 3 [ADMIN NOSCRIPT ANYTIME] NO_KEYS, "Has no effect", syntax: "ON|OFF";
     "CLIENT|NO-TOUCH" 3 [NOSCRIPT ANYTIME] NO_KEYS, "Has no effect", syntax: "ON|OFF";
     "CLIENT|PAUSE" -3 [ADMIN NOSCRIPT ANYTIME] NO_KEYS,
-        "Fails, because other nodes would still accept writes";
+        "Holds the commands of Redis clients on all nodes", syntax: "<ms> [WRITE|ALL]";
     "CLIENT|REPLY" 3 [NOSCRIPT ANYTIME] NO_KEYS, "Turns replies on or off", syntax: "ON|OFF|SKIP";
     "CLIENT|SETINFO" 4 [NOSCRIPT ANYTIME] NO_KEYS, "Records the client library",
         syntax: "LIB-NAME|LIB-VER <value>";
@@ -254,16 +273,18 @@ const CLIENT: &[Spec] = commands! { Connection:
     "CLIENT|TRACKING" -3 [NOSCRIPT ANYTIME] NO_KEYS, "Turns invalidation messages on or off",
         syntax: "ON|OFF [REDIRECT <id>] [PREFIX <prefix> ...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]";
     "CLIENT|TRACKINGINFO" 2 [NOSCRIPT ANYTIME] NO_KEYS, "Describes the tracking settings";
-    "CLIENT|UNPAUSE" 2 [ADMIN NOSCRIPT ANYTIME] NO_KEYS, "Has no effect";
+    "CLIENT|UNBLOCK" -3 [ADMIN NOSCRIPT ANYTIME] NO_KEYS, "Ends a client's blocking command",
+        syntax: "<id> [TIMEOUT|ERROR]";
+    "CLIENT|UNPAUSE" 2 [ADMIN NOSCRIPT ANYTIME] NO_KEYS, "Ends a pause on all nodes";
     "CLIENT|HELP" 2 [ANYTIME] NO_KEYS, "Lists the subcommands";
 };
 
 pub(crate) const SERVER: &[Spec] = commands! { Server:
     "DBSIZE" 1 [READONLY FAST DEFERRED] NO_KEYS, "Counts the keys; reads every partition",
         handler: Handler::DbSize, categories: &[Acl::KEYSPACE];
-    "FLUSHDB" -1 [WRITE] NO_KEYS, "Deletes the keys of the database; not atomic",
+    "FLUSHDB" -1 [WRITE DEFERRED] NO_KEYS, "Deletes the keys of the database; not atomic",
         handler: Handler::FlushDb, categories: &[Acl::KEYSPACE, Acl::DANGEROUS];
-    "FLUSHALL" -1 [WRITE] NO_KEYS, "Deletes the keys of all databases; not atomic",
+    "FLUSHALL" -1 [WRITE DEFERRED] NO_KEYS, "Deletes the keys of all databases; not atomic",
         handler: Handler::FlushAll, categories: &[Acl::KEYSPACE, Acl::DANGEROUS];
     "TIME" 1 [ANYTIME FAST] NO_KEYS => time, "Returns the Unix time in seconds and microseconds",
         handler: Handler::Time;
@@ -274,8 +295,25 @@ pub(crate) const SERVER: &[Spec] = commands! { Server:
         categories: &[Acl::ADMIN, Acl::DANGEROUS];
     "SENTINEL" -2 [ANYTIME] NO_KEYS, "Tells a Sentinel client which node to use",
         handler: Handler::Sentinel, categories: &[Acl::CONNECTION];
+    "MONITOR" 1 [ADMIN NOSCRIPT ANYTIME] NO_KEYS, "Streams the commands of this node's clients",
+        handler: Handler::Monitor;
+    "SAVE" 1 [ADMIN NOSCRIPT] NO_KEYS,
+        "Confirms that acknowledged writes are on disk; writes no RDB file", handler: Handler::Save;
+    "BGSAVE" -1 [ADMIN NOSCRIPT DEFERRED] NO_KEYS, "Does the same as SAVE",
+        handler: Handler::BgSave;
+    "BGREWRITEAOF" 1 [ADMIN NOSCRIPT DEFERRED] NO_KEYS,
+        "Has no effect, because the WAL is truncated continuously", handler: Handler::BgRewriteAof;
+    "LASTSAVE" 1 [ANYTIME FAST DEFERRED] NO_KEYS,
+        "Returns the time up to which acknowledged writes are on disk", handler: Handler::LastSave,
+        categories: &[Acl::ADMIN, Acl::DANGEROUS];
+    "SHUTDOWN" -1 [ADMIN NOSCRIPT ANYTIME ALLOW_BUSY] NO_KEYS, "Stops this node, as SIGTERM does",
+        handler: Handler::Shutdown;
+    "LOLWUT" -1 [READONLY FAST DEFERRED] NO_KEYS, "Returns the version", handler: Handler::Lolwut;
+    "COMMANDLOG" -2 [DEFERRED] NO_KEYS, "Manages this node's logs of slow and large commands",
+        handler: Handler::CommandLog, subcommands: COMMANDLOG, level: FeatureLevel::REDIS_7_4;
     "DEBUG" -2 [ADMIN NOSCRIPT ANYTIME] NO_KEYS, "Always fails", handler: Handler::Debug;
-    "ACL" -2 [] NO_KEYS, "Manages the cluster's users", handler: Handler::Acl, subcommands: ACL;
+    "ACL" -2 [DEFERRED] NO_KEYS, "Manages the cluster's users", handler: Handler::Acl,
+        subcommands: ACL;
     "COMMAND" -1 [ANYTIME DEFERRED] NO_KEYS, "Describes all commands", handler: Handler::Command,
         categories: &[Acl::CONNECTION], subcommands: COMMAND;
     "CONFIG" -2 [DEFERRED] NO_KEYS, "Manages the settings that Redis clients know",
@@ -317,10 +355,23 @@ const COMMAND: &[Spec] = commands! { Server:
         syntax: "[<command> ...]", categories: &[Acl::CONNECTION];
     "COMMAND|GETKEYS" -3 [ANYTIME] NO_KEYS, "Returns the keys of a call",
         syntax: "<command> [<arg> ...]", categories: &[Acl::CONNECTION];
+    "COMMAND|GETKEYSANDFLAGS" -3 [ANYTIME] NO_KEYS, "Returns the keys of a call, and their access",
+        syntax: "<command> [<arg> ...]", categories: &[Acl::CONNECTION];
     "COMMAND|INFO" -2 [ANYTIME] NO_KEYS, "Describes commands", syntax: "[<command> ...]",
         categories: &[Acl::CONNECTION];
-    "COMMAND|LIST" -2 [ANYTIME] NO_KEYS, "Lists the command names", categories: &[Acl::CONNECTION];
+    "COMMAND|LIST" -2 [ANYTIME] NO_KEYS, "Lists the command names",
+        syntax: "[FILTERBY MODULE|ACLCAT|PATTERN <value>]", categories: &[Acl::CONNECTION];
     "COMMAND|HELP" 2 [ANYTIME] NO_KEYS, "Lists the subcommands", categories: &[Acl::CONNECTION];
+};
+
+const COMMANDLOG: &[Spec] = commands! { Server:
+    "COMMANDLOG|GET" 4 [ADMIN ANYTIME] NO_KEYS, "Returns the latest entries of a log; all for -1",
+        syntax: "<count> SLOW|LARGE-REQUEST|LARGE-REPLY", level: FeatureLevel::REDIS_7_4;
+    "COMMANDLOG|LEN" 3 [ADMIN ANYTIME] NO_KEYS, "Counts the entries of a log", syntax: "<log>",
+        level: FeatureLevel::REDIS_7_4;
+    "COMMANDLOG|RESET" 3 [ADMIN ANYTIME] NO_KEYS, "Clears a log", syntax: "<log>",
+        level: FeatureLevel::REDIS_7_4;
+    "COMMANDLOG|HELP" 2 [ANYTIME] NO_KEYS, "Lists the subcommands", level: FeatureLevel::REDIS_7_4;
 };
 
 const CONFIG: &[Spec] = commands! { Server:
@@ -338,10 +389,11 @@ const LATENCY: &[Spec] = commands! { Server:
     "LATENCY|DOCTOR" 2 [ADMIN NOSCRIPT ANYTIME] NO_KEYS, "Says where to find latency figures";
     "LATENCY|HISTOGRAM" -2 [ADMIN NOSCRIPT ANYTIME] NO_KEYS,
         "Returns latency histograms in microseconds", syntax: "[<command> ...]";
-    "LATENCY|HISTORY" 3 [ADMIN NOSCRIPT ANYTIME] NO_KEYS, "Returns an empty list",
+    "LATENCY|HISTORY" 3 [ADMIN NOSCRIPT ANYTIME] NO_KEYS, "Returns the latency spikes of an event",
         syntax: "<event>";
-    "LATENCY|LATEST" 2 [ADMIN NOSCRIPT ANYTIME] NO_KEYS, "Returns an empty list";
-    "LATENCY|RESET" -2 [ADMIN NOSCRIPT ANYTIME] NO_KEYS, "Has no effect";
+    "LATENCY|LATEST" 2 [ADMIN NOSCRIPT ANYTIME] NO_KEYS, "Returns the latest latency spike";
+    "LATENCY|RESET" -2 [ADMIN NOSCRIPT ANYTIME] NO_KEYS, "Clears the latency spikes",
+        syntax: "[<event> ...]";
     "LATENCY|HELP" 2 [ANYTIME] NO_KEYS, "Lists the subcommands";
 };
 
@@ -372,6 +424,8 @@ pub(crate) const CLUSTER: &[Spec] = commands! { Cluster:
     "READONLY" 1 [ANYTIME FAST] NO_KEYS,
         "Notes that the client reads from replicas; every node serves reads",
         handler: Handler::ReadOnly, categories: &[Acl::CONNECTION];
+    "ASKING" 1 [FAST] NO_KEYS, "Has no effect, because every node serves every key",
+        handler: Handler::Asking, categories: &[Acl::CONNECTION];
     "READWRITE" 1 [ANYTIME FAST] NO_KEYS, "Undoes READONLY", handler: Handler::ReadWrite,
         categories: &[Acl::CONNECTION];
     "CLUSTER" -2 [DEFERRED] NO_KEYS, "Describes the cluster as a Redis Cluster",

@@ -27,7 +27,12 @@ fn rows_say_what_command_info_of_redis_says() {
         "WAIT",
     ];
     let redis = include_str!("../testdata/redis-commands.txt");
-    for row in rows().filter(|row| !differing.contains(&row.name)) {
+    // Flags that mean nothing here, and commands that only Valkey has.
+    let redis = redis
+        .replace(" no_async_loading", "")
+        .replace(" no_multi", "");
+    let is_of_valkey = |name: &str| name.starts_with("COMMANDLOG") || name == "CLIENT|CAPA";
+    for row in rows().filter(|row| !differing.contains(&row.name) && !is_of_valkey(row.name)) {
         let [first, last, step] = row.keys.range();
         let mut ours = format!("{} {} {first} {last} {step}", row.name, row.arity);
         let flags = row.reported_flags().names().map(str::to_owned);

@@ -380,6 +380,11 @@ pub trait Submit {
         0
     }
 
+    /// Expired keys that garbage collection on this node has deleted.
+    fn expired_keys(&self) -> u64 {
+        0
+    }
+
     /// What clients are told of changes of keys.
     fn events(&self) -> Events {
         Events::NONE

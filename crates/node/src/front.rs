@@ -6,6 +6,8 @@
 //! other's business: the shell no protocol, the front-end no sockets.
 
 use std::fmt;
+use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +21,25 @@ use crate::wire::{News, Publish};
 /// A client of which nothing is heard for so long is asked, by the system, whether its machine is
 /// still there; as Redis does.
 pub const KEEPALIVE: Duration = Duration::from_secs(300);
+
+/// The address at which a client has reached this node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Endpoint {
+    /// The local address of a TCP connection.
+    Tcp(SocketAddr),
+    /// The path of a Unix socket.
+    Unix(PathBuf),
+}
+
+impl fmt::Display for Endpoint {
+    /// As in Redis' `CLIENT LIST`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Endpoint::Tcp(addr) => addr.fmt(f),
+            Endpoint::Unix(path) => write!(f, "{}:0", path.display()),
+        }
+    }
+}
 
 /// What a client wants that takes longer than a turn may: it is done elsewhere.
 #[derive(Clone, PartialEq, Eq)]
@@ -103,6 +124,19 @@ pub trait Frontend {
         self.open(conn, peer);
     }
 
+    /// The address at which a connection that was just opened has reached this node.
+    fn on_endpoint(&mut self, conn: u64, endpoint: Endpoint) {
+        drop((conn, endpoint));
+    }
+
+    /// A connection was refused, because of the client limit or protected mode.
+    fn on_rejected(&mut self) {}
+
+    /// Whether a client has asked the node to stop since the last call.
+    fn take_shutdown(&mut self) -> bool {
+        false
+    }
+
     /// Bytes from a client: takes whole commands off the front of `input`.
     fn on_bytes(&mut self, now: Now, conn: u64, input: &mut BytesMut, core: &mut dyn Submit);
 
@@ -166,6 +200,11 @@ pub trait Frontend {
         let _ = now;
     }
 
+    /// Starts the commands that have waited for a time. Called after each [`Frontend::on_time`].
+    fn start_due(&mut self, now: Now, core: &mut dyn Submit) {
+        let _ = (now, core);
+    }
+
     /// Connections that have got output since the last call.
     fn take_dirty(&mut self) -> Vec<u64>;
 
@@ -201,6 +240,16 @@ pub trait Frontend {
     /// A connection on which nothing moves for longer than this is closed; none: it stays.
     fn idle_max(&self) -> Option<Duration> {
         None
+    }
+
+    /// The idle time after which TCP keepalive probes a new connection; none: never.
+    fn keepalive(&self) -> Option<Duration> {
+        Some(KEEPALIVE)
+    }
+
+    /// A limit on connections that is lower than the one that the node was started with.
+    fn clients_max(&self) -> usize {
+        usize::MAX
     }
 
     /// Whether the connection is to be closed once its output is written.

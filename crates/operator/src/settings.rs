@@ -77,11 +77,12 @@ const SETTINGS: &[(&str, Kind)] = &[
 
 /// Settings that follow from the resource and the pod.
 #[rustfmt::skip]
-const RESERVED: [&str; 22] = [
+const RESERVED: [&str; 24] = [
     "name", "data_dir", "fsync", "zone", "weight", "resp_listen", "http_listen", "peer_listen",
     "resp_advertise", "http_advertise", "peer_advertise", "moved_from", "seeds",
     "epoch_interval_ms", "ring_mode", "remove_after_ms", "tls_cert_file", "tls_key_file",
-    "tls_ca_file", "gossip_key_file", "tls_clients", "tls_nodes",
+    "tls_ca_file", "gossip_key_file", "tls_clients", "tls_nodes", "unix_socket",
+    "unix_socket_mode",
 ];
 
 /// Ports of nodes that are taken.

@@ -26,6 +26,12 @@ pub(super) enum Action {
     ClientList(Which),
     /// Close these connections. Whether somebody has to be meant; then that is all that is said.
     ClientKill(Which, bool),
+    /// End the blocking command of a connection, as if it had timed out or with an error.
+    ClientUnblock { id: u64, is_error: bool },
+    /// Become a monitor, when all before it is answered.
+    Monitor,
+    /// Stop the node, when all before it is answered. There is no reply.
+    Shutdown,
     /// One request.
     Ask {
         op: Op,

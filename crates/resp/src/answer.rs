@@ -12,6 +12,8 @@ pub(super) enum Answer {
     Written(Reply, u8),
     /// `WAIT`: how many replicas beyond the first hold the write before it.
     AckedReplicas,
+    /// `WAITAOF`: whether the first replica has synced that write, and how many others have.
+    SyncedReplicas,
 }
 
 /// What every error begins with that says that a command may have been carried out.

@@ -52,6 +52,11 @@ impl Command {
         self.places.is_empty()
     }
 
+    /// Its bytes as the client has sent them.
+    pub(crate) fn bytes(&self) -> usize {
+        self.frame.len()
+    }
+
     /// An argument; empty if there is none.
     pub fn arg(&self, index: usize) -> &[u8] {
         self.places.get(index).map_or(&[], |&(start, end)| {

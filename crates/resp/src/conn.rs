@@ -1,13 +1,14 @@
 //! One client connection: its input, its reply slots, and what it has chosen for itself.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use mds_access::{User, Users};
-use mds_commands::Reply;
+use mds_commands::{Flags, Reply};
 use mds_node::api::{Now, Op, RequestOptions};
+use mds_node::front::Endpoint;
 use mds_types::Version;
 
 use super::action::Action;
@@ -18,6 +19,7 @@ use super::epilogue::{Aside, Epilogue};
 use super::hazards::Hazards;
 use super::reply::{Protocol, encode};
 use super::routing::Routing;
+use super::slab::Key;
 use super::space::Space;
 use super::subscriptions::Names;
 use super::tally::Begun;
@@ -31,9 +33,6 @@ pub const PIPELINE_MAX: usize = 1024;
 pub const OUTPUT_BYTES_PAUSE: usize = 1024 * 1024;
 /// What [`OUTPUT_BYTES_PAUSE`] is while clients together leave a lot untaken.
 pub const OUTPUT_BYTES_PAUSE_CROWDED: usize = 64 * 1024;
-
-/// Bytes that a client which listens may leave untaken; as in Redis.
-pub const LISTENER_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// What a client reads behind its last replies that has left too many of them unread.
 const TOO_MUCH_UNREAD: &str = "ERR too many replies are unread: read while you write, or send \
@@ -95,6 +94,8 @@ enum SlotState {
 pub(super) struct Conn {
     pub(super) id: u64,
     pub(super) peer: String,
+    /// Where it has reached this node.
+    pub(super) endpoint: Option<Endpoint>,
     /// The keys that it sees.
     pub(super) space: Space,
     pub(super) input: BytesMut,
@@ -124,10 +125,19 @@ pub(super) struct Conn {
     pub(super) replied: Kept,
     /// A command that waits for others in flight. Nothing is parsed meanwhile.
     pub(super) stalled: Option<Action>,
-    /// Its words, for another permission check.
+    /// Its words, for another permission check; or a command that was paused before it was planned.
     pub(super) stalled_command: Command,
     /// The user may have changed since the command in hand was checked.
     pub(super) is_user_changed: bool,
+    /// `CLIENT PAUSE` holds its next command.
+    pub(super) is_held: bool,
+    /// The job of its blocking command.
+    pub(super) blocked: Option<Key>,
+    pub(super) is_monitor: bool,
+    /// What it has declared with `READONLY`, `CLIENT CAPA` and `CLIENT NO-TOUCH`.
+    pub(super) is_readonly: bool,
+    pub(super) follows_redirects: bool,
+    pub(super) is_no_touch: bool,
     pub(super) hazards: Hazards,
     /// Whether it goes by the map of slots.
     pub(super) routing: Routing,
@@ -159,12 +169,16 @@ pub(super) struct Conn {
     pub(super) counted: usize,
     untaken_bytes_max: usize,
     output: BytesMut,
+    /// Pushes that follow the reply of the transaction or script in flight.
+    late_pushes: BytesMut,
+    /// Since when its unread output is above the soft limit, monotonic nanoseconds.
+    pub(super) above_soft_limit_ns: Option<u64>,
     slots: VecDeque<Slot>,
     /// Number of the first slot.
     first: u64,
     seen: Option<Version>,
     /// Replicas that held the connection's last write when it was answered.
-    last_acked: u8,
+    last_acked: Option<u8>,
 }
 
 impl Conn {
@@ -172,6 +186,7 @@ impl Conn {
         Conn {
             id,
             peer,
+            endpoint: None,
             space,
             input: BytesMut::new(),
             parser: Parser::default(),
@@ -190,6 +205,12 @@ impl Conn {
             stalled: None,
             stalled_command: Command::default(),
             is_user_changed: false,
+            is_held: false,
+            blocked: None,
+            is_monitor: false,
+            is_readonly: false,
+            follows_redirects: false,
+            is_no_touch: false,
             hazards: Hazards::default(),
             routing: Routing::default(),
             protocol: Protocol::default(),
@@ -212,10 +233,12 @@ impl Conn {
             counted: 0,
             untaken_bytes_max,
             output: BytesMut::new(),
+            late_pushes: BytesMut::new(),
+            above_soft_limit_ns: None,
             slots: VecDeque::new(),
             first: 0,
             seen: None,
-            last_acked: 0,
+            last_acked: None,
         }
     }
 
@@ -234,6 +257,18 @@ impl Conn {
         self.parser.is_guarded = false;
         self.user = Some(user.clone());
         self.is_user_changed = true;
+    }
+
+    /// The keys that its next command sees: in a transaction, after a queued `SELECT`.
+    pub(super) fn next_space(&self) -> Space {
+        let queued = self.queue.as_ref().and_then(|queue| queue.selected());
+        queued.unwrap_or(self.space)
+    }
+
+    /// The user as which a script of its next command runs.
+    pub(super) fn script_user(&self) -> Option<Arc<User>> {
+        let database = self.next_space().database().unwrap_or(0);
+        Some(self.user.as_ref()?.in_database(database))
     }
 
     /// It is whoever has not logged in.
@@ -255,6 +290,7 @@ impl Conn {
         self.queue = None;
         self.watches = Vec::new();
         self.tracking = None;
+        (self.is_monitor, self.is_readonly, self.is_no_touch) = (false, false, false);
         self.routing = Routing::default();
         if self.space.database().is_some() {
             self.space = Space::Database(0);
@@ -383,10 +419,14 @@ impl Conn {
         let mut reply = match answer {
             Answer::Reply(reply) => reply,
             Answer::Written(reply, acked) => {
-                self.last_acked = acked;
+                self.last_acked = Some(acked);
                 reply
             }
-            Answer::AckedReplicas => Reply::Integer(self.last_acked.saturating_sub(1).into()),
+            Answer::AckedReplicas => self.further_replicas(),
+            Answer::SyncedReplicas => {
+                let first = Reply::Integer((self.last_acked != Some(0)).into());
+                Reply::Array(vec![first, self.further_replicas()])
+            }
         };
         if let Some(mut epilogue) = self.epilogue.take() {
             epilogue.kept.extend(kept);
@@ -405,6 +445,9 @@ impl Conn {
         if !is_silent || matches!(reply, Reply::Push(_)) {
             encode(&reply, protocol, &mut self.output);
         }
+        if !self.late_pushes.is_empty() {
+            self.output.unsplit(std::mem::take(&mut self.late_pushes));
+        }
         if !kept.is_empty() {
             self.forget(kept, protocol);
         }
@@ -414,6 +457,11 @@ impl Conn {
             self.slots.clear();
             self.end_unread();
         }
+    }
+
+    /// How many replicas beyond the first have acknowledged its last write.
+    fn further_replicas(&self) -> Reply {
+        Reply::Integer(self.last_acked.unwrap_or(0).saturating_sub(1).into())
     }
 
     /// Says that what the client has just read is old, so that it does not keep it.
@@ -449,25 +497,34 @@ impl Conn {
         self.ending = true;
         self.input = BytesMut::new();
         self.stalled = None;
+        self.stalled_command.clear();
         self.epilogue = None;
         self.slots.clear();
     }
 
-    /// Says something that answers no command. A client that takes too little of it is cut off.
+    /// Says something that answers no command. As in Redis, what a transaction or a script causes
+    /// follows its reply.
     pub(super) fn push(&mut self, said: &Reply) {
-        if self.ending {
+        if self.ending || self.is_cut {
             return;
         }
-        encode(said, self.protocol, &mut self.output);
-        if self.untaken_bytes() > LISTENER_BYTES_MAX && !self.is_cut {
-            let bytes = self.untaken_bytes();
-            tracing::warn!(
-                client = %self.peer,
-                bytes,
-                "closing a subscriber that does not read its messages"
-            );
-            self.is_cut = true;
-        }
+        let running = self.slots.front().and_then(|slot| slot.begun.row());
+        let is_late = self.epilogue.is_some() || running.is_some_and(|row| row.has(Flags::SCRIPT));
+        let output = match is_late {
+            true => &mut self.late_pushes,
+            false => &mut self.output,
+        };
+        encode(said, self.protocol, output);
+    }
+
+    /// Whether it waits for a key or for the end of a pause.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.is_held || self.blocked.is_some()
+    }
+
+    /// The keys that it watches, each once, with their databases.
+    pub(super) fn watched_keys(&self) -> impl Iterator<Item = (Option<u8>, &Bytes)> {
+        BTreeSet::from_iter(self.watches.iter().map(Watch::place)).into_iter()
     }
 
     /// Says goodbye: what has been asked is answered, then comes this, and nothing else is taken
@@ -476,6 +533,7 @@ impl Conn {
         self.ending = true;
         self.input = BytesMut::new();
         self.stalled = None;
+        self.stalled_command.clear();
         if self.epilogue.take().is_some() {
             // A part of what `EXEC` answers must not pass for the whole.
             return self.break_off();
@@ -495,7 +553,7 @@ impl Conn {
 
     /// Bytes of replies that the client has not taken.
     pub(super) fn untaken_bytes(&self) -> usize {
-        self.output.len() + self.backlog
+        self.output.len() + self.late_pushes.len() + self.backlog
     }
 
     /// Goes on although the client has not taken its output: it is busy with writing. As much again
@@ -517,6 +575,7 @@ impl Conn {
     /// what it waits for is running: else nothing but the shell's next word would start it.
     pub(super) fn is_paused(&self, pause_bytes: usize) -> bool {
         self.ending
+            || self.is_held
             || self.is_waiting_for_errand
             || self.is_at_fence()
             || self.is_full()
@@ -536,7 +595,10 @@ impl Conn {
 
     /// Whether there are commands that were not begun, or a part of one.
     pub(super) fn has_more(&self) -> bool {
-        self.stalled.is_some() || self.epilogue.is_some() || !self.input.is_empty()
+        self.stalled.is_some()
+            || !self.stalled_command.is_empty()
+            || self.epilogue.is_some()
+            || !self.input.is_empty()
     }
 
     /// Whether the next command has to wait for the answers of all earlier ones.
@@ -557,7 +619,7 @@ impl Conn {
 
     /// Whether anything that it has asked for is being done.
     pub(super) fn is_serving(&self) -> bool {
-        !self.slots.is_empty() || !self.listens_to.is_empty()
+        !self.slots.is_empty() || !self.listens_to.is_empty() || self.is_monitor || self.is_held
     }
 
     pub(super) fn has_output(&self) -> bool {

@@ -139,6 +139,10 @@ fn may_listen(conn: &Conn, user: &User) -> bool {
     let Some(subscribe) = CommandId::named("SUBSCRIBE") else {
         return false;
     };
+    let may_monitor = || Asked::of(&["MONITOR".into()]).is_some_and(|it| user.check(&it).is_ok());
+    if conn.is_monitor && !may_monitor() {
+        return false;
+    }
     conn.listens_to.iter().all(|(way, name)| {
         let asked = Asked {
             channels: vec![name.clone()],

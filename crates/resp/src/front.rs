@@ -31,7 +31,7 @@ use mds_commands::Reply;
 use mds_node::api::{
     FRONT_RESP, Now, Op, Outcome, Request, RequestError, RequestOptions, Submit, Tag,
 };
-use mds_node::front::{Errand, ErrandDone, ErrandError, Frontend};
+use mds_node::front::{Endpoint, Errand, ErrandDone, ErrandError, Frontend};
 use mds_node::wire::{News, Publish};
 use mds_types::{NodeId, planted};
 
@@ -39,7 +39,7 @@ use super::action::{Action, Then};
 use super::answer::Answer;
 use super::batch::{Batch, is_batched};
 use super::codec::Command;
-use super::commands::{self, Call, Shared, Which};
+use super::commands::{self, Call, Shared};
 use super::conn::Conn;
 use super::epilogue::Aside;
 use super::errands::Running;
@@ -50,11 +50,8 @@ use super::series::{Joinable, Series};
 use super::settings::ClientSettings;
 use super::slab::{Key, Slab};
 use super::space::Space;
-use super::tally::{Begun, Slow, Tally};
+use super::tally::{Begun, Tally};
 use super::usage::UsageGauge;
-
-/// Keys of a slow command that are remembered, at most.
-pub(super) const SLOW_KEYS_MAX: usize = 16;
 
 /// Whoever has to log in has so much time for it. More than people need who type.
 const LOGIN_WITHIN: Duration = Duration::from_secs(60);
@@ -80,6 +77,11 @@ pub struct RespFront {
     /// Clients that have not logged in, and until when they have to, monotonic nanoseconds.
     strangers: VecDeque<(u64, Key)>,
     dirty: Vec<u64>,
+    /// Connections that `CLIENT UNBLOCK` has answered, and that may have further commands.
+    pub(super) unblocked: Vec<Key>,
+    /// Whether those, or paused ones, are being resumed: that must not nest.
+    pub(super) is_resuming: bool,
+    is_shutdown_wanted: bool,
     /// The command in hand; kept for its memory.
     command: Command,
     /// Requests that a job wants to submit; kept for its memory.
@@ -126,6 +128,9 @@ impl RespFront {
             wanted_errands: Vec::new(),
             strangers: VecDeque::new(),
             dirty: Vec::new(),
+            unblocked: Vec::new(),
+            is_resuming: false,
+            is_shutdown_wanted: false,
             command: Command::default(),
             wanted: Vec::new(),
             batch: Batch::default(),
@@ -196,6 +201,8 @@ impl RespFront {
         }
         self.command.clear();
         self.mark_dirty(key);
+        self.feed_monitors();
+        self.resume_others(now, core);
     }
 
     /// What the next command of a connection wants done.
@@ -203,6 +210,7 @@ impl RespFront {
         let conn = self.conns.get_mut(key)?;
         if conn.ending
             || conn.is_cut
+            || conn.is_held
             || conn.is_waiting_for_errand
             || conn.is_full()
             || conn.is_output_high(self.shared.pause_bytes())
@@ -213,6 +221,7 @@ impl RespFront {
             if self.command.is_empty() {
                 std::mem::swap(&mut conn.stalled_command, &mut self.command);
             }
+            conn.stalled_command.clear();
             if !conn.is_user_changed {
                 return Some(action);
             }
@@ -243,12 +252,26 @@ impl RespFront {
                 self.command = command;
                 Ok(true)
             }
+            None if !conn.stalled_command.is_empty() => {
+                self.command = std::mem::take(&mut conn.stalled_command);
+                Ok(true)
+            }
             None => conn.parser.next(&mut conn.input, &mut self.command),
         };
         match parsed {
+            Ok(true) if self.shared.is_paused(now, conn, &self.command) => {
+                conn.stalled_command = std::mem::take(&mut self.command);
+                conn.is_held = true;
+                self.shared.pause.hold_connection(key);
+                None
+            }
             Ok(true) => {
                 self.shared.commands += u64::from(conn.epilogue.is_none());
                 conn.active = now;
+                if self.command.arg(0).eq_ignore_ascii_case(b"INFO") {
+                    self.shared.client_counts = self.count_clients();
+                }
+                let conn = self.conns.get_mut(key)?;
                 let mut call = Call {
                     now,
                     command: &self.command,
@@ -282,6 +305,24 @@ impl RespFront {
                 self.reply_now(now, key, list);
             }
             Action::ClientKill(which, is_one) => self.kill(now, key, &which, is_one),
+            Action::ClientUnblock { id, is_error } => {
+                let was_blocked = self.unblock(now, id, is_error);
+                self.reply_now(now, key, Reply::Integer(was_blocked.into()));
+            }
+            Action::Monitor => {
+                conn.is_monitor = true;
+                let id = conn.id;
+                self.reply_now(now, key, Reply::Ok);
+                // It does not see the commands before its own.
+                self.feed_monitors();
+                self.shared.monitors.ids.insert(id);
+            }
+            Action::Shutdown => {
+                // As in Redis, the connection ends when the server does.
+                conn.reserve_slot();
+                conn.is_waiting_for_errand = true;
+                self.is_shutdown_wanted = true;
+            }
             Action::Ask {
                 op,
                 access,
@@ -309,14 +350,21 @@ impl RespFront {
                 self.start(now, key, action, core);
             }
             Action::Listen(listening) => {
-                for said in commands::listen(conn, &mut self.shared.subscriptions, listening) {
-                    conn.answer_now(Answer::Reply(said));
+                let all = commands::listen(conn, &mut self.shared.subscriptions, listening);
+                let mut all = all.into_iter();
+                // In a transaction the command has one place, and further replies follow `EXEC`'s.
+                let is_queued = conn.epilogue.is_some();
+                if let Some(first) = all.next() {
+                    answer_now(conn, &mut self.shared, now, Answer::Reply(first));
+                }
+                for said in all {
+                    match is_queued {
+                        true => conn.push(&said),
+                        false => conn.answer_now(Answer::Reply(said)),
+                    }
                 }
             }
-            Action::Publish(message) => {
-                let count = self.publish(space, message, core);
-                self.reply_now(now, key, Reply::Integer(count));
-            }
+            Action::Publish(message) => self.publish(now, key, message, core),
             Action::ChooseEvents(events) => {
                 core.choose_events(now, events);
                 self.reply_now(now, key, Reply::Ok);
@@ -326,7 +374,6 @@ impl RespFront {
                 if let Job::Snapshot(snapshot) = &mut *job {
                     snapshot.pages = core.pages().cloned();
                 }
-                self.shared.blocked += usize::from(job.waits());
                 match job.keys() {
                     Some((keys, access)) => conn.hazards.enter(keys, access),
                     None => conn.hazards.enter_everything(),
@@ -348,7 +395,9 @@ impl RespFront {
                         .of(running.job.space(running.space))
                         .begin(now);
                 }
+                let waits = running.job.waits();
                 let job = self.jobs.insert(running);
+                conn.blocked = waits.then_some(job);
                 if is_census {
                     self.censuses.push(job);
                 }
@@ -366,29 +415,22 @@ impl RespFront {
 
     pub(super) fn mark_dirty(&mut self, key: Key) {
         self.invalidate_replied(key);
-        if let Some(conn) = self.conns.get_mut(key)
-            && !conn.dirty
-        {
-            conn.dirty = true;
+        let Some(conn) = self.conns.get_mut(key) else {
+            return;
+        };
+        self.shared.limit_output(conn);
+        if !std::mem::replace(&mut conn.dirty, true) {
             self.dirty.push(conn.id);
         }
-    }
-
-    /// What `CLIENT LIST` says: one line per connection, in order of their numbers.
-    fn client_list(&self, now: Now, which: &Which) -> String {
-        self.by_id
-            .values()
-            .filter_map(|&key| self.conns.get(key))
-            .filter(|conn| which.means(conn))
-            .map(|conn| commands::client_line(conn, now))
-            .collect()
     }
 }
 
 /// Answers the command in hand.
 fn answer_now(conn: &mut Conn, shared: &mut Shared, now: Now, answer: Answer) {
     shared.note_refused_script(now, conn, conn.begun, &answer);
-    shared.tally.answered(now, conn.begun, false, &answer);
+    let took_us = shared.tally.answered(now, conn.begun, false, &answer);
+    let tally = &mut shared.tally;
+    tally.log(now, conn, (conn.begun, &[]), (took_us, &answer));
     conn.answer_now(answer);
 }
 
@@ -405,26 +447,18 @@ pub(super) fn answer_later(
     shared.note_refused_script(now, conn, begun, &answer);
     let tally = &mut shared.tally;
     let took_us = tally.answered(now, begun, waited, &answer);
-    if !waited && tally.is_slow(took_us) {
-        let name = commands::name_of(begun).to_lowercase();
-        let words = std::iter::once(Bytes::from(name)).chain(keys.iter().cloned());
-        let slow = Slow {
-            id: 0,
-            at_s: 0,
-            took_us,
-            words: words.collect(),
-            client: conn.peer.clone(),
-            name: conn.name.clone(),
-        };
-        tally.remember(now, slow);
-    }
+    tally.log(now, conn, (begun, keys), (took_us, &answer));
     conn.answer(slot, answer);
 }
 
 /// Whether a command may start beside those of its connection that are in flight.
 fn may_start(conn: &Conn, action: &Action) -> bool {
     match action {
-        Action::Answer(_) | Action::Quit | Action::ClientList(_) | Action::ClientKill(..) => true,
+        Action::Answer(_)
+        | Action::Quit
+        | Action::ClientList(_)
+        | Action::ClientKill(..)
+        | Action::ClientUnblock { .. } => true,
         Action::Ask {
             op, key, access, ..
         } => {
@@ -438,6 +472,8 @@ fn may_start(conn: &Conn, action: &Action) -> bool {
         }
         Action::Exec(..)
         | Action::Listen(_)
+        | Action::Monitor
+        | Action::Shutdown
         | Action::Publish(_)
         | Action::ChooseEvents(_)
         | Action::Errand(..) => conn.hazards.allows_everything(),
@@ -488,6 +524,24 @@ impl Frontend for RespFront {
 
     fn open_single(&mut self, conn: u64, peer: String) {
         self.open_in(Space::Database(0), conn, peer);
+    }
+
+    fn on_endpoint(&mut self, conn: u64, endpoint: Endpoint) {
+        if let Some(conn) = self
+            .by_id
+            .get(&conn)
+            .and_then(|key| self.conns.get_mut(*key))
+        {
+            conn.endpoint = Some(endpoint);
+        }
+    }
+
+    fn on_rejected(&mut self) {
+        self.shared.tally.rejected_connections += 1;
+    }
+
+    fn take_shutdown(&mut self) -> bool {
+        std::mem::take(&mut self.is_shutdown_wanted)
     }
 
     /// Takes all of `input`: what is not a whole command yet is kept here.
@@ -637,6 +691,10 @@ impl Frontend for RespFront {
         self.invalidate_due(now);
     }
 
+    fn start_due(&mut self, now: Now, core: &mut dyn Submit) {
+        self.resume_others(now, core);
+    }
+
     fn on_published(&mut self, message: &Publish) {
         self.hand_out(message);
     }
@@ -716,6 +774,14 @@ impl Frontend for RespFront {
         self.shared.settings.idle_max
     }
 
+    fn keepalive(&self) -> Option<Duration> {
+        self.shared.keepalive
+    }
+
+    fn clients_max(&self) -> usize {
+        self.shared.clients_max
+    }
+
     fn wants_close(&self, conn: u64) -> bool {
         self.conn_of(conn).is_none_or(Conn::wants_close)
     }
@@ -735,6 +801,7 @@ impl Frontend for RespFront {
             && let Some(mut conn) = self.conns.remove(key)
         {
             self.shared.open_ids.remove(&conn.id);
+            self.shared.monitors.ids.remove(&conn.id);
             commands::forget_listener(&mut conn, &mut self.shared.subscriptions);
             self.shared.untaken_bytes -= conn.counted;
         }
@@ -760,30 +827,9 @@ impl RespFront {
     }
 
     /// Answers the command in hand with this.
-    fn reply_now(&mut self, now: Now, key: Key, reply: Reply) {
+    pub(super) fn reply_now(&mut self, now: Now, key: Key, reply: Reply) {
         if let Some(conn) = self.conns.get_mut(key) {
             answer_now(conn, &mut self.shared, now, Answer::Reply(reply));
-        }
-    }
-
-    /// Closes these connections, for a client that hears how many there were; or, if it has asked
-    /// for one, whether there was any.
-    fn kill(&mut self, now: Now, key: Key, which: &Which, is_one: bool) {
-        let is_meant = |key: &Key| self.conns.get(*key).is_some_and(|conn| which.means(conn));
-        let meant: Vec<Key> = self.by_id.values().copied().filter(is_meant).collect();
-        let said = match is_one {
-            true if meant.is_empty() => Reply::Error("ERR No such client".into()),
-            true => Reply::Ok,
-            false => Reply::Integer(meant.len() as i64),
-        };
-        self.reply_now(now, key, said);
-        for other in meant {
-            if let Some(conn) = self.conns.get_mut(other) {
-                // Whoever closes itself hears that first.
-                conn.ending |= other == key;
-                conn.is_cut |= other != key;
-            }
-            self.mark_dirty(other);
         }
     }
 

@@ -1,21 +1,26 @@
 //! What clients hear without having asked: messages, and changes of keys.
 
 use bytes::Bytes;
-use mds_node::api::{Change, Outcome, RequestError, Submit};
+use mds_commands::Reply;
+use mds_node::api::{Change, Now, Outcome, RequestError, Submit};
 use mds_node::wire::Publish;
 
 use super::front::RespFront;
+use super::slab::Key;
 use super::space::Space;
 
 impl RespFront {
-    /// Publishes a message, and says how many clients hear it: of all nodes, where these are a
-    /// single Redis.
-    pub(super) fn publish(&mut self, space: Space, message: Publish, core: &mut dyn Submit) -> i64 {
-        let others = self.shared.audiences_beside(space, core);
+    /// Publishes a client's message. If the client is a subscriber too, the reply comes first.
+    pub(super) fn publish(&mut self, now: Now, key: Key, message: Publish, core: &mut dyn Submit) {
+        let Some(conn) = self.conns.get(key) else {
+            return;
+        };
+        let others = self.shared.audiences_beside(conn.space, core);
         let elsewhere: usize = others.map(|audience| audience.hearers(&message)).sum();
-        let count = self.hand_out(&message) + elsewhere as i64;
+        let hearers = self.shared.subscriptions.hearers(&message);
+        self.reply_now(now, key, Reply::Integer((hearers.len() + elsewhere) as i64));
+        self.deliver(hearers);
         core.publish(message);
-        count
     }
 
     /// A client has read a key.
@@ -48,13 +53,16 @@ impl RespFront {
                 message: said.message,
                 is_sharded: said.is_sharded,
             };
-            self.publish(space, message, core);
+            self.hand_out(&message);
+            core.publish(message);
         }
     }
 
-    pub(super) fn hand_out(&mut self, message: &Publish) -> i64 {
-        let hearers = self.shared.subscriptions.hearers(message);
-        let count = hearers.len() as i64;
+    pub(super) fn hand_out(&mut self, message: &Publish) {
+        self.deliver(self.shared.subscriptions.hearers(message));
+    }
+
+    fn deliver(&mut self, hearers: Vec<(u64, Reply)>) {
         for (id, said) in hearers {
             if let Some(&key) = self.by_id.get(&id) {
                 if let Some(conn) = self.conns.get_mut(key) {
@@ -63,6 +71,5 @@ impl RespFront {
                 self.mark_dirty(key);
             }
         }
-        count
     }
 }

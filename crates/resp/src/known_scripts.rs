@@ -33,6 +33,10 @@ struct Known {
 }
 
 impl KnownScripts {
+    pub(super) fn len(&self) -> usize {
+        self.scripts.len()
+    }
+
     /// Keeps a script, and returns its hash.
     pub(super) fn add(&mut self, text: &Bytes) -> String {
         let hash = mds_exec::sha1_hex(text);

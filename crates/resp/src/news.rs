@@ -83,6 +83,7 @@ impl Shared {
         let mut news = vec![News {
             begins: true,
             scripts,
+            pause: self.pause.news(self.latest_ns),
             ..News::default()
         }];
         let of = |way| self.subscriptions.names(way).map(move |name| (way, name));
@@ -113,6 +114,9 @@ impl Shared {
         }
         for text in &news.scripts {
             self.scripts.load(text);
+        }
+        if let Some(pause) = news.pause {
+            self.pause.hear(self.latest_ns, pause);
         }
         if news.begins {
             self.audiences.remove(&from);

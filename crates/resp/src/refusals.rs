@@ -9,8 +9,8 @@ use mds_node::api::Now;
 use super::commands::client_line;
 use super::conn::Conn;
 
-/// Entries that are remembered, at most; as in Redis.
-pub const REFUSALS_MAX: usize = 128;
+/// The highest `acllog-max-len`.
+pub const REFUSALS_MAX: usize = 4_096;
 
 /// The same refusal within this time is counted, not noted again, nanoseconds; as in Redis.
 const SAME_WITHIN_NS: u64 = 60_000_000_000;
@@ -22,6 +22,7 @@ pub(super) enum Reason {
     Command,
     Key,
     Channel,
+    Database,
 }
 
 /// What the client was doing.
@@ -75,6 +76,8 @@ impl Refusal {
             Denied::Command => (Reason::Command, command),
             Denied::Key(key) => (Reason::Key, text(key)),
             Denied::FoundKeys => (Reason::Key, command),
+            Denied::Database(Some(number)) => (Reason::Database, number.to_string()),
+            Denied::Database(None) => (Reason::Database, command),
             Denied::Channel(channel) => (Reason::Channel, text(channel)),
         };
         Refusal::new(reason, object, conn, user)
@@ -119,6 +122,7 @@ impl Refusal {
             Reason::Command => "command",
             Reason::Key => "key",
             Reason::Channel => "channel",
+            Reason::Database => "database",
         };
         let context = match self.context {
             Context::TopLevel => "toplevel",
@@ -149,14 +153,29 @@ impl Refusal {
 }
 
 /// The latest refusals, the newest first.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Refusals {
     entries: VecDeque<Refusal>,
     next_id: i64,
+    pub(super) len_max: usize,
+    /// How many there were, by [`Reason`].
+    pub(super) counts: [u64; 5],
+}
+
+impl Default for Refusals {
+    fn default() -> Refusals {
+        Refusals {
+            entries: VecDeque::new(),
+            next_id: 0,
+            len_max: 128,
+            counts: [0; 5],
+        }
+    }
 }
 
 impl Refusals {
     pub(super) fn note(&mut self, now: Now, mut refusal: Refusal) {
+        self.counts[refusal.reason as usize] += 1;
         let is_same = |known: &Refusal| {
             known.is_like(&refusal)
                 && now.mono_ns.saturating_sub(known.last.mono_ns) < SAME_WITHIN_NS
@@ -175,7 +194,7 @@ impl Refusals {
         (refusal.first, refusal.last, refusal.id) = (now, now, self.next_id);
         self.next_id += 1;
         self.entries.push_front(refusal);
-        self.entries.truncate(REFUSALS_MAX);
+        self.entries.truncate(self.len_max);
     }
 
     pub(super) fn latest(&self, count: usize) -> impl Iterator<Item = &Refusal> {

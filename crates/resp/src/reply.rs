@@ -132,6 +132,26 @@ fn put_number(out: &mut BytesMut, sign: u8, number: i64) {
     out.put_slice(&text[at..]);
 }
 
+/// About the bytes that [`encode`] writes for a reply: exactly so for a string.
+pub(crate) fn size_of(reply: &Reply) -> usize {
+    let header = |length: usize| 4 + length.checked_ilog10().unwrap_or(0) as usize;
+    match reply {
+        Reply::Bulk(bytes) | Reply::Double(bytes) | Reply::Verbatim(_, bytes) => {
+            header(bytes.len()) + bytes.len() + 2
+        }
+        Reply::Array(all) | Reply::Set(all) | Reply::Push(all) => {
+            header(all.len()) + all.iter().map(size_of).sum::<usize>()
+        }
+        Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::ByKey(pairs) => {
+            let sizes = pairs
+                .iter()
+                .map(|(key, value)| size_of(key) + size_of(value));
+            header(pairs.len()) + sizes.sum::<usize>()
+        }
+        _ => 5,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

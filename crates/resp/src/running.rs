@@ -6,8 +6,9 @@ use bytes::Bytes;
 use mds_node::api::{Now, Op, Submit};
 
 use super::answer::Answer;
+use super::command_log::SLOW_KEYS_MAX;
 use super::commands;
-use super::front::{Pending, RespFront, SLOW_KEYS_MAX, answer_later, submit};
+use super::front::{Pending, RespFront, answer_later, submit};
 use super::hazards::Access;
 use super::jobs::{Job, JobReply};
 use super::slab::Key;
@@ -63,6 +64,14 @@ impl RespFront {
             {
                 blocked.refuse(why);
                 wanted.clear();
+            }
+            let is_write = |(_, op): &(u32, Op)| matches!(op, Op::Update { .. });
+            if self.shared.pause.is_on(now.mono_ns)
+                && matches!(running.job, Job::Libraries(_))
+                && running.in_flight == 0
+                && wanted.iter().any(is_write)
+            {
+                return self.shared.pause.hold_job(key, wanted);
             }
             match conn {
                 _ if conn.is_some() || matches!(running.job, Job::Census(_)) => {
@@ -126,7 +135,6 @@ impl RespFront {
             return;
         };
         let waits = running.job.waits();
-        self.shared.blocked -= usize::from(waits);
         if let Job::Census(census) = &mut running.job {
             let keyspace = self.shared.keyspaces.of(census.space());
             keyspace.end(now, census.counted());
@@ -136,13 +144,9 @@ impl RespFront {
         let Some(conn) = conn.filter(|conn| !running.is_answered && !conn.is_cut) else {
             return;
         };
-        let took_ns = now.mono_ns.saturating_sub(conn.begun(running.slot).at_ns);
-        let keys: Vec<Bytes> = match running.job.keys() {
-            Some((keys, _)) if self.shared.tally.is_slow(took_ns / 1_000) => {
-                keys.iter().take(SLOW_KEYS_MAX).cloned().collect()
-            }
-            _ => Vec::new(),
-        };
+        conn.blocked.take_if(|blocked| *blocked == key);
+        let named = running.job.keys().map_or(&[][..], |(keys, _)| keys);
+        let keys: Vec<Bytes> = named.iter().take(SLOW_KEYS_MAX).cloned().collect();
         match running.job.keys() {
             Some((keys, access)) => conn.hazards.leave(keys, access),
             None => conn.hazards.leave_everything(),

@@ -12,6 +12,10 @@ pub struct ClientSettings {
     /// Bytes of replies that clients have not taken, of all connections together. Whoever wants
     /// more while it takes nothing is ended.
     pub untaken_bytes_max: usize,
+    /// Whether a write is synced to disk before it is acknowledged.
+    pub is_durable: bool,
+    /// Whether the data directory holds an RDB file of Redis, which a backup script might copy.
+    pub has_old_dump: bool,
     /// The port at which a single Redis is served; 0: none is.
     pub single_port: u16,
 }
@@ -22,6 +26,8 @@ impl Default for ClientSettings {
             clients_max: 10_000,
             idle_max: None,
             untaken_bytes_max: 1024 * 1024 * 1024,
+            is_durable: true,
+            has_old_dump: false,
             single_port: 0,
         }
     }

@@ -7,8 +7,8 @@ use mds_node::wire::Publish;
 
 use mds_commands::{Reply, glob};
 
-/// What one client listens to, at most.
-pub const SUBSCRIPTIONS_MAX: usize = 65_536;
+/// The memory that a subscription takes besides its name.
+pub const SUBSCRIPTION_OVERHEAD_BYTES: usize = 320;
 
 /// How a client listens. Nodes tell each other by the place in this list.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -29,17 +29,30 @@ pub(super) type Names = BTreeSet<(Way, Bytes)>;
 pub(super) struct Subscriptions {
     listeners: BTreeMap<(Way, Bytes), BTreeSet<u64>>,
     patterns: usize,
+    /// The memory of all subscriptions.
+    bytes: usize,
     /// What other nodes have not been told of yet.
     changed: Names,
 }
 
+fn bytes_of(name: &[u8]) -> usize {
+    name.len() + SUBSCRIPTION_OVERHEAD_BYTES
+}
+
 impl Subscriptions {
+    /// The memory that all subscriptions would take with these in addition.
+    pub(super) fn bytes_with<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> usize {
+        self.bytes + names.map(bytes_of).sum::<usize>()
+    }
+
     pub(super) fn add(&mut self, conn: u64, way: Way, name: &Bytes) {
         let listeners = self.listeners.entry((way, name.clone())).or_default();
         if listeners.is_empty() && way == Way::Pattern {
             self.patterns += 1;
         }
-        listeners.insert(conn);
+        if listeners.insert(conn) {
+            self.bytes += bytes_of(name);
+        }
         self.changed.insert((way, name.clone()));
     }
 
@@ -48,7 +61,9 @@ impl Subscriptions {
         let Some(listeners) = self.listeners.get_mut(&name) else {
             return;
         };
-        listeners.remove(&conn);
+        if listeners.remove(&conn) {
+            self.bytes -= bytes_of(&name.1);
+        }
         self.changed.insert(name.clone());
         if listeners.is_empty() {
             self.listeners.remove(&name);

@@ -3,16 +3,18 @@
 //! The time of a command goes from where it was begun to where its answer was known, other nodes
 //! included. Plain numbers, except for what goes wrong or takes long.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::fmt::Write as _;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mds_commands::Reply;
+use mds_commands::{Flags, Reply, Spec, all};
 use mds_node::api::Now;
 use mds_node::core::LatencyHistogram;
 
 use super::answer::Answer;
+use super::command_log::{CommandLog, Spikes};
+use super::conn::Conn;
+use super::reply::size_of;
 
 /// Different codes of errors that are counted, at most: a script can make up its own.
 const ERRORS_MAX: usize = 128;
@@ -20,14 +22,8 @@ const ERRORS_MAX: usize = 128;
 /// Bytes of such a code, at most.
 const ERROR_BYTES_MAX: usize = 64;
 
-/// Slow commands that can be remembered, at most.
-pub const SLOW_MAX: usize = 4_096;
-
-/// Words of a slow command that are kept, at most.
-const SLOW_WORDS_MAX: usize = 32;
-
-/// Bytes of one of them, at most; as in Redis.
-const SLOW_WORD_BYTES_MAX: usize = 128;
+/// What stands for all further codes.
+const OTHER_ERRORS: &str = "ERRORSTATS_OVERFLOW";
 
 /// One command, whoever has given it.
 #[derive(Clone, Default, Debug)]
@@ -40,23 +36,13 @@ pub(super) struct Count {
     pub(super) latency: LatencyHistogram,
 }
 
-/// A command that took long.
-#[derive(Clone, Debug)]
-pub(super) struct Slow {
-    pub(super) id: i64,
-    pub(super) at_s: u64,
-    pub(super) took_us: u64,
-    /// Its name and its keys.
-    pub(super) words: Vec<Bytes>,
-    pub(super) client: String,
-    pub(super) name: Bytes,
-}
-
 /// A command in hand.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Begun {
     /// Its place in the table; none that is there, if it is no command.
     pub(super) place: u16,
+    /// The position of its subcommand, from 1; 0 if it has none.
+    sub: u8,
     pub(super) at_ns: u64,
 }
 
@@ -64,65 +50,114 @@ impl Default for Begun {
     fn default() -> Begun {
         Begun {
             place: u16::MAX,
+            sub: 0,
             at_ns: 0,
         }
     }
 }
 
+impl Begun {
+    /// A command that starts now. `row`: that of its subcommand, or its own.
+    pub(super) fn new(now: Now, spec: &Spec, row: &Spec) -> Begun {
+        let sub = spec.subcommands.iter().position(|it| std::ptr::eq(it, row));
+        Begun {
+            place: spec.id,
+            sub: sub.map_or(0, |index| index as u8 + 1),
+            at_ns: now.mono_ns,
+        }
+    }
+
+    /// The row of the command or subcommand.
+    pub(super) fn row(self) -> Option<&'static Spec> {
+        let spec = all().get(usize::from(self.place))?;
+        rows(spec).nth(self.sub.into())
+    }
+}
+
+/// A command and its subcommands.
+pub(super) fn rows(spec: &'static Spec) -> impl Iterator<Item = &'static Spec> {
+    std::iter::once(spec).chain(spec.subcommands)
+}
+
 /// All that is counted.
 #[derive(Debug)]
 pub(super) struct Tally {
-    commands: Vec<Count>,
+    /// By command, and then by subcommand.
+    commands: Vec<Vec<Count>>,
     pub(super) errors: BTreeMap<String, u64>,
     pub(super) hits: u64,
     pub(super) misses: u64,
     pub(super) input_bytes: u64,
     pub(super) output_bytes: u64,
-    pub(super) slow: VecDeque<Slow>,
-    next_slow: i64,
-    /// Commands that took at least so many microseconds are remembered; none if it is negative.
-    pub(super) slow_after_us: i64,
-    pub(super) slow_max: usize,
+    pub(super) rejected_connections: u64,
+    /// Connections that `client-output-buffer-limit` has closed.
+    pub(super) output_disconnections: u64,
+    pub(super) slow: CommandLog,
+    pub(super) large_requests: CommandLog,
+    pub(super) large_replies: CommandLog,
+    pub(super) spikes: Spikes,
+    /// Whether `INFO latencystats` and `LATENCY HISTOGRAM` show anything.
+    pub(super) tracks_latency: bool,
+    pub(super) percentiles: Vec<f64>,
 }
 
 impl Tally {
-    /// For a table of so many commands.
-    pub(super) fn new(commands: usize) -> Tally {
+    pub(super) fn new() -> Tally {
+        let counts = |spec| rows(spec).map(|_| Count::default()).collect();
         Tally {
-            commands: vec![Count::default(); commands],
+            commands: all().iter().map(counts).collect(),
             errors: BTreeMap::new(),
             hits: 0,
             misses: 0,
             input_bytes: 0,
             output_bytes: 0,
-            slow: VecDeque::new(),
-            next_slow: 0,
-            slow_after_us: 10_000,
-            slow_max: 128,
+            rejected_connections: 0,
+            output_disconnections: 0,
+            slow: CommandLog::new(10_000),
+            large_requests: CommandLog::new(1024 * 1024),
+            large_replies: CommandLog::new(1024 * 1024),
+            spikes: Spikes::default(),
+            tracks_latency: true,
+            percentiles: vec![50.0, 99.0, 99.9],
         }
     }
 
     /// `CONFIG RESETSTAT`.
     pub(super) fn reset(&mut self) {
-        self.commands.fill(Count::default());
+        for counts in &mut self.commands {
+            counts.fill(Count::default());
+        }
         self.errors.clear();
         (self.hits, self.misses) = (0, 0);
         (self.input_bytes, self.output_bytes) = (0, 0);
+        (self.rejected_connections, self.output_disconnections) = (0, 0);
     }
 
-    /// What was given at all, with its place in the table.
-    pub(super) fn commands(&self) -> impl Iterator<Item = (usize, &Count)> {
-        let counts = self.commands.iter().enumerate();
+    /// The commands and subcommands that were given at all.
+    pub(super) fn commands(&self) -> impl Iterator<Item = (&'static Spec, &Count)> {
+        let by_command = all().iter().zip(&self.commands);
+        let counts = by_command.flat_map(|(spec, counts)| rows(spec).zip(counts));
         counts.filter(|(_, count)| count.calls + count.rejected > 0)
+    }
+
+    /// Those of them whose latency is shown.
+    pub(super) fn latencies(&self) -> impl Iterator<Item = (&'static Spec, &Count)> {
+        let counts = self.commands();
+        counts.filter(|(_, count)| self.tracks_latency && count.calls > 0)
     }
 
     pub(super) fn total_errors(&self) -> u64 {
         self.errors.values().sum()
     }
 
+    fn count_of(&mut self, begun: Begun) -> Option<&mut Count> {
+        let counts = self.commands.get_mut(usize::from(begun.place))?;
+        counts.get_mut(usize::from(begun.sub))
+    }
+
     /// A command was refused before it was begun.
-    pub(super) fn reject(&mut self, place: u16) {
-        if let Some(count) = self.commands.get_mut(usize::from(place)) {
+    pub(super) fn reject(&mut self, begun: Begun) {
+        if let Some(count) = self.count_of(begun) {
             count.rejected += 1;
         }
     }
@@ -145,7 +180,7 @@ impl Tally {
             }
             _ => None,
         };
-        if let Some(count) = self.commands.get_mut(usize::from(begun.place)) {
+        if let Some(count) = self.count_of(begun) {
             count.calls += 1;
             count.failed += u64::from(error.is_some());
             count.latency.record(took_ns);
@@ -162,35 +197,32 @@ impl Tally {
             *count += 1;
         } else if self.errors.len() < ERRORS_MAX && code.len() <= ERROR_BYTES_MAX {
             self.errors.insert(code.to_owned(), 1);
+        } else {
+            *self.errors.entry(OTHER_ERRORS.to_owned()).or_default() += 1;
         }
     }
 
-    /// Whether a command that took so long is to be remembered.
-    pub(super) fn is_slow(&self, took_us: u64) -> bool {
-        u64::try_from(self.slow_after_us).is_ok_and(|after_us| took_us >= after_us)
+    /// Logs a command that was slow or has a large reply.
+    pub(super) fn log(
+        &mut self,
+        now: Now,
+        conn: &Conn,
+        (begun, keys): (Begun, &[Bytes]),
+        (took_us, answer): (u64, &Answer),
+    ) {
+        self.spikes.note(now, took_us);
+        let bytes = match answer {
+            Answer::Reply(reply) | Answer::Written(reply, _) => size_of(reply) as u64,
+            Answer::AckedReplicas | Answer::SyncedReplicas => 0,
+        };
+        for (log, amount) in [(&mut self.slow, took_us), (&mut self.large_replies, bytes)] {
+            if log.wants(amount)
+                && let Some(row) = begun.row().filter(|row| !row.has(Flags::NO_AUTH))
+            {
+                log.add(now, amount, conn, row.name, keys);
+            }
+        }
     }
-
-    /// Remembers a command that took long.
-    pub(super) fn remember(&mut self, now: Now, slow: Slow) {
-        let id = self.next_slow;
-        self.next_slow += 1;
-        self.slow.push_front(Slow {
-            id,
-            at_s: now.wall_us / 1_000_000,
-            words: slow.words.iter().take(SLOW_WORDS_MAX).map(short).collect(),
-            ..slow
-        });
-        self.slow.truncate(self.slow_max);
-    }
-}
-
-fn short(word: &Bytes) -> Bytes {
-    let more = word.len().saturating_sub(SLOW_WORD_BYTES_MAX);
-    let mut shown = word[..word.len() - more].to_vec();
-    if more > 0 {
-        shown.extend(format!("... ({more} more bytes)").into_bytes());
-    }
-    shown.into()
 }
 
 impl Count {
@@ -204,9 +236,10 @@ impl Count {
         )
     }
 
-    /// Below which time so many of a thousand calls have stayed, microseconds.
-    fn bound_us(&self, per_mille: u64) -> u64 {
-        let (mut seen, wanted) = (0, (self.calls * per_mille).div_ceil(1_000));
+    /// Below which time this percentage of the calls has stayed, microseconds.
+    fn bound_us(&self, percent: f64) -> u64 {
+        let wanted = (self.calls as f64 * percent / 100.0).ceil() as u64;
+        let (mut seen, wanted) = (0, wanted.max(1));
         for (index, count) in self.latency.buckets.iter().enumerate() {
             seen += count;
             if seen >= wanted {
@@ -217,13 +250,9 @@ impl Count {
     }
 
     /// As `INFO latencystats` shows it.
-    pub(super) fn percentiles(&self) -> String {
-        let mut text = String::new();
-        for (name, per_mille) in [("p50", 500), ("p99", 990), ("p99.9", 999)] {
-            let comma = if text.is_empty() { "" } else { "," };
-            let _ = write!(text, "{comma}{name}={}.000", self.bound_us(per_mille));
-        }
-        text
+    pub(super) fn percentiles(&self, wanted: &[f64]) -> String {
+        let show = |percent: &f64| format!("p{percent}={}.000", self.bound_us(*percent));
+        wanted.iter().map(show).collect::<Vec<_>>().join(",")
     }
 
     /// How many calls have stayed below which time: for each time that has more of them.
@@ -285,21 +314,22 @@ mod tests {
 
     #[test]
     fn calls_are_counted_by_how_they_went() {
-        let mut tally = Tally::new(2);
-        let begun = Begun { place: 1, at_ns: 0 };
+        let mut tally = Tally::new();
+        let client = mds_commands::find(b"client").unwrap();
+        let begun = Begun::new(at_us(0), client, client.resolve(b"id"));
         let fine = Answer::Reply(Reply::Ok);
         for took_us in [1, 2, 3, 5_000] {
             assert_eq!(tally.answered(at_us(took_us), begun, false, &fine), took_us);
         }
         let wrong = Answer::Written(Reply::Error("QUORUM needed 2".into()), 0);
         tally.answered(at_us(9_000_000), begun, true, &wrong);
-        tally.reject(1);
-        let (place, count) = tally.commands().next().unwrap();
-        assert_eq!(place, 1);
+        tally.reject(begun);
+        let (row, count) = tally.commands().next().unwrap();
+        assert_eq!(row.name, "CLIENT|ID");
         let shown = "calls=5,usec=5006,usec_per_call=1001.20,rejected_calls=1,failed_calls=1";
         assert_eq!(count.show(), shown);
         assert_eq!(
-            count.percentiles(),
+            count.percentiles(&tally.percentiles),
             "p50=16.000,p99=8192.000,p99.9=8192.000"
         );
         assert_eq!(count.distribution(), [(16, 4), (8_192, 5)]);
@@ -310,12 +340,13 @@ mod tests {
 
     #[test]
     fn errors_of_scripts_do_not_fill_the_memory() {
-        let mut tally = Tally::new(1);
+        let mut tally = Tally::new();
         for number in 0..2 * ERRORS_MAX {
             tally.note_error(&format!("CODE{number} text"));
         }
         tally.note_error(&"x".repeat(ERROR_BYTES_MAX + 1));
-        assert_eq!(tally.errors.len(), ERRORS_MAX);
+        assert_eq!(tally.errors.len(), ERRORS_MAX + 1);
+        assert_eq!(tally.total_errors(), 2 * ERRORS_MAX as u64 + 1);
     }
 
     #[test]

@@ -102,6 +102,10 @@ impl Submit for Core {
         self.stats.evicted_keys
     }
 
+    fn expired_keys(&self) -> u64 {
+        self.stats.gc_expired_keys
+    }
+
     fn events(&self) -> Events {
         self.keyspace.events.enabled()
     }

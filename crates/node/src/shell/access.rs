@@ -179,7 +179,7 @@ impl AccessDesk {
                     let known = view.users.find(name.as_bytes());
                     let user = known.map_or_else(|| User::new(name), |user| (**user).clone());
                     let salt = salt_of(&view.cluster.to_string(), name);
-                    Some(self.changed(user, words.clone(), salt).await?)
+                    Some(self.changed(user, words.clone(), salt, view.level).await?)
                 }
             };
             let ask = RingRequest::SetUser {
@@ -213,13 +213,22 @@ impl AccessDesk {
         mut user: User,
         words: Vec<String>,
         salt: [u8; 16],
+        level: FeatureLevel,
     ) -> Result<String, ErrandError> {
         let changed = self.slowly(move || {
             let words: Vec<&str> = words.iter().map(String::as_str).collect();
             let applied = user.apply(&words, &|hex| Secret::new(hex, salt));
-            applied.map(|()| user.describe())
+            applied.map(|()| user)
         });
-        changed.await?.map_err(|error| refused(&error.to_string()))
+        let user = changed.await?;
+        let user = user.map_err(|error| refused(&error.to_string()))?;
+        match user.level() {
+            needed if needed > level.max(FeatureLevel::USERS) => Err(refused(&format!(
+                "these rules need feature level {needed}, but the cluster is at level {level}: \
+                 finish the upgrade first"
+            ))),
+            _ => Ok(user.describe()),
+        }
     }
 
     async fn bound(&self, database: u8, bytes_max: Option<u64>) -> Result<(), ErrandError> {

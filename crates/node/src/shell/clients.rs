@@ -12,7 +12,7 @@
 //! with it. So the node says that it has no more to say, and takes in and forgets what comes, for a
 //! while.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,17 +21,17 @@ use bytes::BytesMut;
 use mds_cluster::ClusterView;
 use mds_types::NodeId;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backlog::Backlog;
 use super::clock;
+use super::connection::Connection;
 use super::data_loop::DataLoop;
-use super::doors::Service;
+use super::doors::{Listener, Service};
 use super::outlet::Outlet;
 use super::protection::PROTECTED;
 use crate::api::Submit as _;
-use crate::front::{Errand, Frontend, KEEPALIVE};
+use crate::front::{Endpoint, Errand, Frontend};
 
 /// How often a client that has much to take is looked at.
 const TAKING_LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -51,6 +51,9 @@ const REFUSALS_MAX: usize = 32;
 /// As Redis says it, so that clients understand.
 const TOO_MANY_CLIENTS: &str = "-ERR max number of clients reached\r\n";
 
+/// How often connections are checked against the idle timeout, at least.
+const IDLE_LOOK_EVERY: Duration = Duration::from_secs(1);
+
 /// After a failed accept, so as not to spin.
 const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -59,6 +62,39 @@ pub(super) struct Client {
     from: IpAddr,
     pub(super) outlet: Rc<Outlet>,
     pub(super) backlog: Backlog,
+}
+
+/// A connection that was just accepted.
+struct Arrival {
+    connection: Connection,
+    /// The client of a Unix socket is on this machine, so it counts as the loopback address.
+    from: IpAddr,
+    /// The client's address, as `CLIENT LIST` shows it.
+    peer: String,
+    endpoint: Endpoint,
+}
+
+async fn accept(listener: &Listener) -> std::io::Result<Arrival> {
+    Ok(match listener {
+        Listener::Tcp(listener) => {
+            let (stream, peer) = listener.accept().await?;
+            Arrival {
+                endpoint: Endpoint::Tcp(stream.local_addr()?),
+                connection: Connection::Tcp(stream),
+                from: peer.ip(),
+                peer: peer.to_string(),
+            }
+        }
+        Listener::Unix(listener, file) => {
+            let endpoint = Endpoint::Unix(file.path.clone());
+            Arrival {
+                connection: Connection::Unix(listener.accept().await?.0),
+                from: Ipv4Addr::LOCALHOST.into(),
+                peer: endpoint.to_string(),
+                endpoint,
+            }
+        }
+    })
 }
 
 /// Each node takes the ids of its clients from a range of its own. So a node refuses
@@ -73,6 +109,9 @@ impl DataLoop {
         let mut front = self.front.borrow_mut();
         for (number, errand) in front.take_errands() {
             self.spawn(errand_task(self.clone(), number, errand));
+        }
+        if front.take_shutdown() {
+            self.shutdown.notify_one();
         }
         for conn in front.take_dirty() {
             if let Some(client) = self.clients.borrow_mut().get_mut(&conn) {
@@ -146,32 +185,36 @@ impl DataLoop {
         self.schedule_flush();
     }
 
-    fn open_client(
-        &self,
-        service: Service,
-        stream: TcpStream,
-        address: SocketAddr,
-    ) -> (u64, Rc<Outlet>) {
+    fn open_client(&self, service: Service, arrival: Arrival) -> (u64, Rc<Outlet>) {
         self.apply_users();
         let conn = first_client_id(self.view.borrow().me) + self.number();
-        let keepalive = TcpKeepalive::new()
-            .with_time(KEEPALIVE)
-            .with_interval(KEEPALIVE / 3)
-            .with_retries(3);
-        // Without it the connection works, and stays if the client's machine vanishes.
-        let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive);
-        let outlet = Rc::new(Outlet::for_client(stream, &self.tls));
+        let outlet = Rc::new(match arrival.connection {
+            Connection::Tcp(stream) => {
+                if let Some(after) = self.front.borrow().keepalive() {
+                    let keepalive = TcpKeepalive::new()
+                        .with_time(after)
+                        .with_interval((after / 3).max(Duration::from_secs(1)))
+                        .with_retries(3);
+                    // Without it the connection works, and stays if the client's machine vanishes.
+                    let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive);
+                }
+                Outlet::for_client(stream, &self.tls)
+            }
+            // File permissions protect a Unix socket, so it never uses TLS.
+            unix => Outlet::new(unix),
+        });
         let client = Client {
-            from: address.ip(),
+            from: arrival.from,
             outlet: outlet.clone(),
             backlog: Backlog::default(),
         };
         self.clients.borrow_mut().insert(conn, client);
         let mut front = self.front.borrow_mut();
         match service {
-            Service::Cluster => front.open(conn, address.to_string()),
-            Service::Single => front.open_single(conn, address.to_string()),
+            Service::Cluster => front.open(conn, arrival.peer),
+            Service::Single => front.open_single(conn, arrival.peer),
         }
+        front.on_endpoint(conn, arrival.endpoint);
         drop(front);
         (conn, outlet)
     }
@@ -187,10 +230,14 @@ impl DataLoop {
     }
 
     /// Closes connections on which nothing has moved for longer than the front-end allows.
-    async fn close_idle(&self, idle_max: Duration) {
-        let idle_ns_max = idle_max.as_nanos() as u64;
+    async fn close_idle(&self) {
         loop {
-            tokio::time::sleep(idle_max.clamp(TAKING_LOOK_EVERY, Duration::from_secs(1))).await;
+            let pause = self.front.borrow().idle_max().unwrap_or(IDLE_LOOK_EVERY);
+            tokio::time::sleep(pause.clamp(TAKING_LOOK_EVERY, IDLE_LOOK_EVERY)).await;
+            let Some(idle_max) = self.front.borrow().idle_max() else {
+                continue;
+            };
+            let idle_ns_max = idle_max.as_nanos() as u64;
             let (now_ns, front) = (clock::now().mono_ns, self.front.borrow());
             for (&conn, client) in &*self.clients.borrow() {
                 let idle_ns = now_ns.saturating_sub(client.outlet.alive_ns());
@@ -204,19 +251,18 @@ impl DataLoop {
 
 pub(super) async fn accept_task(
     shared: Rc<DataLoop>,
-    (listener, service): (TcpListener, Service),
+    (listener, service): (Listener, Service),
     clients_max: usize,
 ) {
-    let idle_max = shared.front.borrow().idle_max();
     // The clients of all ports are looked at together.
-    if let Some(idle_max) = idle_max.filter(|_| service == Service::Cluster) {
+    if service == Service::Cluster {
         let closing = shared.clone();
-        shared.spawn(async move { closing.close_idle(idle_max).await });
+        shared.spawn(async move { closing.close_idle().await });
     }
     let refusals = Rc::new(());
     let mut is_failing = false;
     loop {
-        let accepted = listener.accept().await;
+        let accepted = accept(&listener).await;
         if is_failing != accepted.is_err() {
             is_failing = accepted.is_err();
             match &accepted {
@@ -225,28 +271,30 @@ pub(super) async fn accept_task(
             }
         }
         match accepted {
-            Ok((stream, address)) => {
+            Ok(arrival) => {
+                let clients_max = clients_max.min(shared.front.borrow().clients_max());
                 let why = if shared.clients.borrow().len() >= clients_max {
                     Some(TOO_MANY_CLIENTS.to_owned())
                 } else if shared
                     .protection
-                    .refuses(&shared.view.borrow(), address.ip())
+                    .refuses(&shared.view.borrow(), arrival.from)
                 {
                     Some(format!("-DENIED {PROTECTED}\r\n"))
                 } else {
                     None
                 };
                 if let Some(why) = why {
+                    shared.front.borrow_mut().on_rejected();
                     if Rc::strong_count(&refusals) <= REFUSALS_MAX {
                         let refusal = refusals.clone();
                         shared.spawn(async move {
-                            refuse(stream, &why).await;
+                            refuse(arrival.connection, &why).await;
                             drop(refusal);
                         });
                     }
                     continue;
                 }
-                let (conn, outlet) = shared.open_client(service, stream, address);
+                let (conn, outlet) = shared.open_client(service, arrival);
                 shared.spawn(client_task(shared.clone(), conn, outlet));
             }
             // Let some connections end first.
@@ -255,8 +303,8 @@ pub(super) async fn accept_task(
     }
 }
 
-async fn refuse(stream: TcpStream, why: &str) {
-    let outlet = Rc::new(Outlet::new(stream));
+async fn refuse(connection: Connection, why: &str) {
+    let outlet = Rc::new(Outlet::new(connection));
     outlet.write(&mut BytesMut::from(why), || ());
     outlet.finish();
     hear_out(&outlet, || true).await;

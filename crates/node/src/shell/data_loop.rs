@@ -103,6 +103,8 @@ pub(super) struct DataLoopParts {
     pub(super) leaving: mpsc::Receiver<LeaveCall>,
     /// Whoever answers for this node when others ask how it is.
     pub(super) inquiries: mpsc::Sender<oneshot::Sender<Bytes>>,
+    /// Notified when a client sends `SHUTDOWN`.
+    pub(super) shutdown: Arc<Notify>,
     pub(super) stop: watch::Receiver<bool>,
 }
 
@@ -153,6 +155,7 @@ pub(super) struct DataLoop {
     pub(super) access: AccessDesk,
     pub(super) tls: Tls,
     pub(super) protection: Protection,
+    pub(super) shutdown: Arc<Notify>,
     health: Arc<Mutex<Health>>,
     reports: watch::Sender<Option<RingReport>>,
     requests: Arc<RequestThreads>,
@@ -190,6 +193,7 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
         access: parts.access,
         tls: parts.tls,
         protection: parts.protection,
+        shutdown: parts.shutdown,
         health: parts.health,
         reports: parts.reports,
         requests: parts.requests,
@@ -415,8 +419,10 @@ async fn timer_task(shared: Rc<DataLoop>) {
         if let Some(report) = core.take_ring_report() {
             shared.reports.send_replace(Some(report));
         }
-        shared.front.borrow_mut().on_time(core.now(now));
-        drop(core);
+        let mut front = shared.front.borrow_mut();
+        front.on_time(core.now(now));
+        front.start_due(core.now(now), &mut *core);
+        drop((front, core));
         silence.look(now.mono_ns, &shared.links.borrow());
         shared.schedule_flush();
     }

@@ -10,12 +10,14 @@
 //! What it does not do: refuse requests. That is the core's business, once the clients are gone.
 
 use std::net::{SocketAddr, ToSocketAddrs};
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::{TcpListener, TcpSocket, UnixListener, UnixSocket};
 
 use super::data_loop::DataLoop;
+use super::unix_socket::{self, SocketFile};
 use super::{NodeError, clients, clock};
 use crate::core::{Condition, Trouble};
 
@@ -56,9 +58,20 @@ impl Service {
 
 /// A port for clients: taken, and not open yet.
 pub(super) struct ClientPort {
-    socket: TcpSocket,
+    socket: Bound,
     addr: String,
     service: Service,
+}
+
+enum Bound {
+    Tcp(TcpSocket),
+    Unix(UnixSocket, SocketFile),
+}
+
+/// A port for clients that is open.
+pub(super) enum Listener {
+    Tcp(TcpListener),
+    Unix(UnixListener, SocketFile),
 }
 
 impl ClientPort {
@@ -74,7 +87,7 @@ impl ClientPort {
                 Ok(socket) => {
                     let addr = addr.to_owned();
                     return Ok(ClientPort {
-                        socket,
+                        socket: Bound::Tcp(socket),
                         addr,
                         service,
                     });
@@ -85,8 +98,24 @@ impl ClientPort {
         Err(NodeError::new(what(), last))
     }
 
-    fn open(self) -> std::io::Result<TcpListener> {
-        self.socket.listen(BACKLOG)
+    /// Creates the Unix socket of the single Redis, with these permission bits.
+    pub(super) fn bind_unix(path: &Path, mode: u32) -> Result<ClientPort, NodeError> {
+        let addr = path.display().to_string();
+        let what = format!("cannot listen on {addr} (unix_socket)");
+        let (socket, file) =
+            unix_socket::bind(path, mode).map_err(|error| NodeError::new(what, error))?;
+        Ok(ClientPort {
+            socket: Bound::Unix(socket, file),
+            addr,
+            service: Service::Single,
+        })
+    }
+
+    fn open(self) -> std::io::Result<Listener> {
+        Ok(match self.socket {
+            Bound::Tcp(socket) => Listener::Tcp(socket.listen(BACKLOG)?),
+            Bound::Unix(socket, file) => Listener::Unix(socket.listen(BACKLOG)?, file),
+        })
     }
 }
 

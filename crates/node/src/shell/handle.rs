@@ -11,7 +11,7 @@ use mds_storage::store::{Ledger, StoreReader, StoreStats};
 use mds_types::{Epoch, NodeId, PartitionId};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::access::AccessDesk;
 use super::data_loop::{Call, Health, LeaveCall};
@@ -31,6 +31,7 @@ const STUCK_AFTER_NS: u64 = 3_000_000_000;
 pub struct NodeHandle {
     pub(super) calls: mpsc::Sender<Call>,
     pub(super) leave: mpsc::Sender<LeaveCall>,
+    pub(super) shutdown: Arc<Notify>,
     pub(super) admin: mpsc::Sender<control_loop::AdminCall>,
     pub(super) view: watch::Receiver<Arc<ClusterView>>,
     pub(super) fatal: watch::Receiver<Option<String>>,
@@ -82,6 +83,11 @@ impl NodeHandle {
         if self.leave.try_send((notice, caller)).is_ok() {
             let _ = done.await;
         }
+    }
+
+    /// Waits until a Redis client sends `SHUTDOWN`.
+    pub async fn shutdown_requested(&self) {
+        self.shutdown.notified().await;
     }
 
     /// Puts an admin request to the control part.

@@ -16,6 +16,7 @@ mod access;
 mod backlog;
 mod clients;
 mod clock;
+mod connection;
 mod control_loop;
 mod courtesy;
 mod data_loop;
@@ -31,6 +32,7 @@ mod read_thread;
 mod script_threads;
 mod store_thread;
 mod transport;
+mod unix_socket;
 
 use std::net::{TcpListener, UdpSocket};
 use std::path::PathBuf;
@@ -46,7 +48,7 @@ use mds_tls::Tls;
 use mds_types::FeatureLevel;
 use parking_lot::Mutex;
 use tokio::runtime::Builder;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::LocalSet;
 
 pub use clock::now;
@@ -98,6 +100,8 @@ pub struct NodeConfig {
     pub resp_listen: String,
     /// `host:port` to serve a single Redis at; or empty.
     pub single_listen: String,
+    /// A Unix socket to serve a single Redis at, with the permission bits of its file.
+    pub unix_socket: Option<(PathBuf, u32)>,
     /// `host:port` to listen on for peers: TCP for data and Raft, UDP for gossip.
     pub peer_listen: String,
     /// Client connections at most.
@@ -156,6 +160,9 @@ impl Node {
         if !config.single_listen.is_empty() {
             clients.push(ClientPort::bind(Service::Single, &config.single_listen)?);
         }
+        if let Some((path, mode)) = &config.unix_socket {
+            clients.push(ClientPort::bind_unix(path, *mode)?);
+        }
         let peer = bind_tcp("peer", &config.peer_listen)?;
         let gossip = UdpSocket::bind(&config.peer_listen).map_err(|error| {
             NodeError::new(
@@ -188,6 +195,7 @@ impl Node {
         let (stop, stopped) = watch::channel(false);
         patience.last_until(stopped.clone());
         let (leave_tx, leaving) = mpsc::channel(1);
+        let shutdown = Arc::new(Notify::new());
         let (view_tx, view) = watch::channel(control.view().clone());
         let (fatal_tx, fatal) = watch::channel(None);
         let (calls_tx, calls) = mpsc::channel(CALLS_MAX);
@@ -242,6 +250,7 @@ impl Node {
             reports: reports_tx,
             requests,
             leaving,
+            shutdown: shutdown.clone(),
             inquiries: inquiries_tx,
             stop: stopped.clone(),
         };
@@ -264,6 +273,7 @@ impl Node {
         let handle = NodeHandle {
             calls: calls_tx,
             leave: leave_tx,
+            shutdown,
             admin: admin_tx,
             view,
             fatal,

@@ -12,7 +12,7 @@ use std::cell::{Cell, RefCell};
 use std::io::ErrorKind;
 use std::net::Shutdown;
 #[cfg(target_os = "linux")]
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -24,6 +24,7 @@ use tokio::sync::Notify;
 use tokio::task::spawn_local;
 
 use super::clock;
+use super::connection::Connection;
 
 /// Bytes asked of a socket at a time.
 const READ_BYTES: usize = 64 * 1024;
@@ -52,7 +53,7 @@ enum Speech {
 
 /// A socket that is written to at the end of turns.
 pub(super) struct Outlet {
-    stream: TcpStream,
+    stream: Connection,
     speech: RefCell<Speech>,
     /// Whom a client's certificate names, until somebody has asked.
     subject: Cell<Option<String>>,
@@ -73,17 +74,17 @@ pub(super) struct Outlet {
 
 impl Outlet {
     /// One that speaks plainly.
-    pub(super) fn new(stream: TcpStream) -> Outlet {
-        Outlet::with(stream, Speech::Plain)
+    pub(super) fn new(stream: impl Into<Connection>) -> Outlet {
+        Outlet::with(stream.into(), Speech::Plain)
     }
 
     /// One for a client, who may speak TLS.
-    pub(super) fn for_client(stream: TcpStream, tls: &Tls) -> Outlet {
+    pub(super) fn for_client(stream: impl Into<Connection>, tls: &Tls) -> Outlet {
         let speech = match tls.for_clients() {
             Some(_) => Speech::Open(tls.clone()),
             None => Speech::Plain,
         };
-        Outlet::with(stream, speech)
+        Outlet::with(stream.into(), speech)
     }
 
     /// One for another node, past its handshake. What came behind that is put behind `input`.
@@ -97,12 +98,12 @@ impl Outlet {
         };
         // If it is broken, the next read says so.
         let _ = session.receive(&[], input);
-        Outlet::with(stream, Speech::Encrypted(Box::new(session)))
+        Outlet::with(stream.into(), Speech::Encrypted(Box::new(session)))
     }
 
-    fn with(stream: TcpStream, speech: Speech) -> Outlet {
+    fn with(stream: Connection, speech: Speech) -> Outlet {
         // Fails only on a socket that is broken already; reading then says so.
-        let _ = stream.set_nodelay(true);
+        let _ = stream.tcp().map(|stream| stream.set_nodelay(true));
         Outlet {
             stream,
             speech: RefCell::new(speech),
@@ -366,8 +367,8 @@ impl Outlet {
         let was_open = session.is_open();
         let decrypted = session.receive(received, input);
         if let Err(error) = &decrypted {
-            let from = self.stream.peer_addr().map(|addr| addr.to_string());
-            let from = from.unwrap_or_default();
+            let from = self.stream.tcp().and_then(|stream| stream.peer_addr().ok());
+            let from = from.map(|addr| addr.to_string()).unwrap_or_default();
             tracing::info!(from, %error, "a TLS connection failed");
         }
         if !was_open && session.is_open() {
@@ -381,7 +382,7 @@ impl Outlet {
 }
 
 /// A socket as the standard library would have it.
-struct Socket<'a>(&'a TcpStream);
+struct Socket<'a>(&'a Connection);
 
 impl std::io::Write for Socket<'_> {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
@@ -401,16 +402,16 @@ async fn late_handshake() {
 /// Bytes that the socket has taken, and the other side has not confirmed. A socket's own buffer is
 /// large, so what it takes says little about whether anybody reads.
 #[cfg(target_os = "linux")]
-fn on_the_way(stream: &TcpStream) -> u64 {
+fn on_the_way(stream: &Connection) -> u64 {
     let mut bytes: libc::c_int = 0;
     // SAFETY: the descriptor is open as long as the stream is borrowed, and the kernel writes one
     // `int`.
-    let result = unsafe { libc::ioctl(stream.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
+    let result = unsafe { libc::ioctl(stream.as_fd().as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
     if result == 0 { bytes.max(0) as u64 } else { 0 }
 }
 
 #[cfg(not(target_os = "linux"))]
-fn on_the_way(_: &TcpStream) -> u64 {
+fn on_the_way(_: &Connection) -> u64 {
     0
 }
 

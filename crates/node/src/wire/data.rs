@@ -274,6 +274,23 @@ pub struct News {
     /// The texts of scripts that were loaded.
     #[prost(bytes = "bytes", repeated, tag = "4")]
     pub scripts: Vec<Bytes>,
+    /// The latest `CLIENT PAUSE` or `UNPAUSE`.
+    #[prost(message, optional, tag = "5")]
+    pub pause: Option<Pause>,
+}
+
+/// A pause of Redis clients.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct Pause {
+    /// When a client asked for it, microseconds since 1970. The latest one holds.
+    #[prost(uint64, tag = "1")]
+    pub changed_us: u64,
+    /// Its remaining time. 0: it is over.
+    #[prost(uint64, tag = "2")]
+    pub left_ms: u64,
+    /// Whether reads wait too.
+    #[prost(bool, tag = "3")]
+    pub is_all: bool,
 }
 
 /// The clients of a node that listen to one name.

@@ -36,8 +36,8 @@ use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub use data::{
-    Describe, Description, Get, GetReply, Listeners, News, Ping, Pong, Publish, Purpose, Put,
-    PutReply, Scan, ScanReply, Status, Telling,
+    Describe, Description, Get, GetReply, Listeners, News, Pause, Ping, Pong, Publish, Purpose,
+    Put, PutReply, Scan, ScanReply, Status, Telling,
 };
 pub use full_repair::{RepairReport, RepairReports, Versions, VersionsReply};
 pub use paxos::{

@@ -436,6 +436,7 @@ fn one_of_each() -> Vec<Message> {
         Message::ProvisionalAck(ProvisionalAck { id: 1, round: 2 }),
         Message::Affinity(Affinity { key: bytes("k") }),
         Message::News(News {
+            pause: None,
             begins: true,
             listeners: vec![Listeners {
                 way: 1,

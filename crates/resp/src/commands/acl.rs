@@ -13,6 +13,7 @@ use super::{Action, Call, Planned, reply, shown};
 use crate::action::AfterErrand;
 use crate::conn::Conn;
 use crate::refusals::{Reason, Refusal, Refusals};
+use crate::space::Space;
 
 const NO_PASSWORDS: &str = "ERR AUTH <password> called without any password configured for the \
                             default user. Are you sure your configuration is correct?";
@@ -44,7 +45,7 @@ pub(crate) fn refusal_of_words(
     refusals: &mut Refusals,
     words: &[Bytes],
 ) -> Option<Cow<'static, str>> {
-    let (why, refusal) = check(conn, words)?;
+    let (why, refusal) = check(conn, conn.next_space(), words)?;
     refusals.note(now, refusal);
     Some(format!("NOPERM {why}").into())
 }
@@ -52,27 +53,27 @@ pub(crate) fn refusal_of_words(
 /// Why a client may not run a command that it has queued, now that it says `EXEC`.
 pub(super) fn refusal_at_exec(
     now: Now,
-    conn: &Conn,
+    (conn, space): (&Conn, Space),
     refusals: &mut Refusals,
     words: &[Bytes],
 ) -> Option<Cow<'static, str>> {
-    let (why, refusal) = check(conn, words)?;
+    let (why, refusal) = check(conn, space, words)?;
     refusals.note(now, refusal.in_transaction());
     Some(format!("NOPERM the user's rules changed after the command was queued: {why}").into())
 }
 
-fn check(conn: &Conn, words: &[Bytes]) -> Option<(String, Refusal)> {
+fn check(conn: &Conn, space: Space, words: &[Bytes]) -> Option<(String, Refusal)> {
     let user = conn.user.as_ref().filter(|_| !conn.may_do_everything)?;
-    let asked = asked_by(conn, words)?;
+    let asked = asked_in(space, words)?;
     let denied = user.check(&asked).err()?;
     let refusal = Refusal::of(&denied, &asked, conn, &user.name);
     Some((user.refusal(asked.command, &denied), refusal))
 }
 
-/// What a command does when this connection gives it.
-fn asked_by(conn: &Conn, words: &[Bytes]) -> Option<Asked> {
-    let mut asked = Asked::of(words)?;
-    if conn.space.database().is_some() {
+/// What a command does for a client that sees these keys.
+fn asked_in(space: Space, words: &[Bytes]) -> Option<Asked> {
+    let mut asked = Asked::of(words)?.in_database(space.database().unwrap_or(0));
+    if space.database().is_some() {
         asked.naming = Naming::InDatabase;
     }
     Some(asked)
@@ -132,7 +133,10 @@ pub(super) fn acl(call: &mut Call<'_>) -> Planned {
             Ok(Action::Errand(errand, AfterErrand::Ok))
         }
         b"CAT" => {
-            call.expect_len(2..=3)?;
+            if call.len() > 3 {
+                let why = "unknown subcommand or wrong number of arguments";
+                return Err(format!("ERR {why} for '{}'. Try ACL HELP.", shown(call.arg(1))).into());
+            }
             categories(call)
         }
         b"GENPASS" => {
@@ -161,7 +165,8 @@ pub(super) fn acl(call: &mut Call<'_>) -> Planned {
             log(call)
         }
         b"LOAD" | b"SAVE" => Err(
-            "ERR there is no ACL file: users are part of the cluster state, which every node stores"
+            "ERR This instance is not configured to use an ACL file: users are part of the cluster \
+             state, which every node stores"
                 .into(),
         ),
         _ => call.other_subcommand(),
@@ -206,17 +211,16 @@ fn described(user: &User) -> Reply {
     }
     let passwords = user.passwords.iter();
     let passwords = passwords.map(|secret| Reply::string(secret.to_string()));
-    let fields = |[commands, keys, channels]: [String; 3]| {
-        [
-            ("commands", commands),
-            ("keys", keys),
-            ("channels", channels),
-        ]
-        .map(|(name, value)| (Reply::text(name), Reply::string(value)))
+    // Redis has no field for databases, so it is shown only where it matters.
+    let names = ["commands", "keys", "channels", "databases"];
+    let names = &names[..3 + usize::from(user.has_databases())];
+    let fields = |values: [String; 4]| -> Vec<(Reply, Reply)> {
+        let names = names.iter().map(|name| Reply::text(name));
+        names.zip(values.map(Reply::string)).collect()
     };
     let mut shown = user.permissions_shown().into_iter();
     let root = shown.next().map(fields).into_iter().flatten();
-    let selectors = shown.map(|one| Reply::Map(fields(one).into()));
+    let selectors = shown.map(|one| Reply::Map(fields(one)));
     let selectors = Reply::Array(selectors.collect());
     let mut all = vec![
         (Reply::text("flags"), Reply::Set(flags)),
@@ -247,7 +251,7 @@ fn dry_run(call: &Call<'_>) -> Planned {
         return Err(format!("ERR User '{}' not found", shown(call.arg(2))).into());
     };
     let words = &words_of(call)[3..];
-    let (spec, asked) = match (lookup(words), asked_by(call.conn, words)) {
+    let (spec, asked) = match (lookup(words), asked_in(call.conn.space, words)) {
         (Some(spec), Some(asked)) => (spec, asked),
         _ => return Err(format!("ERR Command '{}' not found", shown(&words[0])).into()),
     };

@@ -10,7 +10,7 @@ use mds_types::limits::VALUE_BYTES_MAX;
 use super::{Action, Call, Planned, reply};
 use crate::conn::Conn;
 use crate::reply::Protocol;
-use crate::subscriptions::{SUBSCRIPTIONS_MAX, Subscriptions, Way};
+use crate::subscriptions::{Subscriptions, Way};
 use mds_commands::{Args, Flags, Refusal, Reply, Spec, glob};
 
 /// What a client listens to from now on, or does not any more.
@@ -47,8 +47,14 @@ pub(super) fn sunsubscribe(call: &mut Call<'_>) -> Planned {
 }
 
 fn change(call: &mut Call<'_>, way: Way, begins: bool) -> Planned {
-    if begins && call.conn.listens_to.len() + call.len() > SUBSCRIPTIONS_MAX {
-        return Err(format!("ERR at most {SUBSCRIPTIONS_MAX} subscriptions are allowed").into());
+    let bytes_max = call.shared.settings.untaken_bytes_max;
+    let subscriptions = &call.shared.subscriptions;
+    if begins && subscriptions.bytes_with(call.command.args_from(1)) > bytes_max {
+        return Err(format!(
+            "OOM the subscriptions on this node would take more than {bytes_max} bytes \
+             (resp_untaken_bytes_max)"
+        )
+        .into());
     }
     let names = call.command.args_from(1).map(Bytes::copy_from_slice);
     Ok(Action::Listen(Listening {
@@ -155,7 +161,9 @@ pub(super) fn is_bare_listener(call: &Call<'_>) -> bool {
 
 /// Why such a client may not give a command.
 pub(super) fn refusal(call: &Call<'_>, spec: &Spec) -> Option<Refusal> {
-    (is_bare_listener(call) && !spec.has(Flags::SUBSCRIBER)).then(|| {
+    // The commands of a transaction were checked when they were queued.
+    let is_allowed = spec.has(Flags::SUBSCRIBER) || call.conn.epilogue.is_some();
+    (is_bare_listener(call) && !is_allowed).then(|| {
         let name = spec.name.to_lowercase();
         format!(
             "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / \

@@ -1,120 +1,246 @@
-//! `CLIENT LIST` and `CLIENT KILL`: which connections of this node are meant, and how one is shown.
+//! `CLIENT LIST`, `KILL` and `UNBLOCK`: which connections of this node are meant, and how one is
+//! shown.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::mem::discriminant;
 
 use bytes::Bytes;
 use mds_commands::{Args, integer};
 use mds_node::api::Now;
+use mds_node::front::Endpoint;
 
 use super::{Action, Call, Planned, SYNTAX_ERROR, acl, shown};
 use crate::conn::Conn;
 use crate::reply::Protocol;
 use crate::subscriptions::Way;
+use crate::tracking::Mode;
 
-/// Which connections are meant: those of which all that is named here is so.
+/// The letters that Redis and Valkey use in `flags`. Many never apply here.
+const KNOWN_FLAGS: &[u8] = b"OSMPxbtRBdcuAUreTIiEN";
+
+/// One condition on a connection.
+#[derive(Clone, Debug)]
+enum Filter {
+    Ids(BTreeSet<u64>),
+    Address(Bytes),
+    LocalAddress(Bytes),
+    Ip(Bytes),
+    Type(ClientType),
+    User(String),
+    Name(Bytes),
+    Library(Bytes),
+    LibraryVersion(Bytes),
+    Database(u64),
+    /// It has all of these flags.
+    Flags(Bytes),
+    /// It has all of these capabilities.
+    Capabilities(Bytes),
+    /// It is at least this many seconds old.
+    Age(u64),
+    /// It has been idle for at least this many seconds.
+    Idle(u64),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum ClientType {
+    Normal,
+    PubSub,
+    /// A master or a replica of Redis. No connection is one.
+    Replication,
+}
+
+impl Filter {
+    fn matches(&self, conn: &Conn, now: Now) -> bool {
+        let has_all = |own: &str, wanted: &Bytes| wanted.iter().all(|it| own.contains(*it as char));
+        match self {
+            Filter::Ids(ids) => ids.contains(&conn.id),
+            Filter::Address(address) => *address == conn.peer,
+            Filter::LocalAddress(address) => *address == local_address(conn),
+            Filter::Ip(ip) => {
+                let host = conn.peer.rsplit_once(':').map(|(host, _)| host);
+                host.is_some_and(|host| *ip == host.trim_matches(['[', ']']))
+            }
+            Filter::Type(ClientType::Normal) => conn.listens_to.is_empty(),
+            Filter::Type(ClientType::PubSub) => !conn.listens_to.is_empty(),
+            Filter::Type(ClientType::Replication) => false,
+            Filter::User(name) => conn.user.as_ref().is_some_and(|user| user.name == *name),
+            Filter::Name(name) => *name == conn.name,
+            Filter::Library(name) => *name == conn.library,
+            Filter::LibraryVersion(version) => *version == conn.library_version,
+            Filter::Database(number) => *number == conn.space.database().map_or(0, u64::from),
+            Filter::Flags(wanted) => has_all(&flags(conn), wanted),
+            Filter::Capabilities(wanted) => has_all(capabilities(conn), wanted),
+            Filter::Age(seconds) => conn.age_and_idle(now).0 >= *seconds,
+            Filter::Idle(seconds) => conn.age_and_idle(now).1 >= *seconds,
+        }
+    }
+
+    /// Reads a filter that takes one value. The name is in upper case, without `NOT-`.
+    fn parse(call: &Call<'_>, name: &[u8], at: usize) -> Result<Filter, Cow<'static, str>> {
+        let value = Bytes::copy_from_slice(call.arg(at));
+        let at_least = |least: u64, what: &str| {
+            let number = integer(&value)
+                .ok_or_else(|| format!("ERR {what} is not an integer or out of range"))?;
+            let bound = ["greater than or equal to 0", "greater than 0"][least as usize];
+            let number = u64::try_from(number).ok().filter(|number| *number >= least);
+            number.ok_or_else(|| format!("ERR {what} should be {bound}"))
+        };
+        Ok(match name {
+            b"ADDR" => Filter::Address(value),
+            b"LADDR" => Filter::LocalAddress(value),
+            b"IP" => Filter::Ip(value),
+            b"NAME" => Filter::Name(value),
+            b"LIB-NAME" => Filter::Library(value),
+            b"LIB-VER" => Filter::LibraryVersion(value),
+            b"DB" => Filter::Database(at_least(0, "db")?),
+            b"MAXAGE" => Filter::Age(at_least(1, "maxage")?),
+            b"IDLE" => Filter::Idle(at_least(1, "idle")?),
+            b"TYPE" => Filter::Type(match value.to_ascii_lowercase().as_slice() {
+                b"normal" => ClientType::Normal,
+                b"pubsub" => ClientType::PubSub,
+                b"master" | b"primary" | b"replica" | b"slave" => ClientType::Replication,
+                _ => return Err(format!("ERR Unknown client type '{}'", shown(&value)).into()),
+            }),
+            b"USER" => match call.shared.users.find(&value) {
+                Some(user) => Filter::User(user.name.clone()),
+                None => return Err(format!("ERR No such user '{}'", shown(&value)).into()),
+            },
+            b"FLAGS" => Filter::Flags(letters(value, KNOWN_FLAGS, "flags")?),
+            b"CAPA" => Filter::Capabilities(letters(value, b"r", "capa")?),
+            _ => return Err(SYNTAX_ERROR.into()),
+        })
+    }
+}
+
+/// Checks the letters of a filter. An empty one would match, and so kill, every connection.
+fn letters(value: Bytes, known: &[u8], what: &str) -> Result<Bytes, String> {
+    match !value.is_empty() && value.iter().all(|letter| known.contains(letter)) {
+        true => Ok(BTreeSet::from_iter(value).into_iter().collect()),
+        false => Err(format!(
+            "ERR Unknown {what} found in the provided filter: {}",
+            shown(&value)
+        )),
+    }
+}
+
+/// The connections that a command means.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Which {
-    ids: Option<Vec<u64>>,
-    address: Option<String>,
-    /// Whether they listen to channels.
-    listens: Option<bool>,
-    /// Replicas of Redis: there are none.
-    is_nobody: bool,
+    /// Each filter, and whether a connection has to match it or to fail it.
+    filters: Vec<(Filter, bool)>,
     /// Not this one.
     but: Option<u64>,
-    user: Option<String>,
 }
 
 impl Which {
-    pub(crate) fn means(&self, conn: &Conn) -> bool {
-        let is_one = |ids: &Vec<u64>| ids.contains(&conn.id);
-        !self.is_nobody
-            && self.but != Some(conn.id)
-            && self.ids.as_ref().is_none_or(is_one)
-            && self
-                .address
-                .as_ref()
-                .is_none_or(|address| *address == conn.peer)
-            && self.user.as_ref().is_none_or(|name| {
-                let user = conn.user.as_ref();
-                user.is_some_and(|user| user.name == *name)
-            })
-            && self
-                .listens
-                .is_none_or(|listens| listens != conn.listens_to.is_empty())
+    pub(crate) fn means(&self, conn: &Conn, now: Now) -> bool {
+        let holds = |(filter, wanted): &(Filter, bool)| filter.matches(conn, now) == *wanted;
+        self.but != Some(conn.id) && self.filters.iter().all(holds)
     }
 
-    fn set_type(&mut self, name: &[u8]) -> Result<(), Cow<'static, str>> {
-        match name.to_ascii_lowercase().as_slice() {
-            b"normal" => self.listens = Some(false),
-            b"pubsub" => self.listens = Some(true),
-            b"master" | b"replica" | b"slave" => self.is_nobody = true,
-            _ => return Err(format!("ERR Unknown client type '{}'", shown(name)).into()),
+    /// Reads the filters of the command in hand. `skips_me`: the default of `SKIPME`.
+    fn parse(call: &Call<'_>, mut skips_me: bool) -> Result<Which, Cow<'static, str>> {
+        let (mut which, mut index) = (Which::default(), 2);
+        while index < call.len() {
+            if index + 1 == call.len() {
+                return Err(SYNTAX_ERROR.into());
+            }
+            let word = call.arg(index).to_ascii_uppercase();
+            let name = word.strip_prefix(b"NOT-").unwrap_or(&word);
+            let wanted = name.len() == word.len();
+            if name == b"ID" {
+                let ids = call.command.args_from(index + 1).map_while(integer);
+                let ids = ids.map(|id| u64::try_from(id).ok().filter(|id| *id > 0));
+                let ids: Option<Vec<u64>> = ids.collect();
+                let ids = ids.ok_or("ERR client-id should be greater than 0")?;
+                if ids.is_empty() {
+                    return Err(SYNTAX_ERROR.into());
+                }
+                index += 1 + ids.len();
+                which.add(Filter::Ids(ids.into_iter().collect()), wanted);
+                continue;
+            }
+            if word == b"SKIPME" && (call.is(index + 1, "YES") || call.is(index + 1, "NO")) {
+                skips_me = call.is(index + 1, "YES");
+            } else {
+                which.add(Filter::parse(call, name, index + 1)?, wanted);
+            }
+            index += 2;
         }
-        Ok(())
+        which.but = skips_me.then_some(call.conn.id);
+        Ok(which)
     }
-}
 
-fn id_of(word: &[u8], why: &'static str) -> Result<u64, Cow<'static, str>> {
-    let id = integer(word).and_then(|id| u64::try_from(id).ok());
-    id.filter(|id| *id > 0).ok_or(why.into())
+    /// Ids add up. Any other filter replaces an earlier one of its kind.
+    fn add(&mut self, filter: Filter, wanted: bool) {
+        let same = self.filters.iter_mut().find(|(earlier, its_wanted)| {
+            discriminant(earlier) == discriminant(&filter) && *its_wanted == wanted
+        });
+        match (same, filter) {
+            (Some((Filter::Ids(ids), _)), Filter::Ids(more)) => ids.extend(more),
+            (Some((earlier, _)), filter) => *earlier = filter,
+            (None, filter) => self.filters.push((filter, wanted)),
+        }
+    }
 }
 
 pub(super) fn list(call: &mut Call<'_>) -> Planned {
-    let mut which = Which::default();
-    if call.len() == 4 && call.is(2, "TYPE") {
-        which.set_type(call.arg(3))?;
-    } else if call.len() > 3 && call.is(2, "ID") {
-        let ids = call.command.args_from(3);
-        let ids = ids.map(|id| id_of(id, "ERR Invalid client ID"));
-        which.ids = Some(ids.collect::<Result<_, _>>()?);
-    } else if call.len() != 2 {
-        return Err(SYNTAX_ERROR.into());
-    }
-    Ok(Action::ClientList(which))
+    Ok(Action::ClientList(Which::parse(call, false)?))
 }
 
 pub(super) fn kill(call: &mut Call<'_>) -> Planned {
     acl::audit(call, "CLIENT KILL");
-    let address = |index| String::from_utf8_lossy(call.arg(index)).into_owned();
-    if call.len() == 3 {
-        let which = Which {
-            address: Some(address(2)),
-            ..Which::default()
-        };
-        return Ok(Action::ClientKill(which, true));
+    if call.len() > 3 {
+        return Ok(Action::ClientKill(Which::parse(call, true)?, false));
     }
-    let mut which = Which {
-        but: Some(call.conn.id),
-        ..Which::default()
-    };
-    for index in (2..call.len()).step_by(2) {
-        if index + 1 == call.len() {
-            return Err(SYNTAX_ERROR.into());
-        }
-        let value = call.arg(index + 1);
-        if call.is(index, "ID") {
-            let id = id_of(value, "ERR client-id should be greater than 0")?;
-            which.ids = Some(vec![id]);
-        } else if call.is(index, "ADDR") {
-            which.address = Some(address(index + 1));
-        } else if call.is(index, "TYPE") {
-            which.set_type(value)?;
-        } else if call.is(index, "USER") {
-            let Some(user) = call.shared.users.find(value) else {
-                return Err(format!("ERR No such user '{}'", shown(value)).into());
-            };
-            which.user = Some(user.name.clone());
-        } else if call.is(index, "SKIPME") && call.is(index + 1, "NO") {
-            which.but = None;
-        } else if !(call.is(index, "SKIPME") && call.is(index + 1, "YES")) {
-            return Err(SYNTAX_ERROR.into());
-        }
-    }
-    Ok(Action::ClientKill(which, false))
+    let mut which = Which::default();
+    which.add(Filter::Address(call.command.share(2)), true);
+    Ok(Action::ClientKill(which, true))
 }
 
-/// A connection, as `CLIENT LIST` and `CLIENT INFO` show it.
+pub(super) fn unblock(call: &mut Call<'_>) -> Planned {
+    call.expect_len(3..=4)?;
+    let is_error = call.is(3, "ERROR");
+    if call.len() == 4 && !is_error && !call.is(3, "TIMEOUT") {
+        return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".into());
+    }
+    let id = call.integer(2)?.cast_unsigned();
+    Ok(Action::ClientUnblock { id, is_error })
+}
+
+fn local_address(conn: &Conn) -> String {
+    let endpoint = conn.endpoint.as_ref();
+    endpoint.map(Endpoint::to_string).unwrap_or_default()
+}
+
+fn capabilities(conn: &Conn) -> &'static str {
+    if conn.follows_redirects { "r" } else { "" }
+}
+
+fn flags(conn: &Conn) -> String {
+    let tracking = conn.tracking.as_deref();
+    let is_broadcast = tracking.is_some_and(|it| matches!(it.mode, Mode::Prefixes(_)));
+    let flags = [
+        ('O', conn.is_monitor),
+        ('P', !conn.listens_to.is_empty()),
+        ('x', conn.queue.is_some()),
+        ('b', conn.is_blocked()),
+        ('t', tracking.is_some()),
+        ('R', tracking.is_some_and(|it| it.is_broken)),
+        ('B', is_broadcast),
+        ('U', matches!(conn.endpoint, Some(Endpoint::Unix(_)))),
+        ('r', conn.is_readonly),
+        ('T', conn.is_no_touch),
+    ];
+    let set = flags.iter().filter(|(_, is_set)| *is_set);
+    let set: String = set.map(|(flag, _)| flag).collect();
+    if set.is_empty() { "N".to_owned() } else { set }
+}
+
+/// A connection, as `CLIENT LIST` and `CLIENT INFO` show it. The fields are exactly those of Redis
+/// 7.4, because some client libraries reject a field that they do not know, and others a missing
+/// one. Those that describe Redis' own buffers are 0.
 pub(crate) fn client_line(conn: &Conn, now: Now) -> String {
     let (age, idle) = conn.age_and_idle(now);
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
@@ -128,36 +254,31 @@ pub(crate) fn client_line(conn: &Conn, now: Now) -> String {
             .filter(|(its, _)| *its == way)
             .count()
     };
-    let mut flags = String::new();
-    for (flag, is_so) in [
-        ('P', !conn.listens_to.is_empty()),
-        ('x', conn.queue.is_some()),
-        ('t', conn.tracking.is_some()),
-    ] {
-        flags.extend(is_so.then_some(flag));
-    }
-    if flags.is_empty() {
-        flags.push('N');
-    }
     let queued = conn.queue.as_ref().map_or(-1, |queue| queue.len() as i64);
     let redirect = match &conn.tracking {
         Some(tracking) => i128::from(tracking.redirect.unwrap_or(0)),
         None => -1,
     };
     format!(
-        "id={} addr={} name={} age={age} idle={idle} flags={flags} db={} sub={} psub={} ssub={} \
-         multi={queued} qbuf={} omem={} tot-mem={} cmd={} user={} redir={redirect} \
+        "id={} addr={} laddr={} fd=-1 name={} age={age} idle={idle} flags={} db={} sub={} psub={} \
+         ssub={} multi={queued} watch={} qbuf={} qbuf-free=0 argv-mem=0 multi-mem={} rbs=0 rbp=0 \
+         obl=0 oll=0 omem={} tot-mem={} events={} cmd={} user={} redir={redirect} \
          resp={protocol} lib-name={} lib-ver={}\n",
         conn.id,
         conn.peer,
+        local_address(conn),
         text(&conn.name),
+        flags(conn),
         conn.space.database().unwrap_or(0),
         listens(Way::Channel),
         listens(Way::Pattern),
         listens(Way::Sharded),
+        conn.watched_keys().count(),
         conn.input.len(),
+        conn.queue.as_ref().map_or(0, |queue| queue.bytes()),
         conn.untaken_bytes(),
         conn.buffered_bytes(),
+        if conn.backlog > 0 { "rw" } else { "r" },
         conn.last_command.to_lowercase(),
         conn.user.as_ref().map_or("(none)", |user| &user.name),
         text(&conn.library),

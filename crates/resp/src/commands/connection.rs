@@ -5,6 +5,8 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use mds_commands::database::DATABASE_COUNT;
 use mds_commands::{Args, Reply, integer};
+use mds_node::wire::News;
+use mds_types::FeatureLevel;
 
 use super::channels::{forget_listener, is_bare_listener};
 use super::{
@@ -46,6 +48,7 @@ pub(super) fn quit(_: &mut Call<'_>) -> Planned {
 
 pub(super) fn reset(call: &mut Call<'_>) -> Planned {
     forget_listener(call.conn, &mut call.shared.subscriptions);
+    call.shared.monitors.ids.remove(&call.conn.id);
     call.conn.reset();
     call.conn.log_out(&call.shared.users);
     reply(Reply::Status("RESET"))
@@ -71,16 +74,27 @@ pub(super) fn readonly(call: &mut Call<'_>, reads: bool) -> Planned {
         return Err(NO_CLUSTER.into());
     }
     call.conn.routing.reads_replicas(reads);
+    call.conn.is_readonly = reads;
     ok()
+}
+
+pub(super) fn asking(call: &mut Call<'_>) -> Planned {
+    match call.is_cluster() {
+        true => ok(),
+        false => Err(NO_CLUSTER.into()),
+    }
+}
+
+/// The argument at this position, as a timeout in milliseconds.
+pub(super) fn timeout_ms(call: &Call<'_>, index: usize) -> Result<u64, &'static str> {
+    let ms = integer(call.arg(index)).ok_or("ERR timeout is not an integer or out of range")?;
+    u64::try_from(ms).map_err(|_| "ERR timeout is negative")
 }
 
 /// Never waits: a write is answered when W replicas hold it, and how many do then is the answer.
 pub(super) fn wait(call: &mut Call<'_>) -> Planned {
     call.integer(1)?;
-    let timeout_ms = integer(call.arg(2)).ok_or("ERR timeout is not an integer or out of range")?;
-    if timeout_ms < 0 {
-        return Err("ERR timeout is negative".into());
-    }
+    timeout_ms(call, 2)?;
     Ok(Action::Answer(Answer::AckedReplicas))
 }
 
@@ -184,18 +198,25 @@ pub(super) fn client(call: &mut Call<'_>) -> Planned {
         )),
         b"LIST" => clients::list(call),
         b"KILL" => clients::kill(call),
-        b"PAUSE" => Err(
-            "ERR CLIENT PAUSE is not supported, because other nodes would still accept \
-            writes"
-                .into(),
-        ),
-        // Nobody is paused.
-        b"UNPAUSE" => ok(),
-        // No client is evicted here. Where a database has a bound, each read counts as a use.
-        b"NO-EVICT" | b"NO-TOUCH" => match call.is(2, "ON") || call.is(2, "OFF") {
-            true => ok(),
-            false => Err(SYNTAX_ERROR.into()),
-        },
+        b"UNBLOCK" => clients::unblock(call),
+        b"PAUSE" => pause(call),
+        b"UNPAUSE" => {
+            call.shared.pause.end(call.now);
+            tell_of_pause(call, "CLIENT UNPAUSE")
+        }
+        b"CAPA" => {
+            let is_named = (2..call.len()).any(|index| call.is(index, "REDIRECT"));
+            call.conn.follows_redirects |= is_named;
+            ok()
+        }
+        b"NO-EVICT" | b"NO-TOUCH" if !call.is(2, "ON") && !call.is(2, "OFF") => {
+            Err(SYNTAX_ERROR.into())
+        }
+        b"NO-EVICT" => ok(),
+        b"NO-TOUCH" => {
+            call.conn.is_no_touch = call.is(2, "ON");
+            ok()
+        }
         b"TRACKING" => tracking::tracking(call),
         b"CACHING" => tracking::caching(call),
         b"TRACKINGINFO" => tracking::info(call),
@@ -212,6 +233,34 @@ pub(super) fn client(call: &mut Call<'_>) -> Planned {
         }
         _ => call.other_subcommand(),
     }
+}
+
+/// Refuses a pause that some node would not hear of: its clients would go on writing.
+fn pause(call: &mut Call<'_>) -> Planned {
+    call.expect_len(3..=4)?;
+    let is_all = call.len() == 3 || call.is(3, "ALL");
+    if !is_all && !call.is(3, "WRITE") {
+        return Err("ERR CLIENT PAUSE mode must be WRITE or ALL".into());
+    }
+    let ms = timeout_ms(call, 2)?;
+    if call.view.level < FeatureLevel::REDIS_7_4 {
+        return Err("ERR CLIENT PAUSE needs feature level 8: finish the upgrade first".into());
+    }
+    if let Some(node) = call.view.other_members().find(|it| !call.core.serves(*it)) {
+        let why = "is not reachable, and its clients would not be paused";
+        return Err(format!("ERR CLIENT PAUSE failed: node {node} {why}").into());
+    }
+    call.shared.pause.begin(call.now, ms, is_all);
+    tell_of_pause(call, "CLIENT PAUSE")
+}
+
+fn tell_of_pause(call: &mut Call<'_>, command: &str) -> Planned {
+    acl::audit(call, command);
+    call.shared.news.push(News {
+        pause: call.shared.pause.news(call.now.mono_ns),
+        ..News::default()
+    });
+    ok()
 }
 
 fn set_info(call: &mut Call<'_>) -> Planned {

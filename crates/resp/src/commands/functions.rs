@@ -33,7 +33,7 @@ pub(super) fn fcall(call: &mut Call<'_>, spec: &Spec) -> Planned {
         arguments: (3 + count..call.len()).map(own).collect(),
         is_read: spec.has(Flags::READONLY),
         is_cluster: call.is_cluster(),
-        user: call.conn.user.clone(),
+        user: call.conn.script_user(),
     });
     run(call, task)
 }

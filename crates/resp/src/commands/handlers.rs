@@ -4,7 +4,7 @@ use mds_commands::{Handler, Spec};
 
 use super::{
     Call, Planned, acl, channels, cluster, config, connection, functions, info, keyed, keyspace,
-    monitoring, object, scripts, sentinel, server, strings, transactions,
+    monitoring, object, persistence, scripts, sentinel, server, strings, transactions,
 };
 
 /// Plans a command whose arity and permissions have been checked.
@@ -23,6 +23,7 @@ pub(super) fn run(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
         Handler::Sunsubscribe => channels::sunsubscribe(call),
         Handler::Unsubscribe => channels::unsubscribe(call),
         Handler::Cluster => cluster::cluster(call),
+        Handler::Asking => connection::asking(call),
         Handler::Config => config::config(call),
         Handler::Client => connection::client(call),
         Handler::Consistency => connection::consistency(call),
@@ -46,16 +47,25 @@ pub(super) fn run(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
         Handler::RandomKey => keyspace::randomkey(call),
         Handler::Scan => keyspace::scan(call),
         Handler::Type => keyspace::type_of(call),
+        Handler::CommandLog => monitoring::commandlog(call),
+        Handler::Monitor => monitoring::monitor(call),
         Handler::Debug => monitoring::debug(call),
         Handler::Latency => monitoring::latency(call),
         Handler::Memory => monitoring::memory(call),
         Handler::Module => monitoring::module(call),
         Handler::Slowlog => monitoring::slowlog(call),
         Handler::Object => object::object(call),
+        Handler::BgRewriteAof => persistence::bgrewriteaof(call),
+        Handler::BgSave => persistence::bgsave(call),
+        Handler::LastSave => persistence::lastsave(call),
+        Handler::Save => persistence::save(call),
+        Handler::Shutdown => persistence::shutdown(call),
+        Handler::WaitAof => persistence::waitaof(call),
         Handler::Eval | Handler::EvalSha => scripts::eval(call, spec),
         Handler::Script => scripts::script(call),
         Handler::Sentinel => sentinel::sentinel(call),
         Handler::Command => server::command(call),
+        Handler::Lolwut => server::lolwut(call),
         Handler::Role => server::role(call),
         Handler::Time => server::time(call),
         Handler::Get => strings::get(call),

@@ -6,10 +6,10 @@
 use std::fmt::Write as _;
 
 use mds_cluster::Standing;
-use mds_commands::{Args, Reply, all};
+use mds_commands::{Args, Reply};
 use mds_types::NodeId;
 
-use super::{Action, Call, Planned, REDIS_VERSION, cluster, connection, reply};
+use super::{Action, Call, Planned, REDIS_VERSION, cluster, connection, persistence, reply};
 use crate::census::Keyspace;
 use crate::jobs::{Census, Job};
 use crate::subscriptions::Way;
@@ -80,13 +80,11 @@ fn server(call: &Call<'_>) -> String {
     let started_ns = call.shared.started.unwrap_or(call.now).mono_ns;
     let uptime_s = call.now.mono_ns.saturating_sub(started_ns) / 1_000_000_000;
     let mode = connection::mode(call);
-    let port = match call.is_cluster() {
-        true => cluster::host_and_port(&call.view.my_info.resp_addr).1,
-        false => call.shared.settings.single_port,
-    };
+    let port = call.port();
     format!(
-        "redis_version:{REDIS_VERSION}\nmydatastore_version:{}\nredis_mode:{mode}\nos:{}\n\
-         arch_bits:{}\nrun_id:{}\ntcp_port:{port}\nserver_time_usec:{}\n\
+        "redis_version:{REDIS_VERSION}\nmydatastore_version:{}\nredis_git_sha1:00000000\n\
+         redis_git_dirty:0\nredis_mode:{mode}\nos:{}\narch_bits:{}\n\
+         run_id:{}\ntcp_port:{port}\nserver_time_usec:{}\n\
          uptime_in_seconds:{uptime_s}\nuptime_in_days:{}\n",
         env!("CARGO_PKG_VERSION"),
         std::env::consts::OS,
@@ -99,11 +97,23 @@ fn server(call: &Call<'_>) -> String {
 
 fn clients(call: &Call<'_>) -> String {
     let shared = &call.shared;
+    let (counts, now_ns) = (shared.client_counts, call.now.mono_ns);
+    let is_paused = shared.pause.is_on(now_ns);
     format!(
-        "connected_clients:{}\nmaxclients:{}\nblocked_clients:{}\n",
-        shared.open_ids.len(),
-        shared.settings.clients_max,
-        shared.blocked,
+        "connected_clients:{}\nmaxclients:{}\nblocked_clients:{}\ntracking_clients:{}\n\
+         pubsub_clients:{}\nwatching_clients:{}\ntotal_watched_keys:{}\ntotal_blocking_keys:{}\n\
+         paused_reason:{}\npaused_actions:{}\npaused_timeout_milliseconds:{}\n",
+        counts.connected,
+        shared.clients_max,
+        counts.blocked,
+        counts.tracking,
+        counts.subscribed,
+        counts.watching,
+        counts.watched_keys,
+        counts.blocking_keys,
+        if is_paused { "client_pause" } else { "none" },
+        shared.pause.actions(now_ns),
+        shared.pause.left_ms(now_ns),
     )
 }
 
@@ -138,17 +148,27 @@ fn memory(call: &Call<'_>) -> String {
     let _ = write!(
         text,
         "maxmemory:{bound}\nmaxmemory_human:{}\nmaxmemory_policy:{policy}\n\
-         mem_clients_normal:{clients}\n",
-        human(bound)
+         mem_clients_normal:{clients}\nnumber_of_cached_scripts:{}\n",
+        human(bound),
+        call.shared.scripts.len(),
     );
     text
 }
 
 fn persistence(call: &Call<'_>) -> String {
     let ready = matches!(call.view.standing, Standing::Active | Standing::Waiting);
+    let is_durable = call.shared.settings.is_durable;
+    // Without `fsync = always` the number of unsynced changes is not known.
+    let unsaved = match is_durable {
+        true => "rdb_changes_since_last_save:0\n",
+        false => "",
+    };
     format!(
-        "loading:{}\nrdb_bgsave_in_progress:0\naof_enabled:1\naof_rewrite_in_progress:0\n",
-        u8::from(!ready)
+        "loading:{}\nasync_loading:0\n{unsaved}rdb_bgsave_in_progress:0\nrdb_last_save_time:{}\n\
+         rdb_last_bgsave_status:ok\naof_enabled:1\naof_rewrite_in_progress:0\n\
+         aof_rewrite_scheduled:0\naof_last_bgrewrite_status:ok\n",
+        u8::from(!ready),
+        persistence::saved_until_s(call),
     )
 }
 
@@ -156,19 +176,26 @@ fn stats(call: &Call<'_>) -> String {
     let shared = &call.shared;
     let tally = &shared.tally;
     let [commands, input, output] = shared.rates.map(|rate| rate.per_s());
+    let [auth, command, key, channel, database] = shared.refusals.counts;
     format!(
         "total_connections_received:{}\ntotal_commands_processed:{}\n\
          instantaneous_ops_per_sec:{commands}\ntotal_net_input_bytes:{}\n\
          total_net_output_bytes:{}\ninstantaneous_input_kbps:{:.2}\n\
-         instantaneous_output_kbps:{:.2}\nevicted_keys:{}\n\
+         instantaneous_output_kbps:{:.2}\nrejected_connections:{}\nexpired_keys:{}\n\
+         evicted_keys:{}\n\
          keyspace_hits:{}\nkeyspace_misses:{}\n\
-         pubsub_channels:{}\npubsub_patterns:{}\npubsubshard_channels:{}\ntotal_error_replies:{}\n",
+         pubsub_channels:{}\npubsub_patterns:{}\npubsubshard_channels:{}\ntotal_error_replies:{}\n\
+         client_output_buffer_limit_disconnections:{}\nacl_access_denied_auth:{auth}\n\
+         acl_access_denied_cmd:{command}\nacl_access_denied_key:{key}\n\
+         acl_access_denied_channel:{channel}\nacl_access_denied_db:{database}\n",
         shared.connections,
         shared.commands,
         tally.input_bytes,
         tally.output_bytes,
         input as f64 / 1024.0,
         output as f64 / 1024.0,
+        tally.rejected_connections,
+        call.core.expired_keys(),
         call.core.evicted_keys(),
         tally.hits,
         tally.misses,
@@ -176,6 +203,7 @@ fn stats(call: &Call<'_>) -> String {
         shared.subscriptions.pattern_count(),
         shared.subscriptions.names(Way::Sharded).count(),
         tally.total_errors(),
+        tally.output_disconnections,
     )
 }
 
@@ -184,7 +212,7 @@ fn replication(call: &Call<'_>) -> String {
     let others = call.view.topology.members.iter().map(|member| member.node);
     let others = others.filter(|node: &NodeId| *node != call.view.me).count();
     format!(
-        "role:master\nconnected_slaves:0\nmydatastore_ring_version:{}\n\
+        "role:master\nconnected_slaves:0\nmaster_repl_offset:0\nmydatastore_ring_version:{}\n\
         mydatastore_other_nodes:{others}\n\
          mydatastore_epoch:{}\n",
         call.view.topology.version, call.view.epoch,
@@ -205,8 +233,8 @@ fn processor(call: &Call<'_>) -> String {
 
 fn command_stats(call: &Call<'_>) -> String {
     let counts = call.shared.tally.commands();
-    let lines = counts.map(|(place, count)| {
-        let name = all()[place].name.to_lowercase();
+    let lines = counts.map(|(row, count)| {
+        let name = row.name.to_lowercase();
         format!("cmdstat_{name}:{}\n", count.show())
     });
     lines.collect()
@@ -219,11 +247,11 @@ fn error_stats(call: &Call<'_>) -> String {
 }
 
 fn latency_stats(call: &Call<'_>) -> String {
-    let counts = call.shared.tally.commands();
-    let called = counts.filter(|(_, count)| count.calls > 0);
-    let lines = called.map(|(place, count)| {
-        let name = all()[place].name.to_lowercase();
-        format!("latency_percentiles_usec_{name}:{}\n", count.percentiles())
+    let tally = &call.shared.tally;
+    let lines = tally.latencies().map(|(row, count)| {
+        let name = row.name.to_lowercase();
+        let shown = count.percentiles(&tally.percentiles);
+        format!("latency_percentiles_usec_{name}:{shown}\n")
     });
     lines.collect()
 }

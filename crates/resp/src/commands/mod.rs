@@ -14,6 +14,7 @@
 //! at once would both succeed and count once. So it is put to a vote on its keys. What not even
 //! that can do is refused loudly ([`unknown_command`]).
 
+mod absent;
 mod acl;
 mod channels;
 mod clients;
@@ -27,26 +28,27 @@ mod keyed;
 mod keyspace;
 mod monitoring;
 mod object;
+mod persistence;
 mod scripts;
 mod sentinel;
 mod server;
 mod strings;
 mod tracking;
 mod transactions;
-mod tuning;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use mds_access::{CommandId, Users};
+use mds_access::Users;
 use mds_cluster::ClusterView;
 use mds_commands::{
-    Args, Categories, Flags, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, Spec, all, find_public,
-    wrong_number,
+    Args, Flags, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, Spec, all, find_public, wrong_number,
 };
 use mds_node::api::{Change, Now, Op, Submit};
+use mds_node::front::KEEPALIVE;
 use mds_node::wire::News;
 use mds_types::NodeId;
 use mds_types::TopologyVersion;
@@ -55,6 +57,7 @@ use mds_types::random::SplitMix64;
 use super::action::{Action, Then};
 use super::answer::Answer;
 use super::census::Keyspaces;
+use super::clients::ClientCounts;
 use super::codec::Command;
 use super::conn::{Conn, OUTPUT_BYTES_PAUSE, OUTPUT_BYTES_PAUSE_CROWDED};
 use super::cursors::Cursors;
@@ -62,14 +65,17 @@ use super::hazards::Access;
 use super::invalidations::Trackers;
 use super::jobs::{Gather, GatherKind, Job};
 use super::known_scripts::KnownScripts;
+use super::monitor::Monitors;
 use super::news::Audience;
+use super::output_limit::OutputLimits;
+use super::pause::Pause;
 use super::refusals::{Refusal, Refusals};
 use super::routing::Map;
 use super::settings::ClientSettings;
 use super::subscriptions::Subscriptions;
 use super::tally::{Begun, Rate, Tally};
 use super::usage::{Usage, UsageGauge};
-pub(super) use tuning::Tuning;
+use config::Tuning;
 
 pub(crate) use acl::{refusal_of_words, wrong_password};
 pub(crate) use channels::{Listening, forget_listener, listen};
@@ -102,8 +108,10 @@ pub(super) struct Shared {
     /// Commands, bytes that came and bytes that went, in a second.
     pub(super) rates: [Rate; 3],
     pub(super) gauge: Option<UsageGauge>,
-    /// Clients that wait for others.
-    pub(super) blocked: usize,
+    /// As of the latest `INFO`.
+    pub(super) client_counts: ClientCounts,
+    pub(super) monitors: Monitors,
+    pub(super) pause: Pause,
     pub(super) commands: u64,
     pub(super) connections: u64,
     /// The connections that there are.
@@ -111,7 +119,13 @@ pub(super) struct Shared {
     pub(super) trackers: Trackers,
     pub(super) started: Option<Now>,
     pub(super) settings: ClientSettings,
-    pub(super) tuning: Tuning,
+    /// What `CONFIG SET` changes besides.
+    pub(super) clients_max: usize,
+    pub(super) keepalive: Option<Duration>,
+    pub(super) output_limits: OutputLimits,
+    /// `maxmemory-policy` by database, where it has no effect.
+    policies: BTreeMap<Option<u8>, &'static str>,
+    tuning: Tuning,
     /// Bytes of replies that clients have not taken.
     pub(super) untaken_bytes: usize,
     pub(super) random: SplitMix64,
@@ -163,15 +177,21 @@ impl Shared {
             audiences: BTreeMap::new(),
             news: Vec::new(),
             keyspaces: Keyspaces::default(),
-            tally: Tally::new(all().len()),
+            tally: Tally::new(),
             rates: [Rate::default(); 3],
             gauge: None,
-            blocked: 0,
+            client_counts: ClientCounts::default(),
+            monitors: Monitors::default(),
+            pause: Pause::default(),
             commands: 0,
             connections: 0,
             open_ids: BTreeSet::new(),
             trackers: Trackers::default(),
             started: None,
+            clients_max: settings.clients_max,
+            keepalive: Some(KEEPALIVE),
+            output_limits: OutputLimits::default(),
+            policies: BTreeMap::new(),
             settings,
             untaken_bytes: 0,
             tuning: Tuning::default(),
@@ -181,6 +201,29 @@ impl Shared {
             own_share: (TopologyVersion(0), 0.0),
             map: Map::default(),
             latest_ns: 0,
+        }
+    }
+
+    /// Closes a connection that has too much unread output.
+    pub(super) fn limit_output(&mut self, conn: &mut Conn) {
+        let bytes = conn.untaken_bytes();
+        let is_listener = conn.is_monitor || !conn.listens_to.is_empty();
+        let limit = match is_listener {
+            true => self.output_limits.pubsub,
+            false => self.output_limits.normal,
+        };
+        // A client can hold back replies by not sending, but not pushes.
+        let is_flooded =
+            (is_listener || conn.tracking.is_some()) && bytes > self.settings.untaken_bytes_max;
+        let is_over = limit.is_exceeded(bytes, self.latest_ns, &mut conn.above_soft_limit_ns);
+        if (is_over || is_flooded) && !std::mem::replace(&mut conn.is_cut, true) {
+            self.tally.output_disconnections += 1;
+            let class = if is_listener { "subscriber" } else { "client" };
+            tracing::warn!(
+                client = %conn.peer,
+                bytes,
+                "closing a {class} that does not read its messages"
+            );
         }
     }
 
@@ -245,6 +288,14 @@ impl Call<'_> {
         self.conn.space.database().is_none()
     }
 
+    /// The TCP port at which this client's keys are served; 0 if there is none.
+    fn port(&self) -> u16 {
+        match self.is_cluster() {
+            true => cluster::host_and_port(&self.view.my_info.resp_addr).1,
+            false => self.shared.settings.single_port,
+        }
+    }
+
     /// Limits the number of words of a subcommand further than the arity in its row does.
     fn expect_len(
         &self,
@@ -264,7 +315,9 @@ impl Call<'_> {
         }
         let name = String::from_utf8_lossy(self.arg(0)).to_uppercase();
         let sub = shown(self.arg(1));
-        Err(format!("ERR unknown subcommand '{sub}'. Try {name} HELP.").into())
+        let absent = absent::refusal(&format!("{name}|{}", sub.to_ascii_uppercase()));
+        let unknown = || format!("ERR unknown subcommand '{sub}'. Try {name} HELP.");
+        Err(absent.unwrap_or_else(unknown).into())
     }
 }
 
@@ -364,21 +417,25 @@ fn plan_alone(call: &mut Call<'_>) -> Action {
 
 /// An error aborts the transaction that the command is queued in.
 fn plan_known(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
-    call.conn.last_command = spec.name;
     let row = spec.resolve(call.arg(1));
+    call.conn.last_command = row.name;
+    let begun = Begun::new(call.now, spec, row);
     let refusal = match row.takes(call.len()) {
         true => acl::refusal(call, spec).or_else(|| channels::refusal(call, spec)),
         false => Some(wrong_number(row.name)),
     };
     let is_known = || row.check_level(call.view.level, || strings::words_of(call));
     if let Some(why) = refusal.or_else(|| is_known().err()) {
-        call.shared.tally.reject(spec.id);
+        call.shared.tally.reject(begun);
         return Err(why);
     }
-    call.conn.begun = Begun {
-        place: spec.id,
-        at_ns: call.now.mono_ns,
-    };
+    // A deferred command is counted when it runs.
+    if call.conn.queue.is_none() || !spec.has(Flags::DEFERRED) {
+        call.conn.begun = begun;
+    }
+    let monitors = &mut call.shared.monitors;
+    monitors.note(call.now, call.conn, row, call.command);
+    monitoring::note_request(call, row);
     if spec.has(Flags::IMMEDIATE) {
         // Its own errors, such as a nested `MULTI`, leave the transaction intact.
         return handlers::run(call, spec).or_else(|why| reply(Reply::Error(why)));
@@ -390,12 +447,8 @@ fn plan_known(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
 }
 
 fn unknown_command(call: &Call<'_>) -> Cow<'static, str> {
-    // The keyspace commands of Redis that are not served all move keys to another database.
-    let name = shown(call.arg(0)).to_ascii_uppercase();
-    let entry = CommandId::named(&name).map(CommandId::entry);
-    if entry.is_some_and(|it| it.spec.is_none() && it.categories.contains(Categories::KEYSPACE)) {
-        let why = "keys cannot be moved atomically between databases or servers";
-        return format!("ERR {name} is not supported, because {why}").into();
+    if let Some(why) = absent::refusal(&shown(call.arg(0)).to_ascii_uppercase()) {
+        return why.into();
     }
     let mut text = format!(
         "ERR unknown command '{}', with args beginning with: ",

@@ -1,86 +1,146 @@
-//! What tools ask to see how a server does: `SLOWLOG`, `LATENCY`, `MEMORY`; and what those ask that
-//! want to know who they are.
+//! What tools ask about a server: `MONITOR`, `SLOWLOG`, `COMMANDLOG`, `LATENCY`, `MEMORY`.
 
 use bytes::Bytes;
-use mds_commands::{Args, Reply, all, find_public};
+use mds_commands::{Args, Reply, Spec, integer};
 
-use super::object;
-use super::{Call, Planned, ok, reply};
+use super::strings::words_of;
+use super::{Action, Call, Planned, acl, keyed, object, ok, reply};
+use crate::command_log::CommandLog;
 
 /// Entries that `SLOWLOG GET` returns unless it is told otherwise.
-const SLOW_SHOWN: usize = 10;
+const SLOW_SHOWN: &[u8] = b"10";
 
-pub(super) fn slowlog(call: &mut Call<'_>) -> Planned {
-    match call.arg(1).to_ascii_uppercase().as_slice() {
-        b"GET" => {
-            call.expect_len(2..=3)?;
-            let wanted = match call.len() {
-                2 => SLOW_SHOWN,
-                _ => match call.integer(2).unwrap_or(-2) {
-                    -1 => usize::MAX,
-                    count => usize::try_from(count)
-                        .map_err(|_| "ERR count should be greater than or equal to -1")?,
-                },
-            };
-            let entries = call.shared.tally.slow.iter().take(wanted);
-            let entries = entries.map(|slow| {
-                let words = slow.words.iter().cloned().map(Reply::Bulk);
-                Reply::Array(vec![
-                    Reply::Integer(slow.id),
-                    Reply::Integer(slow.at_s.cast_signed()),
-                    Reply::Integer(slow.took_us.cast_signed()),
-                    Reply::Array(words.collect()),
-                    Reply::string(slow.client.clone()),
-                    Reply::Bulk(slow.name.clone()),
-                ])
-            });
-            reply(Reply::Array(entries.collect()))
-        }
-        b"LEN" => reply(Reply::Integer(call.shared.tally.slow.len() as i64)),
-        b"RESET" => {
-            call.shared.tally.slow.clear();
-            ok()
-        }
-        _ => call.other_subcommand(),
+/// The only event of the latency monitor.
+const EVENT: &str = "command";
+
+pub(super) fn monitor(call: &mut Call<'_>) -> Planned {
+    acl::audit(call, "MONITOR");
+    Ok(Action::Monitor)
+}
+
+/// Logs the command in hand if it is large.
+pub(super) fn note_request(call: &mut Call<'_>, row: &Spec) {
+    let bytes = call.command.bytes() as u64;
+    if call.shared.tally.large_requests.wants(bytes) && call.conn.epilogue.is_none() {
+        let (keys, _) = keyed::keys_of(row, &words_of(call));
+        let log = &mut call.shared.tally.large_requests;
+        log.add(call.now, bytes, call.conn, row.name, &keys);
     }
 }
 
+pub(super) fn slowlog(call: &mut Call<'_>) -> Planned {
+    if !["GET", "LEN", "RESET"].iter().any(|sub| call.is(1, sub)) {
+        return call.other_subcommand();
+    }
+    call.expect_len(2..=3)?;
+    let count = call.command.args_from(2).next().unwrap_or(SLOW_SHOWN);
+    on_log(&mut call.shared.tally.slow, call.command.arg(1), count)
+}
+
+pub(super) fn commandlog(call: &mut Call<'_>) -> Planned {
+    if !["GET", "LEN", "RESET"].iter().any(|sub| call.is(1, sub)) {
+        return call.other_subcommand();
+    }
+    let (command, tally) = (call.command, &mut call.shared.tally);
+    let log = match command
+        .arg(command.len() - 1)
+        .to_ascii_lowercase()
+        .as_slice()
+    {
+        b"slow" => &mut tally.slow,
+        b"large-request" => &mut tally.large_requests,
+        b"large-reply" => &mut tally.large_replies,
+        _ => {
+            let why = "ERR type should be one of the following: slow, large-request, large-reply";
+            return Err(why.into());
+        }
+    };
+    on_log(log, command.arg(1), command.arg(2))
+}
+
+/// Runs `LEN`, `RESET` or `GET count`.
+fn on_log(log: &mut CommandLog, subcommand: &[u8], count: &[u8]) -> Planned {
+    if subcommand.eq_ignore_ascii_case(b"LEN") {
+        return reply(Reply::Integer(log.entries.len() as i64));
+    }
+    if subcommand.eq_ignore_ascii_case(b"RESET") {
+        log.entries.clear();
+        return ok();
+    }
+    let count = match integer(count).unwrap_or(-2) {
+        -1 => usize::MAX,
+        count => {
+            usize::try_from(count).map_err(|_| "ERR count should be greater than or equal to -1")?
+        }
+    };
+    let entries = log.entries.iter().take(count).map(|entry| {
+        let words = entry.words.iter().cloned().map(Reply::Bulk);
+        Reply::Array(vec![
+            Reply::Integer(entry.id),
+            number(entry.at_s),
+            number(entry.amount),
+            Reply::Array(words.collect()),
+            Reply::string(entry.client.clone()),
+            Reply::Bulk(entry.name.clone()),
+        ])
+    });
+    reply(Reply::Array(entries.collect()))
+}
+
+fn number(number: u64) -> Reply {
+    Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
+}
+
 pub(super) fn latency(call: &mut Call<'_>) -> Planned {
-    match call.arg(1).to_ascii_uppercase().as_slice() {
+    let is_named = call.len() == 2 || (2..call.len()).any(|index| call.is(index, EVENT));
+    let spikes = &mut call.shared.tally.spikes;
+    match call.command.arg(1).to_ascii_uppercase().as_slice() {
         b"HISTOGRAM" => histogram(call),
-        // Redis notes events of its own that were slow, if it is told to. Here are none.
-        b"LATEST" => reply(Reply::Array(Vec::new())),
-        b"HISTORY" => reply(Reply::Array(Vec::new())),
-        b"RESET" => reply(Reply::Integer(0)),
+        b"LATEST" => {
+            let latest = spikes.samples.back().map(|(at_s, ms)| {
+                let numbers = [*at_s, *ms, spikes.worst_ms].map(number);
+                Reply::Array([&[Reply::text(EVENT)], &numbers[..]].concat())
+            });
+            reply(Reply::Array(latest.into_iter().collect()))
+        }
+        b"HISTORY" => {
+            let samples = spikes.samples.iter().filter(|_| is_named);
+            let samples = samples.map(|(at_s, ms)| Reply::Array(vec![number(*at_s), number(*ms)]));
+            reply(Reply::Array(samples.collect()))
+        }
+        b"RESET" => {
+            let is_reset = is_named && !spikes.samples.is_empty();
+            if is_reset {
+                (spikes.samples, spikes.worst_ms) = Default::default();
+            }
+            reply(Reply::Integer(is_reset.into()))
+        }
         b"DOCTOR" => reply(Reply::verbatim(Bytes::from_static(
-            b"This server has no latency monitor. LATENCY HISTOGRAM and SLOWLOG GET \
+            b"This server does not analyse latency. LATENCY HISTOGRAM and SLOWLOG GET \
                 show how long commands take, and /metrics shows requests.\n",
         ))),
         _ => call.other_subcommand(),
     }
 }
 
+/// The name of a command stands for all its subcommands.
 fn histogram(call: &Call<'_>) -> Planned {
-    let wanted: Vec<&str> = call
-        .command
-        .args_from(2)
-        .filter_map(|name| Some(find_public(name)?.name))
-        .collect();
-    let counts = call.shared.tally.commands();
-    let called = counts.filter(|(place, count)| {
-        count.calls > 0 && (call.len() == 2 || wanted.contains(&all()[*place].name))
-    });
-    let number = |number: u64| Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX));
-    let shown = called.map(|(place, count)| {
-        let bounds = count.distribution().into_iter();
-        let bounds = bounds.map(|(bound_us, calls)| (number(bound_us), number(calls)));
-        let fields = vec![
-            (Reply::text("calls"), number(count.calls)),
-            (Reply::text("histogram_usec"), Reply::Map(bounds.collect())),
-        ];
-        let name = all()[place].name.to_lowercase();
-        (Reply::string(name), Reply::Map(fields))
-    });
+    let is_wanted = |row: &Spec| {
+        let command = row.name.split('|').next().unwrap_or(row.name);
+        call.len() == 2 || (2..call.len()).any(|at| call.is(at, row.name) || call.is(at, command))
+    };
+    let called = call.shared.tally.latencies();
+    let shown = called
+        .filter(|(row, _)| is_wanted(row))
+        .map(|(row, count)| {
+            let bounds = count.distribution().into_iter();
+            let bounds = bounds.map(|(bound_us, calls)| (number(bound_us), number(calls)));
+            let fields = vec![
+                (Reply::text("calls"), number(count.calls)),
+                (Reply::text("histogram_usec"), Reply::Map(bounds.collect())),
+            ];
+            (Reply::string(row.name.to_lowercase()), Reply::Map(fields))
+        });
     reply(Reply::Map(shown.collect()))
 }
 

@@ -44,7 +44,7 @@ pub(super) fn script_of(
     if !is_by_name {
         call.shared.scripts.add(&text);
     }
-    let script = match &call.conn.user {
+    let script = match &call.conn.script_user() {
         Some(user) => script.given_by(user),
         None => script,
     };

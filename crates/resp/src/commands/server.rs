@@ -1,13 +1,14 @@
-//! The server: `COMMAND`, `ROLE`, `TIME`.
+//! The server: `COMMAND`, `LOLWUT`, `ROLE`, `TIME`.
 //!
 //! Clients and tools ask these to find out what they talk to. What is said is true of this node;
 //! settings of Redis that mean nothing here are left out.
 
 use bytes::Bytes;
-use mds_commands::{Args, Reply, Spec, all, find_public};
+use mds_commands::{Args, Categories, Flags, Need, Reply, Spec, all, find_public, glob};
 
 use super::strings::words_of;
-use super::{Call, Planned, reply};
+use super::{Call, Planned, REDIS_VERSION, SYNTAX_ERROR, reply};
+use crate::tally::rows;
 
 pub(super) fn time(call: &mut Call<'_>) -> Planned {
     let now_us = call.now.wall_us;
@@ -25,8 +26,7 @@ pub(super) fn command(call: &mut Call<'_>) -> Planned {
         // A subcommand is named like `client|id`.
         let lookup = |name: &[u8]| {
             let spec = find_public(name.split(|byte| *byte == b'|').next()?)?;
-            let mut rows = std::iter::once(spec).chain(spec.subcommands);
-            rows.find(|row| name.eq_ignore_ascii_case(row.name.as_bytes()))
+            rows(spec).find(|row| name.eq_ignore_ascii_case(row.name.as_bytes()))
         };
         match call.len() {
             2 => all().iter().map(Some).collect(),
@@ -36,11 +36,7 @@ pub(super) fn command(call: &mut Call<'_>) -> Planned {
     if call.is(1, "COUNT") {
         reply(Reply::Integer(all().len() as i64))
     } else if call.is(1, "LIST") {
-        call.expect_len(2..=2)?;
-        let names = all()
-            .iter()
-            .map(|spec| Reply::string(spec.name.to_lowercase()));
-        reply(Reply::Array(names.collect()))
+        list(call)
     } else if call.is(1, "INFO") {
         let specs = named(call).into_iter();
         reply(Reply::Array(
@@ -49,7 +45,9 @@ pub(super) fn command(call: &mut Call<'_>) -> Planned {
                 .collect(),
         ))
     } else if call.is(1, "GETKEYS") {
-        keys_of_command(&words_of(call)[2..])
+        keys_of_command(&words_of(call)[2..], |key, _, _| key)
+    } else if call.is(1, "GETKEYSANDFLAGS") {
+        keys_of_command(&words_of(call)[2..], with_flags)
     } else if call.is(1, "DOCS") {
         reply(Reply::Map(
             named(call).into_iter().flatten().map(document).collect(),
@@ -59,7 +57,43 @@ pub(super) fn command(call: &mut Call<'_>) -> Planned {
     }
 }
 
-fn keys_of_command(words: &[Bytes]) -> Planned {
+fn list(call: &Call<'_>) -> Planned {
+    let value = call.arg(4).to_ascii_lowercase();
+    let category = Categories::named(&String::from_utf8_lossy(&value));
+    let filter = call.arg(3).to_ascii_uppercase();
+    let is_filter = matches!(&filter[..], b"MODULE" | b"ACLCAT" | b"PATTERN");
+    if call.len() != 2 && !(call.len() == 5 && call.is(2, "FILTERBY") && is_filter) {
+        return Err(SYNTAX_ERROR.into());
+    }
+    let names = all().iter().flat_map(rows).filter_map(|row| {
+        let name = row.name.to_lowercase();
+        let is_listed = match &filter[..] {
+            b"MODULE" => false,
+            b"ACLCAT" => category.is_some_and(|it| row.categories().intersects(it)),
+            b"PATTERN" => glob::matches(&value, name.as_bytes()),
+            _ => true,
+        };
+        is_listed.then(|| Reply::string(name))
+    });
+    reply(Reply::Array(names.collect()))
+}
+
+/// A key with Redis' flags, as far as the access rules tell them apart: every change is `update`.
+fn with_flags(key: Reply, row: &Spec, need: Need) -> Reply {
+    let overwrites = ["SET", "SETEX", "PSETEX", "MSET", "MSETEX", "RESTORE"].contains(&row.name)
+        || row.keys.first != row.keys.rest && [row.keys.first, row.keys.rest].contains(&Need::READ);
+    let flags: &[&str] = match (need.reads, need.writes) {
+        (false, false) => &["RO"],
+        (true, false) => &["RO", "access"],
+        (false, true) if overwrites => &["OW", "update"],
+        (false, true) => &["RW", "update"],
+        (true, true) => &["RW", "access", "update"],
+    };
+    let flags = flags.iter().map(|flag| Reply::Status(flag)).collect();
+    Reply::Array(vec![key, Reply::Set(flags)])
+}
+
+fn keys_of_command(words: &[Bytes], show: fn(Reply, &Spec, Need) -> Reply) -> Planned {
     let spec = find_public(&words[0]).ok_or("ERR Invalid command specified")?;
     let spec = words.get(1).map_or(spec, |argument| spec.resolve(argument));
     if !spec.takes(words.len()) {
@@ -67,9 +101,11 @@ fn keys_of_command(words: &[Bytes]) -> Planned {
     }
     let keys = spec
         .accesses(words)
-        .map(|(at, _)| Reply::Bulk(words[at].clone()));
+        .map(|(at, need)| show(Reply::Bulk(words[at].clone()), spec, need));
     match keys.collect::<Vec<_>>() {
-        none if none.is_empty() => Err("ERR The command has no key arguments".into()),
+        none if none.is_empty() && !spec.has(Flags::SCRIPT) => {
+            Err("ERR The command has no key arguments".into())
+        }
         keys => reply(Reply::Array(keys)),
     }
 }
@@ -88,8 +124,8 @@ fn describe(spec: &Spec) -> Reply {
         Reply::Integer(last),
         Reply::Integer(step),
         Reply::Set(categories.collect()),
-        Reply::Array(Vec::new()),
-        Reply::Array(Vec::new()),
+        Reply::Set(Vec::new()),
+        Reply::Set(Vec::new()),
         Reply::Array(spec.subcommands.iter().map(describe).collect()),
     ])
 }
@@ -105,6 +141,12 @@ fn document(spec: &Spec) -> (Reply, Reply) {
         fields.push((Reply::text("subcommands"), Reply::Map(subcommands)));
     }
     (Reply::string(spec.name.to_lowercase()), Reply::Map(fields))
+}
+
+pub(super) fn lolwut(_: &mut Call<'_>) -> Planned {
+    let own = env!("CARGO_PKG_VERSION");
+    let text = format!("MyDataStore {own}, compatible with Redis ver. {REDIS_VERSION}\n");
+    reply(Reply::verbatim(text.into()))
 }
 
 /// Every node takes every request, so to a client each is a master.

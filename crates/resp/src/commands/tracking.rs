@@ -21,7 +21,7 @@ const NOT_CHOOSING: &str = "ERR CLIENT CACHING can be called only when the clien
     mode with OPTIN or OPTOUT mode enabled";
 
 pub(super) fn tracking(call: &mut Call<'_>) -> Planned {
-    if call.is(2, "OFF") && call.len() == 3 {
+    if call.is(2, "OFF") {
         call.conn.tracking = None;
         return ok();
     }

@@ -21,6 +21,7 @@ use crate::answer::Answer;
 use crate::conn::Conn;
 use crate::epilogue::Aside;
 use crate::jobs::GatherKind;
+use crate::pause::is_held_write;
 use crate::space::Space;
 
 /// Bytes of the commands of one transaction, at most.
@@ -47,6 +48,10 @@ pub(crate) struct Queue {
     asides: Vec<(usize, Aside)>,
     /// A deferred command that reads keys: it would see the writes that follow it.
     looking: Option<&'static str>,
+    /// A deferred command that deletes keys: the commands that follow it would see them.
+    flushing: Option<&'static str>,
+    /// A deferred command writes or publishes.
+    has_deferred_write: bool,
     bytes: usize,
     /// One of them writes.
     writes: bool,
@@ -58,6 +63,20 @@ impl Queue {
     /// How many commands it holds.
     pub(crate) fn len(&self) -> usize {
         self.commands.len() + self.asides.len()
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether `CLIENT PAUSE WRITE` holds its `EXEC`.
+    pub(crate) fn may_write(&self) -> bool {
+        self.writes || self.has_deferred_write
+    }
+
+    /// The database of the next command, if a queued `SELECT` has chosen one.
+    pub(crate) fn selected(&self) -> Option<Space> {
+        self.selected
     }
 
     /// The keys that its commands name.
@@ -112,6 +131,11 @@ impl Queue {
         if let Some(name) = self.looking.filter(|_| writes) {
             return Err(format!("ERR a write cannot follow {name} in a transaction").into());
         }
+        if let Some(name) = self.flushing.filter(|_| !keys.is_empty() || writes) {
+            return Err(
+                format!("ERR a command on keys cannot follow {name} in a transaction").into(),
+            );
+        }
         self.admit(program.bytes())?;
         self.writes |= writes;
         self.keys.extend(keys);
@@ -146,6 +170,13 @@ pub(crate) struct Watch {
     space: Space,
     key: Bytes,
     was: Watched,
+}
+
+impl Watch {
+    /// Its database and its key.
+    pub(crate) fn place(&self) -> (Option<u8>, &Bytes) {
+        (self.space.database(), &self.key)
+    }
 }
 
 pub(super) fn multi(call: &mut Call<'_>) -> Planned {
@@ -211,7 +242,11 @@ fn put_into(
     spec: &'static Spec,
 ) -> Result<(), Cow<'static, str>> {
     let (space, name) = (call.conn.space, spec.name);
-    let refusal = |name| Err(format!("ERR {name} cannot be part of a transaction").into());
+    let row = spec.resolve(call.arg(1));
+    let refusal = || {
+        let name = row.name.to_lowercase();
+        Err(format!("ERR Command '{name}' not allowed inside a transaction").into())
+    };
     // Other mistakes in a script fail that command only, as in Redis. A limit fails them all.
     match spec.handler {
         Handler::Eval => mds_exec::check_length(&call.command.share(1))?,
@@ -222,10 +257,14 @@ fn put_into(
     }
     match spec.handler {
         Handler::Eval | Handler::EvalSha => {
-            return queue.put_script(space, name, scripts::script_of(call, spec));
+            // The script's permissions depend on the database that the queue has selected.
+            call.conn.space = queue.selected.unwrap_or(space);
+            let script = scripts::script_of(call, spec);
+            call.conn.space = space;
+            return queue.put_script(space, name, script);
         }
         Handler::Select => queue.selected = connection::selected(call).ok().or(queue.selected),
-        Handler::Client if call.is(1, "REPLY") => return refusal("CLIENT REPLY"),
+        Handler::Client if call.is(1, "REPLY") => return refusal(),
         Handler::Script
             if call.is(1, "LOAD") && mds_exec::check(&call.command.share(2)).is_ok() =>
         {
@@ -233,10 +272,12 @@ fn put_into(
             call.shared.scripts.add(&call.command.share(2));
         }
         _ if spec.has(Flags::DEFERRED) => {
-            let reads = spec.resolve(call.arg(1)).has(Flags::READONLY);
+            let reads = row.has(Flags::READONLY) && spec.handler != Handler::Lolwut;
+            queue.flushing = row.has(Flags::WRITE).then_some(name).or(queue.flushing);
+            queue.has_deferred_write |= is_held_write(row);
             queue.looking = reads.then_some(name).or(queue.looking);
         }
-        _ if !spec.is_runnable() => return refusal(name),
+        _ if !spec.is_runnable() => return refusal(),
         _ => {
             let words = (0..call.len()).map(|it| call.command.share(it));
             let program = Program::command(spec, words.collect());

@@ -19,6 +19,8 @@ use crate::answer::Answer;
 /// gone.
 const AWAIT_MS_MAX: u64 = 5_000;
 
+const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
+
 /// One such command.
 #[derive(Debug)]
 pub(crate) struct Blocked {
@@ -30,6 +32,8 @@ pub(crate) struct Blocked {
     /// How many replicas have the result of a vote, at least.
     replicas: u8,
     step: Step,
+    /// Its reply if it finds nothing in time.
+    if_nothing: Reply,
     answer: Option<Answer>,
 }
 
@@ -54,6 +58,7 @@ impl Blocked {
             until_ns: None,
             replicas,
             step: Step::Try,
+            if_nothing: Reply::NilArray,
             answer: None,
         }
     }
@@ -142,9 +147,13 @@ impl Blocked {
             Ok(Outcome::Updated { reply, version }) => {
                 let is_passed_over = self.passes_over(&reply);
                 let is_nothing = is_passed_over || matches!(reply, Reply::Nil | Reply::NilArray);
-                if !is_passed_over {
+                if !is_passed_over || left_ns == Some(0) {
                     // Whose time is over hears that there is no list, `BLMOVE` too.
-                    let reply = if is_nothing { Reply::NilArray } else { reply };
+                    let reply = if is_nothing {
+                        self.if_nothing.clone()
+                    } else {
+                        reply
+                    };
                     self.answer = Some(Answer::Written(reply, self.replicas));
                 }
                 if is_nothing && left_ns != Some(0) {
@@ -164,6 +173,20 @@ impl Blocked {
                 self.answer = Some(Answer::Reply(failed(&error)));
             }
         }
+    }
+
+    /// The keys that it waits for.
+    pub(crate) fn awaited(&self) -> &[Bytes] {
+        &self.wait.keys
+    }
+
+    /// Makes no further attempt. Returns the answer, unless an attempt in flight decides it.
+    pub(crate) fn unblock(&mut self, is_error: bool) -> Option<Answer> {
+        self.until_ns = Some(0);
+        if is_error {
+            self.if_nothing = Reply::Error(UNBLOCKED.into());
+        }
+        (self.step == Step::Await).then(|| Answer::Reply(self.if_nothing.clone()))
     }
 
     /// Its words, if its latest request is an attempt to run it.

@@ -77,7 +77,15 @@ impl FakeCore {
                     .filter(|name| agreed.remove(&text(name)).is_some());
                 ErrandDone::Deleted(gone.count())
             }
-            Errand::SetBound { .. } => panic!("no command asks for it"),
+            Errand::SetBound {
+                database,
+                bytes_max,
+            } => {
+                let bounds = &mut view.bounds;
+                bounds.remove(&database);
+                bounds.extend(bytes_max.map(|bytes| (database, bytes)));
+                ErrandDone::Changed
+            }
             Errand::DrawPassword { bits } => ErrandDone::Drawn("4".repeat(bits.div_ceil(4))),
         };
         view.users = Arc::new(Users::new(&*agreed));

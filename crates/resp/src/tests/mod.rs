@@ -1,5 +1,6 @@
 //! The front-end over a stand-in for the database: golden scripts, and properties.
 
+mod administration;
 mod batches;
 mod blocked;
 mod fake;
@@ -37,10 +38,16 @@ impl Client {
         Client::with_settings(ClientSettings::default())
     }
 
-    /// At the port for a single Redis, of a cluster that knows all features.
-    fn single() -> Client {
+    /// At the Cluster port, of a cluster that knows all features.
+    fn upgraded() -> Client {
         let mut client = Client::new();
         std::sync::Arc::make_mut(&mut client.core.view).level = mds_types::FeatureLevel::KNOWN;
+        client
+    }
+
+    /// At the port for a single Redis, of such a cluster.
+    fn single() -> Client {
+        let mut client = Client::upgraded();
         client.front.open_single(CONN, "192.0.2.1:5555".to_owned());
         client
     }

@@ -4,7 +4,8 @@
 //! Lines that begin with `!` change the world: `!later 1500` lets milliseconds pass, `!fail quorum`
 //! makes the next request fail, `!down 2` lets gossip lose a node, `!at 2 host:port` moves one,
 //! `!unborn` takes the cluster away, `!reconnect` opens a new connection, `!single` one to the
-//! single port. Replies are shown with each CR LF as a line break.
+//! single port, `!upgraded` raises the feature level. Replies are shown with each CR LF as a line
+//! break.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -115,6 +116,7 @@ fn change_world(client: &mut Client, line: &str) {
                 info.resp_addr = address.to_owned();
             }
         }
+        "!upgraded" => Arc::make_mut(&mut client.core.view).level = mds_types::FeatureLevel::KNOWN,
         "!unborn" => {
             let info = client.core.view.my_info.clone();
             client.core.view = Arc::new(ClusterView::unborn(NodeId(1), info, 1));
@@ -252,6 +254,11 @@ fn access() {
 #[test]
 fn monitoring() {
     check("monitoring.script");
+}
+
+#[test]
+fn server() {
+    check("server.script");
 }
 
 #[test]

@@ -96,7 +96,8 @@ fn what_would_not_be_one_step_discards_the_transaction() {
     for (commands, why) in [
         ("incr k;select 1;incr k", "one database only"),
         ("keys *;incr k", "a write cannot follow KEYS"),
-        ("incr k;flushdb", "FLUSHDB cannot be part"),
+        ("flushdb;incr k", "cannot follow FLUSHDB"),
+        ("incr k;save", "'save' not allowed"),
     ] {
         let said = heard(
             &mut Client::single(),

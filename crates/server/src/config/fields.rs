@@ -9,7 +9,7 @@ use mds_types::limits::{CLOCK_SKEW_US_MAX, VALUE_BYTES_MAX};
 use mds_types::{FeatureLevel, MemberInfo};
 
 use super::value::{
-    ConfigValue, EngineKind, FsyncPolicy, LogFormat, OnRemoved, OnStop, ProtectedMode,
+    ConfigValue, EngineKind, FileMode, FsyncPolicy, LogFormat, OnRemoved, OnStop, ProtectedMode,
     RingModeKind, TlsMode,
 };
 
@@ -164,6 +164,14 @@ config_fields! {
          resp_listen on every node. Empty: disabled.",
         "The node does not start if the port is in use. 0.0.0.0 exposes it to the network: see \
          protected_mode and tls_clients.";
+    unix_socket: Option<PathBuf> = None, "path",
+        "A Unix socket that serves the same databases as the single-Redis port, without TLS. \
+         Empty: disabled.",
+        "The node does not start if the directory is missing, or another process listens there.";
+    unix_socket_mode: FileMode = FileMode(0o700), "octal",
+        "The permissions of the Unix socket. A client needs write permission to connect.",
+        "Protected mode does not apply to the socket: without a password, every user who may \
+         connect has full access.";
     http_listen: SocketAddr = local(8101), "ip:port",
         "The listen address for the HTTP API, the command line and metrics.",
         "The node does not start if the port is in use. 0.0.0.0 exposes it to the network: see \

@@ -20,7 +20,7 @@ pub use fields::{FIELDS, Field, NodeConfig};
 pub use flags::ConfigFlags;
 pub use sources::{ConfigError, Effective, Origin, mistyped};
 pub use value::{
-    ConfigValue, EngineKind, FsyncPolicy, LogFormat, OnRemoved, OnStop, ProtectedMode,
+    ConfigValue, EngineKind, FileMode, FsyncPolicy, LogFormat, OnRemoved, OnStop, ProtectedMode,
     RingModeKind, TlsMode,
 };
 

@@ -148,6 +148,22 @@ impl ConfigValue for PathBuf {
     }
 }
 
+/// The permission bits of a file, written in octal as for `chmod`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FileMode(pub u32);
+
+impl ConfigValue for FileMode {
+    fn parse(text: &str) -> Result<Self, String> {
+        let bits = u32::from_str_radix(text, 8).ok();
+        let mode = bits.filter(|bits| *bits <= 0o777).map(FileMode);
+        mode.ok_or_else(|| format!("`{text}` is not an octal file mode such as `700` or `770`"))
+    }
+
+    fn text(&self) -> String {
+        format!("{:03o}", self.0)
+    }
+}
+
 impl ConfigValue for Vec<String> {
     fn parse(text: &str) -> Result<Self, String> {
         let items = text.split(',').map(str::trim);

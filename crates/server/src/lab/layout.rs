@@ -34,6 +34,7 @@ pub(super) const OWN_FIELDS: &[&str] = &[
     "fsync",
     "resp_listen",
     "single_listen",
+    "unix_socket",
     "http_listen",
     "peer_listen",
     "resp_advertise",

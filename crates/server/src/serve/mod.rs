@@ -328,6 +328,7 @@ async fn wait_for_end(
     let end = loop {
         tokio::select! {
             name = signals.next() => break End::Signal(name),
+            () = handle.shutdown_requested() => break End::Signal("SHUTDOWN"),
             _ = check.tick() => {}
             has_news = news.changed(), if is_running => is_running = has_news,
         }

@@ -10,7 +10,7 @@ use mds_storage::hints::HintLimits;
 use mds_storage::store::{FsyncPolicy as StoreFsync, StoreOptions};
 use mds_tls::Tls;
 
-use crate::config::{ConfigValue, FsyncPolicy, NodeConfig, RingModeKind};
+use crate::config::{ConfigValue, EngineKind, FsyncPolicy, NodeConfig, RingModeKind};
 use crate::resp::ClientSettings;
 
 /// Raft's election timeout is drawn from once to this many times the configured one.
@@ -76,6 +76,7 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> shell::NodeConfig {
         level_max: config.level_max(),
         resp_listen: config.resp_listen.to_string(),
         single_listen: config.single_listen.text(),
+        unix_socket: (config.unix_socket.clone()).map(|path| (path, config.unix_socket_mode.0)),
         peer_listen: config.peer_listen.to_string(),
         clients_max: config.resp_connections_max as usize,
         roams: false,
@@ -93,6 +94,8 @@ pub(super) fn of_clients(config: &NodeConfig) -> ClientSettings {
         clients_max: config.resp_connections_max as usize,
         idle_max: (idle_ms > 0).then(|| Duration::from_millis(idle_ms)),
         untaken_bytes_max: size(config.resp_untaken_bytes_max),
+        is_durable: config.fsync == FsyncPolicy::Always && config.engine != EngineKind::Memory,
+        has_old_dump: config.data_dir.join("dump.rdb").exists(),
         single_port: config.single_listen.map_or(0, |addr| addr.port()),
     }
 }

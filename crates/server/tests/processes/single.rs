@@ -76,3 +76,37 @@ fn a_bound_is_agreed_on_outlasts_a_restart_and_is_kept() {
     comes_to(&lab, 2, &["CONFIG", "GET", "maxmemory"], "maxmemory 0");
     lab.stop();
 }
+
+#[test]
+fn a_unix_socket_serves_the_databases_and_goes_with_shutdown() {
+    use std::io::{Read, Write};
+    use std::os::unix::net::{UnixListener, UnixStream};
+
+    let lab = voting("socket");
+    comes_to(&lab, 1, &["SET", "k", "stored"], "+OK");
+    lab.act("kill-node", 3);
+    let path = lab.dir().join("redis.sock");
+    // As a crash leaves it.
+    drop(UnixListener::bind(&path).unwrap());
+    let address = path.clone();
+    let client = std::thread::spawn(move || {
+        let mut socket = loop {
+            match UnixStream::connect(&address) {
+                Ok(socket) => break socket,
+                Err(_) => std::thread::sleep(std::time::Duration::from_millis(20)),
+            }
+        };
+        let commands = b"CLIENT INFO\r\nGET k\r\nSHUTDOWN\r\n";
+        socket.write_all(commands).unwrap();
+        let mut replies = String::new();
+        socket.read_to_string(&mut replies).unwrap();
+        replies
+    });
+    let (code, log) = lab.serve_again(3, 0, &["--unix-socket", path.to_str().unwrap()]);
+    assert_eq!(code, 0, "{log}");
+    let replies = client.join().unwrap();
+    assert!(replies.ends_with("$6\r\nstored\r\n"), "{replies}");
+    assert!(replies.contains("redis.sock:0 ") && replies.contains(" flags=U "));
+    assert!(!path.exists());
+    lab.stop();
+}

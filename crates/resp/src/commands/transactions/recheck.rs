@@ -15,6 +15,7 @@ use crate::commands::acl;
 use crate::conn::Conn;
 use crate::epilogue::Aside;
 use crate::refusals::Refusals;
+use crate::space::Space;
 
 /// The words of the command that gave a script, as far as access control reads them.
 fn call_of(given_by: &'static str, script: &Script) -> Vec<Bytes> {
@@ -32,9 +33,22 @@ impl Queue {
         if self.is_broken || self.user.as_ref().is_some_and(|it| Arc::ptr_eq(it, user)) {
             return;
         }
-        let mut refusal = |words: &[Bytes]| acl::refusal_at_exec(now, conn, refusals, words);
+        let space = self.space.unwrap_or(conn.space);
+        let user = &user.in_database(space.database().unwrap_or(0));
+        let mut refusal =
+            |words: &[Bytes]| acl::refusal_at_exec(now, (conn, space), refusals, words);
         // Without its `SELECT` the other commands would work on another database.
-        if self.selected.is_some() && refusal(&["SELECT".into()]).is_some() {
+        let select = |space: Space| {
+            [
+                "SELECT".into(),
+                space.database().unwrap_or(0).to_string().into(),
+            ]
+        };
+        let mut used = self
+            .selected
+            .into_iter()
+            .chain(Some(space).filter(|it| *it != conn.space));
+        if used.any(|space| refusal(&select(space)).is_some()) {
             self.is_broken = true;
             return;
         }

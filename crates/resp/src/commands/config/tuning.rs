@@ -1,4 +1,4 @@
-//! Settings of how Redis lays out values in its memory.
+//! Settings of things that do not exist here, such as Redis' encodings in memory and its forks.
 //!
 //! Programs and test suites choose them when they begin. Here they change nothing: what was chosen
 //! is remembered by this node, and shown.
@@ -16,9 +16,11 @@ enum Takes {
 const SETTINGS: &[(&str, &str, Takes)] = &[
     ("activedefrag", "no", Takes::YesOrNo),
     ("activerehashing", "yes", Takes::YesOrNo),
+    ("dynamic-hz", "yes", Takes::YesOrNo),
     ("hash-max-listpack-entries", "512", Takes::Number),
     ("hash-max-listpack-value", "64", Takes::Number),
     ("hll-sparse-max-bytes", "3000", Takes::Number),
+    ("hz", "10", Takes::Number),
     ("lazyfree-lazy-eviction", "no", Takes::YesOrNo),
     ("lazyfree-lazy-expire", "no", Takes::YesOrNo),
     ("lazyfree-lazy-server-del", "no", Takes::YesOrNo),
@@ -26,9 +28,12 @@ const SETTINGS: &[(&str, &str, Takes)] = &[
     ("lazyfree-lazy-user-flush", "no", Takes::YesOrNo),
     ("list-compress-depth", "0", Takes::Number),
     ("list-max-listpack-size", "-2", Takes::Number),
+    ("maxmemory-samples", "5", Takes::Number),
+    ("rdbcompression", "yes", Takes::YesOrNo),
     ("set-max-intset-entries", "512", Takes::Number),
     ("set-max-listpack-entries", "128", Takes::Number),
     ("set-max-listpack-value", "64", Takes::Number),
+    ("stop-writes-on-bgsave-error", "yes", Takes::YesOrNo),
     ("stream-node-max-bytes", "4096", Takes::Number),
     ("stream-node-max-entries", "100", Takes::Number),
     ("zset-max-listpack-entries", "128", Takes::Number),

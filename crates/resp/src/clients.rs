@@ -1,0 +1,118 @@
+//! What one client does to the others, or asks about them: `CLIENT LIST`, `KILL`, `UNBLOCK`, and
+//! the counts of `INFO clients`.
+
+use std::collections::BTreeSet;
+
+use mds_commands::Reply;
+use mds_node::api::{Now, Submit};
+
+use super::commands::{Which, client_line};
+use super::conn::Conn;
+use super::front::{RespFront, answer_later};
+use super::jobs::Job;
+use super::slab::Key;
+
+/// How many connections do what. They are counted for each `INFO`, so that no other command pays.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ClientCounts {
+    pub(super) connected: usize,
+    pub(super) blocked: usize,
+    pub(super) blocking_keys: usize,
+    pub(super) subscribed: usize,
+    pub(super) tracking: usize,
+    pub(super) watching: usize,
+    pub(super) watched_keys: usize,
+}
+
+impl RespFront {
+    /// The connections that are not being closed, in the order of their ids.
+    fn open_conns(&self) -> impl Iterator<Item = (Key, &Conn)> {
+        let conns = self.by_id.values();
+        let conns = conns.filter_map(|&key| Some((key, self.conns.get(key)?)));
+        conns.filter(|(_, conn)| !conn.is_cut)
+    }
+
+    pub(super) fn count_clients(&self) -> ClientCounts {
+        let mut counts = ClientCounts::default();
+        let (mut awaited, mut watched) = (BTreeSet::new(), BTreeSet::new());
+        for (_, conn) in self.open_conns() {
+            counts.connected += 1;
+            counts.blocked += usize::from(conn.is_blocked());
+            counts.subscribed += usize::from(!conn.listens_to.is_empty());
+            counts.tracking += usize::from(conn.tracking.is_some());
+            counts.watching += usize::from(!conn.watches.is_empty());
+            watched.extend(conn.watched_keys());
+            if let Some(running) = conn.blocked.and_then(|job| self.jobs.get(job))
+                && let Job::Blocked(blocked) = &running.job
+            {
+                let database = running.space.database();
+                awaited.extend(blocked.awaited().iter().map(|key| (database, key)));
+            }
+        }
+        (counts.blocking_keys, counts.watched_keys) = (awaited.len(), watched.len());
+        counts
+    }
+
+    /// The reply of `CLIENT LIST`.
+    pub(super) fn client_list(&self, now: Now, which: &Which) -> String {
+        let meant = self.open_conns().filter(|(_, conn)| which.means(conn, now));
+        meant.map(|(_, conn)| client_line(conn, now)).collect()
+    }
+
+    /// Closes these connections, for a client that hears how many there were; or, if it has asked
+    /// for one, whether there was any.
+    pub(super) fn kill(&mut self, now: Now, key: Key, which: &Which, is_one: bool) {
+        let meant = self.open_conns().filter(|(_, conn)| which.means(conn, now));
+        let meant: Vec<Key> = meant.map(|(key, _)| key).collect();
+        let said = match is_one {
+            true if meant.is_empty() => Reply::Error("ERR No such client".into()),
+            true => Reply::Ok,
+            false => Reply::Integer(meant.len() as i64),
+        };
+        self.reply_now(now, key, said);
+        for other in meant {
+            if let Some(conn) = self.conns.get_mut(other) {
+                // A client that closes its own connection gets the reply first.
+                conn.ending |= other == key;
+                conn.is_cut |= other != key;
+            }
+            self.mark_dirty(other);
+        }
+    }
+
+    /// Ends the blocking command of a connection. False if it has none.
+    pub(super) fn unblock(&mut self, now: Now, id: u64, is_error: bool) -> bool {
+        let Some(&key) = self.by_id.get(&id) else {
+            return false;
+        };
+        let Some(conn) = self.conns.get_mut(key) else {
+            return false;
+        };
+        let Some(running) = conn.blocked.take().and_then(|job| self.jobs.get_mut(job)) else {
+            return false;
+        };
+        // An attempt in flight may take an element, so its job replies when it has the result.
+        if let Job::Blocked(blocked) = &mut running.job
+            && let Some(answer) = blocked.unblock(is_error)
+        {
+            running.is_answered = true;
+            conn.hazards.leave_everything();
+            let slot = running.slot;
+            answer_later(conn, &mut self.shared, now, slot, (&[], true), answer);
+            self.unblocked.push(key);
+        }
+        true
+    }
+
+    /// Goes on with the connections that the commands just run have unblocked or unpaused.
+    pub(super) fn resume_others(&mut self, now: Now, core: &mut dyn Submit) {
+        if std::mem::replace(&mut self.is_resuming, true) {
+            return;
+        }
+        self.end_pause(now, core);
+        while let Some(key) = self.unblocked.pop() {
+            self.resume(now, key, core);
+        }
+        self.is_resuming = false;
+    }
+}

@@ -1,0 +1,128 @@
+//! The latest commands that were slow or large: `SLOWLOG`, `COMMANDLOG` and `LATENCY HISTORY`.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use mds_node::api::Now;
+
+use super::conn::Conn;
+
+/// Entries that one log can hold, at most.
+pub const SLOW_MAX: usize = 4_096;
+
+/// Keys of a command that an entry holds, at most.
+pub(super) const SLOW_KEYS_MAX: usize = 16;
+
+/// Bytes of one key in an entry, at most; as in Redis.
+const WORD_BYTES_MAX: usize = 128;
+
+/// Seconds with a latency spike that are remembered, at most; as in Redis.
+const SPIKES_MAX: usize = 160;
+
+/// A logged command.
+#[derive(Clone, Debug)]
+pub(super) struct Logged {
+    pub(super) id: i64,
+    pub(super) at_s: u64,
+    /// Microseconds or bytes, depending on the log.
+    pub(super) amount: u64,
+    /// Its name and its keys. Values are never logged.
+    pub(super) words: Vec<Bytes>,
+    pub(super) client: String,
+    pub(super) name: Bytes,
+}
+
+/// The latest commands that have reached a threshold, the newest first.
+#[derive(Debug)]
+pub(super) struct CommandLog {
+    pub(super) entries: VecDeque<Logged>,
+    next_id: i64,
+    /// Negative: nothing is logged.
+    pub(super) threshold: i64,
+    len_max: usize,
+}
+
+impl CommandLog {
+    pub(super) fn new(threshold: i64) -> CommandLog {
+        CommandLog {
+            entries: VecDeque::new(),
+            next_id: 0,
+            threshold,
+            len_max: 128,
+        }
+    }
+
+    pub(super) fn len_max(&self) -> usize {
+        self.len_max
+    }
+
+    pub(super) fn set_len_max(&mut self, len_max: usize) {
+        self.len_max = len_max;
+        self.entries.truncate(len_max);
+    }
+
+    /// Whether a command that took so many microseconds or bytes belongs in this log.
+    pub(super) fn wants(&self, amount: u64) -> bool {
+        u64::try_from(self.threshold).is_ok_and(|threshold| amount >= threshold)
+    }
+
+    /// Adds a command. `command` is its name in the table.
+    pub(super) fn add(
+        &mut self,
+        now: Now,
+        amount: u64,
+        conn: &Conn,
+        command: &str,
+        keys: &[Bytes],
+    ) {
+        let names = command.split('|').map(|name| name.to_lowercase().into());
+        let keys = keys.iter().take(SLOW_KEYS_MAX).map(short);
+        self.entries.push_front(Logged {
+            id: self.next_id,
+            at_s: now.wall_us / 1_000_000,
+            amount,
+            words: names.chain(keys).collect(),
+            client: conn.peer.clone(),
+            name: conn.name.clone(),
+        });
+        self.next_id += 1;
+        self.entries.truncate(self.len_max);
+    }
+}
+
+fn short(word: &Bytes) -> Bytes {
+    let more = word.len().saturating_sub(WORD_BYTES_MAX);
+    let mut shown = word[..word.len() - more].to_vec();
+    if more > 0 {
+        shown.extend(format!("... ({more} more bytes)").into_bytes());
+    }
+    shown.into()
+}
+
+/// The event `command` of Redis' latency monitor.
+#[derive(Debug, Default)]
+pub(super) struct Spikes {
+    /// `latency-monitor-threshold`. 0: nothing is recorded.
+    pub(super) threshold_ms: u64,
+    /// The Unix time and the longest command of that second in milliseconds, the oldest first.
+    pub(super) samples: VecDeque<(u64, u64)>,
+    pub(super) worst_ms: u64,
+}
+
+impl Spikes {
+    pub(super) fn note(&mut self, now: Now, took_us: u64) {
+        let took_ms = took_us / 1_000;
+        if self.threshold_ms == 0 || took_ms < self.threshold_ms {
+            return;
+        }
+        self.worst_ms = self.worst_ms.max(took_ms);
+        let second = now.wall_us / 1_000_000;
+        match self.samples.back_mut() {
+            Some((at, longest)) if *at == second => *longest = took_ms.max(*longest),
+            _ => self.samples.push_back((second, took_ms)),
+        }
+        if self.samples.len() > SPIKES_MAX {
+            self.samples.pop_front();
+        }
+    }
+}
