@@ -7,12 +7,19 @@ use serde_json::{Map, Value, json};
 use crate::crd::MyDataStore;
 
 pub(crate) const TEMPLATE: &str = "\
+{{- $spec := omit .Values \"global\" \"config\" }}
+{{- /* The resource takes settings as strings. */}}
+{{- $config := dict }}
+{{- range $name, $value := .Values.config }}
+{{- $_ := set $config $name (ternary $value (toJson $value) (kindIs \"string\" $value)) }}
+{{- $_ := set $spec \"config\" $config }}
+{{- end -}}
 apiVersion: mydatastore.dev/v1alpha1
 kind: MyDataStore
 metadata:
   name: {{ .Release.Name }}
   namespace: {{ .Release.Namespace }}
-spec: {{ omit .Values \"global\" | toJson }}
+spec: {{ toJson $spec }}
 ";
 
 /// What the values begin with.
@@ -28,6 +35,8 @@ fn schema() -> Value {
     let mut schema = as_helm_knows_it(&schema["properties"]["spec"]);
     schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");
     schema["properties"]["global"] = json!({"type": "object"});
+    let setting = json!({"type": ["string", "integer", "boolean"]});
+    schema["properties"]["config"]["additionalProperties"] = setting;
     schema
 }
 

@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use kube::api::ApiResource;
 use mds_tls::NODE_NAME;
@@ -18,6 +19,7 @@ use serde_json::{Value, json};
 use crate::crd::{
     FailureDomain, MyDataStore, MyDataStoreSpec, Network, Pods, Retention, Service, TlsMode,
 };
+use crate::defaults::{Inherited, MARK};
 use crate::settings;
 use crate::tls::Speech;
 
@@ -46,11 +48,17 @@ const FSYNC_MS: std::ops::RangeInclusive<u64> = 1..=60_000;
 /// their clients.
 const STOP_S: (u64, u64) = (30, 10);
 
+/// A node has so long to start, seconds.
+pub(crate) const START_S_MAX: u32 = 300;
+
+/// The pod annotation that holds `restartedAt`.
+const RESTARTED_AT: &str = "mydatastore.dev/restarted-at";
+
 /// What the Service has by which metrics are asked for.
 const METRICS_LABEL: &str = "mydatastore.dev/metrics";
 
 /// The container that a pod's node runs in.
-const NODE_CONTAINER: &str = "mydatastore";
+pub(crate) const NODE_CONTAINER: &str = "mydatastore";
 
 /// Volumes of the node.
 const OWN_VOLUMES: [&str; 3] = ["data", "hosts", "tls"];
@@ -73,6 +81,8 @@ pub struct Setting<'a> {
     pub first_size: Option<&'a str>,
     /// How nodes speak, by the present template.
     pub speech: Speech,
+    /// Which objects keep the defaults of an earlier operator.
+    pub inherited: Inherited,
     /// Where the operator runs.
     pub operator_namespace: &'a str,
     /// The failure domain of each host. None: it is not known what hosts there are.
@@ -145,6 +155,23 @@ pub fn selector_text(name: &str) -> String {
     format!("app.kubernetes.io/name=mydatastore,app.kubernetes.io/instance={name}")
 }
 
+/// The labels of all children.
+fn labels(name: &str) -> Value {
+    let mut labels = selector(name);
+    labels["app.kubernetes.io/managed-by"] = json!("mds-operator");
+    labels
+}
+
+/// Whether an existing object is a child of this resource, or was one of an earlier resource of the
+/// same name.
+pub fn belongs_to(object: &ObjectMeta, store: &MyDataStore) -> bool {
+    let mut owners = object.owner_references.iter().flatten();
+    let (wanted, found) = (labels(&store.name_any()), json!(object.labels));
+    let mut wanted = wanted.as_object().into_iter().flatten();
+    owners.any(|owner| Some(&owner.uid) == store.metadata.uid.as_ref())
+        || wanted.all(|(label, value)| found[label] == *value)
+}
+
 /// All children.
 ///
 /// # Errors
@@ -159,13 +186,19 @@ pub fn children(store: &MyDataStore, setting: &Setting<'_>) -> Result<Vec<Child>
     if setting.speech.has_certificate() && store.spec.tls.is_none() {
         return Err(Invalid::TlsInUse);
     }
-    let settings = settings(&store.spec)?;
+    let mut settings = settings(&store.spec)?;
     check(&store.spec.pods)?;
-    let redis = redis_ports(&store.spec);
+    let single = setting.inherited.single_port(&store.spec);
+    let single = single.map_err(Invalid::Config)?;
+    if let Some(port) = single.filter(|_| !store.spec.config.contains_key("single_listen")) {
+        settings.push(variable("single_listen", &format!("0.0.0.0:{port}")));
+    }
+    let redis = [("resp", RESP_PORT)].into_iter();
+    let redis: Vec<_> = redis.chain(single.map(|port| ("single", port))).collect();
     let mut all = vec![
         account(&name),
         peers_service(&name),
-        client_service(&name, &redis, &store.spec.service),
+        client_service(&name, &redis, &store.spec.service, setting.inherited),
         disruption_budget(&name, setting.evictable),
         network_policy(
             &name,
@@ -183,6 +216,9 @@ pub fn children(store: &MyDataStore, setting: &Setting<'_>) -> Result<Vec<Child>
             env.extend(settings);
             env.extend(store.spec.pods.env.iter().cloned());
         }
+        if let (Some(port), Some(ports)) = (single, container["ports"].as_array_mut()) {
+            ports.push(json!({"name": "single", "containerPort": port, "protocol": "TCP"}));
+        }
         all.push(set);
     }
     let owner = json!([{
@@ -193,8 +229,7 @@ pub fn children(store: &MyDataStore, setting: &Setting<'_>) -> Result<Vec<Child>
         let metadata = &mut child.body["metadata"];
         metadata["name"] = json!(child.name);
         metadata["namespace"] = json!(namespace);
-        metadata["labels"] = selector(&name);
-        metadata["labels"]["app.kubernetes.io/managed-by"] = json!("mds-operator");
+        metadata["labels"] = labels(&name);
         // Both Services have all nodes: metrics are asked for by way of one.
         if child.resource.kind == "Service" && child.name != name {
             metadata["labels"][METRICS_LABEL] = json!("true");
@@ -306,14 +341,6 @@ fn check(pods: &Pods) -> Result<(), Invalid> {
     }
 }
 
-/// The ports for Redis clients, by name.
-fn redis_ports(spec: &MyDataStoreSpec) -> Vec<(&'static str, u16)> {
-    let single = spec.config.get("single_listen");
-    let single = single.and_then(|listen| settings::port(listen));
-    let single = single.map(|port| ("single", port));
-    [("resp", RESP_PORT)].into_iter().chain(single).collect()
-}
-
 fn account(name: &str) -> Child {
     // The nodes ask nothing of Kubernetes.
     let body = json!({"automountServiceAccountToken": false});
@@ -353,8 +380,14 @@ fn peers_service(name: &str) -> Child {
     )
 }
 
-fn client_service(name: &str, redis: &[(&str, u16)], service: &Service) -> Child {
-    let ports = redis.iter().chain(&[("http", HTTP_PORT)]);
+fn client_service(
+    name: &str,
+    redis: &[(&str, u16)],
+    service: &Service,
+    inherited: Inherited,
+) -> Child {
+    let http = inherited.has_http(service).then_some(("http", HTTP_PORT));
+    let ports = redis.iter().chain(&http);
     let ports: Vec<Value> = ports.map(|(name, number)| port(name, *number)).collect();
     let mut body = json!({"spec": {"selector": selector(name), "ports": ports}});
     if let Some(type_) = service.type_ {
@@ -362,6 +395,9 @@ fn client_service(name: &str, redis: &[(&str, u16)], service: &Service) -> Child
     }
     if !service.annotations.is_empty() {
         body["metadata"]["annotations"] = json!(service.annotations);
+    }
+    if service.is_external() && !inherited.keeps_http(service) {
+        body["metadata"]["annotations"][MARK.0] = json!(MARK.1);
     }
     child(
         resource("", "v1", "Service", "services"),
@@ -522,7 +558,10 @@ fn stateful_set(
     if !spec.pods.annotations.is_empty() {
         metadata["annotations"] = json!(spec.pods.annotations);
     }
-    let body = json!({"spec": {
+    if let Some(time) = &spec.restarted_at {
+        metadata["annotations"][RESTARTED_AT] = json!(time);
+    }
+    let mut body = json!({"spec": {
         "replicas": replicas,
         "serviceName": format!("{name}-peers"),
         "podManagementPolicy": "Parallel",
@@ -536,6 +575,9 @@ fn stateful_set(
             "spec": pod(store, &name, namespace, setting),
         },
     }});
+    if !setting.inherited.pods {
+        body["metadata"]["annotations"][MARK.0] = json!(MARK.1);
+    }
     child(stateful_sets(), name, body)
 }
 
@@ -554,9 +596,10 @@ fn pod(store: &MyDataStore, name: &str, namespace: &str, setting: &Setting<'_>) 
         .config
         .get("stop_notice_ms")
         .and_then(|ms| ms.parse().ok());
+    let delay_s = u64::from(setting.inherited.stop_delay_s(spec));
     let stop_s = STOP_S
         .0
-        .max(notice_ms.unwrap_or(0_u64).div_ceil(1_000) + STOP_S.1)
+        .max(delay_s + notice_ms.unwrap_or(0_u64).div_ceil(1_000) + STOP_S.1)
         .max(
             spec.pods
                 .termination_grace_period_seconds
@@ -635,25 +678,25 @@ fn pod(store: &MyDataStore, name: &str, namespace: &str, setting: &Setting<'_>) 
     body
 }
 
+/// The value of a setting in the environment of a pod's node.
+pub fn setting_of<'a>(pod: &'a Pod, setting: &str) -> Option<&'a str> {
+    let name = variable_name(setting);
+    let mut containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    let node = containers.find(|one| one.name == NODE_CONTAINER)?;
+    let variable = node.env.iter().flatten().find(|one| one.name == name)?;
+    variable.value.as_deref()
+}
+
 /// How a pod's node speaks: its environment says so.
 pub fn speech_of(pod: &Pod) -> Speech {
-    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
-    let env: Vec<_> = containers
-        .filter(|one| one.name == NODE_CONTAINER)
-        .flat_map(|one| one.env.iter().flatten())
-        .collect();
-    let value = |name: &str| {
-        let variable = env.iter().find(|variable| variable.name == name);
-        variable.and_then(|variable| variable.value.as_deref())
-    };
-    let mode = |name: &str| match value(name) {
+    let mode = |setting: &str| match setting_of(pod, setting) {
         Some("optional") => TlsMode::Optional,
         Some("required") => TlsMode::Required,
         _ => TlsMode::Disabled,
     };
     Speech {
-        clients: mode("MYDATASTORE_TLS_CLIENTS"),
-        nodes: value("MYDATASTORE_GOSSIP_KEY_FILE").map(|_| mode("MYDATASTORE_TLS_NODES")),
+        clients: mode("tls_clients"),
+        nodes: setting_of(pod, "gossip_key_file").map(|_| mode("tls_nodes")),
     }
 }
 
@@ -686,7 +729,11 @@ fn speech_environment(speech: Speech) -> Vec<Value> {
 
 /// A setting as a variable.
 fn variable(setting: &str, value: &str) -> Value {
-    json!({"name": format!("MYDATASTORE_{}", setting.to_uppercase()), "value": value})
+    json!({"name": variable_name(setting), "value": value})
+}
+
+fn variable_name(setting: &str) -> String {
+    format!("MYDATASTORE_{}", setting.to_uppercase())
 }
 
 fn container(store: &MyDataStore, name: &str, namespace: &str, setting: &Setting<'_>) -> Value {
@@ -726,7 +773,7 @@ fn container(store: &MyDataStore, name: &str, namespace: &str, setting: &Setting
             {"name": "peer", "containerPort": PEER_PORT, "protocol": "TCP"},
             {"name": "gossip", "containerPort": PEER_PORT, "protocol": "UDP"},
         ],
-        "startupProbe": probe("/health", 1, 300),
+        "startupProbe": probe("/health", 1, START_S_MAX),
         "livenessProbe": probe("/health", 10, 6),
         "readinessProbe": probe("/ready", 2, 2),
         // What a node says when it cannot start is in its log.
@@ -760,12 +807,9 @@ fn container(store: &MyDataStore, name: &str, namespace: &str, setting: &Setting
             mounts.push(json!({"name": "hosts", "mountPath": HOSTS_DIRECTORY, "readOnly": true}));
         }
     }
-    let single = redis_ports(spec)
-        .into_iter()
-        .skip(1)
-        .map(|(name, number)| json!({"name": name, "containerPort": number, "protocol": "TCP"}));
-    if let Some(ports) = body["ports"].as_array_mut() {
-        ports.extend(single);
+    // The image has no shell, so the kubelet does the waiting.
+    if let seconds @ 1.. = setting.inherited.stop_delay_s(spec) {
+        body["lifecycle"] = json!({"preStop": {"sleep": {"seconds": seconds}}});
     }
     if let Some(mounts) = body["volumeMounts"].as_array_mut()
         && speech.has_certificate()

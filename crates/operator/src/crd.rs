@@ -30,6 +30,11 @@ use serde_json::Value;
     namespaced,
     status = "MyDataStoreStatus",
     doc = "A MyDataStore cluster: a leaderless, replicated key-value database.",
+    // An existing resource has a status, and must remain deletable whatever its name is.
+    validation = ("has(self.status) || \
+        self.metadata.name.matches('^[a-z]([-a-z0-9]{0,38}[a-z0-9])?$')",
+        "the name is also that of a Service: it must start with a letter, and have at most 40 \
+        lowercase letters, digits and hyphens"),
     scale(
         spec_replicas_path = ".spec.size",
         status_replicas_path = ".status.replicas",
@@ -123,6 +128,16 @@ pub struct MyDataStoreSpec {
     #[schemars(length(min = 1))]
     pub image: String,
 
+    /// The single-Redis port, 6379 by default. It behaves like a standalone Redis and answers
+    /// Sentinel commands. Applications connect to `redis://NAME.NAMESPACE.svc:6379`.
+    #[serde(default, skip_serializing_if = "SingleRedis::is_plain")]
+    pub single_redis: SingleRedis,
+
+    /// Any text, usually the current time. Changing it causes a rolling restart, and `Ready` is
+    /// false until that has finished.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restarted_at: Option<String>,
+
     /// Image pull policy: Always, IfNotPresent or Never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_pull_policy: Option<String>,
@@ -207,7 +222,8 @@ pub struct MyDataStoreSpec {
     #[serde(default)]
     pub paused: bool,
 
-    /// CPU and memory of each node. A HorizontalPodAutoscaler based on utilization needs
+    /// CPU and memory of each node. A node sizes its caches and buffers by `limits.memory`, which
+    /// should be at least 256Mi. A HorizontalPodAutoscaler based on utilization needs
     /// `requests.cpu`.
     #[schemars(schema_with = "free_form")]
     #[serde(default, skip_serializing_if = "Value::is_null")]
@@ -246,6 +262,25 @@ pub struct MyDataStoreSpec {
     pub service: Service,
 }
 
+/// The single-Redis port.
+#[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
+pub struct SingleRedis {
+    /// Whether the port is open. Defaults to true, except in a cluster created by an operator
+    /// without this field. A change causes a rolling restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub enabled: Option<bool>,
+    /// The port of the pods and of the Service. Defaults to 6379.
+    #[schemars(range(min = 1024, max = 65535))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
+}
+
+impl SingleRedis {
+    fn is_plain(&self) -> bool {
+        *self == SingleRedis::default()
+    }
+}
+
 /// Additional pod settings.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -273,6 +308,12 @@ pub struct Pods {
     #[schemars(range(min = 1, max = 3600))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub termination_grace_period_seconds: Option<u32>,
+    /// How long a deleted pod keeps accepting connections, while Services and load balancers stop
+    /// sending it new ones. Defaults to 5, or to 0 in a cluster created by an operator without this
+    /// field.
+    #[schemars(range(min = 0, max = 600))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_delay_seconds: Option<u32>,
 }
 
 impl Pods {
@@ -291,9 +332,19 @@ pub struct Service {
     /// Annotations of the Service, for example to configure a cloud load balancer.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
+    /// Whether the Service has the HTTP port 8101, which also serves administration. Defaults to
+    /// true for ClusterIP, and to false for NodePort and LoadBalancer. A Service created by an
+    /// operator without this field keeps the port until the field is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub http: Option<bool>,
 }
 
 impl Service {
+    /// Whether it can be reached from outside the Kubernetes cluster.
+    pub fn is_external(&self) -> bool {
+        self.type_.is_some_and(|it| it != ServiceType::ClusterIP)
+    }
+
     fn is_plain(&self) -> bool {
         *self == Service::default()
     }

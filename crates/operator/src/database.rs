@@ -30,6 +30,10 @@ use crate::decide::{Cluster, Member, Node, Quorums, Stage};
 /// A node that does not answer a question within this time is taken for silent.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Time to connect, with one retransmission of the first packet. A dead host delays each round by
+/// this much.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
+
 /// A request to the ring is answered within 40 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(45);
 
@@ -292,6 +296,7 @@ impl Default for HttpDatabase {
 
 fn config(tls: TlsConfig) -> ureq::config::Config {
     let config = ureq::Agent::config_builder().http_status_as_error(false);
+    let config = config.timeout_connect(Some(CONNECT_TIMEOUT));
     // Pods are in reach, and nobody on the way needs to know the password.
     config.proxy(None).max_redirects(0).tls_config(tls).build()
 }

@@ -27,11 +27,13 @@
 
 mod health;
 mod observed;
+mod outage;
 
 use std::collections::BTreeSet;
 
 pub use health::Health;
-pub use observed::{Cluster, Member, Node, Observed, Pod, Quorums, Stage, Wanted};
+pub use observed::{Cluster, Member, Node, Observed, Pod, Quorums, Stage, Wanted, ordinal};
+pub use outage::{degraded, is_rolling, to_withdraw};
 
 /// One thing to do.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -126,46 +128,6 @@ pub fn decide(seen: &Observed) -> Decision {
         .unwrap_or(Decision::Done)
 }
 
-/// Nodes of the ring that do not serve, and pods that cannot run, each with what is known of why.
-fn down(seen: &Observed) -> Vec<String> {
-    let members = seen
-        .cluster
-        .iter()
-        .flat_map(|cluster| cluster.members.values());
-    let on_ring = members.filter(|member| member.stage.is_on_ring());
-    let serves = |member: &&Member| {
-        let number = member.name.strip_prefix(seen.name.as_str());
-        let number = number.and_then(|rest| rest.strip_prefix('-')?.parse().ok());
-        let pod = number.and_then(|number: u32| seen.pods.get(&number));
-        member.alive && pod.is_some_and(Pod::serves)
-    };
-    let silent = on_ring
-        .filter(|member| !serves(member))
-        .map(|member| member.name.clone());
-    let stuck = seen.pods.iter().filter(|(_, pod)| pod.is_stuck);
-    let stuck = stuck.map(|(ordinal, _)| format!("{}-{ordinal}", seen.name));
-    let names: BTreeSet<String> = silent.chain(stuck).collect();
-    let with_trouble = |name: String| {
-        let mut pods = seen.pods.iter();
-        let pod = pods.find(|(ordinal, _)| name == format!("{}-{ordinal}", seen.name));
-        match pod.and_then(|(_, pod)| pod.trouble.as_ref()) {
-            Some(trouble) => format!("{name} ({trouble})"),
-            None => name,
-        }
-    };
-    names.into_iter().map(with_trouble).collect()
-}
-
-/// Who is down, if that is more than the one node that is being restarted on purpose.
-pub fn degraded(seen: &Observed) -> Option<String> {
-    let down = down(seen);
-    let mut pods = seen.pods.values();
-    let is_restarting = pods.any(|pod| !pod.up_to_date || pod.terminating);
-    let is_stuck = seen.pods.values().any(|pod| pod.is_stuck);
-    let is_expected = down.is_empty() || down.len() == 1 && is_restarting && !is_stuck;
-    (!is_expected).then(|| format!("down: {}", down.join(", ")))
-}
-
 /// What the cluster's health says needs attention, apart from nodes that are down.
 pub fn problem(seen: &Observed) -> Option<String> {
     seen.cluster.as_ref()?.health.as_ref()?.problem.clone()
@@ -242,17 +204,10 @@ fn silent(seen: &Observed, replicas: u32) -> String {
 
 /// Pods by name, each with its trouble.
 fn names(seen: &Observed, ordinals: impl Iterator<Item = u32>) -> String {
-    let named = |ordinal: u32| {
-        let pod = seen.pods.get(&ordinal);
-        match pod.and_then(|pod| pod.trouble.as_ref()) {
-            Some(trouble) => format!("{}-{ordinal} ({trouble})", seen.name),
-            None => format!("{}-{ordinal}", seen.name),
-        }
-    };
-    let names: Vec<String> = ordinals.map(named).collect();
+    let names: Vec<String> = ordinals.map(|it| format!("{}-{it}", seen.name)).collect();
     match names.is_empty() {
         true => "none".to_owned(),
-        false => names.join(", "),
+        false => seen.with_troubles(&names),
     }
 }
 
@@ -266,8 +221,7 @@ struct Eye<'a> {
 impl Eye<'_> {
     /// The ordinal of a member's pod.
     fn ordinal(&self, member: &Member) -> Option<u32> {
-        let rest = member.name.strip_prefix(self.seen.name.as_str())?;
-        rest.strip_prefix('-')?.parse().ok()
+        self.seen.ordinal(&member.name)
     }
 
     fn name_of(&self, id: &str) -> String {
@@ -300,12 +254,16 @@ impl Eye<'_> {
         !member.alive && node.is_some_and(|node| node.id != id)
     }
 
-    /// What is known of why a member's pod does not serve, to be put behind its name.
-    fn trouble(&self, member: &Member) -> String {
-        let ordinal = self.ordinal(member);
-        let pod = ordinal.and_then(|ordinal| self.seen.pods.get(&ordinal));
-        let trouble = pod.and_then(|pod| pod.trouble.as_ref());
-        trouble.map_or_else(String::new, |trouble| format!(" ({trouble})"))
+    /// A sentence that says that these members are in this state, with the known causes.
+    fn are<'a>(&self, members: impl Iterator<Item = &'a Member>, state: &str) -> Option<String> {
+        let names: BTreeSet<&String> = members.map(|member| &member.name).collect();
+        let first = names.first()?;
+        if names.len() > 1 {
+            return Some(format!("{} are {state}", self.seen.with_troubles(names)));
+        }
+        let trouble = self.seen.pod(first).and_then(|pod| pod.trouble.as_ref());
+        let trouble = trouble.map_or_else(String::new, |trouble| format!(" ({trouble})"));
+        Some(format!("{first} is {state}{trouble}"))
     }
 
     fn on_ring(&self) -> impl Iterator<Item = (&String, &Member)> {
@@ -319,25 +277,15 @@ impl Eye<'_> {
 
     /// Why the ring should not be changed on purpose now, and no node be restarted.
     fn disturbed(&self) -> Option<String> {
-        if let Some((_, member)) = self.on_ring().find(|(_, member)| !member.alive) {
-            return Some(format!("{} is down{}", member.name, self.trouble(member)));
-        }
-        let unready = self.on_ring().find(|(id, member)| {
-            let pod = self
-                .ordinal(member)
-                .and_then(|ordinal| self.seen.pods.get(&ordinal));
-            pod.is_none_or(|pod| {
-                !pod.ready
-                    || pod.terminating
-                    || pod.node.as_ref().is_none_or(|node| node.id != **id)
-            })
+        let dead = self.on_ring().map(|(_, it)| it).filter(|it| !it.alive);
+        let unready = self.on_ring().filter(|(id, member)| {
+            let pod = self.seen.pod(&member.name).filter(|pod| pod.serves());
+            pod.and_then(|pod| pod.node.as_ref())
+                .is_none_or(|node| node.id != **id)
         });
-        if let Some((_, member)) = unready {
-            return Some(format!(
-                "{} is not ready{}",
-                member.name,
-                self.trouble(member)
-            ));
+        let unready = || self.are(unready.map(|(_, member)| member), "not ready");
+        if let Some(reason) = self.are(dead, "down").or_else(unready) {
+            return Some(reason);
         }
         let nodes = self.on_ring().filter_map(|(_, member)| {
             let node = self.ordinal(member).and_then(|ordinal| self.node(ordinal));

@@ -10,15 +10,25 @@
 //! as those on the ring do.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 use crate::crd::{FailureDomain, MyDataStoreSpec};
-use crate::decide::{Cluster, Member, Observed};
+use crate::decide::{Cluster, Member, Observed, Pod};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
+
+/// The hosts are listed at most this often, however many resources there are.
+pub const AGE_MAX: Duration = Duration::from_secs(3);
+
+/// Hosts in one response, at most.
+const PAGE: u32 = 250;
 
 /// A host.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -43,22 +53,61 @@ impl Host {
 }
 
 /// All hosts. None if the operator may not ask, as by manifests of earlier versions.
-///
-/// # Errors
-/// Kubernetes does not answer.
-pub async fn read(client: Client) -> Result<Option<Vec<Host>>, kube::Error> {
-    // What the API server has at hand will do.
-    let any = ListParams::default().match_any();
-    let nodes = match Api::<Node>::all(client).list(&any).await {
-        Err(kube::Error::Api(status)) if status.code == 403 => return Ok(None),
-        nodes => nodes?,
-    };
-    let host = |node: Node| Host {
-        name: node.name_any(),
-        labels: node.labels().clone(),
-        is_cordoned: node.spec.and_then(|spec| spec.unschedulable) == Some(true),
-    };
-    Ok(Some(nodes.items.into_iter().map(host).collect()))
+type Hosts = Option<Arc<[Host]>>;
+
+/// The last list of hosts. Clones share it.
+#[derive(Clone)]
+pub struct Cache {
+    age_max: Duration,
+    last: Arc<Mutex<Option<(Instant, Hosts)>>>,
+}
+
+impl Cache {
+    /// A cache whose list is used for this long.
+    pub fn new(age_max: Duration) -> Cache {
+        let last = Arc::default();
+        Cache { age_max, last }
+    }
+
+    /// All hosts, or None if the operator may not ask. Concurrent callers share one listing.
+    ///
+    /// # Errors
+    /// Kubernetes does not answer.
+    pub async fn read(&self, client: &Client) -> Result<Hosts, kube::Error> {
+        let mut last = self.last.lock().await;
+        if let Some((_, hosts)) = last.as_ref().filter(|(at, _)| at.elapsed() < self.age_max) {
+            return Ok(hosts.clone());
+        }
+        let hosts = match list(client).await {
+            Err(kube::Error::Api(status)) if status.code == 403 => None,
+            hosts => Some(hosts?.into()),
+        };
+        *last = Some((Instant::now(), hosts.clone()));
+        Ok(hosts)
+    }
+}
+
+/// Lists only metadata, page by page, because a whole Node includes the names of all its images.
+async fn list(client: &Client) -> Result<Vec<Host>, kube::Error> {
+    let api = Api::<Node>::all(client.clone());
+    let mut hosts = Vec::new();
+    for is_cordoned in [false, true] {
+        let selector = format!("spec.unschedulable={is_cordoned}");
+        let mut params = ListParams::default().fields(&selector).limit(PAGE);
+        loop {
+            let page = api.list_metadata(&params).await?;
+            hosts.extend(page.items.into_iter().map(|node| Host {
+                name: node.name_any(),
+                labels: node.metadata.labels.unwrap_or_default(),
+                is_cordoned,
+            }));
+            match page.metadata.continue_.filter(|token| !token.is_empty()) {
+                Some(token) => params = params.continue_token(&token),
+                None => break,
+            }
+        }
+    }
+    Ok(hosts)
 }
 
 /// What the nodes of a cluster take for their failure domain.
@@ -74,10 +123,14 @@ fn meaning(spec: &MyDataStoreSpec, hosts: &[Host], cluster: Option<&Cluster>) ->
     let mut said = cluster.into_iter().flat_map(domains_of_ring).peekable();
     if said.peek().is_some() {
         let said: BTreeSet<&str> = said.collect();
+        let has_zone = |host: &Host| !host.zone().is_empty() && said.contains(host.zone());
         return match said.iter().all(|domain| domain.is_empty()) {
             true => Meaning::Nothing,
             false if hosts.iter().any(|host| said.contains(&*host.name)) => Meaning::Host,
-            false => Meaning::Zone,
+            false if hosts.iter().any(has_zone) => Meaning::Zone,
+            // All hosts have been replaced. Zones usually outlive hosts.
+            false if spec.failure_domain == FailureDomain::Zone => Meaning::Zone,
+            false => Meaning::Host,
         };
     }
     match spec.failure_domain {
@@ -138,11 +191,9 @@ pub fn evictable(hosts: &[Host], domains: &BTreeMap<String, String>, seen: &Obse
     let is_spread = there.len() >= cluster.quorums.n as usize && cluster.stage == "stable";
     let (inside, outside): (Vec<_>, Vec<_>) =
         on_ring(cluster).partition(|member| member.zone == **emptied);
-    let others_serve = outside.iter().all(|member| {
-        let mut pods = seen.pods.iter();
-        let pod = pods.find(|(ordinal, _)| member.name == format!("{}-{ordinal}", seen.name));
-        member.alive && pod.is_some_and(|(_, pod)| pod.serves())
-    });
+    let others_serve = outside
+        .iter()
+        .all(|member| member.alive && seen.pod(&member.name).is_some_and(Pod::serves));
     match is_spread && others_serve {
         true => inside.len() as u32,
         false => 1,
@@ -154,7 +205,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::decide::{Pod, Quorums, Stage};
+    use crate::decide::{Quorums, Stage};
 
     fn hosts(zones: &[&str]) -> Vec<Host> {
         let host = |(number, zone): (usize, &&str)| Host {
@@ -225,6 +276,15 @@ mod tests {
                 let domains = domains(&spec(wanted), &hosts, seen.cluster.as_ref());
                 assert_eq!(domains.into_values().collect::<Vec<_>>(), expected);
             }
+        }
+    }
+
+    #[test]
+    fn domains_stay_hosts_after_all_hosts_were_replaced() {
+        let (hosts, seen) = (hosts(&["a", "b", "c"]), seen(&["old-0", "old-1", "old-2"]));
+        for (wanted, first) in [("Auto", "host-0"), ("Host", "host-0"), ("Zone", "a")] {
+            let domains = domains(&spec(wanted), &hosts, seen.cluster.as_ref());
+            assert_eq!(domains["host-0"], first, "{wanted}");
         }
     }
 

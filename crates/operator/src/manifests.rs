@@ -13,16 +13,23 @@ const NAME: &str = "mds-operator";
 const NAMESPACE: &str = "mydatastore-system";
 const IMAGE: &str = "mydatastore-operator:0.1.0";
 
-/// What the operator's chart lets one choose for its pod, and where that stands there.
-const CHOSEN: [(&str, &str); 7] = [
-    ("podAnnotations", "/metadata/annotations"),
-    ("resources", "/spec/containers/0/resources"),
-    ("imagePullSecrets", "/spec/imagePullSecrets"),
-    ("nodeSelector", "/spec/nodeSelector"),
-    ("tolerations", "/spec/tolerations"),
-    ("affinity", "/spec/affinity"),
-    ("priorityClassName", "/spec/priorityClassName"),
+/// What the operator's chart lets one choose: the value, its JSON type, and its place in the
+/// Deployment's `spec`.
+#[rustfmt::skip]
+const CHOSEN: [(&str, &str, &str); 9] = [
+    ("replicas", "integer", "/replicas"),
+    ("podAnnotations", "object", "/template/metadata/annotations"),
+    ("resources", "object", "/template/spec/containers/0/resources"),
+    ("imagePullSecrets", "array", "/template/spec/imagePullSecrets"),
+    ("nodeSelector", "object", "/template/spec/nodeSelector"),
+    ("tolerations", "array", "/template/spec/tolerations"),
+    ("affinity", "object", "/template/spec/affinity"),
+    ("topologySpreadConstraints", "array", "/template/spec/topologySpreadConstraints"),
+    ("priorityClassName", "string", "/template/spec/priorityClassName"),
 ];
+
+/// How long a pod of the operator stays on a host that Kubernetes has given up, seconds.
+const TOLERATION_S: u32 = 10;
 
 /// The custom resource definition, as YAML.
 pub fn crd() -> String {
@@ -58,6 +65,8 @@ fn rules() -> Value {
         {"apiGroups": [""], "resources": ["services", "configmaps", "serviceaccounts"],
             "verbs": all},
         {"apiGroups": [""], "resources": ["pods"], "verbs": ["get", "list", "delete"]},
+        // To take the pod of a dead node out of the Service.
+        {"apiGroups": [""], "resources": ["pods/status"], "verbs": ["patch"]},
         {"apiGroups": [""], "resources": ["persistentvolumeclaims"],
             "verbs": ["get", "list", "patch", "delete"]},
         {"apiGroups": [""], "resources": ["events"], "verbs": ["create"]},
@@ -97,6 +106,16 @@ fn objects(namespace: &str, image: &str) -> Vec<Value> {
             "capabilities": {"drop": ["ALL"]},
         },
     });
+    // The standby has to survive the leader's host. With only one usable host, both run there.
+    let spread = json!([{
+        "topologyKey": "kubernetes.io/hostname", "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule",
+        "labelSelector": {"matchLabels": labels}, "matchLabelKeys": ["pod-template-hash"],
+        "nodeTaintsPolicy": "Honor",
+    }]);
+    let tolerations = ["not-ready", "unreachable"].map(|taint| {
+        json!({"key": format!("node.kubernetes.io/{taint}"), "operator": "Exists",
+            "effect": "NoExecute", "tolerationSeconds": TOLERATION_S})
+    });
     vec![
         json!({"apiVersion": "v1", "kind": "ServiceAccount",
             "metadata": {"name": NAME, "namespace": namespace, "labels": labels}}),
@@ -113,7 +132,7 @@ fn objects(namespace: &str, image: &str) -> Vec<Value> {
             "apiVersion": "apps/v1", "kind": "Deployment",
             "metadata": {"name": NAME, "namespace": namespace, "labels": labels},
             "spec": {
-                "replicas": 1, "selector": {"matchLabels": labels},
+                "replicas": 2, "selector": {"matchLabels": labels},
                 "template": {
                     "metadata": {"labels": labels},
                     "spec": {
@@ -122,6 +141,7 @@ fn objects(namespace: &str, image: &str) -> Vec<Value> {
                             "runAsNonRoot": true, "runAsUser": 65532,
                             "seccompProfile": {"type": "RuntimeDefault"},
                         },
+                        "topologySpreadConstraints": spread, "tolerations": tolerations,
                         "containers": [container],
                     },
                 },
@@ -137,31 +157,37 @@ fn description_of(name: &str, description: &str) -> String {
     }))
 }
 
-/// The operator's chart: its objects, and the values that these are made with.
-fn operator_chart() -> (String, String) {
+/// The operator's chart: its objects, the values that these are made with, and their schema.
+fn operator_chart() -> (String, String, String) {
     let mut objects = objects("{{ .Release.Namespace }}", "{{ .Values.image }}");
     let mut values = json!({"image": IMAGE});
-    for (name, path) in CHOSEN {
+    let mut fields = json!({"image": {"type": "string"}, "global": {"type": "object"}});
+    for (name, type_, path) in CHOSEN {
+        fields[name] = json!({"type": type_});
         let place = objects.last_mut().and_then(|deployment| {
             let (parent, field) = path.rsplit_once('/')?;
-            let parent = deployment["spec"]["template"].pointer_mut(parent)?;
+            let parent = deployment["spec"].pointer_mut(parent)?;
             Some(&mut parent[field])
         });
         let Some(place) = place else { continue };
-        values[name] = match (place.take(), name) {
-            (Value::Null, "imagePullSecrets" | "tolerations") => json!([]),
-            (Value::Null, "priorityClassName") => json!(""),
+        values[name] = match (place.take(), type_) {
+            (Value::Null, "array") => json!([]),
+            (Value::Null, "string") => json!(""),
             (Value::Null, _) => json!({}),
             (there, _) => there,
         };
         *place = json!(format!("{{{{ toJson .Values.{name} }}}}"));
     }
     // JSON is YAML, but not between quotes.
-    let text = CHOSEN.iter().fold(documents(&objects), |text, (name, _)| {
+    let text = CHOSEN.iter().fold(documents(&objects), |text, (name, ..)| {
         let word = format!("{{{{ toJson .Values.{name} }}}}");
         text.replace(&format!("'{word}'"), &word)
     });
-    (text, yaml(&values))
+    let schema = json!({
+        "$schema": "http://json-schema.org/draft-07/schema#", "type": "object",
+        "properties": fields, "additionalProperties": false,
+    });
+    (text, yaml(&values), format!("{schema:#}\n"))
 }
 
 /// All files, by their path below `deploy/`.
@@ -172,7 +198,7 @@ pub fn files() -> Vec<(&'static str, String)> {
         "apiVersion": "kustomize.config.k8s.io/v1beta1", "kind": "Kustomization",
         "resources": ["namespace.yaml", "crd.yaml", "operator.yaml"],
     });
-    let (operator, operator_values) = operator_chart();
+    let (operator, operator_values, operator_schema) = operator_chart();
     vec![
         ("kubernetes/namespace.yaml", yaml(&namespace)),
         ("kubernetes/crd.yaml", crd()),
@@ -189,6 +215,10 @@ pub fn files() -> Vec<(&'static str, String)> {
             ),
         ),
         ("helm/mydatastore-operator/values.yaml", operator_values),
+        (
+            "helm/mydatastore-operator/values.schema.json",
+            operator_schema,
+        ),
         ("helm/mydatastore-operator/crds/crd.yaml", crd()),
         (
             "helm/mydatastore-operator/templates/operator.yaml",
@@ -259,6 +289,21 @@ mod tests {
                 assert!(!is_truth, "{path}: {line}");
             }
         }
+    }
+
+    #[test]
+    fn the_schema_of_the_operators_chart_has_exactly_its_values() {
+        let (_, values, schema) = operator_chart();
+        let mut values: Value = serde_norway::from_str(&values).unwrap();
+        let schema: Value = serde_json::from_str(&schema).unwrap();
+        assert_eq!(values["replicas"], 2);
+        values["global"] = json!({});
+        let names = |it: &Value| {
+            let names = it.as_object().unwrap().keys().cloned();
+            names.collect::<std::collections::BTreeSet<String>>()
+        };
+        assert_eq!(names(&schema["properties"]), names(&values));
+        assert_eq!(schema["additionalProperties"], false);
     }
 
     #[test]

@@ -4,17 +4,21 @@
 //! cluster *before* one could be given birth to a second time), then the one action. Nothing is
 //! kept between two rounds; a crash anywhere is followed by a round that looks again.
 
+mod apply;
+mod publish;
+mod withdraw;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod as KubePod};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod as KubePod, Service};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use k8s_openapi::jiff::Timestamp;
 use kube::api::{
-    Api, ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams,
-    Preconditions,
+    Api, ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, Preconditions,
 };
 use kube::{Client, CustomResourceExt, Resource, ResourceExt};
 use serde_json::{Value, json};
@@ -23,10 +27,13 @@ use ureq::http::Method;
 use crate::children::{self, HTTP_PORT, Setting};
 use crate::crd::{MyDataStore, Retention, TlsMode, UserStatus};
 use crate::database::{self, Access, Address, Database, Report, Silence};
-use crate::decide::{self, Action, Change, Decision, Observed, Pod, Quorums, Wanted};
+use crate::decide::{self, Action, Change, Decision, Observed, Quorums, Wanted, ordinal};
+use crate::defaults::Inherited;
 use crate::hosts;
+use crate::pods;
 use crate::secrets::{self, Secrets};
-use crate::status::status_of;
+use crate::settings;
+use crate::status;
 use crate::tls::Speech;
 use crate::users;
 use crate::volumes;
@@ -44,9 +51,6 @@ const LATER: Duration = Duration::from_secs(10);
 
 /// A change of a user takes so long at most.
 const SOON_ANSWERED: Duration = Duration::from_secs(10);
-
-/// So much of what a pod says of its end is told.
-const TROUBLE_LETTERS: usize = 300;
 
 /// Why a round ended early. The next one begins anew.
 #[derive(Debug, thiserror::Error)]
@@ -70,8 +74,39 @@ pub struct Round {
     pub failed: bool,
     /// Nodes that are down, in words, if some are that should not be.
     pub degraded: Option<String>,
+    /// What happened to pods. Each is reported in an event, once.
+    pub warnings: Vec<Warning>,
     /// When to look again.
     pub again: Duration,
+}
+
+/// The content of a warning event.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Warning {
+    /// One word for it.
+    pub reason: &'static str,
+    /// What happened.
+    pub message: String,
+}
+
+impl Round {
+    fn new(reason: &'static str, message: String, again: Duration) -> Round {
+        Round {
+            message,
+            reason,
+            failed: false,
+            degraded: None,
+            warnings: Vec::new(),
+            again,
+        }
+    }
+
+    pub(crate) fn failure(reason: &'static str, message: String, again: Duration) -> Round {
+        Round {
+            failed: true,
+            ..Round::new(reason, message, again)
+        }
+    }
 }
 
 /// What the operator needs for its rounds.
@@ -83,6 +118,8 @@ pub struct Context<D> {
     pub database: D,
     /// The namespace that the operator runs in.
     pub namespace: String,
+    /// The hosts, which all resources share.
+    pub hosts: hosts::Cache,
 }
 
 /// What was seen, with what only the status wants to know.
@@ -91,16 +128,29 @@ struct Seen {
     /// The best informed node.
     address: Option<Address>,
     epoch: u64,
-    /// How nodes speak, by their pods.
-    speeches: Vec<Speech>,
     /// Users that are as the resource describes them.
     users: Vec<UserStatus>,
-    /// What the StatefulSet makes volumes of.
-    first_size: Option<String>,
+    stateful_set: Option<StatefulSet>,
+    /// By ordinal.
+    pods: BTreeMap<u32, KubePod>,
     /// Volumes that have to grow, or why they cannot be as the resource asks.
     too_small: Result<Vec<String>, String>,
     /// Of pods and volumes, by name: what is deleted has to be what was looked at.
     uids: BTreeMap<String, String>,
+}
+
+impl<D> Context<D> {
+    fn api<K>(&self, namespace: &str) -> Api<K>
+    where
+        K: Resource<Scope = k8s_openapi::NamespaceResourceScope>,
+        K::DynamicType: Default,
+    {
+        Api::namespaced(self.client.clone(), namespace)
+    }
+
+    fn any(&self, namespace: &str, resource: &ApiResource) -> Api<DynamicObject> {
+        Api::namespaced_with(self.client.clone(), namespace, resource)
+    }
 }
 
 impl<D: Database> Context<D> {
@@ -120,8 +170,16 @@ impl<D: Database> Context<D> {
         }
         let secrets = secrets::read(self.client.clone(), &namespace, store).await?;
         let mut seen = self.look(store, &namespace, &secrets.access).await?;
-        let first_size = seen.first_size.clone();
-        let hosts = hosts::read(self.client.clone()).await?;
+        let mut warnings = self.withdraw(&namespace, &seen).await;
+        warnings.extend(seen.observed.oom_kills().map(|message| Warning {
+            reason: status::OOM_KILLED,
+            message: message.to_owned(),
+        }));
+        let store = &mut store.clone();
+        let first_size = seen.stateful_set.as_ref().and_then(volumes::first_size);
+        let service: Option<Service> = self.api(&namespace).get_opt(&store.name_any()).await?;
+        let speeches: Vec<Speech> = seen.pods.values().map(children::speech_of).collect();
+        let hosts = self.hosts.read(&self.client).await?;
         let cluster = seen.observed.cluster.as_ref();
         let domains = hosts
             .as_ref()
@@ -129,7 +187,8 @@ impl<D: Database> Context<D> {
         let setting = Setting {
             replicas: seen.observed.replicas,
             first_size: first_size.as_deref(),
-            speech: secrets.speech.with(&seen.speeches),
+            speech: secrets.speech.with(&speeches),
+            inherited: Inherited::of(seen.stateful_set.as_ref(), service.as_ref()),
             operator_namespace: &self.namespace,
             domains: domains.as_ref(),
             evictable: hosts
@@ -140,38 +199,29 @@ impl<D: Database> Context<D> {
                     hosts::evictable(hosts, domains, &seen.observed)
                 }),
         };
-        let mut template_pending = false;
-        if !store.spec.paused {
-            let applied = match problem(&secrets, &setting) {
-                Some(problem) => Err((problem, "Secret", SOON)),
-                None => {
-                    let applied = self.apply_children(store, &namespace, &setting).await?;
-                    applied.map_err(|(why, reason)| (why, reason, LATER))
-                }
-            };
-            match applied {
-                Ok(is_pending) => template_pending = is_pending,
-                Err((message, reason, again)) => {
-                    let round = Round {
-                        message,
-                        reason,
-                        failed: true,
-                        degraded: decide::degraded(&seen.observed),
-                        again,
-                    };
-                    self.tell(store, &namespace, &seen, &round).await?;
-                    return Ok(round);
-                }
+        let applied = match problem(store, &secrets, &seen, &setting) {
+            _ if store.spec.paused => Ok(false),
+            Some(refusal) => Err(refusal),
+            None => {
+                self.apply_children(store, &namespace, &seen, &setting)
+                    .await?
             }
-        }
-        let decision = match template_pending {
+        };
+        let decision = applied.map(|template_pending| match template_pending {
             true => Decision::Wait(
                 "waiting for Kubernetes to observe the updated StatefulSet".to_owned(),
             ),
             false => decide::decide(&seen.observed),
+        });
+        let mut round = Round {
+            degraded: decide::degraded(&seen.observed),
+            warnings,
+            ..decision.as_ref().map_or_else(Round::clone, round_of)
         };
-        let mut round = round_of(&decision);
-        round.degraded = decide::degraded(&seen.observed);
+        let Ok(decision) = decision else {
+            self.tell(store, &namespace, &seen, &round).await?;
+            return Ok(round);
+        };
         let grown = self.grow_volumes(store, &namespace, &seen).await?;
         let kept = self.keep_users(store, &secrets, &mut seen).await;
         for problem in grown.err().into_iter().chain(kept.err()) {
@@ -184,27 +234,19 @@ impl<D: Database> Context<D> {
                 round.reason = "Incomplete";
             }
         }
-        self.tell(store, &namespace, &seen, &round).await?;
-        if let Decision::Act(action, _) = &decision
-            && let Err(refusal) = self.act(store, &namespace, &seen, &setting, action).await?
-        {
-            round.message = format!("{}; refused: {refusal}", round.message);
-            round.failed = true;
-            self.tell(store, &namespace, &seen, &round).await?;
+        if let Decision::Act(action, _) = &decision {
+            let refused = format!("{}; refused: ", round.message);
+            // A refusal stays in the status while its action is tried again.
+            let mut told = store.status.iter();
+            if !told.any(|status| status.message.starts_with(&refused)) {
+                self.tell(store, &namespace, &seen, &round).await?;
+            }
+            if let Err(refusal) = self.act(store, &namespace, &seen, &setting, action).await? {
+                (round.message, round.failed) = (refused + &refusal, true);
+            }
         }
+        self.tell(store, &namespace, &seen, &round).await?;
         Ok(round)
-    }
-
-    fn api<K>(&self, namespace: &str) -> Api<K>
-    where
-        K: Resource<Scope = k8s_openapi::NamespaceResourceScope>,
-        K::DynamicType: Default,
-    {
-        Api::namespaced(self.client.clone(), namespace)
-    }
-
-    fn any(&self, namespace: &str, resource: &ApiResource) -> Api<DynamicObject> {
-        Api::namespaced_with(self.client.clone(), namespace, resource)
     }
 
     async fn look(
@@ -227,8 +269,9 @@ impl<D: Database> Context<D> {
         let uids = of_pods.chain(of_volumes);
         let uids = uids.filter_map(|of| Some((of.name.clone()?, of.uid.clone()?)));
         let uids: BTreeMap<String, String> = uids.collect();
-        let asked = pods.items.iter().filter_map(|pod| {
-            let ordinal = ordinal(&name, &pod.name_any())?;
+        let numbered = |pod: KubePod| Some((ordinal(&name, &pod.name_any())?, pod));
+        let pods: BTreeMap<u32, KubePod> = pods.into_iter().filter_map(numbered).collect();
+        let asked = pods.iter().filter_map(|(&ordinal, pod)| {
             let ip = pod.status.as_ref()?.pod_ip.clone()?;
             let address = Address {
                 at: match ip.contains(':') {
@@ -277,13 +320,12 @@ impl<D: Database> Context<D> {
 
         let status = stateful_set.as_ref().and_then(|set| set.status.clone());
         let revision = status.and_then(|status| status.update_revision);
-        let speeches = pods.items.iter().map(children::speech_of).collect();
-        let pods = pods.items.iter().filter_map(|pod| {
-            let ordinal = ordinal(&name, &pod.name_any())?;
-            let report = reports.get(&ordinal).map(|(_, report)| report);
-            let mut seen = pod_seen(pod, report, revision.as_deref());
+        let now = Timestamp::now();
+        let pods_seen = pods.iter().map(|(&ordinal, pod)| {
+            let node = reports.get(&ordinal).map(|(_, report)| report.node());
+            let mut seen = pods::seen(pod, node, revision.as_deref(), now);
             seen.trouble = seen.trouble.or(troubles.remove(&ordinal));
-            Some((ordinal, seen))
+            (ordinal, seen)
         });
         let too_small = volumes.items.iter().filter_map(|volume| {
             match volumes::has_to_grow(volume, &store.spec.storage) {
@@ -308,7 +350,8 @@ impl<D: Database> Context<D> {
                     .and_then(|spec| spec.replicas)
                     .unwrap_or(1) as u32
             }),
-            pods: pods.collect(),
+            was_rolling: status::was_rolling(store),
+            pods: pods_seen.collect(),
             volumes: volumes.collect::<BTreeSet<u32>>(),
             cluster: best.as_ref().map(|(.., cluster)| cluster.clone()),
             name,
@@ -321,53 +364,12 @@ impl<D: Database> Context<D> {
                 .or_else(someone),
             epoch: best.as_ref().map_or(0, |(_, _, report, _)| report.epoch()),
             observed,
-            speeches,
-            first_size: stateful_set.as_ref().and_then(volumes::first_size),
+            stateful_set,
+            pods,
             too_small,
             users: store.status.clone().unwrap_or_default().users,
             uids,
         })
-    }
-
-    /// Applies all children; the StatefulSet as well, if there is to be one. Whether its controller
-    /// has still to take note of what it says now: until then nobody knows which pods are made from
-    /// the present template.
-    async fn apply_children(
-        &self,
-        store: &MyDataStore,
-        namespace: &str,
-        setting: &Setting<'_>,
-    ) -> Result<Result<bool, (String, &'static str)>, Error> {
-        let all = match children::children(store, setting) {
-            Ok(all) => all,
-            Err(invalid) => return Ok(Err((invalid.to_string(), "Invalid"))),
-        };
-        let mut is_pending = false;
-        for child in all {
-            let api = self.any(namespace, &child.resource);
-            let params = PatchParams::apply(MANAGER).force();
-            match api
-                .patch(&child.name, &params, &Patch::Apply(&child.body))
-                .await
-            {
-                // Whether the kind exists is asked by applying.
-                Err(kube::Error::Api(status))
-                    if status.code == 404 && child.resource.kind == "ServiceMonitor" => {}
-                // What is wrong with it is for whoever wrote the resource, or made the quota.
-                Err(kube::Error::Api(status)) if [400, 403, 422].contains(&status.code) => {
-                    let (kind, why) = (&child.resource.kind, &status.message);
-                    let refusal = format!("Kubernetes rejected the {kind} {}: {why}", child.name);
-                    return Ok(Err((refusal, "Refused")));
-                }
-                applied => {
-                    let applied = applied?;
-                    let observed = applied.data["status"]["observedGeneration"].as_i64();
-                    is_pending |= child.resource.kind == "StatefulSet"
-                        && observed != applied.metadata.generation;
-                }
-            }
-        }
-        Ok(Ok(is_pending))
     }
 
     /// Carries an action out. The inner error is a refusal in words.
@@ -386,8 +388,8 @@ impl<D: Database> Context<D> {
                     replicas: Some(*replicas),
                     ..*setting
                 };
-                let applied = self.apply_children(store, namespace, &setting).await?;
-                return Ok(applied.map(drop).map_err(|(why, _)| why));
+                let applied = self.apply_children(store, namespace, seen, &setting);
+                return Ok(applied.await?.map(drop).map_err(|refusal| refusal.message));
             }
             Action::RestartPod(ordinal) => {
                 let pods = self.api::<KubePod>(namespace);
@@ -534,29 +536,6 @@ impl<D: Database> Context<D> {
         Ok(())
     }
 
-    /// Writes the status, if it has changed.
-    async fn tell(
-        &self,
-        store: &MyDataStore,
-        namespace: &str,
-        seen: &Seen,
-        round: &Round,
-    ) -> Result<(), Error> {
-        let status = status_of(store, &seen.observed, seen.epoch, &seen.users, round);
-        if store.status.as_ref() == Some(&status) {
-            return Ok(());
-        }
-        let body = json!({
-            "apiVersion": "mydatastore.dev/v1alpha1", "kind": "MyDataStore",
-            "metadata": {"name": store.name_any()}, "status": status,
-        });
-        let params = PatchParams::apply(MANAGER).force();
-        let api = self.api::<MyDataStore>(namespace);
-        api.patch_status(&store.name_any(), &params, &Patch::Apply(&body))
-            .await?;
-        Ok(())
-    }
-
     async fn set_finalizers(
         &self,
         store: &MyDataStore,
@@ -643,13 +622,7 @@ impl<D: Database> Context<D> {
             (_, true) => "deleted; the volumes are retained",
             (_, false) => "deleted, including the volumes",
         };
-        Ok(Round {
-            message: message.to_owned(),
-            reason: "Deleted",
-            failed: false,
-            degraded: None,
-            again: LATER,
-        })
+        Ok(Round::new("Deleted", message.to_owned(), LATER))
     }
 
     /// Whether there is nothing to do for a resource that was as it was asked for. Cheaper than a
@@ -663,44 +636,28 @@ impl<D: Database> Context<D> {
         let seen = self.look(store, &namespace, &secrets.access).await?;
         Ok(decide::decide(&seen.observed) == Decision::Done)
     }
-
-    /// Says in the resource's events what happens. That an event cannot be written is no reason to
-    /// stop.
-    pub async fn event(&self, store: &MyDataStore, round: &Round, now: &str) {
-        let Some(namespace) = store.namespace() else {
-            return;
-        };
-        let body = json!({
-            "metadata": {"generateName": format!("{}-", store.name_any()), "namespace": namespace},
-            "involvedObject": {
-                "apiVersion": "mydatastore.dev/v1alpha1", "kind": "MyDataStore",
-                "name": store.name_any(),
-                "namespace": namespace, "uid": store.uid(),
-                "resourceVersion": store.resource_version(),
-            },
-            "type": if round.failed || round.degraded.is_some() { "Warning" } else { "Normal" },
-            "reason": round.reason, "message": round.message, "source": {"component": MANAGER},
-            "firstTimestamp": now, "lastTimestamp": now, "count": 1,
-        });
-        let Ok(event) = serde_json::from_value::<k8s_openapi::api::core::v1::Event>(body) else {
-            return;
-        };
-        let api = self.api::<k8s_openapi::api::core::v1::Event>(&namespace);
-        if let Err(error) = api.create(&PostParams::default(), &event).await {
-            tracing::warn!(%error, "cannot create an event");
-        }
-    }
 }
 
-/// Why no pod could start with these Secrets.
-fn problem(secrets: &Secrets, setting: &Setting<'_>) -> Option<String> {
+/// Why no new pod could start: with these Secrets, or on the volumes that exist.
+fn problem(
+    store: &MyDataStore,
+    secrets: &Secrets,
+    seen: &Seen,
+    setting: &Setting<'_>,
+) -> Option<Round> {
     let lacks_gossip_key = setting.speech.nodes.is_some()
         && secrets.speech.nodes.is_none()
         && secrets.speech.has_certificate();
     let lacking = lacks_gossip_key.then(|| {
         "tls: `gossip.key` is required until all nodes have restarted without it".to_owned()
     });
-    secrets.problem.clone().or(lacking)
+    if let Some(problem) = secrets.problem.clone().or(lacking) {
+        return Some(Round::failure("Secret", problem, SOON));
+    }
+    let ready = seen.pods.values().filter(|pod| pods::is_ready(pod));
+    let engines = ready.map(|pod| children::setting_of(pod, "engine"));
+    let problem = settings::engine_problem(&store.spec.config, engines)?;
+    Some(Round::failure("Invalid", problem, LATER))
 }
 
 /// Deletes this object only, and not another one that has its name by now.
@@ -722,11 +679,6 @@ fn gone<T>(deleted: Result<T, kube::Error>) -> Result<(), kube::Error> {
     }
 }
 
-/// The number in a pod's name.
-fn ordinal(name: &str, pod: &str) -> Option<u32> {
-    pod.strip_prefix(name)?.strip_prefix('-')?.parse().ok()
-}
-
 fn wanted(store: &MyDataStore) -> Wanted {
     let spec = &store.spec;
     Wanted {
@@ -740,78 +692,6 @@ fn wanted(store: &MyDataStore) -> Wanted {
         paused: spec.paused,
         delete_scaled_volumes: spec.volume_retention.when_scaled == Retention::Delete,
     }
-}
-
-fn pod_seen(pod: &KubePod, report: Option<&Report>, revision: Option<&str>) -> Pod {
-    let conditions = pod
-        .status
-        .as_ref()
-        .and_then(|status| status.conditions.as_ref());
-    let mut conditions = conditions.into_iter().flatten();
-    let made_from = pod
-        .labels()
-        .get("controller-revision-hash")
-        .map(String::as_str);
-    let trouble = trouble(pod);
-    Pod {
-        ready: conditions.any(|one| one.type_ == "Ready" && one.status == "True"),
-        terminating: pod.metadata.deletion_timestamp.is_some(),
-        up_to_date: revision.is_none() || made_from == revision,
-        node: report.map(Report::node),
-        is_stuck: trouble.as_ref().is_some_and(|(_, is_stuck)| *is_stuck),
-        trouble: trouble.map(|(trouble, _)| trouble),
-    }
-}
-
-/// Why a pod does not serve, by what Kubernetes says of it; and whether it does not even run, and
-/// will not by itself.
-fn trouble(pod: &KubePod) -> Option<(String, bool)> {
-    let status = pod.status.as_ref()?;
-    let containers = status.container_statuses.iter().flatten();
-    let mut containers = containers.filter(|one| !one.ready);
-    let of_container = containers.find_map(|one| {
-        let waiting = one.state.as_ref().and_then(|state| state.waiting.as_ref());
-        // Others are on their way.
-        let waiting = waiting.filter(|waiting| {
-            let reason = waiting.reason.as_deref();
-            !matches!(reason, None | Some("ContainerCreating" | "PodInitializing"))
-        });
-        let last = one
-            .last_state
-            .as_ref()
-            .and_then(|last| last.terminated.as_ref());
-        // The same words while it waits for its next start and while it tries.
-        let (what, said) = match (last, waiting) {
-            (Some(last), _) => {
-                let reason = last.reason.as_deref().filter(|reason| *reason != "Error");
-                let what = format!(
-                    "{} with exit code {}",
-                    reason.unwrap_or("terminated"),
-                    last.exit_code
-                );
-                (what, &last.message)
-            }
-            (None, Some(waiting)) => (waiting.reason.clone().unwrap_or_default(), &waiting.message),
-            (None, None) => return None,
-        };
-        let mut lines = said.iter().flat_map(|said| said.lines().rev());
-        let line = lines
-            .find(|line| !line.trim().is_empty())
-            .unwrap_or_default();
-        let line: String = line.trim().chars().take(TROUBLE_LETTERS).collect();
-        let told = if line.is_empty() {
-            what
-        } else {
-            format!("{what}: {line}")
-        };
-        Some((told, waiting.is_some()))
-    });
-    let mut conditions = status.conditions.iter().flatten();
-    of_container.or_else(|| {
-        let one = conditions.find(|one| one.type_ == "PodScheduled" && one.status == "False")?;
-        let why = one.message.as_deref().unwrap_or("reason unknown");
-        Some((format!("cannot be scheduled: {why}"), true))
-    })
 }
 
 fn change_body(change: &Change) -> Value {
@@ -845,61 +725,5 @@ fn round_of(decision: &Decision) -> Round {
             (why.clone(), reason, SOON)
         }
     };
-    Round {
-        message,
-        reason,
-        failed: false,
-        degraded: None,
-        again,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn told(status: Value) -> Option<(String, bool)> {
-        let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {}, "status": status});
-        trouble(&serde_json::from_value(pod).unwrap())
-    }
-
-    fn container(state: Value, last: Value) -> Value {
-        json!({"containerStatuses": [{
-            "name": "mydatastore", "image": "", "imageID": "", "ready": false, "restartCount": 1,
-            "state": state, "lastState": last,
-        }]})
-    }
-
-    #[test]
-    fn a_node_that_ends_says_why_in_the_same_words_between_its_starts() {
-        let last = json!({"terminated": {"exitCode": 2, "reason": "Error",
-            "message": "starting\nerror: the disk is full\n"}});
-        let words = "terminated with exit code 2: error: the disk is full".to_owned();
-        let waits = json!({"waiting": {"reason": "CrashLoopBackOff", "message": "back-off 10s"}});
-        assert_eq!(
-            told(container(waits, last.clone())),
-            Some((words.clone(), true))
-        );
-        assert_eq!(
-            told(container(json!({"running": {}}), last)),
-            Some((words, false))
-        );
-    }
-
-    #[test]
-    fn a_pod_without_image_or_host_says_so_and_one_that_starts_says_nothing() {
-        let waits = |reason: &str| json!({"waiting": {"reason": reason, "message": "no such tag"}});
-        let image = told(container(waits("ImagePullBackOff"), json!({})));
-        assert_eq!(
-            image,
-            Some(("ImagePullBackOff: no such tag".to_owned(), true))
-        );
-        assert_eq!(told(container(waits("ContainerCreating"), json!({}))), None);
-        assert_eq!(told(json!({})), None);
-        let host = told(
-            json!({"conditions": [{"type": "PodScheduled", "status": "False",
-            "message": "0/3 nodes are available: 3 Insufficient cpu."}]}),
-        );
-        assert!(host.is_some_and(|(why, is_stuck)| why.contains("Insufficient cpu") && is_stuck));
-    }
+    Round::new(reason, message, again)
 }

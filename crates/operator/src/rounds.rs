@@ -6,11 +6,12 @@
 //! depends on (stages, epochs, who is waited for) is the database's to tell, and cannot be watched.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
+use futures_util::stream::{self, FuturesUnordered};
 use kube::ResourceExt;
 use kube::api::{Api, ListParams};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -115,10 +116,10 @@ const GLANCE: Duration = Duration::from_secs(2);
 
 /// What is known of a resource between its rounds: nothing that a decision depends on.
 struct Last {
-    said: String,
+    said: Round,
     /// When to look whether it still is as it was asked for; None if it was not.
     glance: Option<Instant>,
-    next: Instant,
+    ended: Instant,
     generation: Option<i64>,
 }
 
@@ -137,6 +138,11 @@ pub async fn all_rounds<D: Database>(
     let mut rounds = FuturesUnordered::new();
     let mut tick = interval(LIST_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // Rounds go on while the list is awaited.
+    let mut lists = pin!(stream::unfold(tick, |mut tick| async {
+        tick.tick().await;
+        Some(((Instant::now(), list(&api, counts).await), tick))
+    }));
     loop {
         tokio::select! {
             Some((name, generation, round)) = rounds.next(), if !rounds.is_empty() => {
@@ -146,31 +152,34 @@ pub async fn all_rounds<D: Database>(
                 match (round, last.get_mut(&name)) {
                     (Some(round), _) => {
                         let glance = (round.reason == "Done").then_some(now + GLANCE);
-                        let Round { message: said, again, .. } = round;
-                        last.insert(name, Last { said, glance, next: now + again, generation });
+                        last.insert(name, Last { said: round, glance, ended: now, generation });
                     }
                     (None, Some(last)) => last.glance = Some(now + GLANCE),
                     (None, None) => {}
                 }
             }
-            _ = tick.tick() => {
-                let Some(stores) = list(&api, counts).await else {
+            Some((asked, stores)) = lists.next() => {
+                let Some(stores) = stores else {
                     continue;
                 };
                 let names: BTreeSet<String> = stores.iter().map(key).collect();
                 last.retain(|name, _| names.contains(name));
                 counts.resources.store(names.len() as u64, Ordering::Relaxed);
-                let waiting = last.values().filter(|last| !last.said.is_empty()).count();
+                let waiting = last.values().filter(|last| !last.said.message.is_empty()).count();
                 counts.waiting.store(waiting as u64, Ordering::Relaxed);
                 for store in stores {
                     let name = key(&store);
                     // A changed resource need not wait for its time.
                     let is_due = last.get(&name).is_none_or(|last| {
-                        Instant::now() >= last.next || last.generation != store.metadata.generation
+                        last.ended.elapsed() >= last.said.again
+                            || last.generation != store.metadata.generation
                     });
                     let glance = last.get(&name).and_then(|last| last.glance);
                     let is_glance = !is_due && glance.is_some_and(|at| Instant::now() >= at);
+                    // A round must see the status that the previous one wrote.
+                    let is_current = last.get(&name).is_none_or(|last| last.ended <= asked);
                     if (is_due || is_glance)
+                        && is_current
                         && running.len() < ROUNDS_MAX
                         && running.insert(name.clone())
                     {
@@ -199,7 +208,7 @@ async fn list(api: &Api<MyDataStore>, counts: &Counts) -> Option<Vec<MyDataStore
 async fn one_round<D: Database>(
     context: &Context<D>,
     store: MyDataStore,
-    said: Option<String>,
+    said: Option<Round>,
     is_glance: bool,
     counts: &Counts,
 ) -> (String, Option<i64>, Option<Round>) {
@@ -220,36 +229,41 @@ async fn one_round<D: Database>(
             ROUND.as_secs()
         )),
     };
-    let round = reason.unwrap_or_else(|message| {
-        counts.errors.fetch_add(1, Ordering::Relaxed);
-        Round {
-            message,
-            reason: "Error",
-            failed: true,
-            degraded: None,
-            again: AFTER_ERROR,
+    let round = match reason {
+        Ok(round) => round,
+        Err(message) => {
+            counts.errors.fetch_add(1, Ordering::Relaxed);
+            let round = Round::failure("Error", message, AFTER_ERROR);
+            let _ = timeout(CALL, context.tell_error(&store, &round)).await;
+            round
         }
-    });
+    };
     if !matches!(
         round.reason,
-        "Waiting" | "Done" | "Error" | "Invalid" | "Refused" | "Secret" | "Incomplete"
+        "Waiting"
+            | "Done"
+            | "Error"
+            | "Invalid"
+            | "Refused"
+            | "NameTaken"
+            | "Secret"
+            | "Incomplete"
     ) {
         counts.actions.fetch_add(1, Ordering::Relaxed);
     }
-    if said.unwrap_or_default() != round.message {
-        let mut event = round.clone();
-        if event.message.is_empty() {
-            "the cluster matches its spec".clone_into(&mut event.message);
-        }
-        tracing::info!(
-            resource = key(&store),
-            reason = event.reason,
-            "{}",
-            event.message
-        );
-        let now = k8s_openapi::jiff::Timestamp::now();
+    let (said, warned) = said.map(|it| (it.message, it.warnings)).unwrap_or_default();
+    let warnings = round.warnings.iter().filter(|it| !warned.contains(it));
+    let warnings = warnings.map(|it| (true, it.reason, it.message.as_str()));
+    let message = match round.message.as_str() {
+        "" => "the cluster matches its spec",
+        message => message,
+    };
+    let is_warning = round.failed || round.degraded.is_some();
+    let change = (said != round.message).then_some((is_warning, round.reason, message));
+    for (is_warning, reason, message) in warnings.chain(change) {
+        tracing::info!(resource = key(&store), reason, "{message}");
         // It is not known whether it was written, and does not matter.
-        let _ = timeout(CALL, context.event(&store, &event, &format!("{now:.0}"))).await;
+        let _ = timeout(CALL, context.event(&store, is_warning, reason, message)).await;
     }
     (key(&store), store.metadata.generation, Some(round))
 }

@@ -13,6 +13,7 @@ use kube::Client;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::database::HttpDatabase;
+use crate::hosts;
 use crate::lease::Lease;
 use crate::reconcile::Context;
 use crate::rounds::{Counts, all_rounds};
@@ -95,6 +96,7 @@ async fn work(
         client,
         database: HttpDatabase::default(),
         namespace: args.lease_namespace.clone(),
+        hosts: hosts::Cache::new(hosts::AGE_MAX),
     };
     tokio::select! {
         () = lease.keep(until) => Err("lost the leader lease".into()),

@@ -153,10 +153,9 @@ fn problem(name: &str, value: &str) -> Option<String> {
             let is_good = value.split(',').all(|name| is_name(name.trim()));
             (!is_good).then(|| "a list of host names, such as db.example.org".to_owned())
         }
-        Listen => port(value).is_none().then(|| {
-            let reserved = PORTS.map(|port| port.to_string()).join(", ");
-            format!("0.0.0.0:PORT, with a port other than {reserved}")
-        }),
+        Listen => port(value)
+            .is_none()
+            .then(|| format!("0.0.0.0:PORT, with {}", free_ports())),
         Filter => EnvFilter::try_new(value).is_err().then(|| {
             "error, warn, info, debug, trace or a filter such as warn,mds_cluster=debug".to_owned()
         }),
@@ -167,8 +166,33 @@ fn problem(name: &str, value: &str) -> Option<String> {
 /// The port of an address that clients can reach, if it is free.
 pub fn port(listen: &str) -> Option<u16> {
     let address: SocketAddr = listen.parse().ok()?;
-    let is_free = address.port() > 0 && !PORTS.contains(&address.port());
-    (address.ip().is_unspecified() && is_free).then_some(address.port())
+    (address.ip().is_unspecified() && is_free(address.port())).then_some(address.port())
+}
+
+/// Whether a node can open this port besides its others.
+pub fn is_free(port: u16) -> bool {
+    port > 0 && !PORTS.contains(&port)
+}
+
+/// Describes the ports that are free.
+pub fn free_ports() -> String {
+    let reserved = PORTS.map(|port| port.to_string()).join(", ");
+    format!("a port other than {reserved}")
+}
+
+/// Refuses an engine that none of the running nodes uses, because it cannot open their volumes.
+pub fn engine_problem<'a>(
+    chosen: &BTreeMap<String, String>,
+    running: impl Iterator<Item = Option<&'a str>>,
+) -> Option<String> {
+    const DEFAULT: &str = "fjall";
+    let wanted = chosen.get("engine").map_or(DEFAULT, String::as_str);
+    let running: Vec<&str> = running.map(|engine| engine.unwrap_or(DEFAULT)).collect();
+    let used = running.first().filter(|_| !running.contains(&wanted))?;
+    Some(format!(
+        "config.engine is `{wanted}`, but the volumes were created by `{used}`: the engine of a \
+         running cluster cannot be changed"
+    ))
 }
 
 /// The setting that somebody may have meant.

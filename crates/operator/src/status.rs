@@ -5,7 +5,7 @@
 //! | `Ready` | all is as the resource asks for, and all nodes serve |
 //! | `Available` | every key can be read and written |
 //! | `Progressing` | the operator does something, or waits for the database to |
-//! | `Degraded` | a node is down, health reports a problem, or a change was refused |
+//! | `Degraded` | a node is down or was OOM-killed, health reports a problem, or a change failed |
 //!
 //! Each holds for the generation that it names: `kubectl wait` goes by that.
 
@@ -17,6 +17,50 @@ use crate::children;
 use crate::crd::{Condition, MemberStatus, MyDataStore, MyDataStoreStatus, UserStatus};
 use crate::decide::{self, Observed};
 use crate::reconcile::Round;
+
+/// The reason of conditions and events about a container that ran out of memory.
+pub(crate) const OOM_KILLED: &str = "OOMKilled";
+
+/// The reason of `Progressing` during a rolling update. When its last pod has been deleted, this is
+/// the only record that the restart was planned.
+const ROLLING: &str = "RollingUpdate";
+
+fn earlier(store: &MyDataStore) -> impl Iterator<Item = &Condition> {
+    store.status.iter().flat_map(|status| &status.conditions)
+}
+
+/// Whether the last round saw a rolling update.
+pub(crate) fn was_rolling(store: &MyDataStore) -> bool {
+    earlier(store).any(|it| it.reason == ROLLING)
+}
+
+/// The conditions after a round that ended early: readiness and availability are unknown.
+pub(crate) fn unknown(store: &MyDataStore, round: &Round) -> Vec<Condition> {
+    let types = ["Ready", "Available"];
+    let unknown = |type_| condition(store, type_, "Unknown", round.reason, round.message.clone());
+    let others = earlier(store).filter(|it| !types.contains(&it.type_.as_str()));
+    let unknown = types.map(unknown);
+    unknown.into_iter().chain(others.cloned()).collect()
+}
+
+fn condition(
+    store: &MyDataStore,
+    type_: &str,
+    status: &str,
+    reason: &str,
+    message: String,
+) -> Condition {
+    let same = earlier(store).find(|one| one.type_ == type_ && one.status == status);
+    let now = || format!("{:.0}", k8s_openapi::jiff::Timestamp::now());
+    Condition {
+        type_: type_.to_owned(),
+        status: status.to_owned(),
+        reason: reason.to_owned(),
+        message,
+        observed_generation: store.meta().generation.unwrap_or(0),
+        last_transition_time: same.map_or_else(now, |one| one.last_transition_time.clone()),
+    }
+}
 
 /// The status after a round.
 pub(crate) fn status_of(
@@ -80,21 +124,8 @@ fn conditions(
     count: u32,
     round: &Round,
 ) -> Vec<Condition> {
-    let now = k8s_openapi::jiff::Timestamp::now();
-    let before = store.status.iter().flat_map(|status| &status.conditions);
-    let before: Vec<&Condition> = before.collect();
     let condition = |type_: &str, status: &str, reason: &str, message: String| {
-        let mut earlier = before.iter();
-        let earlier = earlier.find(|one| one.type_ == type_ && one.status == status);
-        let time = earlier.map(|one| one.last_transition_time.clone());
-        Condition {
-            type_: type_.to_owned(),
-            status: status.to_owned(),
-            reason: reason.to_owned(),
-            message,
-            observed_generation: store.meta().generation.unwrap_or(0),
-            last_transition_time: time.unwrap_or_else(|| format!("{now:.0}")),
-        }
+        condition(store, type_, status, reason, message)
     };
     let is_done = round.reason == "Done" && !round.failed;
     let serving = format!("{count} of {} nodes are ready", observed.wanted.size);
@@ -114,11 +145,18 @@ fn conditions(
     };
     let progressing = match is_done || round.failed || observed.wanted.paused {
         true => condition("Progressing", "False", round.reason, round.message.clone()),
+        false if decide::is_rolling(observed) => {
+            condition("Progressing", "True", ROLLING, round.message.clone())
+        }
         false => condition("Progressing", "True", round.reason, round.message.clone()),
     };
+    let oom_kills: Vec<&str> = observed.oom_kills().collect();
     let degraded = match (round.failed, &round.degraded) {
         (true, _) => condition("Degraded", "True", round.reason, round.message.clone()),
         (_, Some(why)) => condition("Degraded", "True", "NodesDown", why.clone()),
+        _ if !oom_kills.is_empty() => {
+            condition("Degraded", "True", OOM_KILLED, oom_kills.join("; "))
+        }
         _ => match decide::problem(observed) {
             Some(why) => condition("Degraded", "True", "Unhealthy", why),
             None => condition("Degraded", "False", "AsExpected", String::new()),

@@ -9,35 +9,34 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpe
 
 use crate::crd::Storage;
 
-/// What a quantity of Kubernetes may end with, and what that stands for.
-const UNITS: [(&str, u128); 13] = [
-    ("Ki", 1 << 10),
-    ("Mi", 1 << 20),
-    ("Gi", 1 << 30),
-    ("Ti", 1 << 40),
-    ("Pi", 1 << 50),
-    ("Ei", 1 << 60),
-    ("k", 1_000),
-    ("M", 1_000_000),
-    ("G", 1_000_000_000),
-    ("T", 1_000_000_000_000),
-    ("P", 1_000_000_000_000_000),
-    ("E", 1_000_000_000_000_000_000),
-    ("", 1),
+/// The suffixes of quantities, with the power of 1024 and the power of 10 that they stand for.
+#[rustfmt::skip]
+const UNITS: [(&str, u32, i32); 16] = [
+    ("Ki", 1, 0), ("Mi", 2, 0), ("Gi", 3, 0), ("Ti", 4, 0), ("Pi", 5, 0), ("Ei", 6, 0),
+    ("n", 0, -9), ("u", 0, -6), ("m", 0, -3), ("", 0, 0),
+    ("k", 0, 3), ("M", 0, 6), ("G", 0, 9), ("T", 0, 12), ("P", 0, 15), ("E", 0, 18),
 ];
 
-/// A size in bytes, such as `10Gi` or `1.5T`. None if it is none.
+/// A quantity in bytes, rounded up. None if it is none. The API server rewrites what it is given:
+/// `1.1Gi` becomes `1181116006400m`, and `1e10` becomes `10e9`.
 pub(crate) fn bytes(size: &str) -> Option<u128> {
-    let is_unit = |(unit, _): &&(&str, u128)| size.ends_with(unit);
-    let (unit, factor) = UNITS.iter().find(is_unit)?;
-    let number = size.strip_suffix(unit)?;
+    let size = size.strip_prefix('+').unwrap_or(size);
+    let suffix = size.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
+    let number = size.strip_suffix(suffix)?;
+    let (binary, decimal) = match UNITS.iter().find(|(unit, ..)| *unit == suffix) {
+        Some(&(_, binary, decimal)) => (binary, decimal),
+        None => (0, suffix.strip_prefix(['e', 'E'])?.parse().ok()?),
+    };
     let (whole, part) = number.split_once('.').unwrap_or((number, ""));
-    let is_number = |digits: &str| digits.bytes().all(|digit| digit.is_ascii_digit());
-    if whole.is_empty() || whole.len() + part.len() > 18 || !is_number(whole) || !is_number(part) {
-        return None;
-    }
     let digits: u128 = format!("{whole}{part}").parse().ok()?;
-    Some((digits * factor).div_ceil(10_u128.pow(part.len() as u32)))
+    let scaled = digits.checked_mul(1024_u128.pow(binary))?;
+    let decimal = decimal.checked_sub(part.len().try_into().ok()?)?;
+    let power = 10_u128.checked_pow(decimal.unsigned_abs())?;
+    let bytes = match decimal < 0 {
+        true => scaled.div_ceil(power),
+        false => scaled.checked_mul(power)?,
+    };
+    i64::try_from(bytes).is_ok().then_some(bytes)
 }
 
 fn request(claim: Option<&PersistentVolumeClaimSpec>) -> Option<String> {
@@ -74,7 +73,10 @@ pub(crate) fn has_to_grow(
             storage.size
         )),
         Some(std::cmp::Ordering::Less) => Ok(true),
-        _ => Ok(false),
+        Some(std::cmp::Ordering::Equal) => Ok(false),
+        None => Err(format!(
+            "cannot read the size `{size}` of an existing volume"
+        )),
     }
 }
 
@@ -90,6 +92,15 @@ mod tests {
             ("1.5k", Some(1500)),
             ("100", Some(100)),
             ("0.1", Some(1)),
+            ("1.1Gi", Some(1_181_116_007)),
+            ("1181116006400m", Some(1_181_116_007)),
+            ("10e9", Some(10_000_000_000)),
+            ("1.5E3", Some(1500)),
+            ("15e-1", Some(2)),
+            ("2E", Some(2_000_000_000_000_000_000)),
+            ("+.5Ki", Some(512)),
+            ("1e99", None),
+            ("1.2.3", None),
             ("Gi", None),
             ("10 Gi", None),
             ("-1Gi", None),

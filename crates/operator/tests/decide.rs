@@ -122,6 +122,7 @@ impl World {
                 node,
                 trouble: None,
                 is_stuck: !is_ready && self.revision.is_multiple_of(2),
+                ..Pod::default()
             };
             (ordinal, pod)
         };
@@ -162,6 +163,7 @@ impl World {
             wanted: self.wanted.clone(),
             name: "mds".to_owned(),
             was_born: self.was_born,
+            was_rolling: false,
             replicas: self.replicas,
             pods: self.pods.iter().map(pod).collect(),
             volumes: self.volumes.keys().copied().collect(),

@@ -187,7 +187,10 @@ fn the_secure_example_fits_together() {
     let names = certificate["dnsNames"].as_array().unwrap();
     for name in [
         "node.mydatastore",
+        "shop",
+        "shop.shops",
         "shop.shops.svc",
+        "shop.shops.svc.cluster.local",
         "*.shop-peers.shops.svc",
     ] {
         assert!(names.contains(&json!(name)), "{name}");
@@ -205,14 +208,13 @@ fn the_secure_example_fits_together() {
 
     let setting = Setting {
         replicas: Some(3),
-        first_size: None,
         speech: Speech {
             clients: tls.clients,
             nodes: Some(tls.nodes),
         },
         operator_namespace: "mydatastore-system",
         domains: Some(&BTreeMap::from([("host-1".to_owned(), "a".to_owned())])),
-        evictable: 1,
+        ..Setting::default()
     };
     let children = children(&store, &setting).unwrap();
     for child in &children {
@@ -236,6 +238,34 @@ fn the_secure_example_fits_together() {
             "only nodes reach the port of nodes: {rule}"
         );
     }
+}
+
+#[test]
+fn the_application_example_fits_together() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/kubernetes/examples");
+    let text = std::fs::read_to_string(path.join("application.yaml")).unwrap();
+    let documents = documents(&text);
+    let store = of(&documents, "MyDataStore", "shop");
+    let store: MyDataStore = serde_json::from_value(store.clone()).unwrap();
+    let made = children(&store, &Setting::default()).unwrap();
+    let mut services = made.iter().filter(|it| it.resource.kind == "Service");
+    let service = services.find(|it| it.name == "shop").unwrap();
+    let mut ports = service.body["spec"]["ports"].as_array().unwrap().iter();
+    let port = &ports.find(|port| port["name"] == "single").unwrap()["port"];
+
+    let pod = &of(&documents, "Deployment", "visits")["spec"]["template"]["spec"];
+    let variable = &pod["containers"][0]["env"][0];
+    assert_eq!(variable["name"], "REDIS_URL");
+    let (user, source) = (&store.spec.users[0], &variable["valueFrom"]["secretKeyRef"]);
+    assert_eq!(source["name"], user.passwords[0].name);
+    let command = format!(
+        "new {} --from-literal=password=$password \
+         --from-literal={}=redis://{}:$password@shop.shops.svc:{port}/0\n",
+        user.passwords[0].name,
+        source["key"].as_str().unwrap(),
+        user.name,
+    );
+    assert!(text.contains(&command), "{command}");
 }
 
 /// What Kubernetes' standard `restricted` asks of a pod.
@@ -321,7 +351,7 @@ fn pods_and_the_service_have_what_the_resource_adds() {
     assert_eq!(service["spec"]["type"], "LoadBalancer");
     assert_eq!(
         service["metadata"]["annotations"],
-        json!({"cloud/internal": "true"})
+        json!({"cloud/internal": "true", "mydatastore.dev/defaults": "2"})
     );
 
     for (pods, why) in [

@@ -52,12 +52,21 @@ image: mydatastore:0.1.0
 # N: the number of replicas of each key. Can be changed without downtime. Defaults to `n`.
 # replicationFactor:
 
-# CPU and memory of each node. A HorizontalPodAutoscaler based on utilization needs
+# CPU and memory of each node. A node sizes its caches and buffers by `limits.memory`, which
+# should be at least 256Mi. A HorizontalPodAutoscaler based on utilization needs
 # `requests.cpu`.
 # resources:
 
+# Any text, usually the current time. Changing it causes a rolling restart, and `Ready` is
+# false until that has finished.
+# restartedAt:
+
 # The Service that clients connect to.
 # service:
+
+# The single-Redis port, 6379 by default. It behaves like a standalone Redis and answers
+# Sentinel commands. Applications connect to `redis://NAME.NAMESPACE.svc:6379`.
+# singleRedis:
 
 # Number of nodes. Changing it starts a ring change, which moves data without downtime.
 # size: 3

@@ -12,7 +12,8 @@
 #
 # Without cert-manager, omit the Issuers, the Certificates and `tls.secretName`. The operator then creates the certificates.
 #
-# Pods in the namespace with the label `shop-client: "true"` can connect to the Redis port and log in as `app`.
+# Pods in the namespace with the label `shop-client: "true"` can connect to the Redis ports and log in as `app`.
+# Their URL is rediss://app:PASSWORD@shop.shops.svc:6379/0, and they need `ca.crt` from the Secret shop-tls.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -51,8 +52,12 @@ spec:
   secretName: shop-tls
   dnsNames:
     - node.mydatastore # the name that nodes and the operator verify
-    - shop.shops.svc # the Service
-    - "*.shop-peers.shops.svc" # individual nodes, to which Redis Cluster clients are redirected
+    - shop # the names of the Service
+    - shop.shops
+    - shop.shops.svc
+    - shop.shops.svc.cluster.local
+    - "*.shop-peers.shops.svc" # individual nodes, to which Redis Cluster and Sentinel clients are sent
+    - "*.shop-peers.shops.svc.cluster.local"
     - localhost
   usages: [digital signature, server auth, client auth]
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
@@ -65,7 +70,10 @@ spec:
   size: 3
   image: mydatastore:0.1.0
   storage: {size: 10Gi}
-  resources: {requests: {cpu: 500m, memory: 512Mi}}
+  singleRedis: {port: 6379} # a standalone Redis, with Sentinel
+  resources:
+    requests: {cpu: 500m, memory: 512Mi}
+    limits: {memory: 512Mi}
   tls:
     secretName: shop-tls
     gossipSecretName: shop-gossip
@@ -73,7 +81,7 @@ spec:
   users:
     - {name: default, enabled: false} # every client must log in
     - name: app
-      rules: ["~shop:*", "+@read", "+@write", "+@connection", "-@dangerous"]
+      rules: ["~*", "&*", "+@all", "-@dangerous", "+info"] # enough for job queues
       passwords: [{name: shop-app}]
     - name: metrics
       rules: [+mds.metrics]

@@ -3,7 +3,7 @@
 //! A node assesses it (`GET /v1/health`). Only a cluster in which no node can, because it runs an
 //! older version, gets an [`estimate`]: such a cluster must still be upgraded.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Cluster, Observed, Quorums};
 
@@ -34,7 +34,12 @@ fn estimate(seen: &Observed, cluster: &Cluster) -> Health {
             .filter(|(_, it)| it.stage.is_on_ring())
     };
     let down = on_ring().filter(|(_, member)| !member.alive);
+    let domains: BTreeSet<&str> = on_ring().map(|(_, it)| it.zone.as_str()).collect();
+    let hit: BTreeSet<&str> = down.clone().map(|(_, it)| it.zone.as_str()).collect();
     let down: Vec<&str> = down.map(|(_, member)| member.name.as_str()).collect();
+    // With N failure domains or more, no key has two replicas in one of them.
+    let is_spread = domains.len() as u32 >= n && cluster.stage == "stable";
+    let replicas_lost = if is_spread { hit.len() } else { down.len() };
     let borne = n.saturating_sub(r.max(w));
     let behind = on_ring().find_map(|(id, member)| {
         let mut nodes = seen.pods.values().filter_map(|pod| pod.node.as_ref());
@@ -49,7 +54,7 @@ fn estimate(seen: &Observed, cluster: &Cluster) -> Health {
     });
     let ids = cluster.members.keys();
     Health {
-        unavailable: (down.len() as u32 > borne).then(|| {
+        unavailable: (replicas_lost as u32 > borne).then(|| {
             let down = down.join(", ");
             format!(
                 "no response from {down}, and n={n}, r={r}, w={w} tolerates the loss of {borne}"

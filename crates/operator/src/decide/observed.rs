@@ -41,6 +41,8 @@ pub struct Observed {
     pub name: String,
     /// The status remembers a cluster.
     pub was_born: bool,
+    /// The status says that a rolling update is in progress.
+    pub was_rolling: bool,
     /// Pods that the StatefulSet is told to keep. None: there is no StatefulSet.
     pub replicas: Option<u32>,
     /// Pods by ordinal.
@@ -49,6 +51,39 @@ pub struct Observed {
     pub volumes: BTreeSet<u32>,
     /// What the best informed node knows. None: no node answers, or none has been born.
     pub cluster: Option<Cluster>,
+}
+
+/// The number in the name of a pod of the resource `name`.
+pub fn ordinal(name: &str, pod: &str) -> Option<u32> {
+    pod.strip_prefix(name)?.strip_prefix('-')?.parse().ok()
+}
+
+impl Observed {
+    /// The number in a pod's name.
+    pub fn ordinal(&self, pod: &str) -> Option<u32> {
+        ordinal(&self.name, pod)
+    }
+
+    /// The pod of this name.
+    pub fn pod(&self, name: &str) -> Option<&Pod> {
+        self.pods.get(&self.ordinal(name)?)
+    }
+
+    /// Describes the recent OOM kills.
+    pub fn oom_kills(&self) -> impl Iterator<Item = &str> {
+        self.pods.values().filter_map(|pod| pod.oom_kill.as_deref())
+    }
+
+    /// Lists pods by name, each with its trouble.
+    pub(super) fn with_troubles<'a>(&self, names: impl IntoIterator<Item = &'a String>) -> String {
+        let described = names.into_iter().map(|name| {
+            match self.pod(name).and_then(|pod| pod.trouble.as_ref()) {
+                Some(trouble) => format!("{name} ({trouble})"),
+                None => name.clone(),
+            }
+        });
+        described.collect::<Vec<String>>().join(", ")
+    }
 }
 
 /// One pod.
@@ -66,6 +101,11 @@ pub struct Pod {
     pub trouble: Option<String>,
     /// It does not even run, and would not by itself: no image, no host, a crash each time.
     pub is_stuck: bool,
+    /// It is being stopped, or started for the first time, and has neither failed nor taken too
+    /// long.
+    pub is_in_transit: bool,
+    /// Describes a recent OOM kill of one of its containers.
+    pub oom_kill: Option<String>,
 }
 
 impl Pod {

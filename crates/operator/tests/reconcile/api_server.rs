@@ -3,8 +3,8 @@
 //!
 //! Objects are JSON, by kind and name, of one namespace. It has: resource versions and 409 for one
 //! that is old, uids, generations that grow with the spec, the status as a part of its own, merge
-//! patches, server-side apply, label selectors, preconditions of deletes, finalizers, and removal
-//! of what an owner leaves behind.
+//! patches, server-side apply, label selectors, pages, preconditions of deletes, finalizers, and
+//! removal of what an owner leaves behind.
 //!
 //! What it does not do: validate, default, keep watches, or know who owns a field. An apply merges
 //! what it is given (lists are replaced as a whole), which is the same as long as one manager alone
@@ -13,8 +13,9 @@
 //! Faults are ordered by number: the n-th call from now fails before or after it has had its
 //! effect.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use http::{Method, Request, Response, StatusCode};
 use kube::Client;
@@ -48,14 +49,20 @@ pub(crate) struct Objects {
     versions: u64,
     /// Calls so far.
     pub(crate) calls: usize,
+    /// Which of them only read.
+    pub(crate) reads: BTreeSet<usize>,
+    /// How long each call takes.
+    pub(crate) latency: Duration,
     /// Which call fails, and how.
     pub(crate) fault: Option<(usize, Fault)>,
     /// What was deleted by a call, in order, with what it was.
     pub(crate) deleted: Vec<(Key, Value)>,
     /// Whose calls are not answered.
     hangs: Option<&'static str>,
-    /// A kind of which nothing is accepted.
-    pub(crate) refuses: Option<&'static str>,
+    /// A kind of which nothing is accepted, and the code of the refusal.
+    pub(crate) refuses: Option<(&'static str, u16)>,
+    /// What happens, once, just before the next patch.
+    pub(crate) on_patch: Option<Happens>,
     /// What happens, once, just before the next delete.
     pub(crate) on_delete: Option<Happens>,
 }
@@ -113,18 +120,24 @@ impl Objects {
 
     fn answer(&mut self, call: &Call) -> (StatusCode, Value) {
         let Call { plural, name, .. } = call;
-        if self.refuses == Some(plural) && call.method == Method::PATCH {
-            return status(StatusCode::UNPROCESSABLE_ENTITY, "it is wrong");
+        if call.method == Method::PATCH {
+            if let Some(happens) = self.on_patch.take() {
+                happens(self);
+            }
+            if let Some((_, code)) = self.refuses.filter(|(kind, _)| kind == plural) {
+                return status(StatusCode::from_u16(code).unwrap(), "it is wrong");
+            }
         }
         match (&call.method, name.as_deref()) {
             (&Method::GET, None) => {
                 let items = self.of(plural).map(|(_, object)| object);
                 let items = items.filter(|object| call.selects(object));
-                let items: Vec<&Value> = items.collect();
-                (
-                    StatusCode::OK,
-                    json!({"kind": "List", "apiVersion": "v1", "metadata": {}, "items": items}),
-                )
+                let mut items = items.skip(call.first);
+                let page: Vec<&Value> = items.by_ref().take(call.limit).collect();
+                let next = items.next().map(|_| (call.first + page.len()).to_string());
+                let list = json!({"kind": "List", "apiVersion": "v1",
+                    "metadata": {"continue": next}, "items": page});
+                (StatusCode::OK, list)
             }
             (&Method::GET, Some(name)) => match self.get(plural, name) {
                 Some(object) => (StatusCode::OK, object.clone()),
@@ -150,6 +163,10 @@ impl Objects {
                 let mut after = before.clone().unwrap_or_else(|| json!({}));
                 let mut patch = call.body.clone();
                 if call.is_status {
+                    let version = &patch["metadata"]["resourceVersion"];
+                    if !version.is_null() {
+                        after["metadata"]["resourceVersion"] = version.clone();
+                    }
                     patch = json!({"status": patch["status"]});
                 } else if let Some(patch) = patch.as_object_mut() {
                     patch.remove("status");
@@ -242,6 +259,11 @@ struct Call {
     is_status: bool,
     is_apply: bool,
     selector: Vec<(String, String)>,
+    /// The only field selector that the operator uses.
+    unschedulable: Option<bool>,
+    /// The page of a list.
+    first: usize,
+    limit: usize,
     body: Value,
 }
 
@@ -262,10 +284,8 @@ impl Call {
             .replace("%3D", "=")
             .replace("%2C", ",");
         let query = query.replace("%2F", "/");
-        let selector = query
-            .split('&')
-            .find_map(|one| one.strip_prefix("labelSelector="));
-        let selector = selector.unwrap_or_default().split(',');
+        let given = |name: &str| query.split('&').find_map(|one| one.strip_prefix(name));
+        let selector = given("labelSelector=").unwrap_or_default().split(',');
         let selector = selector.filter_map(|one| one.split_once('='));
         let kind = parts.headers.get(http::header::CONTENT_TYPE);
         let kind = kind.and_then(|kind| kind.to_str().ok()).unwrap_or_default();
@@ -278,6 +298,9 @@ impl Call {
             selector: selector
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
                 .collect(),
+            unschedulable: given("fieldSelector=spec.unschedulable=").map(|it| it == "true"),
+            first: given("continue=").map_or(0, |it| it.parse().unwrap()),
+            limit: given("limit=").map_or(usize::MAX, |it| it.parse().unwrap()),
             body: serde_json::from_slice(body).unwrap_or(Value::Null),
         }
     }
@@ -285,7 +308,9 @@ impl Call {
     fn selects(&self, object: &Value) -> bool {
         let labels = &object["metadata"]["labels"];
         let mut selector = self.selector.iter();
-        selector.all(|(name, value)| labels[name.as_str()] == json!(value))
+        let is_unschedulable = object["spec"]["unschedulable"] == true;
+        self.unschedulable.is_none_or(|it| it == is_unschedulable)
+            && selector.all(|(name, value)| labels[name.as_str()] == json!(value))
     }
 }
 
@@ -371,6 +396,10 @@ impl ApiServer {
                 if this.objects().hangs == Some(client) {
                     std::future::pending::<()>().await;
                 }
+                let latency = this.objects().latency;
+                if !latency.is_zero() {
+                    tokio::time::sleep(latency).await;
+                }
                 this.serve(request).await
             }
         });
@@ -383,6 +412,10 @@ impl ApiServer {
         let call = Call::new(&parts, &body);
         let mut objects = self.objects();
         let fault = objects.count();
+        if call.method == Method::GET {
+            let number = objects.calls;
+            objects.reads.insert(number);
+        }
         let (code, body) = match fault {
             Some(Fault::Refused) => status(StatusCode::INTERNAL_SERVER_ERROR, "refused"),
             Some(Fault::Conflict) => status(StatusCode::CONFLICT, "somebody else was faster"),

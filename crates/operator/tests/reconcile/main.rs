@@ -8,15 +8,19 @@
 #![allow(clippy::unwrap_used)]
 
 mod api_server;
+mod children;
 mod lease;
+mod outages;
 mod rounds;
 mod secrets;
 mod state;
 mod world;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use api_server::Fault;
+use mds_operator::hosts;
 use mds_operator::reconcile::Context;
 use serde_json::{Value, json};
 use world::World;
@@ -44,7 +48,30 @@ fn context(world: &World) -> Context<World> {
         client: world.server.client(),
         database: world.clone(),
         namespace: "system".to_owned(),
+        hosts: hosts::Cache::new(Duration::ZERO),
     }
+}
+
+fn object(world: &World, plural: &str, name: &str) -> Value {
+    world.server.objects().get(plural, name).unwrap().clone()
+}
+
+/// A condition's status and message.
+fn condition(world: &World, type_: &str) -> String {
+    let conditions = world.store().unwrap().status.unwrap().conditions;
+    let found = conditions.iter().find(|it| it.type_ == type_).unwrap();
+    format!("{}: {}", found.status, found.message)
+}
+
+/// So many rounds, each after a step of the world. Returns the last one's message.
+async fn rounds(world: &World, count: usize) -> String {
+    let mut said = String::new();
+    for _ in 0..count {
+        world.step();
+        let store = world.store().unwrap();
+        said = context(world).round(&store).await.unwrap().message;
+    }
+    said
 }
 
 /// Lets the operator work until it says that it is done. Before each round it stops if `is_known`
@@ -119,7 +146,12 @@ fn check(parts: &[Part], expected: &str) {
         let calls = world.server.objects().calls;
         for call in 1..=calls {
             let from = moments.iter().rfind(|moment| moment.calls < call).unwrap();
-            for fault in [Fault::Unanswered, Fault::Refused, Fault::Conflict] {
+            let mut faults = vec![Fault::Unanswered, Fault::Refused, Fault::Conflict];
+            // A read has no effect, however it fails, so the reads take turns at the three ways.
+            if world.server.objects().reads.contains(&call) {
+                faults = vec![faults[call % faults.len()]];
+            }
+            for fault in faults {
                 let (outcome, path) = outcome_with(parts, from, (call, fault), &stood).await;
                 let outcome = outcome.as_deref().unwrap_or(expected);
                 assert_eq!(outcome, expected, "call {call} of {calls}: {fault:?}");
@@ -204,11 +236,7 @@ fn the_assessment_of_any_one_node_reaches_the_conditions() {
         for pod in ["shop-0", "shop-1", "shop-2"] {
             world.inner().assessment = Some((pod.to_owned(), assessment.clone()));
             settle(&world, pod).await;
-            let conditions = world.store().unwrap().status.unwrap().conditions;
-            let said = |type_: &str| {
-                let found = conditions.iter().find(|it| it.type_ == type_).unwrap();
-                format!("{}: {}", found.status, found.message)
-            };
+            let said = |type_: &str| condition(&world, type_);
             assert_eq!(said("Available"), "False: Writes fail. Disks are full.");
             assert_eq!(said("Degraded"), "True: It lags. By an hour.");
         }
@@ -412,7 +440,7 @@ fn conditions_are_true_when_it_matters() {
         );
         settle(&world, "all are back").await;
 
-        world.server.objects().refuses = Some("statefulsets");
+        world.server.objects().refuses = Some(("statefulsets", 422));
         let (refused, told) = conditions().await;
         assert_eq!(
             refused,
@@ -442,19 +470,7 @@ fn what_is_wrong_is_told_and_does_no_harm() {
         let world = World::new(spec());
         settle(&world, "creation").await;
         let before = world.outcome();
-        let context = context(&world);
-        let rounds = async |count: usize| {
-            let mut said = String::new();
-            for _ in 0..count {
-                world.step();
-                said = context
-                    .round(&world.store().unwrap())
-                    .await
-                    .unwrap()
-                    .message;
-            }
-            said
-        };
+        let rounds = async |count: usize| rounds(&world, count).await;
         world.edit(|store| store["spec"]["config"] = json!({"request_timout_ms": "1000"}));
         let told = rounds(20).await;
         assert!(

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use mds_operator::assessment::Assessment;
 use mds_operator::database::{Address, Database, Report, Silence};
+use mds_operator::hosts;
 use mds_operator::reconcile::Context;
 use mds_operator::rounds::{Counts, all_rounds};
 use serde_json::{Value, json};
@@ -55,6 +56,7 @@ async fn a_resource_whose_database_hangs_keeps_no_other_one_waiting() {
         client: server.client(),
         database: Hanging,
         namespace: String::new(),
+        hosts: hosts::Cache::new(hosts::AGE_MAX),
     };
     let counts = Counts::default();
     let ends = async {
@@ -72,4 +74,30 @@ async fn a_resource_whose_database_hangs_keeps_no_other_one_waiting() {
         () = all_rounds(&context, Some("shops"), &counts) => {}
         () = ends => {}
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_resources_share_one_paged_list_of_hosts() {
+    let server = ApiServer::default();
+    for number in 0..601 {
+        let host = json!({"spec": {"unschedulable": number == 7}});
+        server
+            .objects()
+            .put("nodes", &format!("host-{number}"), host);
+    }
+    let (cache, client) = (hosts::Cache::new(hosts::AGE_MAX), server.client());
+    for hosts in futures_util::future::join_all((0..16).map(|_| cache.read(&client))).await {
+        let hosts = hosts.unwrap().unwrap();
+        assert_eq!(hosts.len(), 601);
+        let cordoned = hosts.iter().filter(|host| host.is_cordoned);
+        assert_eq!(Vec::from_iter(cordoned.map(|it| &it.name)), ["host-7"]);
+    }
+    assert_eq!(
+        server.objects().calls,
+        4,
+        "three pages, and the cordoned host"
+    );
+    server.objects().remove("nodes", "host-0");
+    tokio::time::advance(hosts::AGE_MAX).await;
+    assert_eq!(cache.read(&client).await.unwrap().unwrap().len(), 600);
 }

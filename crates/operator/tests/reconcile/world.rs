@@ -148,6 +148,12 @@ impl World {
         }
     }
 
+    /// A pod's host dies: its node is gone, and the pod stays as Kubernetes last saw it.
+    pub(crate) fn silence(&self, pod: &str) {
+        let uid = self.server.uid("pods", pod).unwrap();
+        self.inner().processes.get_mut(&uid).unwrap().steps_until_up = u32::MAX;
+    }
+
     /// Everything moves a step.
     pub(crate) fn step(&self) {
         self.see_to_deletes();

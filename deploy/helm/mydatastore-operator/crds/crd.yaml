@@ -178,6 +178,16 @@ spec:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     type: array
+                  stopDelaySeconds:
+                    description: |-
+                      How long a deleted pod keeps accepting connections, while Services and load balancers stop
+                      sending it new ones. Defaults to 5, or to 0 in a cluster created by an operator without this
+                      field.
+                    format: uint32
+                    maximum: 600.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                   terminationGracePeriodSeconds:
                     description: How long a pod may take to stop. The operator raises it to the time that the node needs.
                     format: uint32
@@ -212,10 +222,17 @@ spec:
                 type: integer
               resources:
                 description: |-
-                  CPU and memory of each node. A HorizontalPodAutoscaler based on utilization needs
+                  CPU and memory of each node. A node sizes its caches and buffers by `limits.memory`, which
+                  should be at least 256Mi. A HorizontalPodAutoscaler based on utilization needs
                   `requests.cpu`.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
+              restartedAt:
+                description: |-
+                  Any text, usually the current time. Changing it causes a rolling restart, and `Ready` is
+                  false until that has finished.
+                nullable: true
+                type: string
               service:
                 description: The Service that clients connect to.
                 properties:
@@ -224,6 +241,13 @@ spec:
                       type: string
                     description: Annotations of the Service, for example to configure a cloud load balancer.
                     type: object
+                  http:
+                    description: |-
+                      Whether the Service has the HTTP port 8101, which also serves administration. Defaults to
+                      true for ClusterIP, and to false for NodePort and LoadBalancer. A Service created by an
+                      operator without this field keeps the port until the field is set.
+                    nullable: true
+                    type: boolean
                   type:
                     description: The type of a Service.
                     enum:
@@ -232,6 +256,25 @@ spec:
                     - LoadBalancer
                     nullable: true
                     type: string
+                type: object
+              singleRedis:
+                description: |-
+                  The single-Redis port, 6379 by default. It behaves like a standalone Redis and answers
+                  Sentinel commands. Applications connect to `redis://NAME.NAMESPACE.svc:6379`.
+                properties:
+                  enabled:
+                    description: |-
+                      Whether the port is open. Defaults to true, except in a cluster created by an operator
+                      without this field. A change causes a rolling restart.
+                    nullable: true
+                    type: boolean
+                  port:
+                    description: The port of the pods and of the Service. Defaults to 6379.
+                    format: uint16
+                    maximum: 65535.0
+                    minimum: 1024.0
+                    nullable: true
+                    type: integer
                 type: object
               size:
                 default: 3
@@ -546,6 +589,9 @@ spec:
         - spec
         title: MyDataStore
         type: object
+        x-kubernetes-validations:
+        - message: 'the name is also that of a Service: it must start with a letter, and have at most 40 lowercase letters, digits and hyphens'
+          rule: has(self.status) || self.metadata.name.matches('^[a-z]([-a-z0-9]{0,38}[a-z0-9])?$')
     served: true
     storage: true
     subresources:

@@ -63,6 +63,12 @@ rules:
 - apiGroups:
   - ''
   resources:
+  - pods/status
+  verbs:
+  - patch
+- apiGroups:
+  - ''
+  resources:
   - persistentvolumeclaims
   verbs:
   - get
@@ -159,7 +165,7 @@ metadata:
   name: mds-operator
   namespace: '{{ .Release.Namespace }}'
 spec:
-  replicas: 1
+  replicas: {{ toJson .Values.replicas }}
   selector:
     matchLabels:
       app.kubernetes.io/name: mds-operator
@@ -210,3 +216,4 @@ spec:
           type: RuntimeDefault
       serviceAccountName: mds-operator
       tolerations: {{ toJson .Values.tolerations }}
+      topologySpreadConstraints: {{ toJson .Values.topologySpreadConstraints }}
