@@ -399,4 +399,9 @@ pub trait Submit {
     fn serves(&self, node: NodeId) -> bool {
         self.view().is_alive(node)
     }
+
+    /// Whether this node has announced a graceful stop. It answers until then.
+    fn is_leaving(&self) -> bool {
+        false
+    }
 }

@@ -196,8 +196,8 @@ pub trait Frontend {
     }
 
     /// Time has passed: a quarter of a second at most since the last call.
-    fn on_time(&mut self, now: Now) {
-        let _ = now;
+    fn on_time(&mut self, now: Now, core: &dyn Submit) {
+        let _ = (now, core);
     }
 
     /// Starts the commands that have waited for a time. Called after each [`Frontend::on_time`].

@@ -40,6 +40,7 @@ const SETTINGS: &[(&str, Kind)] = &[
     ("engine", Ruled(&["fjall", "leveldb"])),
     ("single_listen", Listen),
     ("http_names", Names),
+    ("sentinel_names", Names),
     ("protected_mode", Word(&["auto", "on", "off"])),
     ("request_timeout_ms", Number(1..=600_000)),
     ("hedge_delay_max_ms", Number(1..=600_000)),
@@ -77,12 +78,12 @@ const SETTINGS: &[(&str, Kind)] = &[
 
 /// Settings that follow from the resource and the pod.
 #[rustfmt::skip]
-const RESERVED: [&str; 24] = [
+const RESERVED: [&str; 25] = [
     "name", "data_dir", "fsync", "zone", "weight", "resp_listen", "http_listen", "peer_listen",
     "resp_advertise", "http_advertise", "peer_advertise", "moved_from", "seeds",
     "epoch_interval_ms", "ring_mode", "remove_after_ms", "tls_cert_file", "tls_key_file",
     "tls_ca_file", "gossip_key_file", "tls_clients", "tls_nodes", "unix_socket",
-    "unix_socket_mode",
+    "unix_socket_mode", "single_advertise",
 ];
 
 /// Ports of nodes that are taken.

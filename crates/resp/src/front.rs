@@ -43,6 +43,7 @@ use super::commands::{self, Call, Shared};
 use super::conn::Conn;
 use super::epilogue::Aside;
 use super::errands::Running;
+use super::failover::SentinelSettings;
 use super::hazards::Access;
 use super::jobs::Job;
 use super::running::RunningJob;
@@ -141,6 +142,12 @@ impl RespFront {
     /// Has `INFO` say what the process takes.
     pub fn with_gauge(mut self, gauge: UsageGauge) -> RespFront {
         self.shared.gauge = Some(gauge);
+        self
+    }
+
+    /// Sets what Sentinel clients are told.
+    pub fn with_sentinel(mut self, settings: SentinelSettings) -> RespFront {
+        self.shared.failover.settings = settings;
         self
     }
 
@@ -575,6 +582,9 @@ impl Frontend for RespFront {
         let Some(pending) = self.pending.remove(Key::from_u64(tag.id)) else {
             return;
         };
+        if matches!(result, Err(RequestError::Unavailable { .. })) {
+            self.on_no_quorum(now, &pending, core);
+        }
         match pending {
             Pending::Single {
                 conn: key,
@@ -665,8 +675,9 @@ impl Frontend for RespFront {
         self.end_errand(now, number, done, core);
     }
 
-    fn on_time(&mut self, now: Now) {
+    fn on_time(&mut self, now: Now, core: &dyn Submit) {
         self.shared.latest_ns = now.mono_ns;
+        self.fail_over(now, core);
         self.answer_late_censuses(now);
         while let Some(&(until_ns, key)) = self.strangers.front()
             && until_ns <= now.mono_ns

@@ -45,6 +45,7 @@ mod conn;
 mod cursors;
 mod epilogue;
 mod errands;
+mod failover;
 pub mod front;
 mod hazards;
 mod hearsay;
@@ -74,6 +75,7 @@ pub use command_log::SLOW_MAX;
 pub use commands::REDIS_VERSION;
 pub use conn::{OUTPUT_BYTES_PAUSE, OUTPUT_BYTES_PAUSE_CROWDED, PIPELINE_MAX};
 pub use cursors::CURSORS_MAX;
+pub use failover::SentinelSettings;
 pub use front::RespFront;
 pub use jobs::{
     COMBINED_BYTES_MAX, GATHER_IN_FLIGHT_MAX, KEYS_MAX, SCAN_PAGES_MAX, WALK_IN_FLIGHT_MAX,

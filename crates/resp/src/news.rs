@@ -84,7 +84,7 @@ impl Shared {
             begins: true,
             scripts,
             pause: self.pause.news(self.latest_ns),
-            ..News::default()
+            ..self.failover.all_news()
         }];
         let of = |way| self.subscriptions.names(way).map(move |name| (way, name));
         news.extend(self.of_listeners(WAYS.into_iter().flat_map(of)));
@@ -109,6 +109,7 @@ impl Shared {
     }
 
     pub(super) fn on_news(&mut self, from: NodeId, news: News) {
+        self.failover.on_news(from, &news);
         if news.forgets_scripts {
             self.scripts.forget_all();
         }

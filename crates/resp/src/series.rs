@@ -45,7 +45,7 @@ const SERIES_KEYS_MAX: usize = 128;
 /// Commands in flight as one.
 #[derive(Debug)]
 pub(super) struct Series {
-    conn: Key,
+    pub(super) conn: Key,
     /// Those that were not answered yet, with their slots.
     commands: VecDeque<(u64, Joinable)>,
     /// How many of them go to one vote.

@@ -1,4 +1,4 @@
-// go-redis: see ../failover.py.
+// go-redis: see ../failover.py and ../outage.py.
 package main
 
 import (
@@ -13,11 +13,32 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-func main() {
-	client := redis.NewClusterClient(&redis.ClusterOptions{
-		Addrs:         strings.Split(os.Getenv("NODES"), ","),
-		RouteRandomly: os.Getenv("READ") == "replicas",
+func connect(nodes []string) redis.Cmdable {
+	if os.Getenv("MODE") == "Sentinel" {
+		return redis.NewFailoverClient(&redis.FailoverOptions{
+			MasterName:    "mymaster",
+			SentinelAddrs: nodes,
+			ReadTimeout:   300 * time.Millisecond,
+			DialTimeout:   1500 * time.Millisecond,
+			MaxRetries:    -1,
+		}).WithTimeout(3 * time.Second)
+	}
+	return redis.NewClusterClient(&redis.ClusterOptions{
+		Addrs:                      nodes,
+		RouteRandomly:              os.Getenv("READ") == "replicas",
+		ReadTimeout:                3 * time.Second,
+		DialTimeout:                500 * time.Millisecond,
+		DialerRetries:              1,
+		ClusterStateReloadInterval: time.Second,
 	})
+}
+
+func main() {
+	client := connect(strings.Split(os.Getenv("NODES"), ","))
+	pause, err := time.ParseDuration(os.Getenv("PAUSE_MS") + "ms")
+	if err != nil {
+		pause = 2 * time.Millisecond
+	}
 	ended := make(chan bool)
 	go func() {
 		_, _ = io.Copy(io.Discard, os.Stdin)
@@ -28,7 +49,7 @@ func main() {
 		select {
 		case <-ended:
 			return
-		case <-time.After(2 * time.Millisecond):
+		case <-time.After(pause):
 		}
 		key, said := fmt.Sprintf("load:%d", rand.Intn(10_000)), ""
 		err := client.Set(ctx, key, "v", 0).Err()

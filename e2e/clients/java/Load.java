@@ -1,7 +1,8 @@
-// Jedis and Lettuce: see ../failover.py.
+// Jedis and Lettuce: see ../failover.py and ../outage.py.
 
 import io.lettuce.core.ReadFrom;
 import io.lettuce.core.RedisURI;
+import io.lettuce.core.SocketOptions;
 import io.lettuce.core.cluster.ClusterClientOptions;
 import io.lettuce.core.cluster.ClusterTopologyRefreshOptions;
 import io.lettuce.core.cluster.RedisClusterClient;
@@ -10,8 +11,11 @@ import java.util.Arrays;
 import java.util.Random;
 import java.util.function.Consumer;
 import java.util.stream.Collectors;
+import redis.clients.jedis.DefaultJedisClientConfig;
 import redis.clients.jedis.HostAndPort;
 import redis.clients.jedis.JedisCluster;
+import redis.clients.jedis.JedisSentineled;
+import redis.clients.jedis.UnifiedJedis;
 
 public class Load {
     public static void main(String[] args) throws Exception {
@@ -35,13 +39,17 @@ public class Load {
                 said = error.toString().replace('\n', ' ');
             }
             System.out.println(System.currentTimeMillis() + " " + said);
-            Thread.sleep(2);
+            Thread.sleep(Long.parseLong(System.getenv().getOrDefault("PAUSE_MS", "2")));
         }
     }
 
     static Consumer<String> jedis(String[] nodes) {
         var addresses = Arrays.stream(nodes).map(HostAndPort::from).collect(Collectors.toSet());
-        var client = new JedisCluster(addresses);
+        var config = DefaultJedisClientConfig.builder().socketTimeoutMillis(3000).connectionTimeoutMillis(500).build();
+        var quick = DefaultJedisClientConfig.builder().timeoutMillis(500).build();
+        UnifiedJedis client = "Sentinel".equals(System.getenv("MODE"))
+            ? new JedisSentineled("mymaster", config, addresses, quick)
+            : new JedisCluster(addresses, config);
         return key -> {
             client.set(key, "v");
             client.get(key);
@@ -50,10 +58,10 @@ public class Load {
 
     static Consumer<String> lettuce(String[] nodes) {
         var client = RedisClusterClient.create(
-            Arrays.stream(nodes).map(node -> RedisURI.create("redis://" + node)).toList());
+            Arrays.stream(nodes).map(node -> RedisURI.create("redis://" + node + "?timeout=500ms")).toList());
         // Off by default: without it Lettuce never hears of nodes that come.
         var refresh = ClusterTopologyRefreshOptions.builder()
-            .enablePeriodicRefresh(Duration.ofSeconds(5))
+            .enablePeriodicRefresh(Duration.ofSeconds(1))
             .enableAllAdaptiveRefreshTriggers()
             // Else it looks once in 30 seconds, however much happens.
             .adaptiveRefreshTriggersTimeout(Duration.ofMillis(500))
@@ -61,11 +69,12 @@ public class Load {
             .build();
         client.setOptions(ClusterClientOptions.builder()
             .topologyRefreshOptions(refresh)
+            .socketOptions(SocketOptions.builder().connectTimeout(Duration.ofMillis(500)).build())
             // A node that has just come is asked as soon as another one names it.
             .validateClusterNodeMembership(false)
             .build());
-        client.setDefaultTimeout(Duration.ofSeconds(3));
         var connection = client.connect();
+        connection.setTimeout(Duration.ofSeconds(3));
         if ("replicas".equals(System.getenv("READ"))) {
             connection.setReadFrom(ReadFrom.REPLICA);
         }

@@ -1,11 +1,19 @@
-// node-redis: see ../failover.py.
+// node-redis and ioredis: see ../failover.py and ../outage.py.
+import { Cluster, Redis } from "ioredis";
 import { createCluster } from "redis";
 
-const rootNodes = process.env.NODES.split(",").map((node) => ({ url: `redis://${node}` }));
-const client = createCluster({ rootNodes, useReplicas: process.env.READ === "replicas" });
+const urls = process.env.NODES.split(",").map((node) => `redis://${node}`);
+const nodes = urls.map((url) => ({ host: new URL(url).hostname, port: Number(new URL(url).port) }));
+const isIoredis = process.argv[2] === "ioredis";
+const timeouts = { commandTimeout: 3000, socketTimeout: 3000, connectTimeout: 500 };
+const client = !isIoredis
+  ? createCluster({ rootNodes: urls.map((url) => ({ url })), useReplicas: process.env.READ === "replicas" })
+  : process.env.MODE === "Sentinel"
+    ? new Redis({ sentinels: nodes, name: "mymaster", sentinelCommandTimeout: 500, ...timeouts })
+    : new Cluster(nodes, { redisOptions: timeouts, slotsRefreshTimeout: 500, slotsRefreshInterval: 1000 });
 // Without a listener an error ends the process.
 client.on("error", () => {});
-await client.connect();
+if (!isIoredis) await client.connect();
 let ended = false;
 process.stdin.resume().on("end", () => (ended = true));
 async function load() {
@@ -19,9 +27,9 @@ async function load() {
       said = `${error.name}: ${error.message}`;
     }
     console.log(Date.now(), said);
-    await new Promise((done) => setTimeout(done, 2));
+    await new Promise((done) => setTimeout(done, Number(process.env.PAUSE_MS ?? 2)));
   }
 }
-// As in a server: what waits for a dead node does not hold up the rest.
-await Promise.all([load(), load(), load(), load(), load(), load(), load(), load()]);
+// node-redis reloads the slot map only when a command reaches another node, so it needs several at a time.
+await Promise.all(Array.from({ length: isIoredis ? 1 : 8 }, load));
 process.exit(0);

@@ -37,7 +37,7 @@ pub(super) struct Readiness {
     /// What the members report about themselves.
     peers: BTreeMap<NodeId, Reported>,
     /// This node is about to stop, and still serves.
-    is_leaving: bool,
+    pub(super) is_leaving: bool,
     /// What this node last reported about itself.
     is_ready: bool,
     /// What `found` was computed from.

@@ -90,6 +90,10 @@ impl Submit for Core {
         self.readiness.is_ready(node, self.view.me, &self.links)
     }
 
+    fn is_leaving(&self) -> bool {
+        self.readiness.is_leaving || self.is_draining
+    }
+
     fn pages(&self) -> Option<&PageCache> {
         Some(&self.proposer.evaluator.pages)
     }

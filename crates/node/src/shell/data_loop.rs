@@ -420,7 +420,7 @@ async fn timer_task(shared: Rc<DataLoop>) {
             shared.reports.send_replace(Some(report));
         }
         let mut front = shared.front.borrow_mut();
-        front.on_time(core.now(now));
+        front.on_time(core.now(now), &*core);
         front.start_due(core.now(now), &mut *core);
         drop((front, core));
         silence.look(now.mono_ns, &shared.links.borrow());

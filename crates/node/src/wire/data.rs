@@ -277,6 +277,15 @@ pub struct News {
     /// The latest `CLIENT PAUSE` or `UNPAUSE`.
     #[prost(message, optional, tag = "5")]
     pub pause: Option<Pause>,
+    /// `host:port` of the sender's single-Redis port. Empty if it is not told.
+    #[prost(string, tag = "6")]
+    pub single_addr: String,
+    /// Master names that Sentinel clients have asked about.
+    #[prost(string, repeated, tag = "7")]
+    pub master_names: Vec<String>,
+    /// Hosts from which the slot map was requested.
+    #[prost(string, repeated, tag = "8")]
+    pub cluster_hosts: Vec<String>,
 }
 
 /// A pause of Redis clients.

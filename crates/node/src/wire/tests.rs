@@ -445,6 +445,7 @@ fn one_of_each() -> Vec<Message> {
             }],
             forgets_scripts: true,
             scripts: vec![bytes("s")],
+            ..News::default()
         }),
         Message::Publish(Publish {
             channel: bytes("c"),

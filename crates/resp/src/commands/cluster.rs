@@ -28,6 +28,10 @@ pub(super) fn cluster(call: &mut Call<'_>) -> Planned {
         return Err(NO_CLUSTER.into());
     }
     let sub = call.arg(1).to_ascii_uppercase();
+    if matches!(sub.as_slice(), b"NODES" | b"SLOTS" | b"SHARDS") {
+        let news = call.shared.failover.note_cluster_client(&call.conn.peer);
+        call.shared.news.extend(news);
+    }
     match sub.as_slice() {
         b"INFO" => info(call),
         b"NODES" => nodes(call),
@@ -55,7 +59,11 @@ pub(super) fn cluster(call: &mut Call<'_>) -> Planned {
 /// What a client hears that goes by the map, when it is to look at it again.
 pub(super) fn moved(call: &mut Call<'_>, spec: &Spec) -> Option<Cow<'static, str>> {
     let has_one_key = spec.keys.range() == [1; 3];
-    if call.conn.routing == Routing::Anywhere || !has_one_key || !call.is_cluster() {
+    if !has_one_key || !call.is_cluster() {
+        return None;
+    }
+    let is_serving = call.core.serves(call.view.me);
+    if is_serving && call.conn.routing == Routing::Anywhere {
         return None;
     }
     let (placement, me) = (call.core.ring(), call.view.me);
@@ -70,7 +78,13 @@ pub(super) fn moved(call: &mut Call<'_>, spec: &Spec) -> Option<Cow<'static, str
     }
     call.conn.routing.note(partition, &placement, me, *share);
     // Among others some libraries do not follow it.
-    if !matches!(call.conn.routing, Routing::ByMap { .. }) || !call.conn.is_alone() {
+    if !call.conn.is_alone() {
+        return None;
+    }
+    if !is_serving && let Some(other) = escape(call, placement.replicas(partition)) {
+        return moved_to(call.view, slot, other);
+    }
+    if !matches!(call.conn.routing, Routing::ByMap { .. }) {
         return None;
     }
     let now_ns = call.now.mono_ns;
@@ -80,7 +94,25 @@ pub(super) fn moved(call: &mut Call<'_>, spec: &Spec) -> Option<Cow<'static, str
     let replicas = placement.replicas(partition).iter().copied();
     let serving = replicas.filter(|&node| call.core.serves(node));
     let other = call.conn.routing.hears_of(now_ns, me, changes, serving)?;
-    let (host, port) = address(call.view, other);
+    moved_to(call.view, slot, other)
+}
+
+/// Another replica for a Cluster client to try, if this node is cut off and would only answer
+/// `QUORUM`. Keys do not identify a client that names few, or whose map is old. So a lasting
+/// connection counts as a Cluster client's if its host has asked for the slot map.
+fn escape(call: &Call<'_>, replicas: &[NodeId]) -> Option<NodeId> {
+    let conn = &call.conn;
+    let follows_map = matches!(conn.routing, Routing::ByMap { .. })
+        || conn.age_and_idle(call.now).0 > 0 && call.shared.failover.has_cluster_client(&conn.peer);
+    // With quorums of its own, a client may be served here.
+    let quorums = (conn.consistency.read_quorum, conn.consistency.write_quorum);
+    let is_cut_off = !replicas.iter().any(|node| call.core.serves(*node));
+    let other = replicas.iter().copied().find(|node| *node != call.view.me);
+    other.filter(|_| is_cut_off && follows_map && quorums == (None, None))
+}
+
+fn moved_to(view: &ClusterView, slot: u16, node: NodeId) -> Option<Cow<'static, str>> {
+    let (host, port) = address(view, node);
     let is_known = !host.is_empty() && port != 0;
     is_known.then(|| format!("MOVED {slot} {host}:{port}").into())
 }
@@ -96,7 +128,7 @@ pub(super) fn long_id(node: NodeId) -> String {
 
 /// Splits `host:port`. A host that means "any" becomes empty: clients then use the one they are
 /// connected to.
-pub(super) fn host_and_port(addr: &str) -> (&str, u16) {
+pub(crate) fn host_and_port(addr: &str) -> (&str, u16) {
     let (host, port) = addr.rsplit_once(':').unwrap_or((addr, ""));
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let host = if matches!(host, "0.0.0.0" | "::") {
@@ -123,11 +155,12 @@ fn ranges(core: &dyn Submit, placement: &Placement) -> Vec<Range> {
         let serving = replicas.iter().filter(|&&node| core.serves(node));
         let mut nodes: Vec<NodeId> = serving.copied().collect();
         if nodes.is_empty() {
-            // Any node takes any request. If none does, a client still has to have somebody to ask.
+            // Any node takes any request. If none is known to serve, this one may be cut off.
             nodes = match core.serves(me) {
                 true => vec![me],
                 false => replicas.to_vec(),
             };
+            nodes.sort_by_key(|node| *node == me);
         }
         let (first, last) = slots_of(partition, placement.partition_count());
         match ranges.last_mut() {

@@ -61,6 +61,7 @@ use super::clients::ClientCounts;
 use super::codec::Command;
 use super::conn::{Conn, OUTPUT_BYTES_PAUSE, OUTPUT_BYTES_PAUSE_CROWDED};
 use super::cursors::Cursors;
+use super::failover::Failover;
 use super::hazards::Access;
 use super::invalidations::Trackers;
 use super::jobs::{Gather, GatherKind, Job};
@@ -80,6 +81,7 @@ use config::Tuning;
 pub(crate) use acl::{refusal_of_words, wrong_password};
 pub(crate) use channels::{Listening, forget_listener, listen};
 pub(super) use clients::{Which, client_line};
+pub(super) use cluster::host_and_port;
 pub(crate) use connection::greeting;
 pub(crate) use info::with_keyspace;
 pub(crate) use keyed::{check_one_slot, each_once, idle_key, run_without_keys};
@@ -135,6 +137,7 @@ pub(super) struct Shared {
     /// See [`share_bits`], and the ring that it is of.
     pub(super) own_share: (TopologyVersion, f32),
     pub(super) map: Map,
+    pub(super) failover: Failover,
     /// When this front-end was last told the time, monotonic nanoseconds.
     pub(super) latest_ns: u64,
 }
@@ -200,6 +203,7 @@ impl Shared {
             refusals: Refusals::default(),
             own_share: (TopologyVersion(0), 0.0),
             map: Map::default(),
+            failover: Failover::default(),
             latest_ns: 0,
         }
     }

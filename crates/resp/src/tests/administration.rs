@@ -28,7 +28,7 @@ impl Client {
 
     fn pass_ms(&mut self, ms: u64) {
         self.now.mono_ns += ms * 1_000_000;
-        self.front.on_time(self.now);
+        self.front.on_time(self.now, &self.core);
         self.front.start_due(self.now, &mut self.core);
         self.answer_all();
     }

@@ -24,6 +24,9 @@ use mds_types::{
 };
 
 pub(super) struct FakeCore {
+    /// Nodes that are alive, but do not serve.
+    pub(super) unready: Vec<NodeId>,
+    pub(super) is_leaving: bool,
     pub(super) view: Arc<ClusterView>,
     pub(super) records: BTreeMap<Bytes, Record>,
     pub(super) waiting: VecDeque<(Tag, Request)>,
@@ -147,6 +150,8 @@ pub(super) fn view() -> ClusterView {
 impl FakeCore {
     pub(super) fn new() -> FakeCore {
         FakeCore {
+            unready: Vec::new(),
+            is_leaving: false,
             view: Arc::new(view()),
             records: BTreeMap::new(),
             waiting: VecDeque::new(),
@@ -357,6 +362,14 @@ impl Submit for FakeCore {
 
     fn view(&self) -> &Arc<ClusterView> {
         &self.view
+    }
+
+    fn serves(&self, node: NodeId) -> bool {
+        self.view.is_alive(node) && !self.unready.contains(&node)
+    }
+
+    fn is_leaving(&self) -> bool {
+        self.is_leaving
     }
 
     fn value_bytes_max(&self) -> usize {

@@ -3,6 +3,7 @@
 mod administration;
 mod batches;
 mod blocked;
+mod failover;
 mod fake;
 mod pipelines;
 #[cfg(feature = "mutations")]
@@ -21,7 +22,7 @@ use bytes::BytesMut;
 use mds_node::api::Now;
 use mds_node::front::Frontend;
 
-use super::{ClientSettings, RespFront};
+use super::{ClientSettings, RespFront, SentinelSettings};
 use fake::FakeCore;
 
 const CONN: u64 = 7;
@@ -53,7 +54,11 @@ impl Client {
     }
 
     fn with_settings(settings: ClientSettings) -> Client {
-        let mut front = RespFront::with_settings(1, settings);
+        let sentinel = SentinelSettings {
+            address: format!(":{}", settings.single_port),
+            names: vec!["mymaster".to_owned()],
+        };
+        let mut front = RespFront::with_settings(1, settings).with_sentinel(sentinel);
         front.open(CONN, "192.0.2.1:5555".to_owned());
         Client {
             front,

@@ -53,7 +53,7 @@ fn show(output: &[u8]) -> String {
     text
 }
 
-fn failure(name: &str) -> RequestError {
+pub(super) fn failure(name: &str) -> RequestError {
     let (needed, got, of) = (2, 1, 3);
     match name {
         "quorum" => RequestError::Unavailable { needed, got, of },
@@ -88,7 +88,7 @@ fn change_world(client: &mut Client, line: &str) {
             let ms: u64 = argument.parse().unwrap();
             client.now.mono_ns += ms * 1_000_000;
             client.now.wall_us += ms * 1_000;
-            client.front.on_time(client.now);
+            client.front.on_time(client.now, &client.core);
         }
         "!fail" => client.core.failures.push_back(failure(argument)),
         "!down" => {

@@ -28,10 +28,10 @@ fn another_connection_hears_what_is_old() {
     let said = "*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n*1\r\n$1\r\nk\r\n";
     assert_eq!(client.heard(), said);
     client.now.mono_ns += 200_000_000;
-    client.front.on_time(client.now);
+    client.front.on_time(client.now, &client.core);
     assert_eq!(client.heard(), said, "once more");
     client.now.mono_ns += 200_000_000;
-    client.front.on_time(client.now);
+    client.front.on_time(client.now, &client.core);
     assert_eq!(client.heard(), "");
 }
 
@@ -61,7 +61,7 @@ fn whoever_reads_much_hears_that_all_is_old() {
         client.text(&format!("get k{key}"));
     }
     client.now.mono_ns += 200_000_000;
-    client.front.on_time(client.now);
+    client.front.on_time(client.now, &client.core);
     assert_eq!(client.output(), b">2\r\n$10\r\ninvalidate\r\n_\r\n");
 }
 
@@ -72,7 +72,7 @@ impl Client {
     /// What arrives when a quarter of a second has passed.
     fn next_round(&mut self) -> String {
         self.now.mono_ns += 250_000_000;
-        self.front.on_time(self.now);
+        self.front.on_time(self.now, &self.core);
         String::from_utf8(self.output()).unwrap()
     }
 }
@@ -116,7 +116,7 @@ fn the_second_invalidation_counts_from_the_reply() {
     assert_eq!(client.next_round(), "");
     client.now.mono_ns += 200_000_000;
     client.answer_all();
-    client.front.on_time(client.now);
+    client.front.on_time(client.now, &client.core);
     assert_eq!(client.output(), format!("_\r\n{KEY_K}").as_bytes());
     // Changing the options does not cancel it.
     client.text("client tracking on noloop");

@@ -160,8 +160,7 @@ config_fields! {
          protected_mode and tls_clients.";
     single_listen: Option<SocketAddr> = None, "ip:port",
         "The listen address of the single-Redis port, which offers databases 0 to 15, multi-key \
-         commands on any keys, and Sentinel commands. Its port must have the same offset from \
-         resp_listen on every node. Empty: disabled.",
+         commands on any keys, and Sentinel commands. Empty: disabled.",
         "The node does not start if the port is in use. 0.0.0.0 exposes it to the network: see \
          protected_mode and tls_clients.";
     unix_socket: Option<PathBuf> = None, "path",
@@ -183,11 +182,18 @@ config_fields! {
     resp_advertise: String = String::new(), "host:port",
         "The address advertised to Redis Cluster clients. Empty: resp_listen.",
         "If it is wrong, Cluster clients are redirected to an address that they cannot reach.";
+    single_advertise: String = String::new(), "host:port",
+        "The address advertised to Sentinel clients, such as a mapped port. Empty: the port of \
+         single_listen, on this node's advertised host.",
+        "If it is wrong, Sentinel clients are sent to an address that they cannot reach.";
+    sentinel_names: Vec<String> = vec!["mymaster".to_owned()], "name,...",
+        "The master names that `SENTINEL MASTERS` lists. Other Sentinel commands accept any name.",
+        "Libraries that search this list, such as redis-py, find no master under another name.";
     http_advertise: String = String::new(), "host:port",
         "The HTTP address advertised to tools and other nodes. Empty: http_listen.",
         "If it is wrong, `mydatastore digest` and dashboards cannot reach this node.";
     peer_advertise: String = String::new(), "host:port",
-        "The address advertised to other nodes. Empty: peer_listen. In all three advertised \
+        "The address advertised to other nodes. Empty: peer_listen. In all advertised \
          addresses, `{host}` expands to the host name.",
         "If it is wrong, the other nodes consider this node dead.";
     http_names: Vec<String> = Vec::new(), "name,...",
@@ -401,12 +407,18 @@ impl NodeConfig {
         }
     }
 
+    /// `host:port` for Sentinel clients. Without a host, they get the member's advertised one.
+    pub fn single_addr(&self) -> Option<String> {
+        let listen = self.single_listen?;
+        let is_translated = self.single_advertise.is_empty() && !self.resp_advertise.is_empty();
+        Some(match is_translated {
+            true => format!(":{}", listen.port()),
+            false => advertised(&self.single_advertise, listen),
+        })
+    }
+
     /// What this node says of itself to others.
     pub fn member_info(&self) -> MemberInfo {
-        let advertised = |advertise: &str, listen: SocketAddr| match advertise {
-            "" => listen.to_string(),
-            given => given.replace(HOST, &host_name().unwrap_or_else(|| "localhost".to_owned())),
-        };
         MemberInfo {
             name: self.node_name(),
             peer_addr: advertised(&self.peer_advertise, self.peer_listen),
@@ -415,6 +427,13 @@ impl NodeConfig {
             zone: self.zone.clone(),
             weight: self.weight,
         }
+    }
+}
+
+fn advertised(advertise: &str, listen: SocketAddr) -> String {
+    match advertise {
+        "" => listen.to_string(),
+        given => given.replace(HOST, &host_name().unwrap_or_else(|| "localhost".to_owned())),
     }
 }
 

@@ -161,6 +161,12 @@ impl NodeConfig {
         if self.single_listen.is_some_and(|addr| addr.port() == 0) {
             problems.push("single_listen has port 0: choose a port".to_owned());
         }
+        let single = &self.single_advertise;
+        if !single.is_empty() && !is_host_port(single) {
+            problems.push(format!(
+                "single_advertise is `{single}`: expected `host:port`"
+            ));
+        }
         for name in &self.http_names {
             if !is_host_name(name) {
                 problems.push(format!(

@@ -38,6 +38,7 @@ pub(super) const OWN_FIELDS: &[&str] = &[
     "http_listen",
     "peer_listen",
     "resp_advertise",
+    "single_advertise",
     "http_advertise",
     "peer_advertise",
     "moved_from",

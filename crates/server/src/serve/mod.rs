@@ -45,7 +45,7 @@ use self::rejoin::Rejoin;
 use crate::config::{Effective, NodeConfig, OnRemoved, OnStop};
 use crate::database::RunningNode;
 use crate::http::{self, App};
-use crate::resp::{ClientSettings, RespFront};
+use crate::resp::{ClientSettings, RespFront, SentinelSettings};
 
 /// How often a running node is asked whether one of its threads has ended, which nothing else would
 /// tell.
@@ -254,9 +254,13 @@ fn start(
         clients_max: settings.clients_max,
         ..settings::of_clients(config)
     };
+    let sentinel = SentinelSettings {
+        address: config.single_addr().unwrap_or_default(),
+        names: config.sentinel_names.clone(),
+    };
     let front = move || {
         let front = RespFront::with_settings(seed, of_clients).with_gauge(usage::now);
-        Box::new(front) as Box<dyn Frontend>
+        Box::new(front.with_sentinel(sentinel)) as Box<dyn Frontend>
     };
     let front = Box::new(front);
     Node::start(settings, front).map_err(|error| ServeError(error.to_string()))

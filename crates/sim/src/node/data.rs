@@ -200,7 +200,8 @@ impl Process {
         }
         let now = self.clock.at(env.now_ns);
         self.data.core.on_timer(now);
-        self.front.front.on_time(self.data.core.now(now));
+        let core = &mut self.data.core;
+        self.front.front.on_time(core.now(now), core);
         if let Some(report) = self.data.core.take_ring_report() {
             self.control_input(ControlInput::Report(report), env);
         }

@@ -1,0 +1,268 @@
+//! Moves clients away from a node that has stopped serving.
+//!
+//! Client libraries look for another node only when a connection ends, when Sentinel publishes
+//! `+switch-master`, or when a Cluster node answers `MOVED`. An error such as `QUORUM` moves none.
+//!
+//! **Invariants**
+//!
+//! 1. A node that stops serving closes the connections of its single-Redis port, once. Later
+//!    connections stay open, and get errors that name the cause. A graceful stop closes nothing
+//!    early, because the node still serves. While a node that is cut off still counts as serving,
+//!    it closes a connection instead of answering `QUORUM`, which terminates some queue workers.
+//! 2. When a member stops serving, every node that knows most members to serve publishes
+//!    `+switch-master` to its own subscribers, for each master name in use ([`SWITCH_AFTER`]).
+//! 3. A name is in use once a client has asked any node about it. Without Sentinel clients, nothing
+//!    is published.
+//! 4. Nodes tell each other their addresses, the names in use and the hosts of Cluster clients
+//!    ([`News`]). A client may ask one node, and depend on another.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use mds_node::api::{Now, Submit};
+use mds_node::wire::{News, Publish};
+use mds_types::NodeId;
+
+use super::commands::host_and_port;
+use super::front::{Pending, RespFront};
+use super::slab::Key;
+use super::space::Space;
+
+/// When a switch is published, after a member went down. The first delay keeps a slow reply from
+/// moving clients. The repetition overrules a node that named itself before it knew it was cut off.
+const SWITCH_AFTER: [Duration; 2] = [Duration::from_millis(400), Duration::from_millis(2_500)];
+
+/// The most master names that are remembered. The oldest is forgotten first.
+const NAMES_MAX: usize = 256;
+
+/// The most hosts of Cluster clients that are remembered.
+const HOSTS_MAX: usize = 4_096;
+
+/// Longer names are answered, but not remembered.
+const NAME_BYTES_MAX: usize = 256;
+
+/// What a node tells Sentinel clients.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct SentinelSettings {
+    /// `host:port` of the single-Redis port. An empty host means the member's host, and an empty
+    /// address that the node has no such port.
+    pub address: String,
+    /// The names that `SENTINEL MASTERS` always lists.
+    pub names: Vec<String>,
+}
+
+/// The latest distinct texts, oldest first.
+#[derive(Debug, Default)]
+struct Latest<const MAX: usize>(VecDeque<String>);
+
+impl<const MAX: usize> Latest<MAX> {
+    fn contains(&self, text: &str) -> bool {
+        self.0.iter().any(|known| known == text)
+    }
+
+    /// Returns whether the text is new.
+    fn add(&mut self, text: &str) -> bool {
+        let is_new = text.len() <= NAME_BYTES_MAX && !self.contains(text);
+        if is_new {
+            self.0.drain(..(self.0.len() + 1).saturating_sub(MAX));
+            self.0.push_back(text.to_owned());
+        }
+        is_new
+    }
+}
+
+/// What a front-end knows in order to move clients.
+#[derive(Debug, Default)]
+pub(super) struct Failover {
+    pub(super) settings: SentinelSettings,
+    /// The other nodes' [`SentinelSettings::address`]. An older node reports none.
+    addresses: BTreeMap<NodeId, String>,
+    names: Latest<NAMES_MAX>,
+    /// Hosts from which the slot map was requested.
+    cluster_hosts: Latest<HOSTS_MAX>,
+    /// Members that do not serve, since when, and how often that was published.
+    down: BTreeMap<NodeId, (u64, usize)>,
+    was_serving: bool,
+    /// A request has found no quorum since most members went down.
+    is_cut_off: bool,
+}
+
+impl Failover {
+    /// A client has asked for a master of this name. Returns what other nodes have to learn.
+    pub(super) fn note_name(&mut self, name: &str) -> Option<News> {
+        self.names.add(name).then(|| News {
+            master_names: vec![name.to_owned()],
+            ..News::default()
+        })
+    }
+
+    /// A client at this `host:port` has asked for the slot map.
+    pub(super) fn note_cluster_client(&mut self, peer: &str) -> Option<News> {
+        let host = host_and_port(peer).0;
+        self.cluster_hosts.add(host).then(|| News {
+            cluster_hosts: vec![host.to_owned()],
+            ..News::default()
+        })
+    }
+
+    /// Whether a Cluster client runs on the host of this `host:port`.
+    pub(super) fn has_cluster_client(&self, peer: &str) -> bool {
+        self.cluster_hosts.contains(host_and_port(peer).0)
+    }
+
+    /// The configured names, and then the others that are in use.
+    pub(super) fn listed_names(&self) -> impl Iterator<Item = &String> {
+        let configured = &self.settings.names;
+        let asked = self.names.0.iter();
+        let asked = asked.filter(|name| !configured.contains(name));
+        configured.iter().chain(asked)
+    }
+
+    /// Everything that a node needs which may have missed news.
+    pub(super) fn all_news(&self) -> News {
+        News {
+            single_addr: self.settings.address.clone(),
+            master_names: self.names.0.iter().cloned().collect(),
+            cluster_hosts: self.cluster_hosts.0.iter().cloned().collect(),
+            ..News::default()
+        }
+    }
+
+    pub(super) fn on_news(&mut self, from: NodeId, news: &News) {
+        if !news.single_addr.is_empty() {
+            self.addresses.insert(from, news.single_addr.clone());
+        } else if news.begins {
+            self.addresses.remove(&from);
+        }
+        for name in &news.master_names {
+            self.names.add(name);
+        }
+        for host in &news.cluster_hosts {
+            self.cluster_hosts.add(host);
+        }
+    }
+
+    /// The node that Sentinel clients should use: this one while it serves.
+    pub(super) fn master(&self, core: &dyn Submit) -> Option<NodeId> {
+        if self.is_cut_off && are_most_down(core) {
+            return None;
+        }
+        let view = core.view();
+        let mut nodes = std::iter::once(&view.me).chain(view.members.keys());
+        nodes.find(|node| core.serves(**node)).copied()
+    }
+
+    /// Where clients reach a node's single-Redis port.
+    pub(super) fn address(&self, node: NodeId, core: &dyn Submit) -> Option<(String, u16)> {
+        let view = core.view();
+        let info = view.info(node)?;
+        let own = &self.settings.address;
+        let reported = (node == view.me).then_some(own);
+        let (host, port) = match reported.or(self.addresses.get(&node)) {
+            Some(address) => host_and_port(address),
+            // Assume that its port is as far from its Cluster port as this node's.
+            None => {
+                let port = |address: &str| i32::from(host_and_port(address).1);
+                let port = port(own) + port(&info.resp_addr) - port(&view.my_info.resp_addr);
+                ("", u16::try_from(port).ok()?)
+            }
+        };
+        if !host.is_empty() {
+            return Some((host.to_owned(), port));
+        }
+        let hosts = [&info.resp_addr, &info.peer_addr].map(|addr| host_and_port(addr).0);
+        let is_loopback = |host: &&str| host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        let hosts = hosts.into_iter().filter(|host| !host.is_empty());
+        Some((hosts.min_by_key(is_loopback)?.to_owned(), port))
+    }
+
+    /// The `+switch-master` messages that are due.
+    fn switches(&mut self, now: Now, core: &dyn Submit) -> Vec<Publish> {
+        let members = &core.view().members;
+        let is_down = |node: &NodeId| members.contains_key(node) && !core.serves(*node);
+        let Some(master) = self.master(core).filter(|_| !are_most_down(core)) else {
+            // This node may be cut off. It publishes the rest when it is back in touch.
+            self.down.clear();
+            return Vec::new();
+        };
+        self.down.retain(|node, _| is_down(node));
+        let mut due = Vec::new();
+        for node in members.keys().copied().filter(is_down) {
+            let (since_ns, times) = self.down.entry(node).or_insert((now.mono_ns, 0));
+            let down = Duration::from_nanos(now.mono_ns.saturating_sub(*since_ns));
+            if SWITCH_AFTER.get(*times).is_some_and(|after| down >= *after) {
+                *times += 1;
+                due.push(node);
+            }
+        }
+        let address = |node| self.address(node, core);
+        let mut messages = Vec::new();
+        for (old, new) in due
+            .into_iter()
+            .filter_map(|old| address(old).zip(address(master)))
+        {
+            messages.extend(self.names.0.iter().map(|name| Publish {
+                channel: Bytes::from_static(b"+switch-master"),
+                message: format!("{name} {} {} {} {}", old.0, old.1, new.0, new.1).into(),
+                is_sharded: false,
+            }));
+        }
+        messages
+    }
+}
+
+fn are_most_down(core: &dyn Submit) -> bool {
+    let members = &core.view().members;
+    2 * members.keys().filter(|node| !core.serves(**node)).count() > members.len()
+}
+
+impl RespFront {
+    /// A request has found no quorum. A connection that was opened just now, as by `redis-cli`,
+    /// gets the error in any case.
+    pub(super) fn on_no_quorum(&mut self, now: Now, pending: &Pending, core: &dyn Submit) {
+        if !core.serves(core.view().me) || !are_most_down(core) {
+            return;
+        }
+        self.shared.failover.is_cut_off = true;
+        let key = match pending {
+            Pending::Single { conn, .. } => Some(*conn),
+            Pending::Series(series) => Some(series.conn),
+            Pending::Part { job, .. } => self.jobs.get(*job).map(|running| running.conn),
+        };
+        let is_lasting = |key: &Key| {
+            self.conns
+                .get(*key)
+                .is_some_and(|conn| conn.age_and_idle(now).0 > 0)
+        };
+        if let Some(key) = key.filter(is_lasting) {
+            self.cut_if_single(key);
+        }
+    }
+
+    fn cut_if_single(&mut self, key: Key) {
+        if let Some(conn) = self.conns.get_mut(key)
+            && conn.space != Space::Cluster
+        {
+            conn.is_cut = true;
+            self.mark_dirty(key);
+        }
+    }
+
+    /// Closes connections and publishes switches, if a node has stopped serving.
+    pub(super) fn fail_over(&mut self, now: Now, core: &dyn Submit) {
+        let failover = &mut self.shared.failover;
+        failover.is_cut_off &= are_most_down(core);
+        let is_serving = core.serves(core.view().me);
+        let has_stopped = std::mem::replace(&mut failover.was_serving, is_serving) && !is_serving;
+        for message in failover.switches(now, core) {
+            self.hand_out(&message);
+        }
+        if has_stopped && !core.is_leaving() {
+            for key in self.by_id.values().copied().collect::<Vec<_>>() {
+                self.cut_if_single(key);
+            }
+        }
+    }
+}

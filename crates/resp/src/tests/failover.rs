@@ -1,0 +1,154 @@
+//! Clients are moved away from a node that has stopped serving.
+
+use mds_node::front::Frontend;
+use mds_node::wire::News;
+use mds_types::NodeId;
+
+use super::{CONN, Client, ClientSettings};
+
+const ALL: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+
+fn single() -> Client {
+    let mut client = Client::with_settings(ClientSettings {
+        single_port: 6101,
+        ..ClientSettings::default()
+    });
+    client.front.open_single(CONN, "192.0.2.1:5555".to_owned());
+    pass(&mut client, 250);
+    client
+}
+
+/// Lets time pass in ticks, and returns what the client has received meanwhile.
+fn pass(client: &mut Client, ms: u64) -> String {
+    for _ in 0..ms / 250 {
+        client.now.mono_ns += 250_000_000;
+        client.front.on_time(client.now, &client.core);
+    }
+    String::from_utf8(client.output()).unwrap()
+}
+
+/// What another node's front-end reports after its client has sent this line.
+fn news_after(mut other: Client, line: &str) -> Vec<News> {
+    other.text(line);
+    other.front.take_news()
+}
+
+#[test]
+fn subscribers_hear_twice_of_a_node_that_stays_down_under_a_name_asked_elsewhere() {
+    let mut client = single();
+    client.text("subscribe +switch-master");
+    for news in news_after(single(), "sentinel get-master-addr-by-name shop") {
+        client.front.on_news(NodeId(3), news);
+    }
+    client.core.unready = vec![NodeId(2)];
+    assert_eq!(pass(&mut client, 250), "");
+    client.core.unready.clear();
+    assert_eq!(pass(&mut client, 2_000), "", "it was only slow");
+    client.core.unready = vec![NodeId(2)];
+    let heard = pass(&mut client, 750);
+    assert!(
+        heard.ends_with("shop 127.0.0.1 6102 127.0.0.1 6101\r\n"),
+        "{heard}"
+    );
+    assert_eq!(heard.matches("+switch-master").count(), 1);
+    assert_eq!(pass(&mut client, 5_000), heard);
+    assert_eq!(pass(&mut client, 5_000), "");
+}
+
+#[test]
+fn a_node_that_has_lost_most_members_does_not_name_itself() {
+    let mut client = single();
+    client.text("sentinel master mymaster");
+    client.text("subscribe +switch-master");
+    client.core.unready = ALL[1..].to_vec();
+    assert_eq!(pass(&mut client, 5_000), "");
+}
+
+#[test]
+fn nothing_is_published_without_sentinel_clients() {
+    let mut client = single();
+    client.text("psubscribe *");
+    client.core.unready = vec![NodeId(2)];
+    assert_eq!(pass(&mut client, 5_000), "");
+}
+
+#[test]
+fn a_node_is_named_by_the_address_that_it_reports() {
+    let mut client = single();
+    let news = News {
+        begins: true,
+        single_addr: "db2.example.org:16379".to_owned(),
+        ..News::default()
+    };
+    client.front.on_news(NodeId(2), news);
+    client.core.unready = vec![NodeId(1)];
+    assert_eq!(
+        client.text("sentinel get-master-addr-by-name shop"),
+        "*2\r\n$15\r\ndb2.example.org\r\n$5\r\n16379\r\n"
+    );
+    let masters = client.text("sentinel masters");
+    assert!(masters.contains("mymaster") && masters.contains("shop"));
+}
+
+#[test]
+fn a_node_that_stops_serving_closes_its_single_port_connections_once() {
+    let mut client = single();
+    client.front.open(CONN + 1, String::new());
+    client.core.unready = ALL.to_vec();
+    pass(&mut client, 250);
+    assert!(client.front.must_close_now(CONN));
+    assert!(!client.front.must_close_now(CONN + 1));
+    client.front.open_single(CONN + 2, String::new());
+    pass(&mut client, 5_000);
+    assert!(!client.front.must_close_now(CONN + 2));
+}
+
+#[test]
+fn the_first_refusal_at_a_node_that_is_cut_off_sends_a_client_elsewhere() {
+    for (down, age_ms, is_closed) in [(1.., 1_000, true), (1.., 0, false), (2.., 1_000, false)] {
+        let mut client = single();
+        client.text("ping");
+        pass(&mut client, age_ms);
+        client.core.unready = ALL[down].to_vec();
+        let refusal = super::scripts::failure("quorum");
+        client.core.failures.push_back(refusal);
+        client.text("get k");
+        assert_eq!(client.front.must_close_now(CONN), is_closed);
+        let master = client.front.shared.failover.master(&client.core);
+        assert_eq!(master.is_none(), client.core.unready.len() == 2);
+    }
+}
+
+#[test]
+fn a_graceful_stop_publishes_the_switch_and_closes_nothing_early() {
+    let mut client = single();
+    client.text("sentinel master mymaster");
+    client.text("subscribe +switch-master");
+    (client.core.unready, client.core.is_leaving) = (vec![NodeId(1)], true);
+    assert!(pass(&mut client, 750).contains("mymaster 127.0.0.1 6101 127.0.0.1 6102"));
+    assert!(!client.front.must_close_now(CONN));
+}
+
+#[test]
+fn a_node_that_is_cut_off_redirects_lasting_connections_from_hosts_of_cluster_clients() {
+    let mut client = Client::new();
+    client.core.unready = ALL.to_vec();
+    client.text("get k");
+    pass(&mut client, 1_000);
+    assert_eq!(client.text("get k"), "$-1\r\n");
+    for news in news_after(Client::new(), "cluster slots") {
+        client.front.on_news(NodeId(2), news);
+    }
+    for _ in 0..2 {
+        let answer = client.text("get k");
+        assert!(
+            answer.starts_with("-MOVED") && !answer.contains(":7101"),
+            "{answer}"
+        );
+    }
+    let nodes = client.text("cluster nodes");
+    let myself = nodes.lines().find(|line| line.contains("myself")).unwrap();
+    assert!(myself.ends_with("connected"), "it has no slots: {myself}");
+    client.front.open(CONN, "192.0.2.1:5556".to_owned());
+    assert_eq!(client.text("get k"), "$-1\r\n", "as from redis-cli");
+}
