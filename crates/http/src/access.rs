@@ -28,8 +28,10 @@ use mds_node::front::{Errand, ErrandDone, ErrandError};
 use mds_node::shell::PROTECTED;
 use tokio::sync::oneshot;
 
+use super::keyspace::Keyspace;
+use super::query::Query;
 use super::server::Peer;
-use super::{App, Shared, key, reply};
+use super::{App, Shared, commands, key, reply};
 
 const REVOKED: &str = "nothing was done: the permission was revoked while the body was sent";
 
@@ -56,9 +58,10 @@ impl Asker {
 
 /// Refuses what whoever asks may not do.
 pub(super) async fn guard(State(app): Shared, mut request: Request, next: Next) -> Response {
-    let Some(asked) = asked(request.method(), request.uri()) else {
+    if is_public(request.uri().path()) {
         return next.run(request).await;
-    };
+    }
+    let asked = asked(request.method(), request.uri());
     let peer = request.extensions().get::<Peer>();
     let protection = app.settings.protection;
     let is_refused = |peer: &Peer| protection.refuses(&app.database.view(), peer.addr.ip());
@@ -67,9 +70,9 @@ pub(super) async fn guard(State(app): Shared, mut request: Request, next: Next) 
         return refusal;
     }
     match who(&app, request.headers(), peer).await {
-        Ok(user) => match user.check(&asked) {
+        Ok(user) => match check(&user, asked.as_ref()) {
             Ok(()) => {
-                let is_administrative = asked.command.entry().categories.names().any(is_admin);
+                let is_administrative = asked.as_ref().is_some_and(is_administrative);
                 if is_administrative && *request.method() != Method::GET {
                     let (method, path) = (request.method(), request.uri().path());
                     let from = peer.map(|peer| tracing::field::display(peer.addr));
@@ -81,10 +84,7 @@ pub(super) async fn guard(State(app): Shared, mut request: Request, next: Next) 
                 request.extensions_mut().insert(asker.clone());
                 run_while_allowed(app, asker, asked, request, next).await
             }
-            Err(denied) => {
-                let why = user.refusal(asked.command, &denied);
-                reply::error(StatusCode::FORBIDDEN, why)
-            }
+            Err(why) => reply::error(StatusCode::FORBIDDEN, why),
         },
         Err(Stranger::Unknown) => unauthorized("a user name and a password are required"),
         Err(Stranger::Wrong) => unauthorized("wrong user name or password"),
@@ -100,7 +100,7 @@ pub(super) async fn guard(State(app): Shared, mut request: Request, next: Next) 
 async fn run_while_allowed(
     app: Arc<App>,
     asker: Asker,
-    asked: Asked,
+    asked: Option<Asked>,
     request: Request,
     next: Next,
 ) -> Response {
@@ -111,7 +111,7 @@ async fn run_while_allowed(
     let at_end = stream::once(async move {
         let is_allowed = asker
             .now(&app)
-            .is_some_and(|user| user.check(&asked).is_ok());
+            .is_some_and(|user| check(&user, asked.as_ref()).is_ok());
         (!is_allowed).then(|| {
             // The receiver is gone only if the response has been sent.
             let _ = revoked.send(());
@@ -129,8 +129,16 @@ async fn run_while_allowed(
     }
 }
 
-fn is_admin(category: &str) -> bool {
-    category == "admin"
+/// Why a user may not make a request.
+fn check(user: &User, asked: Option<&Asked>) -> Result<(), String> {
+    let Some(asked) = asked else { return Ok(()) };
+    user.check(asked)
+        .map_err(|denied| user.refusal(asked.command, &denied))
+}
+
+fn is_administrative(asked: &Asked) -> bool {
+    let mut categories = asked.command.entry().categories.names();
+    categories.any(|category| category == "admin")
 }
 
 /// Why it is not known who asks.
@@ -192,13 +200,19 @@ fn unauthorized(why: &str) -> Response {
     response
 }
 
-/// What a request is about to do; none: what everybody may.
+/// Whether a path needs no login.
+fn is_public(path: &str) -> bool {
+    matches!(path, "/" | "/health" | "/ready") || path.starts_with("/ui/")
+}
+
+/// What a request is about to do; none: it needs no permission as a whole.
 fn asked(method: &Method, uri: &Uri) -> Option<Asked> {
     let path = uri.path();
     let is_read = method.is_safe();
     let name = match path {
-        "/" | "/health" | "/ready" => return None,
-        _ if path.starts_with("/ui/") => return None,
+        _ if is_public(path) => return None,
+        // The Redis front-end checks each command.
+        commands::PATH => return None,
         "/metrics" => "MDS.METRICS",
         "/debug/pprof/profile" => "MDS.PROFILE",
         // It costs this node some work, and is for whoever looks after it.
@@ -229,14 +243,21 @@ fn asked(method: &Method, uri: &Uri) -> Option<Asked> {
     Some(match key_of(uri) {
         Some(key) => Asked::on_key(command, key),
         // Pages have values, too, and so have the requests of others.
+        // A listing of one keyspace leaves out the keys that the user may not read.
         None => Asked {
-            finds_keys: matches!(name, "SCAN" | "MONITOR"),
+            finds_keys: matches!(name, "SCAN" | "MONITOR")
+                && (path != "/v1/list" || keyspace_of(uri).is_none()),
             ..Asked::bare(command)
         },
     })
 }
 
-/// The key that a request names. One that cannot be read is refused later, by whoever reads it.
+/// The keyspace that a request names. The handler refuses a query that is not valid.
+fn keyspace_of(uri: &Uri) -> Option<Keyspace> {
+    Keyspace::of(&Query::lenient(uri.query()).ok()?).ok()?
+}
+
+/// The stored key that a request names. The handler refuses one that cannot be read.
 fn key_of(uri: &Uri) -> Option<Bytes> {
     let path = uri.path();
     let in_path = ["/v1/kv/", "/v1/incr/", "/v1/replicas/"].into_iter();
@@ -250,7 +271,8 @@ fn key_of(uri: &Uri) -> Option<Bytes> {
         }
         None => return None,
     };
-    Some(key::decode(encoded).unwrap_or_default().into())
+    let key = key::decode(encoded).unwrap_or_default();
+    Some(keyspace_of(uri).unwrap_or_default().stored(&key))
 }
 
 #[cfg(test)]
@@ -267,6 +289,8 @@ mod tests {
             ("GET /v1/kv/a%20b", Some("GET a b")),
             ("PUT /v1/kv/a/b", Some("SET a/b")),
             ("DELETE /v1/kv/a", Some("DEL a")),
+            ("GET /v1/kv/a?db=0", Some("GET \0{\x08}a")),
+            ("POST /v1/commands", None),
             ("HEAD /v1/kv/a", Some("GET a")),
             ("POST /v1/incr/a", Some("INCRBYFLOAT a")),
             ("GET /v1/replicas/a%20b", Some("GET a b")),

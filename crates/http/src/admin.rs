@@ -41,6 +41,8 @@ MyDataStore, a leaderless replicated key-value database.
   curl -X DELETE /v1/kv/KEY                     delete
   curl -X POST /v1/incr/KEY                     add to a number (?by= &timeout_ms=)
   curl '/v1/list?prefix=&limit=&values=true'    list;  /v1/scan?partition= for one partition
+  curl '/v1/kv/KEY?db=0' '/v1/list?db=0'        the same in a database of the single-Redis port
+  curl -d '{\"commands\":[[\"PING\"]]}' '/v1/commands?db=0'                   run Redis commands
   curl /v1/status /v1/ring /v1/members /v1/config /v1/digest
   curl /v1/health                               the health of the whole cluster
   curl /v1/epochs                               how far this node has verified epochs

@@ -47,13 +47,25 @@ pub struct WrittenBody {
 }
 
 /// One live record.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RecordBody {
-    /// Percent-encoded, as in `/v1/kv/{key}`.
+    /// Percent-encoded, as in `/v1/kv/{key}` with the same `db`.
     pub key: String,
+    /// The database of the single Redis that it is in, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub database: Option<u8>,
+    /// The key as the clients of that database name it, percent-encoded, if `key` differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// As Redis' `TYPE` says.
+    #[serde(default, rename = "type", skip_serializing_if = "Option::is_none")]
+    pub kind: Option<String>,
+    /// Elements of a collection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub length: Option<u64>,
     /// The record's version.
     pub version: String,
-    /// Bytes of the value.
+    /// Bytes of the value, including the pages of a long collection.
     pub value_bytes: u64,
     /// The value, percent-encoded, if asked for.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -4,12 +4,29 @@
 //! They are written through Redis' commands; here they can be looked at.
 
 use bytes::Bytes;
-use mds_commands::{Elements, elements};
-use mds_types::Collection;
+use mds_commands::{Elements, bytes_in_pages, elements};
+use mds_types::{Collection, Record};
 use serde_json::{Map, Number, Value};
 
 fn text(bytes: &Bytes) -> String {
     String::from_utf8_lossy(bytes).into_owned()
+}
+
+/// The size of a value, including the pages of a long collection.
+pub(super) fn value_bytes(record: &Record) -> u64 {
+    (record.value().map_or(0, Bytes::len) + bytes_in_pages(&record.body)) as u64
+}
+
+/// The number of elements, if the record holds a collection.
+pub(super) fn length(record: &Record) -> Option<u64> {
+    let length = match elements(record.collection()?, record.value()?)? {
+        Elements::Many(count) => count,
+        Elements::Fields(fields) => fields.len(),
+        Elements::Plain(elements) => elements.len(),
+        Elements::Scored(members) => members.len(),
+        Elements::Entries(entries) => entries.len(),
+    };
+    Some(length as u64)
 }
 
 /// The document. Bytes that are no text are shown as replacement characters.

@@ -1,6 +1,7 @@
 //! `POST /v1/incr/{key}`: adds to a number.
 //!
-//! Query: `by=`, a whole number or one with a fraction, 1 if it is not given; `timeout_ms=`.
+//! Query: `by=`, a whole number or one with a fraction, 1 if it is not given; `db=`;
+//! `timeout_ms=`.
 
 use axum::body::to_bytes;
 use axum::extract::{Request, State};
@@ -28,7 +29,7 @@ pub(super) async fn add(State(app): Shared, request: Request) -> Response {
 
 async fn add_asked(app: &App, request: Request) -> Result<Response, Refusal> {
     let (parts, body) = request.into_parts();
-    let (key, options, query) = asked(&parts, PATH, &["by", "timeout_ms"], false)?;
+    let (key, options, query) = asked(&parts, PATH, &["by", "db", "timeout_ms"], false)?;
     if parts.headers.contains_key(&IDEMPOTENCY_KEY) {
         return Err(bad_request(
             "this route does not support Idempotency-Key: if the outcome is unknown, read the key",

@@ -1,6 +1,7 @@
 //! `/v1/kv/{key}`: one key.
 //!
-//! Query of all: `r=`, `w=` (quorums), `timeout_ms=`. Of `PUT` also `ttl_ms=` or `expires_at_ms=`.
+//! Query of all: `r=`, `w=` (quorums), `timeout_ms=`, `db=`. Of `PUT` also `ttl_ms=` or
+//! `expires_at_ms=`.
 //!
 //! Request headers: `Idempotency-Key`, so that a write sent again is the same write: either the
 //! `retry_token` of a 504 (through any node), or any text of the client's own (through the same
@@ -30,6 +31,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::bodies::WrittenBody;
 use super::conditions::{self, Wanted};
+use super::keyspace::Keyspace;
 use super::query::Query;
 use super::reply::{self, Refusal, bad_request};
 use super::{App, AskError, Shared, collections, guarded, key, limits};
@@ -49,7 +51,7 @@ pub(super) static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempot
 
 pub(super) async fn get(State(app): Shared, request: Request) -> Response {
     let (parts, _) = request.into_parts();
-    let asked = asked(&parts, KEY_PATH, &["r", "w", "timeout_ms"], false);
+    let asked = asked(&parts, KEY_PATH, &["db", "r", "w", "timeout_ms"], false);
     let (key, options, _) = match asked {
         Ok(asked) => asked,
         Err(refusal) => return *refusal,
@@ -104,11 +106,12 @@ pub(super) async fn put(State(app): Shared, request: Request) -> Response {
 
 async fn put_asked(app: &Arc<App>, request: Request) -> Result<Response, Refusal> {
     let (parts, body) = request.into_parts();
-    let known = ["r", "w", "timeout_ms", "ttl_ms", "expires_at_ms"];
+    let known = ["db", "r", "w", "timeout_ms", "ttl_ms", "expires_at_ms"];
     let (key, options, query) = asked(&parts, KEY_PATH, &known, true)?;
     let expires_at_ms = expiry(&query, &options)?;
     let conditions = guarded::conditions(&parts.headers, &options)?;
-    let (value, _permit) = read_body(app, &parts.headers, body).await?;
+    let limit = ("value", app.settings.value_bytes_max);
+    let (value, _permit) = read_body(app, &parts.headers, body, limit).await?;
     let mut response = match conditions {
         Some(conditions) => {
             let value = Some((value, expires_at_ms));
@@ -139,7 +142,7 @@ pub(super) async fn delete(State(app): Shared, request: Request) -> Response {
 
 async fn delete_asked(app: &Arc<App>, request: Request) -> Result<Response, Refusal> {
     let (parts, _) = request.into_parts();
-    let (key, options, _) = asked(&parts, KEY_PATH, &["r", "w", "timeout_ms"], true)?;
+    let (key, options, _) = asked(&parts, KEY_PATH, &["db", "r", "w", "timeout_ms"], true)?;
     Ok(match guarded::conditions(&parts.headers, &options)? {
         Some(conditions) => guarded::write(app, key, None, conditions, options).await,
         None => written(app.ask(Op::Delete { key }, options).await),
@@ -211,7 +214,7 @@ pub(super) fn put_version(headers: &mut HeaderMap, version: Version) {
     }
 }
 
-/// Key, options and query of a request for one key, which is all behind `path`.
+/// The stored key, options and query of a request for one key, which is all behind `path`.
 pub(super) fn asked(
     parts: &Parts,
     path: &str,
@@ -223,7 +226,8 @@ pub(super) fn asked(
     let text = parts.uri.path().strip_prefix(path).unwrap_or_default();
     let key = key::decode(text)
         .ok_or_else(|| bad_request("the key is not valid percent-encoding: write `%` as `%25`"))?;
-    let key = checked_key(key)?;
+    let keyspace = Keyspace::of(&query).map_err(bad_request)?;
+    let key = checked_key(keyspace.unwrap_or_default().stored(&key))?;
     let mut options = quorums(&query)?;
     check_own_headers(&parts.headers).map_err(bad_request)?;
     options.seen = version_header(&parts.headers, &SEEN)?;
@@ -234,7 +238,7 @@ pub(super) fn asked(
 }
 
 /// A key within its limits.
-pub(super) fn checked_key(key: Vec<u8>) -> Result<Bytes, Refusal> {
+pub(super) fn checked_key(key: Bytes) -> Result<Bytes, Refusal> {
     if key.is_empty() {
         return Err(bad_request("the key is empty: it needs at least 1 byte"));
     }
@@ -246,7 +250,7 @@ pub(super) fn checked_key(key: Vec<u8>) -> Result<Bytes, Refusal> {
         };
         return Err(Box::new(reply::refused(&AskError::Request(error))));
     }
-    Ok(Bytes::from(key))
+    Ok(key)
 }
 
 /// Quorums and timeout that the query chooses.
@@ -343,20 +347,16 @@ fn expiry(query: &Query, options: &RequestOptions) -> Result<Option<u64>, Refusa
     }
 }
 
-/// Reads a value, refusing it as soon as it is known to be too large, and keeps its share of the
+/// Reads a body, refusing it as soon as it is known to be too large, and keeps its share of the
 /// memory budget until the permit is dropped.
-async fn read_body<'a>(
+pub(super) async fn read_body<'a>(
     app: &'a App,
     headers: &HeaderMap,
     body: Body,
+    (what, limit): (&'static str, usize),
 ) -> Result<(Bytes, SemaphorePermit<'a>), Refusal> {
-    let limit = app.settings.value_bytes_max;
     let too_large = |bytes: usize| {
-        let error = RequestError::TooLarge {
-            what: "value",
-            bytes,
-            limit,
-        };
+        let error = RequestError::TooLarge { what, bytes, limit };
         Box::new(reply::refused(&AskError::Request(error)))
     };
     let length = headers
@@ -379,10 +379,10 @@ async fn read_body<'a>(
         Ok(Ok(value)) => Ok((value, permit)),
         // Only a chunked body can still turn out too large.
         Ok(Err(_)) if length.is_none() => Err(too_large(limit.saturating_add(1))),
-        Ok(Err(error)) => Err(bad_request(format!("cannot read the value: {error}"))),
+        Ok(Err(error)) => Err(bad_request(format!("cannot read the {what}: {error}"))),
         Err(_) => Err(Box::new(reply::error(
             StatusCode::REQUEST_TIMEOUT,
-            "the value did not arrive in time; nothing was done",
+            format!("the {what} did not arrive in time; nothing was done"),
         ))),
     }
 }

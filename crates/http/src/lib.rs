@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `PUT GET HEAD DELETE /v1/kv/{key}` | one key; see [`kv`], and [`guarded`] for conditions |
 //! | `POST /v1/incr/{key}` | adds to a number; see [`counters`] |
+//! | `POST /v1/commands` | runs Redis commands; see [`commands`] |
 //! | `GET /v1/replicas/{key}` | what each replica has of a key; see [`replicas`] |
 //! | `GET /v1/scan`, `GET /v1/list` | a page of one partition, of everything; see [`scan`] |
 //! | `GET /v1/epochs`, `GET /v1/verify` | how far epochs are verified; see [`epochs`] |
@@ -29,7 +30,7 @@
 //!
 //! A key is any 1 to 32768 bytes. In a path, a query or JSON it is percent-encoded, slashes may
 //! stand as they are; one whose encoded form is beyond 65,000 bytes does not fit into a URL and
-//! has to go by RESP.
+//! has to go by RESP. The parameter `db` names the keys of a database: see [`Keyspace`].
 //!
 //! **Invariants.** A status code says what a client may do: 4xx is the client's mistake, 503 means
 //! that nothing was done, 504 that it is not known what was done. Nothing a client sends grows
@@ -46,12 +47,14 @@ mod admin;
 pub mod bodies;
 pub mod bounds;
 mod collections;
+mod commands;
 mod conditions;
 mod counters;
 pub mod database;
 mod epochs;
 mod guarded;
 mod key;
+mod keyspace;
 mod kv;
 pub mod limits;
 mod metrics;
@@ -93,6 +96,7 @@ use tokio::time::Instant;
 use self::database::Database;
 
 pub use key::{decode as percent_decode, encode as percent_encode};
+pub use keyspace::Keyspace;
 pub use settings::Settings;
 
 /// What all handlers share.
@@ -192,6 +196,7 @@ pub fn router(app: Arc<App>) -> Router {
         .route("/v1/incr/", post(kv::no_key))
         .route("/v1/replicas/{*key}", get(replicas::replicas))
         .route("/v1/replicas/", get(kv::no_key))
+        .route(commands::PATH, post(commands::run))
         .route("/v1/scan", get(scan::scan))
         .route("/v1/list", get(scan::list))
         .route("/v1/digest", get(admin::digest))

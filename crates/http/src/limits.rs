@@ -46,6 +46,21 @@ pub const PAGE_RECORDS_MAX: u32 = 1_000;
 /// Records of one page, unless the request says otherwise.
 pub const PAGE_RECORDS: u32 = 100;
 
+/// The glob pattern of a listing, bytes; more is a bad request.
+pub const PATTERN_BYTES_MAX: usize = 1024;
+
+/// The body of a request to `/v1/commands`, bytes. More is answered 413.
+pub const COMMANDS_BYTES_MAX: usize = 1024 * 1024;
+
+/// Redis commands of one request, at most; more is a bad request.
+pub const COMMANDS_MAX: usize = 1_000;
+
+/// Milliseconds that the commands of one request may take, unless the request says otherwise.
+pub const COMMANDS_TIMEOUT_MS: u32 = 10_000;
+
+/// Replies to the commands of one request, bytes of RESP: a little more than the largest value.
+pub const REPLIES_BYTES_MAX: usize = 17 * 1024 * 1024;
+
 /// Streams of `/v1/watch` at a time; more are answered 503.
 pub const WATCHERS_MAX: usize = 16;
 

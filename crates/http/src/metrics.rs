@@ -28,6 +28,7 @@ use crate::database::{Database, Reading};
 /// The route of a path, as a label: one of these words whatever a client asks for.
 pub(super) fn route_label(path: &str) -> &'static str {
     const EXACT: &[&str] = &[
+        "/v1/commands",
         "/v1/scan",
         "/v1/list",
         "/v1/status",

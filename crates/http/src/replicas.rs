@@ -10,7 +10,7 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use mds_cluster::ClusterView;
-use mds_commands::{Elements, elements, type_name};
+use mds_commands::type_name;
 use mds_node::api::{Described, Holding, Op, Outcome, Survey};
 use mds_types::slot::partition_of;
 use mds_types::{NodeId, Record};
@@ -18,7 +18,7 @@ use serde::Deserialize;
 
 use super::bodies::{HintsBody, ReplicaBody, ReplicasBody};
 use super::watch::name;
-use super::{App, Shared, key, kv, reply};
+use super::{App, Shared, collections, key, kv, reply};
 
 pub(super) const PATH: &str = "/v1/replicas/";
 
@@ -27,7 +27,7 @@ const VALUE_BYTES_MAX: usize = 4 * 1024;
 
 pub(super) async fn replicas(State(app): Shared, request: Request) -> Response {
     let (parts, _) = request.into_parts();
-    let (key, options, _) = match kv::asked(&parts, PATH, &["timeout_ms"], false) {
+    let (key, options, _) = match kv::asked(&parts, PATH, &["db", "timeout_ms"], false) {
         Ok(asked) => asked,
         Err(refusal) => return *refusal,
     };
@@ -96,24 +96,15 @@ fn with_record(view: &ClusterView, body: ReplicaBody, record: &Record) -> Replic
     let collection = record.collection();
     let beginning = value.filter(|_| collection.is_none());
     let beginning = beginning.map(|value| &value[..value.len().min(VALUE_BYTES_MAX)]);
-    let length = value.zip(collection).and_then(|(value, collection)| {
-        Some(match elements(collection, value)? {
-            Elements::Many(count) => count as u64,
-            Elements::Fields(fields) => fields.len() as u64,
-            Elements::Plain(elements) => elements.len() as u64,
-            Elements::Scored(members) => members.len() as u64,
-            Elements::Entries(entries) => entries.len() as u64,
-        })
-    });
     ReplicaBody {
         version: Some(record.version.to_string()),
         stamped_by: Some(name(view, record.version.node)),
         epoch: Some(record.epoch.0),
         expires_at_ms: record.expires_at_ms,
-        value_bytes: value.map(|value| value.len() as u64),
+        value_bytes: value.map(|_| collections::value_bytes(record)),
         value: beginning.map(key::encode),
         kind: collection.map(|collection| type_name(Some(collection)).to_owned()),
-        length,
+        length: collections::length(record),
         ..body
     }
 }

@@ -37,7 +37,8 @@ pub(super) fn json_number(name: &'static str, digits: &str) -> Response {
     json_text(StatusCode::OK, text.into())
 }
 
-fn json_text(status: StatusCode, text: Vec<u8>) -> Response {
+/// A document that is encoded already.
+pub(super) fn json_text(status: StatusCode, text: Vec<u8>) -> Response {
     let mut response = Response::new(Body::from(text));
     *response.status_mut() = status;
     let json = HeaderValue::from_static("application/json");

@@ -114,6 +114,17 @@ pub enum ErrandError {
     Refused(String),
 }
 
+/// A client whom another front-end of this node has authenticated.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Caller {
+    /// Its address, for people.
+    pub peer: String,
+    /// The name of its user.
+    pub user: String,
+    /// The database of the single Redis that it starts in; none: the keys of the Cluster port.
+    pub database: Option<u8>,
+}
+
 /// A protocol for clients.
 pub trait Frontend {
     /// A client has connected; `peer` is its address, for people.
@@ -135,6 +146,12 @@ pub trait Frontend {
     /// Whether a client has asked the node to stop since the last call.
     fn take_shutdown(&mut self) -> bool {
         false
+    }
+
+    /// Opens a connection that is logged in already. If its user is gone or disabled, or this
+    /// front-end has no users, none is opened, and [`Frontend::must_close_now`] says so.
+    fn open_for(&mut self, conn: u64, caller: Caller) {
+        drop((conn, caller));
     }
 
     /// Bytes from a client: takes whole commands off the front of `input`.

@@ -31,7 +31,7 @@ use mds_commands::Reply;
 use mds_node::api::{
     FRONT_RESP, Now, Op, Outcome, Request, RequestError, RequestOptions, Submit, Tag,
 };
-use mds_node::front::{Endpoint, Errand, ErrandDone, ErrandError, Frontend};
+use mds_node::front::{Caller, Endpoint, Errand, ErrandDone, ErrandError, Frontend};
 use mds_node::wire::{News, Publish};
 use mds_types::{NodeId, planted};
 
@@ -549,6 +549,15 @@ impl Frontend for RespFront {
 
     fn take_shutdown(&mut self) -> bool {
         std::mem::take(&mut self.is_shutdown_wanted)
+    }
+
+    fn open_for(&mut self, conn: u64, caller: Caller) {
+        let user = self.shared.users.find(caller.user.as_bytes());
+        if user.is_some_and(|user| user.is_on) {
+            let space = caller.database.map_or(Space::Cluster, Space::Database);
+            self.open_in(space, conn, caller.peer);
+            self.on_certificate(conn, &caller.user);
+        }
     }
 
     /// Takes all of `input`: what is not a whole command yet is kept here.

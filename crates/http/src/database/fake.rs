@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use mds_access::Users;
 use mds_cluster::reform::{NamedNode, Outlook, Survivor};
 use mds_cluster::state::{Blocker, Quorums};
@@ -19,8 +19,8 @@ use mds_exec::Program;
 use mds_node::api::{Described, Holding, Op, Outcome, Request, RequestError, Survey};
 use mds_node::core::{Condition, Copying, CoreStats, SyncReport};
 use mds_node::epoch_set::EpochSet;
-use mds_node::front::{Errand, ErrandDone, ErrandError};
-use mds_node::shell::{Inquiries, NodeStats};
+use mds_node::front::{Caller, Errand, ErrandDone, ErrandError};
+use mds_node::shell::{Inquiries, NodeStats, Pipeline, PipelineOutput};
 use mds_node::wire::TracedRequest;
 use mds_protocol::Placement;
 use mds_storage::store::StoreStats;
@@ -29,6 +29,7 @@ use mds_types::{
     Body, Census, ClusterConfig, ClusterId, Epoch, Hlc, IncarnationId, MemberInfo, NodeId,
     PartitionId, Record, RequestId, RingStage, Topology, TopologyMember, TopologyVersion, Version,
 };
+use tokio::sync::mpsc;
 
 use super::samples::node_samples;
 use super::{AdminError, Answer, Database, EpochsReport, Init, PartitionDigest, Reformed, Sample};
@@ -45,6 +46,9 @@ struct State {
     asked: Vec<Request>,
     failures: VecDeque<RequestError>,
     hang: bool,
+    callers: Vec<Caller>,
+    /// Keeps the connections of pipelines open while it hangs.
+    hanging: Vec<mpsc::Sender<BytesMut>>,
     condition: Option<Condition>,
     ring_asked: Vec<(RequestId, RingRequest)>,
     epochs: Option<EpochsReport>,
@@ -122,6 +126,8 @@ impl FakeDatabase {
                 asked: Vec::new(),
                 failures: VecDeque::new(),
                 hang: false,
+                callers: Vec::new(),
+                hanging: Vec::new(),
                 condition: None,
                 ring_asked: Vec::new(),
                 epochs: None,
@@ -213,6 +219,11 @@ impl FakeDatabase {
     /// How many requests there were.
     pub(crate) fn asked(&self) -> usize {
         self.state.lock().unwrap().asked.len()
+    }
+
+    /// Who has run pipelines.
+    pub(crate) fn callers(&self) -> Vec<Caller> {
+        self.state.lock().unwrap().callers.clone()
     }
 }
 
@@ -368,6 +379,18 @@ impl Database for FakeDatabase {
             }
             answer
         })
+    }
+
+    /// Echoes: a command is an array in RESP, and so a valid reply.
+    fn run_pipeline(&self, pipeline: Pipeline) -> Result<PipelineOutput, RequestError> {
+        let mut state = self.state.lock().unwrap();
+        state.callers.push(pipeline.caller);
+        let (sender, output) = mpsc::channel(1);
+        match state.hang {
+            true => state.hanging.push(sender),
+            false => sender.try_send(pipeline.input).unwrap(),
+        }
+        Ok(output)
     }
 
     /// Knows `alice` with the password `secret`, if there is such a user, and changes users without

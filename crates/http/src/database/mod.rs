@@ -23,7 +23,7 @@ use mds_node::api::{Outcome, Request, RequestError};
 use mds_node::core::{Condition, Copying};
 use mds_node::epoch_set::EpochSet;
 use mds_node::front::{Errand, ErrandDone, ErrandError};
-use mds_node::shell::Inquiries;
+use mds_node::shell::{Inquiries, Pipeline, PipelineOutput};
 use mds_protocol::Placement;
 use mds_types::{ClusterConfig, ClusterId, Epoch, NodeId, PartitionId, RequestId};
 use serde::{Deserialize, Serialize};
@@ -42,6 +42,12 @@ pub type Reformed = (Outlook, Option<ClusterId>);
 pub trait Database: Send + Sync + 'static {
     /// Coordinates one request.
     fn request(&self, request: Request) -> Answer<'_, Result<Outcome, RequestError>>;
+
+    /// Runs Redis commands on a connection of their own.
+    ///
+    /// # Errors
+    /// Why none was run.
+    fn run_pipeline(&self, pipeline: Pipeline) -> Result<PipelineOutput, RequestError>;
 
     /// Logs somebody in, or changes users.
     fn run_errand(&self, errand: Errand) -> Answer<'_, Result<ErrandDone, ErrandError>>;

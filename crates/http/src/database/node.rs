@@ -11,7 +11,7 @@ use mds_node::api::{Outcome, Request, RequestError};
 use mds_node::core::{Condition, Copying};
 use mds_node::epoch_set::EpochSet;
 use mds_node::front::{Errand, ErrandDone, ErrandError};
-use mds_node::shell::{self, Inquiries, NodeHandle};
+use mds_node::shell::{self, Inquiries, NodeHandle, Pipeline, PipelineOutput};
 use mds_protocol::Placement;
 use mds_types::{Epoch, NodeId, PartitionId, RequestId};
 
@@ -52,6 +52,10 @@ impl RunningNode {
 impl Database for RunningNode {
     fn request(&self, request: Request) -> Answer<'_, Result<Outcome, RequestError>> {
         Box::pin(self.handle.request(request))
+    }
+
+    fn run_pipeline(&self, pipeline: Pipeline) -> Result<PipelineOutput, RequestError> {
+        self.handle.run_pipeline(pipeline)
     }
 
     fn run_errand(&self, errand: Errand) -> Answer<'_, Result<ErrandDone, ErrandError>> {

@@ -12,6 +12,7 @@ fn no_page_of_another_site_changes_or_reads_anything() {
     for (method, path, body) in [
         ("POST", "/v1/transition", &leave[..]),
         ("POST", "/v1/init", b"{}"),
+        ("POST", "/v1/commands", br#"{"commands":[["FLUSHALL"]]}"#),
         ("PUT", "/v1/kv/a", b"v"),
         ("DELETE", "/v1/kv/a", b""),
         ("GET", "/set?key=a&value=v", b""),
@@ -29,6 +30,7 @@ fn no_page_of_another_site_changes_or_reads_anything() {
         }
     }
     assert_eq!(served.database.asked(), 0);
+    assert!(served.database.callers().is_empty());
     assert!(served.database.ring_asked().is_empty());
 }
 

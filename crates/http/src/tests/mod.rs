@@ -3,10 +3,12 @@
 mod access;
 mod browsers;
 mod cluster;
+mod commands;
 mod conditional;
 mod data;
 mod epochs;
 mod health;
+mod keyspaces;
 mod limits;
 mod metrics;
 mod page;

@@ -5,6 +5,7 @@
 //! seem to lie before it was sent: whoever draws the events lines the nodes up.
 
 use mds_cluster::ClusterView;
+use mds_commands::database::{client_key, database_of};
 use mds_node::wire::{Status, TracedOp, TracedRecord, TracedReplica, TracedRequest};
 use mds_types::{Hlc, NodeId, Version};
 use serde_json::{Map, Value, json};
@@ -42,6 +43,7 @@ pub(super) fn events(view: &ClusterView, by: NodeId, request: &TracedRequest) ->
         json!({
             "op": word, "key": key, "value": written.as_ref().map(|record| &record["value"]),
             "by": by_name, "need": request.needed, "of": of, "replicas": replicas,
+            "database": database_of(&request.key), "name": key::encode(&client_key(&request.key)),
         }),
     )];
     if let Some(record) = &written {

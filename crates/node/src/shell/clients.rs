@@ -100,7 +100,7 @@ async fn accept(listener: &Listener) -> std::io::Result<Arrival> {
 /// Each node takes the ids of its clients from a range of its own. So a node refuses
 /// `CLIENT TRACKING ... REDIRECT` to a connection that a load balancer sent to another node, and
 /// does not mistake one of its own for it. Ids stay below 2^53, where JavaScript is exact.
-fn first_client_id(node: NodeId) -> u64 {
+pub(super) fn first_client_id(node: NodeId) -> u64 {
     (node.0 % (1 << 20)) << 32
 }
 
@@ -119,6 +119,8 @@ impl DataLoop {
                     client.backlog.push(output);
                 }
                 self.write_client(conn, client, &mut **front);
+            } else if let Some(changed) = self.pipelines.borrow().get(&conn) {
+                changed.notify_one();
             }
         }
     }
@@ -175,7 +177,7 @@ impl DataLoop {
         }
     }
 
-    fn take_commands(&self, conn: u64, input: &mut BytesMut) {
+    pub(super) fn take_commands(&self, conn: u64, input: &mut BytesMut) {
         self.apply_users();
         let mut core = self.core.borrow_mut();
         self.front

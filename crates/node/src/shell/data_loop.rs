@@ -35,6 +35,7 @@ use super::doors::{ClientPort, door_task};
 use super::outlet::Outlet;
 use super::outputs::Outputs;
 use super::peers::{self, AcceptedPeer, OpenLink};
+use super::pipelines::{self, PipelineCall};
 use super::protection::Protection;
 use super::read_thread::{AnswerQueue, ReadThreads};
 use super::script_threads::ScriptThreads;
@@ -89,6 +90,7 @@ pub(super) struct DataLoopParts {
     pub(super) clients: Vec<ClientPort>,
     pub(super) clients_max: usize,
     pub(super) calls: mpsc::Receiver<Call>,
+    pub(super) pipelines: mpsc::Receiver<PipelineCall>,
     pub(super) peers: mpsc::Receiver<AcceptedPeer>,
     pub(super) view: watch::Receiver<Arc<ClusterView>>,
     pub(super) hello: HelloMaker,
@@ -134,6 +136,8 @@ pub(super) struct DataLoop {
     pub(super) store: RefCell<Option<OpenStore>>,
     pub(super) scripts: RefCell<ScriptThreads>,
     pub(super) clients: RefCell<BTreeMap<u64, Client>>,
+    /// Connections without a socket, and how to wake their tasks.
+    pub(super) pipelines: RefCell<BTreeMap<u64, Rc<Notify>>>,
     pub(super) links: RefCell<BTreeMap<LinkId, OpenLink>>,
     pub(super) calls: RefCell<BTreeMap<u64, oneshot::Sender<Result<Outcome, RequestError>>>>,
     next_number: Cell<u64>,
@@ -176,6 +180,7 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
         store: RefCell::new(None),
         scripts: RefCell::new(ScriptThreads::new(run_done)),
         clients: RefCell::default(),
+        pipelines: RefCell::default(),
         links: RefCell::default(),
         calls: RefCell::default(),
         next_number: Cell::new(1),
@@ -211,6 +216,7 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
     shared.spawn(leave_task(shared.clone(), parts.leaving));
     shared.spawn(attach_task(shared.clone(), parts.store));
     shared.spawn(call_task(shared.clone(), parts.calls));
+    shared.spawn(pipelines::accept_task(shared.clone(), parts.pipelines));
     shared.spawn(peers::view_task(shared.clone(), parts.view));
     shared.spawn(peers::accepted_task(shared.clone(), parts.peers));
 

@@ -15,6 +15,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::access::AccessDesk;
 use super::data_loop::{Call, Health, LeaveCall};
+use super::pipelines::{Pipeline, PipelineCall, PipelineOutput};
 use super::{clock, control_loop};
 use crate::api::{Outcome, Request, RequestError};
 use crate::core::{Condition, CoreStats, SyncReport, Trouble};
@@ -30,6 +31,7 @@ const STUCK_AFTER_NS: u64 = 3_000_000_000;
 #[derive(Clone)]
 pub struct NodeHandle {
     pub(super) calls: mpsc::Sender<Call>,
+    pub(super) pipelines: mpsc::Sender<PipelineCall>,
     pub(super) leave: mpsc::Sender<LeaveCall>,
     pub(super) shutdown: Arc<Notify>,
     pub(super) admin: mpsc::Sender<control_loop::AdminCall>,
@@ -55,6 +57,20 @@ pub struct NodeStats {
     pub logins_failed: u64,
 }
 
+fn gone() -> RequestError {
+    RequestError::NotReady("this node is shutting down".to_owned())
+}
+
+/// Why the data thread did not take a call.
+fn not_taken<T>(error: TrySendError<T>) -> RequestError {
+    match error {
+        TrySendError::Full(_) => {
+            RequestError::Overloaded("too many calls are waiting for the data thread")
+        }
+        TrySendError::Closed(_) => gone(),
+    }
+}
+
 impl NodeHandle {
     /// Puts a request to this node as coordinator.
     ///
@@ -62,16 +78,19 @@ impl NodeHandle {
     /// The request's; [`RequestError::Overloaded`] when too many callers wait.
     pub async fn request(&self, request: Request) -> Result<Outcome, RequestError> {
         let (caller, answer) = oneshot::channel();
-        let gone = || RequestError::NotReady("this node is shutting down".to_owned());
-        self.calls
-            .try_send((request, caller))
-            .map_err(|error| match error {
-                TrySendError::Full(_) => {
-                    RequestError::Overloaded("too many calls are waiting for the data thread")
-                }
-                TrySendError::Closed(_) => gone(),
-            })?;
+        self.calls.try_send((request, caller)).map_err(not_taken)?;
         answer.await.map_err(|_| gone())?
+    }
+
+    /// Runs Redis commands on a connection of their own. Dropping the output closes it.
+    ///
+    /// # Errors
+    /// When too many callers wait, or the node is shutting down. Nothing was done then.
+    pub fn run_pipeline(&self, pipeline: Pipeline) -> Result<PipelineOutput, RequestError> {
+        let (caller, output) = mpsc::channel(1);
+        let call = (pipeline, caller);
+        self.pipelines.try_send(call).map_err(not_taken)?;
+        Ok(output)
     }
 
     /// Takes leave of clients before the node is stopped: it says for `notice` that it is about to

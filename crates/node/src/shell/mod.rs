@@ -27,6 +27,7 @@ mod outlet;
 mod outputs;
 mod patient_disk;
 mod peers;
+mod pipelines;
 mod protection;
 mod read_thread;
 mod script_threads;
@@ -54,6 +55,7 @@ use tokio::task::LocalSet;
 pub use clock::now;
 pub use directory::random_bytes;
 pub use handle::{Inquiries, NodeHandle, NodeStats};
+pub use pipelines::{Pipeline, PipelineOutput};
 pub use protection::{PROTECTED, Protection};
 
 use crate::core::{Core, CoreConfig};
@@ -199,6 +201,7 @@ impl Node {
         let (view_tx, view) = watch::channel(control.view().clone());
         let (fatal_tx, fatal) = watch::channel(None);
         let (calls_tx, calls) = mpsc::channel(CALLS_MAX);
+        let (pipelines_tx, pipelines) = mpsc::channel(CALLS_MAX);
         let (admin_tx, admin) = mpsc::channel(ADMIN_CALLS_MAX);
         let (reports_tx, reports) = watch::channel(None);
         let access = AccessDesk::new(view.clone(), admin_tx.clone())
@@ -240,6 +243,7 @@ impl Node {
             clients,
             clients_max: config.clients_max,
             calls,
+            pipelines,
             peers,
             view: view.clone(),
             hello: hello.clone(),
@@ -272,6 +276,7 @@ impl Node {
         let control = spawn_loop("mds-control", move || control_loop::run(control_parts))?;
         let handle = NodeHandle {
             calls: calls_tx,
+            pipelines: pipelines_tx,
             leave: leave_tx,
             shutdown,
             admin: admin_tx,

@@ -1,4 +1,4 @@
-//! `get`, `put`, `del`, `scan`.
+//! `get`, `put`, `set`, `del`, `scan`.
 
 use std::ffi::OsString;
 use std::io::{IsTerminal, Read};
@@ -10,11 +10,12 @@ use clap::Args;
 use mds_types::Version;
 use mds_types::limits::VALUE_BYTES_MAX;
 use serde::Serialize;
-use ureq::http::Method;
+use ureq::http::{Method, StatusCode};
 
 use super::NodeArgs;
-use crate::client::{Call, ClientError, Reply};
-use crate::http::bodies::{PageBody, RecordBody, WrittenBody};
+use super::keyspace::{KeyspaceArgs, TRY_DATABASE_0};
+use crate::client::{Call, Client, ClientError, Reply};
+use crate::http::bodies::{PageBody, RecordBody, ReplicasBody, WrittenBody};
 use crate::http::{percent_decode, percent_encode};
 use crate::output::{self, Failure};
 
@@ -32,6 +33,8 @@ pub(super) struct GetArgs {
     /// Time to wait for replicas, in milliseconds
     #[arg(long, value_name = "MS")]
     timeout_ms: Option<u32>,
+    #[command(flatten)]
+    keyspace: KeyspaceArgs,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -65,6 +68,8 @@ pub(super) struct PutArgs {
     #[command(flatten)]
     write: WriteArgs,
     #[command(flatten)]
+    keyspace: KeyspaceArgs,
+    #[command(flatten)]
     node: NodeArgs,
 }
 
@@ -79,6 +84,8 @@ pub(super) struct DelArgs {
     if_version: Option<Version>,
     #[command(flatten)]
     write: WriteArgs,
+    #[command(flatten)]
+    keyspace: KeyspaceArgs,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -104,6 +111,12 @@ pub(super) struct ScanArgs {
     /// List only keys with this prefix; a trailing * is ignored
     #[arg(default_value = "")]
     prefix: OsString,
+    /// List only keys that match this glob pattern, as Redis' SCAN does
+    #[arg(long = "match", value_name = "PATTERN")]
+    pattern: Option<OsString>,
+    /// List only keys of this type: string, hash, list, set, zset or stream
+    #[arg(long = "type", value_name = "TYPE")]
+    kind: Option<String>,
     /// Stop after this many records
     #[arg(long, default_value_t = 100, value_name = "RECORDS")]
     limit: u64,
@@ -113,6 +126,8 @@ pub(super) struct ScanArgs {
     /// Number of replicas that must answer (R)
     #[arg(long, value_name = "R")]
     r: Option<u8>,
+    #[command(flatten)]
+    keyspace: KeyspaceArgs,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -152,13 +167,26 @@ pub(super) fn with_patience(call: Call<'_>, timeout_ms: Option<u32>) -> Call<'_>
     }
 }
 
+/// Whether database 0 has a key. It asks the replicas, so that nothing is repaired.
+pub(super) fn is_in_database_0(client: &Client, key: &OsString) -> bool {
+    let path = key_path_under("/v1/replicas/", key, &[("db", text(Some(0)))]);
+    let found = client.get::<ReplicasBody>(&path);
+    found.is_ok_and(|found| found.replicas.iter().any(|one| one.state == "value"))
+}
+
 pub(super) fn get(args: &GetArgs) -> Result<ExitCode, Failure> {
-    let parameters = [("r", text(args.r)), ("timeout_ms", text(args.timeout_ms))];
+    let parameters = [
+        args.keyspace.parameter(),
+        ("r", text(args.r)),
+        ("timeout_ms", text(args.timeout_ms)),
+    ];
     let call = Call::new(Method::GET, key_path(&args.key, &parameters));
-    let reply = args
-        .node
-        .client()?
-        .call(&with_patience(call, args.timeout_ms))?;
+    let client = args.node.client()?;
+    let reply = client.call(&with_patience(call, args.timeout_ms))?;
+    let is_absent = reply.status == StatusCode::NOT_FOUND;
+    if is_absent && args.keyspace.db.is_none() && is_in_database_0(&client, &args.key) {
+        output::note(TRY_DATABASE_0);
+    }
     if !reply.status.is_success() {
         return Err(reply.failure());
     }
@@ -171,6 +199,9 @@ pub(super) fn get(args: &GetArgs) -> Result<ExitCode, Failure> {
             expires_at_ms: reply
                 .header("x-mds-expires-at-ms")
                 .and_then(|ms| ms.parse().ok()),
+            database: args.keyspace.db.unwrap_or_default().database(),
+            kind: Some(reply.header("x-mds-type").unwrap_or("string").to_owned()),
+            ..RecordBody::default()
         };
         output::json(&record)?;
         return Ok(ExitCode::SUCCESS);
@@ -181,6 +212,15 @@ pub(super) fn get(args: &GetArgs) -> Result<ExitCode, Failure> {
         output::print(b"\n")?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// `put` by the name of Redis' command, whose users expect database 0.
+pub(super) fn set(args: &PutArgs) -> Result<ExitCode, Failure> {
+    let code = put(args)?;
+    if args.keyspace.db.is_none() {
+        output::note("this is a key of the Cluster port: for the single-Redis port, add --db 0");
+    }
+    Ok(code)
 }
 
 pub(super) fn put(args: &PutArgs) -> Result<ExitCode, Failure> {
@@ -201,6 +241,7 @@ pub(super) fn put(args: &PutArgs) -> Result<ExitCode, Failure> {
     let parameters = [
         ("w", text(args.write.w)),
         ("timeout_ms", text(args.write.timeout_ms)),
+        args.keyspace.parameter(),
         ("ttl_ms", text(ttl_ms)),
         ("expires_at_ms", text(args.expires_at_ms)),
     ];
@@ -216,6 +257,7 @@ pub(super) fn del(args: &DelArgs) -> Result<ExitCode, Failure> {
     let parameters = [
         ("w", text(args.write.w)),
         ("timeout_ms", text(args.write.timeout_ms)),
+        args.keyspace.parameter(),
     ];
     let call = Call::new(Method::DELETE, key_path(&args.key, &parameters));
     let call = only_if_version(call, args.if_version);
@@ -326,11 +368,29 @@ pub(super) fn scan(args: &ScanArgs) -> Result<ExitCode, Failure> {
     let prefix = percent_encode(prefix.strip_suffix(b"*").unwrap_or(&prefix));
     let mut cursor: Option<String> = None;
     let mut left = args.limit;
-    let mut table = output::table(&["key", "bytes", "version", "expires at (ms)", "value"]);
+    let heads = [
+        "key",
+        "bytes",
+        "version",
+        "expires at (ms)",
+        "value",
+        "type",
+        "db",
+    ];
+    let mut table = output::table(&heads);
+    let pattern = args.pattern.clone();
+    let pattern = pattern.map(|pattern| percent_encode(&pattern.into_vec()));
+    let kind = args
+        .kind
+        .as_ref()
+        .map(|kind| percent_encode(kind.as_bytes()));
     let mut records = Vec::new();
     while left > 0 {
         let parameters = [
-            ("prefix", Some(prefix.clone())),
+            args.keyspace.parameter(),
+            ("prefix", Some(prefix.clone()).filter(|it| !it.is_empty())),
+            ("match", pattern.clone()),
+            ("type", kind.clone()),
             ("limit", Some(left.min(1_000).to_string())),
             ("values", Some(args.values.to_string())),
             ("r", text(args.r)),
@@ -349,6 +409,13 @@ pub(super) fn scan(args: &ScanArgs) -> Result<ExitCode, Failure> {
             break;
         }
     }
+    // Without --db, the prefix is that of the stored key.
+    if records.is_empty() && args.keyspace.db.is_none() && !prefix.is_empty() {
+        let page = client.get::<PageBody>(&format!("/v1/list?db=0&limit=1&prefix={prefix}"));
+        if page.is_ok_and(|page| !page.records.is_empty()) {
+            output::note(TRY_DATABASE_0);
+        }
+    }
     if args.node.json {
         let records: Vec<Listed<'_>> = records.iter().map(Listed::new).collect();
         output::json(&records)?;
@@ -357,11 +424,13 @@ pub(super) fn scan(args: &ScanArgs) -> Result<ExitCode, Failure> {
     for record in &records {
         let value = record.value.as_deref().map(|value| shortened(shown(value)));
         table.add_row([
-            shown(&record.key),
+            shown(record.name.as_ref().unwrap_or(&record.key)),
             record.value_bytes.to_string(),
             record.version.clone(),
             text(record.expires_at_ms).unwrap_or_default(),
             value.unwrap_or_default(),
+            record.kind.clone().unwrap_or_default(),
+            text(record.database).unwrap_or_default(),
         ]);
     }
     output::line(table)?;

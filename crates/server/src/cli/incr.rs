@@ -8,6 +8,7 @@ use ureq::http::Method;
 
 use super::NodeArgs;
 use super::data::{key_path_under, text, with_patience, write_answer};
+use super::keyspace::KeyspaceArgs;
 use crate::client::{Call, ClientError};
 use crate::http::percent_encode;
 use crate::output::{self, Failure};
@@ -29,11 +30,14 @@ pub(super) struct IncrArgs {
     #[arg(long, value_name = "MS")]
     timeout_ms: Option<u32>,
     #[command(flatten)]
+    keyspace: KeyspaceArgs,
+    #[command(flatten)]
     node: NodeArgs,
 }
 
 pub(super) fn incr(args: &IncrArgs) -> Result<ExitCode, Failure> {
     let parameters = [
+        args.keyspace.parameter(),
         ("by", Some(percent_encode(args.by.as_bytes()))),
         ("timeout_ms", text(args.timeout_ms)),
     ];

@@ -14,10 +14,12 @@ mod database;
 mod epochs;
 mod healthcheck;
 mod incr;
+mod keyspace;
 mod manual;
 mod members;
 mod options;
 mod profile;
+mod redis;
 mod reform;
 mod replicas;
 mod ring;
@@ -120,6 +122,8 @@ Examples:
 
 Exit code 4 means that the outcome is unknown: repeat the write with the printed --retry-token.")]
     Put(data::PutArgs),
+    /// Write a key, as `put` does
+    Set(data::PutArgs),
     /// Delete a key; succeeds even if the key does not exist
     #[command(
         visible_alias = "delete",
@@ -139,8 +143,26 @@ Examples:
 Concurrent increments are all applied. Exit code 4 means that the outcome is unknown: read the key \
 before you retry.")]
     Incr(incr::IncrArgs),
-    /// List keys
+    /// List keys, with their type and size
+    #[command(after_help = "\
+Examples:
+  mydatastore scan                                   the keys of all databases and the Cluster port
+  mydatastore scan session: --db 0
+  mydatastore scan --db 0 --match '*:cart' --type hash")]
     Scan(data::ScanArgs),
+    /// Run a Redis command and print its reply
+    #[command(after_help = "\
+Examples:
+  mydatastore redis HSET user:1 name Ann             in database 0, as redis-cli does
+  mydatastore redis LRANGE jobs 0 -1 --db 3
+  mydatastore redis --json -- ZRANGE rank -inf +inf BYSCORE
+
+The command runs with the permissions of the user who is logged in. Commands that need an open \
+connection, such as SUBSCRIBE and MONITOR, are refused. After an error reply the exit code is 2, 3 \
+if a retry can succeed, or 4 if the outcome is unknown.")]
+    Redis(redis::RedisArgs),
+    /// Check that a node answers Redis commands; prints PONG
+    Ping(NodeArgs),
     /// Benchmark a server: throughput, latency, CPU time and correctness
     #[command(long_about = bench::LONG_ABOUT, after_help = bench::EXAMPLES)]
     Bench(Box<bench::BenchArgs>),
@@ -418,9 +440,12 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Ring(args) => cluster::ring(&args),
         Command::Get(args) => data::get(&args),
         Command::Put(args) => data::put(&args),
+        Command::Set(args) => data::set(&args),
         Command::Del(args) => data::del(&args),
         Command::Incr(args) => incr::incr(&args),
         Command::Scan(args) => data::scan(&args),
+        Command::Redis(args) => redis::redis(&args),
+        Command::Ping(args) => redis::ping(&args),
         Command::Bench(args) => bench::bench(&args),
         Command::Config(args) => settings::config(&args),
         Command::Join(args) => ring::join(&args),
@@ -499,6 +524,11 @@ mod tests {
             "incr k",
             "incr k --by -2.5 --json",
             "scan prefix --values --limit 10",
+            "scan --db cluster --match a* --type hash",
+            "set k v --db 15",
+            "redis LRANGE l 0 -1 --db 3",
+            "redis --json -- ZRANGE z -inf +inf BYSCORE",
+            "ping",
             "config --toml --data-dir x",
             "digest --json",
             "bench",

@@ -6,7 +6,8 @@ use std::process::ExitCode;
 use clap::Args;
 
 use super::NodeArgs;
-use super::data::{key_path_under, shown};
+use super::data::{is_in_database_0, key_path_under, shown};
+use super::keyspace::{KeyspaceArgs, TRY_DATABASE_0};
 use crate::http::bodies::{ReplicaBody, ReplicasBody};
 use crate::output::{self, Failure, good_or_bad};
 
@@ -19,15 +20,22 @@ pub(super) struct ReplicasArgs {
     /// The key
     key: OsString,
     #[command(flatten)]
+    keyspace: KeyspaceArgs,
+    #[command(flatten)]
     node: NodeArgs,
 }
 
 pub(super) fn replicas(args: &ReplicasArgs) -> Result<ExitCode, Failure> {
-    let path = key_path_under("/v1/replicas/", &args.key, &[]);
-    let found: ReplicasBody = args.node.client()?.get(&path)?;
+    let path = key_path_under("/v1/replicas/", &args.key, &[args.keyspace.parameter()]);
+    let client = args.node.client()?;
+    let found: ReplicasBody = client.get(&path)?;
     match args.node.json {
         true => output::json(&found)?,
         false => show(&found)?,
+    }
+    let is_absent = found.replicas.iter().all(|one| one.state == "absent");
+    if is_absent && args.keyspace.db.is_none() && is_in_database_0(&client, &args.key) {
+        output::note(TRY_DATABASE_0);
     }
     verdict(&found)
 }

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 
+use super::keyspace::DB_VARIABLE;
 use crate::client::{AUTHORITY_VARIABLE, PASSWORD_VARIABLE, USER_VARIABLE};
 use crate::config::{self, ConfigFlags, Effective, Origin};
 use crate::http::admin::config_fields;
@@ -13,7 +14,12 @@ use crate::output::{self, Failure};
 const WIDE_COLUMNS: u16 = 140;
 
 /// Variables that a node's environment may have for the commands that are run beside it.
-const CLIENT_VARIABLES: [&str; 3] = [AUTHORITY_VARIABLE, PASSWORD_VARIABLE, USER_VARIABLE];
+const CLIENT_VARIABLES: [&str; 4] = [
+    AUTHORITY_VARIABLE,
+    DB_VARIABLE,
+    PASSWORD_VARIABLE,
+    USER_VARIABLE,
+];
 
 /// Arguments of `config`.
 #[derive(Args, Debug)]

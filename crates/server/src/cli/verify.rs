@@ -24,10 +24,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use mds_http::Keyspace;
 use mds_types::slot::partition_of;
 use serde::Serialize;
 
 use super::NodeArgs;
+use super::keyspace::KeyspaceArgs;
 use super::members::{Silent, ask_node};
 use crate::client::Client;
 use crate::http::bodies::{EpochSetBody, MembersBody, RingBody};
@@ -57,6 +59,8 @@ pub(super) struct VerifyArgs {
     /// The epoch
     #[arg(value_name = "EPOCH", value_parser = clap::value_parser!(u64).range(1..))]
     epoch: u64,
+    #[command(flatten)]
+    keyspace: KeyspaceArgs,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -88,7 +92,8 @@ enum Verdict {
 pub(super) fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {
     let client = args.node.client()?;
     let ring: RingBody = client.get("/v1/ring")?;
-    let partition = partition_asked(&args.partition, ring.partition_count)?;
+    let keyspace = args.keyspace.db.unwrap_or_default();
+    let partition = partition_asked(&args.partition, keyspace, ring.partition_count)?;
     let members: MembersBody = client.get("/v1/members")?;
     let mut looks = 1;
     let found = loop {
@@ -110,9 +115,9 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {
     })
 }
 
-fn partition_asked(text: &str, partition_count: u16) -> Result<u16, Failure> {
+fn partition_asked(text: &str, keyspace: Keyspace, partition_count: u16) -> Result<u16, Failure> {
     if let Some(key) = text.strip_prefix(KEY_MARK) {
-        return Ok(partition_of(key.as_bytes(), partition_count).0);
+        return Ok(partition_of(&keyspace.stored(key.as_bytes()), partition_count).0);
     }
     match text.parse() {
         Ok(partition) if partition < partition_count => Ok(partition),
@@ -431,11 +436,22 @@ mod tests {
 
     #[test]
     fn a_partition_is_named_by_number_or_key() {
-        assert_eq!(partition_asked("15", 16), Ok(15));
+        assert_eq!(partition_asked("15", Keyspace::Cluster, 16), Ok(15));
         let of_key = partition_of(b"greeting", 16).0;
-        assert_eq!(partition_asked("key:greeting", 16), Ok(of_key));
+        assert_eq!(
+            partition_asked("key:greeting", Keyspace::Cluster, 16),
+            Ok(of_key)
+        );
+        let in_database = partition_of(b"\0{\x08}", 16).0;
+        assert_eq!(
+            partition_asked("key:greeting", Keyspace::Database(0), 16),
+            Ok(in_database)
+        );
         for wrong in ["16", "-1", "x", "greeting"] {
-            assert!(partition_asked(wrong, 16).is_err(), "{wrong}");
+            assert!(
+                partition_asked(wrong, Keyspace::Cluster, 16).is_err(),
+                "{wrong}"
+            );
         }
     }
 }

@@ -12,6 +12,7 @@ mod bench;
 mod channels;
 mod clients;
 mod cluster;
+mod commands;
 mod conditional;
 mod course;
 mod deletes;

@@ -1,12 +1,14 @@
 //! Pages of records.
 //!
 //! `GET /v1/scan?partition=&after=&limit=&values=&r=&timeout_ms=` is one page of one partition, in
-//! key order. `GET /v1/list?prefix=&cursor=&limit=&values=&r=&timeout_ms=` goes through all
-//! partitions, one after the other: its keys are in order within a partition only, and its pages
-//! may be empty without being the last. Neither is a snapshot: a record written meanwhile may be in
-//! it or not; one that is there all the time is in it exactly once.
+//! key order. `GET /v1/list?db=&prefix=&match=&type=&cursor=&limit=&values=&r=&timeout_ms=` goes
+//! through all partitions, one after the other: its keys are in order within a partition only, and
+//! its pages may be empty without being the last. Neither is a snapshot: a record written meanwhile
+//! may be in it or not; one that is there all the time is in it exactly once.
 //!
-//! Both leave out the databases and function libraries that the user may not read.
+//! Both leave out the keys, databases and function libraries that the user may not read.
+
+mod filter;
 
 use std::sync::Arc;
 
@@ -15,15 +17,18 @@ use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
-use mds_access::{Naming, Need, User};
-use mds_commands::database::{database_of, prefix};
+use mds_access::{Asked, CommandId, Naming, Need, User};
+use mds_commands::database::{client_key, database_of, prefix};
+use mds_commands::type_name;
 use mds_node::api::{Op, Outcome, RequestOptions};
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::{PartitionId, Record};
 use tokio::time::Instant;
 
+use self::filter::Filter;
 use super::access::Asker;
 use super::bodies::{PageBody, RecordBody};
+use super::keyspace::Keyspace;
 use super::query::Query;
 use super::reply::{self, Refusal, bad_request};
 use super::{App, Shared, collections, key, kv, limits};
@@ -79,13 +84,24 @@ async fn list_asked(
     user: Arc<User>,
     query: Option<&str>,
 ) -> Result<Response, Refusal> {
-    let known = ["prefix", "cursor", "limit", "values", "r", "timeout_ms"];
+    let known = [
+        "db",
+        "prefix",
+        "match",
+        "type",
+        "cursor",
+        "limit",
+        "values",
+        "r",
+        "timeout_ms",
+    ];
     let query = Query::strict(query, &known).map_err(bad_request)?;
     let page = PageOptions::new(&query, user)?;
+    let filter = Filter::new(&query, page.keyspace).map_err(bad_request)?;
     let partitions = partition_count(app)?;
-    let prefix = query.bytes("prefix").unwrap_or_default();
+    let (prefix, wanted) = (&filter.prefix[..], filter.partitions(partitions));
     let mut at = match query.bytes("cursor") {
-        None => Cursor::begin(0, prefix),
+        None => Cursor::begin(wanted.start, prefix),
         Some(text) => Cursor::parse(text, partitions).ok_or_else(|| {
             bad_request("cursor is not valid: use the cursor of the previous response")
         })?,
@@ -93,22 +109,31 @@ async fn list_asked(
     let deadline = Instant::now() + limits::LIST_TIME_BUDGET;
     let mut records = Vec::new();
     let mut bytes = 0;
-    while at.partition < partitions {
+    while at.partition < wanted.end {
         let left = page.limit - records.len() as u32;
         if left == 0 || bytes >= limits::PAGE_BYTES_MAX || Instant::now() >= deadline {
             let next = Some(at.text());
             return Ok(reply::json(StatusCode::OK, &PageBody { records, next }));
         }
         let partition = PartitionId(at.partition);
-        let (found, next) = page.ask(app, partition, at.after.clone(), left).await?;
+        // Few records may pass a filter, however small the page is.
+        let limit = match filter.is_sparse() {
+            true => limits::PAGE_RECORDS_MAX,
+            false => left,
+        };
+        let (found, next) = page.ask(app, partition, at.after.clone(), limit).await?;
         let past = found
             .last()
             .is_some_and(|last| *last.key > *prefix && !last.key.starts_with(prefix));
-        for record in found.iter().filter(|record| record.key.starts_with(prefix)) {
+        let mut passing = found.iter().filter(|record| filter.passes(record));
+        let mut last = None;
+        for record in passing.by_ref().take(left as usize) {
             bytes += record.encoded_len();
             records.push(page.body(record));
+            last = Some(record.key.clone());
         }
         match next {
+            _ if passing.next().is_some() => at.after = last,
             Some(after) if !past => at.after = Some(after),
             _ => at = Cursor::begin(at.partition + 1, prefix),
         }
@@ -126,6 +151,8 @@ async fn list_asked(
 struct PageOptions {
     limit: u32,
     values: bool,
+    /// None: all keys, by their stored names.
+    keyspace: Option<Keyspace>,
     options: RequestOptions,
     user: Arc<User>,
 }
@@ -135,7 +162,10 @@ impl PageOptions {
         let limit = query
             .number("limit", 1, limits::PAGE_RECORDS_MAX)
             .map_err(bad_request)?;
+        let keyspace = Keyspace::of(query).map_err(bad_request)?;
+        keyspace.unwrap_or_default().admit(&user)?;
         Ok(PageOptions {
+            keyspace,
             limit: limit.unwrap_or(limits::PAGE_RECORDS),
             values: query.flag("values").map_err(bad_request)?,
             options: kv::quorums(query)?,
@@ -152,12 +182,17 @@ impl PageOptions {
         mut after: Option<Bytes>,
         limit: u32,
     ) -> Result<(Vec<Record>, Option<Bytes>), Refusal> {
-        let may_read = |key: &[u8]| self.user.may_use_name(Naming::Stored, key, Need::READ);
+        let is_left_out = |database: &u8| {
+            let is_other = |keyspace| keyspace != Keyspace::Database(*database);
+            let prefix = prefix(*database);
+            self.keyspace.is_some_and(is_other)
+                || !self.user.may_use_name(Naming::Stored, &prefix, Need::READ)
+        };
+        let left_out = |key: &[u8]| database_of(key).filter(is_left_out);
         loop {
             let (mut records, next) = self.ask_unfiltered(app, partition, after, limit).await?;
-            records.retain(|record| may_read(&record.key));
-            let hidden = next.as_deref().filter(|next| !may_read(next));
-            let Some(database) = hidden.and_then(database_of) else {
+            records.retain(|it| left_out(&it.key).is_none() && self.may_list(&it.key));
+            let Some(database) = next.as_deref().and_then(left_out) else {
                 return Ok((records, next));
             };
             if let Some(last) = records.last().map(|record| record.key.clone()) {
@@ -167,6 +202,17 @@ impl PageOptions {
             greatest_key.resize(KEY_BYTES_MAX, u8::MAX);
             after = Some(greatest_key.into());
         }
+    }
+
+    /// Whether one rule of the user allows both `SCAN` and reading this key.
+    fn may_list(&self, key: &Bytes) -> bool {
+        let asked = |scan| Asked {
+            keys: vec![(key.clone(), Need::READ)],
+            naming: Naming::Stored,
+            ..Asked::bare(scan)
+        };
+        self.user.may_do_everything()
+            || CommandId::named("SCAN").is_some_and(|scan| self.user.check(&asked(scan)).is_ok())
     }
 
     async fn ask_unfiltered(
@@ -189,14 +235,17 @@ impl PageOptions {
     }
 
     fn body(&self, record: &Record) -> RecordBody {
-        let value = record
-            .value()
-            .map(|value| value.as_ref())
-            .unwrap_or_default();
+        let value = record.value().map_or(&[][..], |value| value);
+        let (database, name) = (database_of(&record.key), client_key(&record.key));
+        let key = self.keyspace.map_or(&record.key, |_| &name);
         RecordBody {
-            key: key::encode(&record.key),
+            key: key::encode(key),
+            database,
+            name: (*key != name).then(|| key::encode(&name)),
+            kind: Some(type_name(record.collection()).to_owned()),
+            length: collections::length(record),
             version: record.version.to_string(),
-            value_bytes: value.len() as u64,
+            value_bytes: collections::value_bytes(record),
             value: self.values.then(|| match record.collection() {
                 None => key::encode(value),
                 Some(collection) => {

@@ -1,0 +1,108 @@
+//! The parameter `db`, and the filters of listings.
+
+use super::*;
+
+const ALICE: (&str, &str) = ("authorization", "Bearer alice.secret");
+
+/// The keys of all pages, sorted.
+fn listed(served: &Served, query: &str, headers: &[(&str, &str)]) -> Vec<String> {
+    let (mut keys, mut cursor) = (Vec::new(), String::new());
+    loop {
+        let path = format!("/v1/list?limit=2&{query}{cursor}");
+        let answer = served.call("GET", &path, headers, b"");
+        let page: PageBody = serde_json::from_slice(&answer.body).unwrap();
+        assert!(page.records.len() <= 2);
+        keys.extend(page.records.into_iter().map(|record| record.key));
+        let Some(next) = page.next else {
+            keys.sort();
+            return keys;
+        };
+        cursor = format!("&cursor={}", percent_encode(next.as_bytes()));
+    }
+}
+
+fn filled() -> Served {
+    let served = Served::new();
+    for (db, keys) in [
+        ("0", &["a:1", "a:2", "a:3", "a:33", "a*", "b:3"][..]),
+        ("3", &["a:1", "three"]),
+        // The second is in the partition of database 0.
+        ("cluster", &["a:1", "z%7B%08%7D"]),
+    ] {
+        for key in keys {
+            let answer = served.put(&format!("/v1/kv/{key}?db={db}"), db.as_bytes());
+            assert_eq!(answer.status, 200);
+        }
+    }
+    served
+}
+
+#[test]
+fn each_keyspace_has_its_own_keys() {
+    let served = filled();
+    assert_eq!(served.get("/v1/kv/a:1").text(), "cluster");
+    assert_eq!(served.get("/v1/kv/a:1?db=3").text(), "3");
+    assert_eq!(served.get("/v1/kv/%00%7B%08%7Da:1").text(), "0");
+    let added = served.call("POST", "/v1/incr/a:1?db=3", &[], b"");
+    assert_eq!(added.json(), json!({"value": 4}));
+    served.call("DELETE", "/v1/kv/a:1?db=0", &[], b"");
+    assert_eq!(served.get("/v1/kv/a:1?db=0").status, 404);
+    assert_eq!(served.get("/v1/kv/a:1?db=3").status, 200);
+    for db in ["16", "-1", "", "zero", "0&db=1"] {
+        assert_eq!(served.get(&format!("/v1/kv/a:1?db={db}")).status, 400);
+    }
+}
+
+#[test]
+fn listings_filter_by_keyspace_prefix_pattern_and_type() {
+    let served = filled();
+    for (query, expected) in [
+        ("db=3", &["a:1", "three"][..]),
+        ("db=4", &[]),
+        ("db=cluster", &["a:1", "z%7B%08%7D"]),
+        ("db=0&prefix=a:", &["a:1", "a:2", "a:3", "a:33"]),
+        ("db=0&match=a:?", &["a:1", "a:2", "a:3"]),
+        ("db=0&match=*3", &["a:3", "a:33", "b:3"]),
+        ("db=0&match=a%5C*", &["a%2A"]),
+        ("db=0&match=*3&prefix=b", &["b:3"]),
+        ("db=3&type=string", &["a:1", "three"]),
+        ("db=3&type=hash", &[]),
+        ("match=th*", &["%00%7B%0B%7Dthree"]),
+    ] {
+        assert_eq!(listed(&served, query, &[]), expected, "{query}");
+    }
+    assert_eq!(served.get("/v1/list?type=json").status, 400);
+    let stored = &served.get("/v1/list?match=three").json()["records"][0];
+    assert_eq!(
+        [&stored["database"], &stored["name"], &stored["type"]],
+        [&json!(3), &json!("three"), &json!("string")]
+    );
+}
+
+#[test]
+fn a_user_reads_and_lists_only_its_keys_in_the_databases_that_it_may_select() {
+    let served = filled();
+    served.put("/v1/users/alice", br#"["on", "~b:*", "+@read"]"#);
+    assert_eq!(listed(&served, "db=0&values=true", &[ALICE]), ["b:3"]);
+    assert_eq!(listed(&served, "db=cluster", &[ALICE]), [""; 0]);
+    for (path, status) in [
+        ("/v1/kv/b:3?db=0", 200),
+        ("/v1/kv/a:1?db=0", 403),
+        ("/v1/kv/b:3?db=3", 403),
+        ("/v1/replicas/b:3?db=3", 403),
+        ("/v1/list?db=3", 403),
+        ("/v1/scan?db=0&partition=0", 403),
+    ] {
+        let answer = served.call("GET", path, &[ALICE], b"");
+        assert_eq!(answer.status, status, "{path}");
+    }
+    let all = served.call("GET", "/v1/list", &[ALICE], b"").text();
+    assert!(all.contains("permission to read all keys"), "{all}");
+
+    served.put("/v1/users/alice", br#"["on", "~*", "+@all", "db=3"]"#);
+    assert_eq!(listed(&served, "db=3", &[ALICE]), ["a:1", "three"]);
+    assert_eq!(listed(&served, "db=0", &[ALICE]), [""; 0]);
+    assert_eq!(listed(&served, "db=cluster", &[ALICE]), [""; 0]);
+    let other = served.call("GET", "/v1/list?db=4", &[ALICE], b"");
+    assert_eq!(other.status, 403);
+}
