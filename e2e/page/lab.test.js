@@ -114,7 +114,7 @@ test('a key is written, changed and deleted by keyboard alone, and no write of o
     await page.getByRole('button', { name: button, exact: true }).focus()
     await page.keyboard.press('Enter')
   }
-  await page.getByLabel('Key or prefix').focus()
+  await page.getByLabel('Key, prefix or pattern').focus()
   await page.keyboard.type('plan')
   await page.keyboard.press('Enter')
   await page.getByRole('link', { name: 'plan', exact: true }).focus()

@@ -1,155 +1,157 @@
-// Writes and deletes one key by hand, only if it still is as it was seen.
+// Changes of a key as a whole: its string value, TTL and name, its creation and deletion. A value is written or
+// deleted only if it still is as it was seen.
 
+import { EDITED_BYTES_MAX, form } from './data/form.js'
+import { milliseconds } from './data/formats.js'
+import { linkTo } from './data/keyspaces.js'
+import { act } from './data/table.js'
 import { h } from './dom.js'
+import { call } from './redis.js'
 import { session } from './session.js'
-import { textOf } from './value.js'
+import { decode, encode, kindOf, textOf } from './value.js'
 
-const MOST_BYTES = 256 * 1024 // what a text field can show without standing still
-
-/** @typedef {{version: string, exists: boolean, type?: string}} Seen */
-/** @typedef {{text: string, version: string, expires: string | null}} Draft what is edited, and what it was made of */
+/** @typedef {{version: string, exists: boolean, type?: string, expires: boolean}} Seen */
+/** @typedef {import('./data/table.js').Context} Context */
 
 /** What became of a write, in words. @param {unknown} error */
 function outcome(error) {
-  const status = /** @type {import('./session.js').Refusal} */ (error).status
-  const said = /** @type {Error} */ (error).message
+  const { status, message } = /** @type {import('./session.js').Refusal} */ (error)
   if (status === 412)
-    return 'Nothing was written: another client changed the key in the meantime. Your text is still here: check the new value above before you save again.'
-  if (status === 504)
-    return 'The outcome is unknown: the write may have been applied, or may still be applied. Check the value above, and save again if it is still the old one.'
-  if (status === 403) return `Permission denied: ${said}.`
-  return `Nothing was written: ${said}.`
+    return 'Nothing was written: another client changed the key in the meantime. Check the new value before you try again.'
+  if (status === 504 || status === undefined)
+    return 'The outcome is unknown: the write may have been applied, or may still be applied. Check the value, and try again if it is still the old one.'
+  if (status === 403) return `Permission denied: ${message}.`
+  return `Nothing was written: ${message}.`
 }
 
-/** @param {string} key percent-encoded @param {() => void} done is called when the key has changed */
-export function editor(key, done) {
-  /** @type {Seen} */
-  let seen = { version: '', exists: false }
+/**
+ * @param {string} key percent-encoded @param {Context} context
+ * @param {Record<string, (key: Uint8Array) => import('./data/table.js').Source>} collections by type
+ */
+export function editor(key, context, collections) {
+  const { db, changed } = context
+  const [path, name] = [`/v1/kv/${key}?db=${db}`, decode(key)]
+  /** @type {Seen | null} */
+  let seen = null
   let allowed = true
-  /** @type {Draft | null} */
-  let draft = null
   const said = h('p', { class: 'said', role: 'status' })
-  const body = h('div', { class: 'controls' })
+  const body = h('div')
   const root = h('section', { class: 'editor', 'aria-label': 'Edit the key' }, body, said)
-  const button = (/** @type {string} */ text, /** @type {() => void} */ onclick, kind = '') =>
-    h('button', { type: 'button', class: kind || null, onclick, disabled: !allowed }, text)
-  const tell = (/** @type {string} */ text) => {
-    said.textContent = text
-  }
 
-  /** The condition that the key is as it was seen. @param {string} version @returns {Record<string, string>} */
-  const same = (version) => (version ? { 'if-match': `"${version}"` } : { 'if-none-match': '*' })
+  /** @param {string} text @param {() => void} action */
+  const button = (text, action) =>
+    h(
+      'button',
+      {
+        type: 'button',
+        disabled: !allowed,
+        onclick: () => {
+          said.textContent = ''
+          action()
+        },
+      },
+      text,
+    )
 
   function rest() {
-    draft = null
-    const write = seen.exists
-      ? seen.type
-        ? null
-        : button('Edit', edit)
-      : button('Write a value', () => open({ text: '', version: '', expires: null }))
-    body.replaceChildren(
-      ...[write, seen.exists && button('Delete', ask)].filter((b) => b instanceof Element),
-      ...(seen.type ? [h('span', { class: 'dim' }, 'Use Redis commands to change its elements.')] : []),
-      ...(allowed ? [] : [h('span', { class: 'dim' }, 'You have read-only access to this key.')]),
-    )
+    if (!seen) return
+    const buttons = seen.exists
+      ? [
+          !seen.type && button('Edit', edit),
+          button('Set TTL', expire),
+          button('Rename', rename),
+          button('Delete', remove),
+        ]
+      : [
+          button('Write a value', () => write(new Uint8Array(), '', null)),
+          Object.entries(collections).map(([type, source]) => {
+            const { add } = source(name)
+            return add && button(`Create a ${kindOf(type)}`, () => act(body, add, context, close))
+          }),
+        ]
+    const note = !allowed && h('span', { class: 'dim' }, 'You have read-only access to this key.')
+    body.replaceChildren(h('div', { class: 'controls' }, buttons, note))
   }
 
-  async function edit() {
-    tell('')
-    try {
-      const answer = await session.ask(`/v1/kv/${key}`)
-      const bytes = new Uint8Array(await answer.arrayBuffer())
-      const text = bytes.length <= MOST_BYTES ? textOf(bytes) : null
-      if (text === null || /[\0\r]/.test(text))
-        return tell(
-          'This value is too long or is not plain text, so it cannot be edited here. Use `mydatastore put` or curl.',
-        )
-      open({
-        text,
-        version: answer.headers.get('x-mds-version') ?? '',
-        expires: answer.headers.get('x-mds-expires-at-ms'),
-      })
-    } catch (error) {
-      tell(`The request failed: ${/** @type {Error} */ (error).message}.`)
-    }
-  }
-
-  /** @param {Draft} made */
-  function open(made) {
-    draft = made
-    const field = h('textarea', {
-      id: 'draft',
-      rows: Math.min(20, Math.max(4, made.text.split('\n').length + 1)),
-      spellcheck: 'false',
-      autocapitalize: 'none',
-    })
-    field.value = made.text
-    let again = false
-    const save = async () => {
-      const query = made.expires ? `?expires_at_ms=${made.expires}` : ''
-      // Who saves again has seen the value that was in the way.
-      const version = !again ? made.version : seen.exists ? seen.version : ''
-      if (await send('PUT', version, field.value, query)) tell('Saved.')
-      else again = true
-    }
-    body.replaceChildren(
-      h('label', { for: 'draft' }, 'New value'),
-      field,
-      button('Save', save, 'main'),
-      button('Cancel', leave),
-    )
-    field.focus()
-  }
-
-  /** Asks once more. */
-  function ask() {
-    tell('')
-    const { version } = seen
-    const sure = button(
-      'Delete the key',
-      async () => {
-        if (await send('DELETE', version)) tell('Deleted.')
-      },
-      'grave-act',
-    )
-    body.replaceChildren(h('span', null, 'Delete this key from all replicas?'), sure, button('Cancel', leave))
-    sure.focus()
-  }
-
-  function leave() {
-    tell('')
+  function close() {
     rest()
     body.querySelector('button')?.focus()
   }
 
-  /** @param {string} method @param {string} version @param {string} [value] */
-  async function send(method, version, value, query = '') {
+  async function edit() {
     try {
-      await session.ask(`/v1/kv/${key}${query}`, { method, body: value, headers: same(version) })
-      leave()
-      return true
+      const answer = await session.ask(path)
+      const value = new Uint8Array(await answer.arrayBuffer())
+      if (value.length > EDITED_BYTES_MAX)
+        said.textContent = 'This value is too long to edit here. Use `mydatastore put` or curl.'
+      else write(value, answer.headers.get('x-mds-version') ?? '', answer.headers.get('x-mds-expires-at-ms'))
     } catch (error) {
-      tell(outcome(error))
-      return false
-    } finally {
-      done()
+      said.textContent = `The request failed: ${/** @type {Error} */ (error).message}.`
     }
   }
 
-  rest()
+  /**
+   * Sends a write on the condition that the key has `version`. A repetition goes by the version that is shown then.
+   * @param {string} method @param {string} version empty: it does not exist @param {string} query @param {string} done
+   */
+  function conditional(method, version, query, done) {
+    let isRepeated = false
+    return async (/** @type {Uint8Array[]} */ [value]) => {
+      const expected = !isRepeated ? version : seen?.exists ? seen.version : ''
+      isRepeated = true
+      const headers = new Headers(expected ? { 'if-match': `"${expected}"` } : { 'if-none-match': '*' })
+      try {
+        await session.ask(path + query, { method, headers, body: value && new Uint8Array(value) })
+        said.textContent = done
+      } catch (error) {
+        throw new Error(outcome(error), { cause: error })
+      } finally {
+        changed()
+      }
+    }
+  }
+
+  /** @param {Uint8Array} value @param {string} version @param {string | null} expires */
+  function write(value, version, expires) {
+    const submit = conditional('PUT', version, expires ? `&expires_at_ms=${expires}` : '', 'Saved.')
+    form(body, { fields: [{ label: 'New value', value }], action: 'Save', submit, close })
+  }
+
+  function remove() {
+    const submit = conditional('DELETE', seen?.version ?? '', '', 'Deleted.')
+    form(body, { question: 'Delete this key from all replicas?', action: 'Delete the key', submit, close })
+  }
+
+  function expire() {
+    const change = (/** @type {Uint8Array[]} */ [ttl]) =>
+      ttl.length
+        ? { commands: [['PEXPIRE', name, milliseconds(textOf(ttl) ?? '')]], ifZero: 'The key does not exist' }
+        : { commands: [['PERSIST', name]] }
+    const label = seen?.expires ? 'New TTL (leave it empty to remove the TTL)' : 'TTL'
+    act(body, { label: 'Set TTL', fields: [{ label, hint: '30s, 15m, 2h or 7d' }], change }, context, close)
+  }
+
+  function rename() {
+    const submit = async (/** @type {Uint8Array[]} */ [to]) => {
+      if (!(await call(db, ['RENAMENX', name, to]))) throw new Error('A key with this name exists already')
+      location.replace(linkTo(db, encode(to)))
+    }
+    form(body, { fields: [{ label: 'New name', value: name }], action: 'Save', submit, close })
+  }
+
   return {
     root,
     /** @param {Seen} next */
     update(next) {
-      const changed = JSON.stringify(next) !== JSON.stringify(seen)
+      const hasOtherButtons = next.exists !== seen?.exists || next.type !== seen?.type
       seen = next
-      if (changed && !draft && !body.querySelector('.grave-act')) rest()
+      if (hasOtherButtons && !body.querySelector('form')) rest()
     },
     /** @param {{write: boolean}} may */
     allow(may) {
       if (may.write === allowed) return
       allowed = may.write
-      if (!draft) rest()
+      if (!body.querySelector('form')) rest()
     },
   }
 }

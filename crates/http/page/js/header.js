@@ -26,13 +26,14 @@ export function who(root, { model }) {
 }
 
 /** What the node said last stays, and so does the way to the others. @param {HTMLElement} root @param {Watch} watch */
-export function notice(root, { model, error }) {
+export function notice(root, { model, error, isForbidden }) {
   const text =
     error && !session.refused
       ? `${model?.via ?? 'The node'} ${error}. ${model ? 'The page shows its last report. ' : ''}`
       : ''
   if (root.dataset.text === text) return
   root.dataset.text = text
+  root.classList.toggle('forbidden', isForbidden)
   const others = (model?.nodes ?? []).filter((n) => n.here && n.name !== model?.via && n.http).slice(0, 6)
   const links = others.map((n) => [
     ' ',

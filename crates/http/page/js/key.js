@@ -1,13 +1,23 @@
-// What do the replicas hold of this key, who mends it, and what is its value. Looking changes nothing.
+// One key: its value, the forms that change it, and what each replica holds. Looking at it repairs no replica.
 
-import { bytes, clock, command, h, moment, part } from './dom.js'
+import { hash, list, set, zset } from './data/collections.js'
+import { nameOf } from './data/keyspaces.js'
+import { groups, stream } from './data/streams.js'
+import { table } from './data/table.js'
+import { viewer } from './data/viewer.js'
+import { bytes, clock, h, moment, part, plural, span } from './dom.js'
 import { editor } from './editor.js'
 import { signs } from './marks.js'
 import { judge } from './replicas.js'
-import { forHere, session } from './session.js'
-import { decode, elements, keyText, kindOf, pathOf, readable, writtenAt } from './value.js'
+import { session } from './session.js'
+import { decode, keyText, kindOf, pathOf, writtenAt } from './value.js'
 
 const AGAIN_MS = 3000
+const PAGE = 50 // elements, unless they are large
+const PAGE_BYTES = 1e6 // what the page reads of a value without being asked to
+
+/** @type {Record<string, (key: Uint8Array) => import('./data/table.js').Source>} */
+const COLLECTIONS = { hash, list, set, zset, stream }
 
 /** @typedef {import('./replicas.js').Replica} Replica @typedef {import('./replicas.js').Replicas} Replicas */
 
@@ -49,132 +59,153 @@ const card = (replica, kind) =>
 /** @param {Replica} replica */
 function value(replica) {
   if (replica.type) return h('p', { class: 'state' }, `a ${kindOf(replica.type)} of length ${replica.length}`)
-  const found = decode(replica.value ?? '')
-  const size = replica.value_bytes ?? found.length
-  return [
-    readable(found, size > found.length),
-    size > found.length &&
-      h('p', { class: 'dim small' }, `Showing the first ${bytes(found.length)} of ${bytes(size)}.`),
-  ]
+  return viewer(decode(replica.value ?? ''), replica.value_bytes)
 }
 
 /** @param {Replica} replica @param {boolean} expired */
-function facts({ type, length, value_bytes, expires_at_ms }, expired) {
-  const ends = expires_at_ms && `${expired ? 'expired' : 'expires'} ${clock(expires_at_ms)}`
-  return [type && `${kindOf(type)} of length ${length}`, bytes(value_bytes ?? 0), ends]
-    .filter(Boolean)
-    .join(', ')
-}
+const facts = ({ type, length, value_bytes, expires_at_ms: at }, expired) => [
+  h('span', { class: 'type' }, kindOf(type)),
+  type && h('span', null, plural(length ?? 0, 'element')),
+  h('span', null, bytes(value_bytes ?? 0)),
+  h(
+    'span',
+    null,
+    !at ? 'no TTL' : expired ? `expired ${clock(at)}` : `TTL ${span(at - Date.now())}, until ${clock(at)}`,
+  ),
+]
 
-/** What is in a collection. One replica is asked, so that none is mended by it. @param {string} key @param {Replica} replica */
-function collection(key, replica) {
-  const root = h('div', null, h('p', { class: 'dim' }, 'Loading elements…'))
-  session
-    .ask(`/v1/kv/${key}?r=1`)
-    .then(async (answer) => {
-      const shown = elements(replica.type ?? '', await answer.json())
-      const older = answer.headers.get('x-mds-version') !== replica.version
-      root.replaceChildren(
-        shown,
-        ...(older
-          ? [
-              h(
-                'p',
-                { class: 'dim small' },
-                'These elements are from another version, read from one replica.',
-              ),
-            ]
-          : []),
-      )
-    })
-    .catch((error) => root.replaceChildren(h('p', { class: 'dim' }, `The request failed: ${error.message}.`)))
-  return root
-}
+/** `#/key/KEY` is a key of the Cluster port. @param {string[]} parts @param {string} address */
+export const key = (parts, address) => keyScreen('cluster', address)
 
-/** @param {string[]} parts @param {string} address the key, percent-encoded */
-export function key(parts, address) {
+/** @param {import('./redis.js').Db} db @param {string} address the key, percent-encoded */
+export function keyScreen(db, address) {
   const key = pathOf(address)
-  if (/^\.\.?$/.test(key)) {
-    const why = 'Browsers treat this key as a directory in a URL, so the page cannot load it. Use a terminal:'
-    return {
-      root: h(
-        'div',
-        { class: 'onekey' },
-        h('h1', null, h('code', null, key)),
-        h('p', null, why),
-        command(forHere(`mydatastore get ${key}`)),
-      ),
-    }
+  const title = [
+    h('p', { class: 'chapter' }, h('a', { href: `#/db/${db}` }, 'Keys'), ` · ${nameOf(db)}`),
+    h('h1', { class: 'thekey' }, h('code', null, keyText(key) || '""')),
+  ]
+  if (/^\.{0,2}$/.test(key)) {
+    const why = 'Browsers cannot put this key into the path of a URL, so this screen cannot load it. '
+    const other = h('a', { href: `#/console/${db}` }, 'Use the console.')
+    return { root: h('div', { class: 'onekey' }, title, h('p', null, why, other)) }
   }
   const leaving = new AbortController()
   const head = part('div', { class: 'standing', role: 'status' })
+  const summary = part('p', { class: 'summary' })
   const now = part('section', { class: 'value' })
-  const each = part('section')
-  const change = editor(key, () => look())
+  const partition = part('h2')
+  const cards = part('ul', { class: 'replicas' })
+  /** The newest value that any replica has. @type {Replica | undefined} */
+  let latest
+  /** @type {ReturnType<typeof table>[]} */
+  let tables = []
+  let differ = false
+  let hasWritten = false
   let asked = 0
 
+  /** @type {import('./data/table.js').Context} */
+  const context = {
+    db,
+    isPeeking: () => differ && !hasWritten,
+    size: () =>
+      Math.max(
+        1,
+        Math.min(PAGE, Math.floor((PAGE_BYTES * (latest?.length || 1)) / (latest?.value_bytes || 1))),
+      ),
+    changed() {
+      hasWritten = true
+      look()
+    },
+  }
+  const change = editor(key, context, COLLECTIONS)
+
+  /** The value as `/v1/kv` gives it: a string, or a short collection as JSON. */
+  async function whole() {
+    const answer = await session.ask(`/v1/kv/${key}?db=${db}${context.isPeeking() ? '&r=1' : ''}`)
+    return viewer(new Uint8Array(await answer.arrayBuffer()))
+  }
+
+  /** @param {Replica} replica */
+  function content(replica) {
+    const name = decode(key)
+    const source = COLLECTIONS[replica.type ?? '']
+    tables = source ? [table(source(name), { ...context, withoutCommands: whole })] : []
+    if (replica.type === 'stream') tables.push(table(groups(name, context), context))
+    if (tables.length)
+      return tables.map(({ root }, i) => [h('h2', null, i ? 'Consumer groups' : 'Elements'), root]).reverse()
+    // A replica tells only the beginning of its value.
+    const shown = h('div', null, value(replica))
+    const size = replica.value_bytes ?? 0
+    const more = () =>
+      whole().then(
+        (all) => shown.replaceChildren(all),
+        (error) => shown.append(h('p', { class: 'error' }, `The request failed: ${error.message}.`)),
+      )
+    if (size > PAGE_BYTES) shown.append(h('button', { type: 'button', onclick: more }, 'Show more'))
+    else if (size > decode(replica.value ?? '').length) more()
+    return [h('h2', null, 'Value'), shown]
+  }
+
   async function look() {
-    asked = Date.now()
+    const mine = (asked = performance.now())
     try {
-      const answer = await session.ask(`/v1/replicas/${key}`, { signal: leaving.signal })
-      show(/** @type {Replicas} */ (await answer.json()))
+      const found = await (
+        await session.ask(`/v1/replicas/${key}?db=${db}`, { signal: leaving.signal })
+      ).json()
+      if (mine === asked) show(found)
     } catch (error) {
       if (leaving.signal.aborted) return
+      summary.root.before(head.root)
       head.say(String(error), () =>
-        h(
-          'p',
-          { class: 'empty' },
-          `The request failed: ${/** @type {Error} */ (error).message}. The page keeps retrying.`,
-        ),
+        h('p', { class: 'empty' }, `The request failed: ${/** @type {Error} */ (error).message}.`),
       )
     }
   }
 
   /** @param {Replicas} found */
   function show(found) {
-    const judged = judge(found)
-    const { kinds, newest, title, why } = judged
+    const { kinds, newest, title, why } = judge(found)
     head.say([kinds, title, why], () => [
       signs(kinds, undefined, 9),
       h('div', null, h('strong', null, title), h('p', { class: 'dim' }, why)),
     ])
-    const latest = found.replicas.find((replica) => replica.version === newest && replica.state === 'value')
-    const expired = (latest?.expires_at_ms ?? Infinity) < Date.now()
-    now.say(
-      latest && [latest.version, latest.value, expired],
-      () =>
-        latest && [
-          h('h2', null, 'Value ', h('span', { class: 'dim' }, facts(latest, expired))),
-          latest.type ? collection(key, latest) : value(latest),
-        ],
+    const before = latest
+    const replica = (latest = found.replicas.find((one) => one.version === newest && one.state === 'value'))
+    const expired = (replica?.expires_at_ms ?? Infinity) < Date.now()
+    differ = kinds.some((kind) => kind === 'older' || kind === 'none')
+    // The state of the replicas comes first only if there is no value to show.
+    const place = replica ? cards.root : summary.root
+    if (place.previousElementSibling !== head.root) place.before(head.root)
+    summary.say(
+      replica && [newest, replica.expires_at_ms && Date.now()],
+      () => replica && facts(replica, expired),
     )
-    change.update({ version: newest, exists: Boolean(latest) && !expired, type: latest?.type })
-    each.say([found.replicas, found.partition], () => [
-      h('h2', null, 'Replicas ', h('span', { class: 'dim' }, `partition ${found.partition}`)),
-      h(
-        'ul',
-        { class: 'replicas' },
-        found.replicas.map((replica, i) => card(replica, kinds[i])),
-      ),
+    // A table keeps its page while the collection changes.
+    if (replica?.type && replica.type === before?.type && replica.version !== before.version)
+      for (const one of tables) one.refresh()
+    now.say(replica && (replica.type ?? replica.version), () => replica && content(replica))
+    change.update({
+      version: newest,
+      exists: Boolean(replica) && !expired,
+      type: replica?.type,
+      expires: Boolean(replica?.expires_at_ms),
+    })
+    partition.say(found.partition, () => [
+      'Replicas ',
+      h('span', { class: 'dim' }, `partition ${found.partition}`),
     ])
+    cards.say(found.replicas, () => found.replicas.map((one, i) => card(one, kinds[i])))
+    copies.hidden = false
   }
-  look()
 
+  const copies = h('section', { class: 'copies', hidden: true }, partition.root, cards.root)
+  look()
   return {
-    root: h(
-      'div',
-      { class: 'onekey' },
-      h('p', { class: 'chapter' }, h('a', { href: '#/keys' }, 'Keys')),
-      h('h1', { class: 'thekey' }, h('code', null, keyText(key))),
-      head.root,
-      now.root,
-      change.root,
-      each.root,
-    ),
+    root: h('div', { class: 'onekey' }, title, summary.root, change.root, now.root, copies),
     /** The cluster goes on, and so may this key. @param {import('./model.js').Model} model */
     update(model) {
       change.allow(model.may)
-      if (!model.stale && Date.now() - asked > AGAIN_MS) look()
+      if (!model.stale && performance.now() - asked > AGAIN_MS) look()
     },
     close: () => leaving.abort(),
   }

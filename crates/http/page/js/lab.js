@@ -2,6 +2,8 @@
 
 import { h } from './dom.js'
 import { all } from './lab/experiments.js'
+import { explain } from './lab/trouble.js'
+import { Refusal } from './session.js'
 
 /** Screens that are no run of the simulator. @type {Record<string, () => Promise<{root: Element, close?: () => void}>>} */
 const SCREENS = {
@@ -26,5 +28,19 @@ export async function lab([id = '']) {
         h('p', null, h('a', { href: '#/lab' }, 'All experiments')),
       ),
     }
-  return (await import('./lab/experiment.js')).experiment(experiment, experiments)
+  try {
+    return await (await import('./lab/experiment.js')).experiment(experiment, experiments)
+  } catch (error) {
+    if (!(error instanceof Refusal)) throw error
+    const back = h('p', { class: 'chapter' }, h('a', { href: '#/lab' }, 'Experiments'))
+    return {
+      root: h(
+        'div',
+        { class: 'page' },
+        back,
+        h('h1', null, experiment.title),
+        h('div', { class: 'trouble' }, explain(error)),
+      ),
+    }
+  }
 }

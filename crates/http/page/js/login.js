@@ -9,7 +9,7 @@ export function login() {
     autocomplete: 'username',
     spellcheck: 'false',
     autocapitalize: 'none',
-    required: true,
+    placeholder: 'default',
   })
   const password = h('input', {
     id: 'password',
@@ -29,7 +29,7 @@ export function login() {
     enter.disabled = true
     said.textContent = ''
     try {
-      await session.enter(name.value, password.value)
+      await session.enter(name.value.trim() || 'default', password.value)
     } catch (error) {
       said.textContent = /** @type {Error} */ (error).message
       password.select()
@@ -41,7 +41,11 @@ export function login() {
     'form',
     { class: 'login', onsubmit: submit },
     h('h1', null, 'Log in'),
-    h('p', { class: 'dim' }, 'Use the same user name and password as for a Redis client.'),
+    h(
+      'p',
+      { class: 'dim' },
+      'Use the same user name and password as for a Redis client. If you have only a password, leave the name empty.',
+    ),
     h('label', { for: 'user' }, 'User name', name),
     h('label', { for: 'password' }, 'Password', password),
     said,

@@ -17,6 +17,8 @@ const ROUTES = {
   node: '',
   keys: 'keys',
   key: 'keys',
+  db: 'keys',
+  console: 'console',
   settings: 'settings',
   lab: 'lab',
 }
@@ -93,6 +95,7 @@ function mark(route) {
 function tell() {
   who(element('via'), watch)
   notice(element('notice'), watch)
+  main.classList.toggle('read-only', watch.model?.may.write === false)
   if (!session.refused) fill()
 }
 

@@ -23,6 +23,8 @@ export class Watch {
     this.history = new History()
     /** @type {AbortController | null} */
     this.reading = null
+    /** Whether the error is that the user may not watch. */
+    this.isForbidden = false
     document.addEventListener('visibilitychange', () => this.seen())
   }
 
@@ -81,6 +83,7 @@ export class Watch {
       this.reading = null
       if (session.refused) return
       this.error = said(reading.signal.aborted ? reading.signal.reason : error)
+      this.isForbidden = error instanceof Refusal && error.status === 403
       if (this.model) this.model = { ...this.model, stale: true }
       this.again = setTimeout(() => this.read(), RETRY_MS[Math.min(this.tries++, RETRY_MS.length - 1)])
       this.tell()

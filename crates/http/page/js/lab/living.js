@@ -76,7 +76,7 @@ export async function living() {
       ...requests.map((request) => {
         const [asked] = request.events,
           end = request.events.find((e) => e.kind === 'done')
-        const line = `${asked.op} ${plain(text(asked.key))} through ${asked.by}`
+        const line = `${asked.op} ${plain(text(asked.name ?? asked.key))} through ${asked.by}`
         return h(
           'li',
           null,

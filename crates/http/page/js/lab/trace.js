@@ -47,7 +47,7 @@ export const text = (encoded) => {
  */
 export function told({ events }, names) {
   const asked = events[0]
-  const key = text(asked.key)
+  const key = text(asked.name ?? asked.key)
   const number = (/** @type {string} */ name) => names.indexOf(name) + 1
   const clocks = align(
     events.filter((e) => e.kind === 'message' && e.arrives),

@@ -39,5 +39,13 @@ export function explain(error) {
       h('code', null, 'mydatastore lab'),
     ]
   }
+  if (error.status === 403) {
+    const why =
+      'Experiments run on the node, and need the permission mds.change. Log in as a user who has it, or start a lab on your own machine: '
+    return [
+      h('p', null, h('strong', null, 'You may not run experiments on this node. '), why),
+      h('code', null, 'mydatastore lab'),
+    ]
+  }
   return [h('p', null, h('strong', null, 'The simulator did not answer. '), error.message)]
 }

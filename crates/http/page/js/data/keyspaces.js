@@ -1,0 +1,46 @@
+// The choice of a keyspace: a database of the single-Redis port, or the keys of the Cluster port.
+
+import { h, plural } from '../dom.js'
+import { call } from '../redis.js'
+import { kept, session } from '../session.js'
+import { textOf } from '../value.js'
+
+/** @typedef {import('../redis.js').Db} Db */
+
+export const KEYSPACES = [...Array.from({ length: 16 }, (_, number) => String(number)), 'cluster']
+
+/** @param {Db} db */
+export const nameOf = (db) => (db === 'cluster' ? 'Cluster port' : `Database ${db}`)
+
+/** @param {Db} db @param {string} key percent-encoded */
+export const linkTo = (db, key) => `#/db/${db}/key/${key}`
+
+/** @param {Db} db */
+export const remember = (db) => kept('sessionStorage', 'db', db)
+
+/** The keyspace that this tab used last, or else one that has keys. @returns {Promise<Db>} */
+export async function usual() {
+  const last = kept('sessionStorage', 'db')
+  if (last && KEYSPACES.includes(last)) return last
+  for (const query of ['db=0', 'db=cluster', '']) {
+    const page = await session.json(`/v1/list?limit=1&${query}`).catch(() => null)
+    const [record] = page?.records ?? []
+    if (record) return String(record.database ?? 'cluster')
+  }
+  return '0'
+}
+
+/** A list to choose from. It shows the numbers of keys if the user may run INFO. @param {Db} db @param {(db: Db) => void} chosen */
+export function chooser(db, chosen) {
+  const options = KEYSPACES.map((one) => h('option', { value: one, selected: one === db }, nameOf(one)))
+  const select = h('select', { onchange: () => chosen(select.value) }, options)
+  // INFO on the Cluster port counts the keys of the databases too, so that keyspace gets no number.
+  call('0', ['INFO', 'keyspace']).then(
+    (info) => {
+      for (const [, one, keys] of (textOf(info) ?? '').matchAll(/^db(\d+):keys=(\d+)/gm))
+        options[Number(one)].textContent = `${nameOf(one)} (${plural(Number(keys), 'key')})`
+    },
+    () => {},
+  )
+  return { root: h('label', null, 'Keyspace', select), select }
+}

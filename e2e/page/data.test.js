@@ -1,0 +1,351 @@
+// The keys, one key and the console, against real nodes. Needs BINARY, a `mydatastore`.
+
+import assert from 'node:assert/strict'
+import { after, before, test } from 'node:test'
+import { barriers, launch, open, overflow } from './browser.js'
+import { start } from './lab.js'
+
+/** @typedef {import('playwright-core').Page} Page */
+
+/** @type {import('playwright-core').Browser} */
+let browser
+/** @type {Awaited<ReturnType<typeof start>>} */
+let lab
+
+const PROFILE = '{"name":"Ann Lee","id":9007199254740993,"roles":["admin","editor"]}'
+const numbers = (/** @type {number} */ count) => Array.from({ length: count }, (_, i) => i)
+
+/** Runs commands as another client. @param {any[][]} commands @returns {Promise<any[]>} */
+async function redis(commands, db = '0') {
+  const body = JSON.stringify({ commands })
+  const answer = await fetch(`${lab.url(1)}v1/commands?db=${db}&timeout_ms=120000`, { method: 'POST', body })
+  const { replies } = await answer.json()
+  assert.deepEqual(
+    replies.filter((/** @type {any} */ reply) => reply?.error),
+    [],
+  )
+  return replies
+}
+const one = async (/** @type {any[]} */ ...words) => (await redis([words]))[0]
+
+before(async () => {
+  lab = await start(process.env.BINARY ?? 'mydatastore', 3)
+  browser = await launch()
+  await redis([
+    ['SET', 'greeting', 'hello'],
+    ['SET', 'user:1:profile', PROFILE],
+    [
+      'HSET',
+      'user:1:settings',
+      'theme',
+      'dark',
+      'avatar',
+      { base64: 'iVBORw0KGgoA/w==' },
+      'profile',
+      PROFILE,
+    ],
+    ['SADD', 'user:2:tags', 'red', '<img src=x>'],
+    ...numbers(3).map((i) => ['SET', `session:${i}`, 'x'.repeat(300), 'EX', 3600 * (i + 1)]),
+    ['RPUSH', 'queue:mail', ...numbers(5000).map((i) => `job ${i} ${'x'.repeat(40)}`)],
+    ['HSET', 'stock', ...numbers(1000).flatMap((i) => [`item:${i}`, 'x'.repeat(40)])],
+    ['ZADD', 'ranking', ...numbers(120).flatMap((i) => [i, `player ${i}`])],
+    ...numbers(60).map((i) => ['XADD', 'orders', '*', 'order', i, 'item', 'tea']),
+    ['XGROUP', 'CREATE', 'orders', 'billing', '0'],
+    ['XREADGROUP', 'GROUP', 'billing', 'worker-1', 'COUNT', 3, 'STREAMS', 'orders', '>'],
+  ])
+  await redis([['SET', 'cache:a', '1']], '3')
+})
+after(async () => {
+  await browser?.close()
+  await lab?.stop()
+})
+
+/** Opens a screen, with what the tests do on it. @param {string} hash @param {import('playwright-core').BrowserContextOptions} [options] */
+async function screen(hash, options) {
+  const opened = await open(browser, `${lab.url(1)}#/${hash}`, options)
+  const { page } = opened
+  page.setDefaultTimeout(60e3)
+  /** @param {string} name @param {Page | import('playwright-core').Locator} [within] */
+  const press = (name, within = page) => within.getByRole('button', { name, exact: true }).last().click()
+  return {
+    ...opened,
+    press,
+    /** @param {string | RegExp} text */
+    row: (text) => page.locator('tbody tr').filter({ hasText: text }).last(),
+    /** @param {string} selector @param {string | RegExp} text */
+    says: (selector, text) => page.locator(selector).filter({ hasText: text }).first().waitFor(),
+    /** Fills the open form and sends it. @param {Record<string, string>} fields */
+    async save(fields, action = 'Save') {
+      const form = page.locator('.edit')
+      for (const [name, text] of Object.entries(fields))
+        await form.getByRole('textbox', { name }).first().fill(text)
+      await press(action, form)
+    },
+    saved: () => page.locator('.edit').waitFor({ state: 'detached' }),
+  }
+}
+
+test('keys are found by their names, in a tree, by pattern, by type and by size', async () => {
+  const { page, press, says, row, quiet, close } = await screen('keys')
+  const names = () => page.locator('tbody th').allTextContents()
+  await says('[role=status]', /^11 keys, .* in total/)
+  assert.deepEqual(await names(), [
+    'session:',
+    'user:',
+    'greeting',
+    'orders',
+    'queue:mail',
+    'ranking',
+    'stock',
+  ])
+  assert.match((await row('queue:mail').textContent()) ?? '', /list5\s000(2[4-9]\d)\sKB/)
+  await press('session:')
+  assert.match((await row('session:2').textContent()) ?? '', /string300\sB3\sh/)
+  await press('Size')
+  assert.deepEqual((await names()).slice(0, 2), ['queue:mail', 'stock'])
+  await page.getByLabel('Type').selectOption('hash')
+  await says('[role=status]', /^2 keys/)
+  await page.getByLabel('Key, prefix or pattern').fill('gree*')
+  await press('Find')
+  await says('[role=status]', /^1 key,/)
+  assert.deepEqual(await names(), ['greeting'])
+  await page.getByLabel('Key, prefix or pattern').fill('')
+  await page.getByLabel('Keyspace').selectOption('3')
+  await says('tbody th', 'cache:a')
+  quiet()
+  await close()
+})
+
+test('a long list is paged from either end, and an element that has moved is not overwritten', async () => {
+  const { page, press, says, row, save, saved, quiet, close } = await screen('db/0/key/queue:mail')
+  await press('Next')
+  await says('td', 'job 50 ')
+  await page.getByLabel('Order').selectOption('Tail first')
+  await press('Edit', row('job 4999 '))
+  await save({ Element: 'last' })
+  await saved()
+  assert.equal(await one('LINDEX', 'queue:mail', -1), 'last')
+
+  await says('td', /^last$/)
+  await press('Remove', row('job 4990 '))
+  await one('LPOP', 'queue:mail')
+  await save({}, 'Remove')
+  await says('.edit', 'another client changed this element')
+  assert.equal(await one('LLEN', 'queue:mail'), 4999)
+  await press('Cancel')
+  await says('tbody tr', /^4998last/)
+  await press('Remove', row('job 4990 '))
+  await save({}, 'Remove')
+  await saved()
+  const around = await one('LRANGE', 'queue:mail', 4988, 4989)
+  assert.deepEqual(
+    around.map((/** @type {string} */ job) => job.slice(0, 8)),
+    ['job 4989', 'job 4991'],
+  )
+  quiet()
+  await close()
+})
+
+test('binary values and JSON are shown and edited without loss', async () => {
+  const { page, press, says, row, save, saved, quiet, close } = await screen('db/0/key/user:1:settings')
+  await row('profile').locator('summary').click()
+  await says('pre', '"id": 9007199254740993,')
+  await row('avatar').locator('summary').click()
+  await says('pre', '89 50 4e 47')
+  await press('Edit', row('avatar'))
+  const shown = await page.getByRole('textbox', { name: 'Value' }).inputValue()
+  assert.equal(shown, '\\x89PNG\\r\\n\\x1a\\n\\x00\\xff')
+  await save({ Value: `${shown}\\xfe` })
+  await saved()
+  assert.deepEqual(await one('HGET', 'user:1:settings', 'avatar'), { base64: 'iVBORw0KGgoA//4=' })
+  await press('Add a field')
+  await save({ Field: 'theme', Value: 'light' })
+  await says('.edit', 'This field exists already')
+  assert.equal(await one('HGET', 'user:1:settings', 'theme'), 'dark')
+  quiet()
+  await close()
+})
+
+test('every field of a long hash is on one page, and can be searched for', async () => {
+  const { page, press, says, quiet, close } = await screen('db/0/key/stock')
+  const seen = new Set()
+  for (let number = 1; ; number++) {
+    await says('.paged [role=status]', new RegExp(`^Page ${number}$`))
+    for (const field of await page.locator('td[data-label=Field]').allTextContents()) seen.add(field)
+    if (await page.getByRole('button', { name: 'Next' }).isDisabled()) break
+    await press('Next')
+  }
+  assert.equal(seen.size, 1000)
+  await page.getByLabel('Field or pattern').fill('m:777')
+  await press('Find')
+  await says('tbody', /^item:777x+EditRemove$/)
+  quiet()
+  await close()
+})
+
+test('members of sets and sorted sets are edited, and keys created, expired and renamed', async () => {
+  const { page, press, says, row, save, saved, quiet, close } = await screen('db/0/key/ranking')
+  await page.getByLabel('Order').selectOption('Highest score first')
+  await press('Edit', row('player 119'))
+  await save({ Score: '-1.5' })
+  await saved()
+  assert.equal(await one('ZSCORE', 'ranking', 'player 119'), '-1.5')
+
+  await page.goto(`${lab.url(1)}#/db/5`)
+  await press('New key')
+  await save({ Name: 'new/..?' }, 'Continue')
+  await press('Create a set')
+  await save({ Member: '<b>one</b>' })
+  await says('td', '<b>one</b>')
+  await press('Set TTL')
+  await save({ TTL: '3h' })
+  await says('.summary', /TTL 3\sh/)
+  await press('Edit', row('one'))
+  await save({ Member: 'two' })
+  await says('td', /^two$/)
+  await press('Rename')
+  await save({ 'New name': 'renamed' })
+  await says('h1', 'renamed')
+  const [members, ttl] = await redis(
+    [
+      ['SMEMBERS', 'renamed'],
+      ['TTL', 'renamed'],
+    ],
+    '5',
+  )
+  assert.deepEqual([members, ttl > 10e3], [['two'], true])
+  await press('Set TTL')
+  await save({})
+  await says('.summary', 'no TTL')
+  quiet()
+  await close()
+})
+
+test('a stream shows its groups, their consumers and their pending entries', async () => {
+  const { page, press, says, row, save, saved, quiet, close } = await screen('db/0/key/orders')
+  await says('tbody tr', /^billing1357/)
+  await press('Details', row('billing'))
+  await says('.group tbody tr', /^worker-13/)
+  await press('Acknowledge')
+  await save({}, 'Acknowledge')
+  await saved()
+  assert.equal((await one('XPENDING', 'orders', 'billing'))[0], 2)
+  await press('Add an entry')
+  await save({ Fields: 'item "green tea"' })
+  await says('dd', 'green tea')
+  await press('Next')
+  await says('dl', /^order0item/)
+  assert.deepEqual(await barriers(page), [])
+  quiet()
+  await close()
+})
+
+test('the console keeps the database and a transaction from line to line', async () => {
+  const { page, says, quiet, close } = await screen('console/0')
+  const enter = async (/** @type {string} */ line, /** @type {string | RegExp} */ reply) => {
+    await page.getByRole('textbox', { name: 'Command' }).fill(line)
+    await page.keyboard.press('Enter')
+    await says('.log > div:last-child pre', reply)
+  }
+  await enter('get greeting', /^"hello"$/)
+  await enter('info server', /^# Server\n/)
+  await enter('select 7', /^OK$/)
+  await enter('multi', 'sent with EXEC')
+  await enter('set "a b" "<i>\\xff"', 'sent with EXEC')
+  await enter('incrby n 9007199254740993', 'sent with EXEC')
+  await enter('exec', '2) (integer) 9007199254740993')
+  assert.deepEqual(await redis([['GET', 'a b']], '7'), [{ base64: 'PGk+/w==' }])
+  await enter('llen n', '(error) WRONGTYPE')
+  await enter('subscribe news', /use a Redis client\. Nothing was run/)
+  // Playwright dismisses the question.
+  await enter('flushall', /^Nothing was run/)
+  await page.keyboard.press('ArrowUp')
+  assert.equal(await page.getByRole('textbox', { name: 'Command' }).inputValue(), 'flushall')
+  await enter('dbsize', '(integer) 2')
+  quiet(/400/)
+  await close()
+})
+
+for (const [width, colorScheme] of /** @type {const} */ ([
+  [1280, 'light'],
+  [1280, 'dark'],
+  [390, 'light'],
+  [390, 'dark'],
+]))
+  test(`the screens fit ${width} px and are accessible in the ${colorScheme} theme`, async () => {
+    const { page, press, says, row, quiet, close } = await screen('db/0', {
+      viewport: { width, height: 800 },
+      colorScheme,
+    })
+    /** @type {Record<string, () => Promise<unknown>>} */
+    const screens = {
+      'db/0': async () => {
+        for (const folder of ['session:', 'user:', 'user:1:']) await press(folder)
+      },
+      'db/0/key/user:1:profile': () => says('pre', 'Ann Lee'),
+      'db/0/key/user:1:settings': async () => {
+        await row('avatar').locator('summary').click()
+        await press('Edit', row('theme'))
+      },
+      'db/0/key/orders': async () => {
+        await press('Details', row('billing'))
+        await says('.group button', 'Acknowledge')
+      },
+      'console/0': async () => {
+        await page.getByRole('textbox', { name: 'Command' }).fill('HGETALL user:1:settings\nLLEN greeting')
+        await press('Run')
+        await says('pre', 'WRONGTYPE')
+      },
+    }
+    for (const [hash, prepare] of Object.entries(screens)) {
+      await page.goto(`${lab.url(1)}#/${hash}`)
+      await prepare()
+      const path = `${process.env.SHOTS}/${hash.replace(/\W/g, '-')}-${width}-${colorScheme}.png`
+      if (process.env.SHOTS) await page.screenshot({ path, fullPage: !hash.endsWith('orders') })
+      assert.equal(await overflow(page), 0, hash)
+      assert.deepEqual(await barriers(page), [], hash)
+    }
+    quiet()
+    await close()
+  })
+
+test('each user sees and changes what its rules allow, and a password alone logs in as default', async () => {
+  await redis([
+    ['ACL', 'SETUSER', 'shop', 'on', '>shop', '~user:*', '+@read', '+@write'],
+    ['ACL', 'SETUSER', 'watcher', 'on', '>watcher', '%R~*', '+get', '+scan', '+mds.status'],
+    ['ACL', 'SETUSER', 'default', '>secret'],
+  ])
+  const { page, press, says, row, save, quiet, close } = await screen('db/0')
+  const as = async (/** @type {string} */ name, /** @type {string} */ password) => {
+    await page.getByLabel('User name').fill(name)
+    await page.getByLabel('Password').fill(password)
+    await page.keyboard.press('Enter')
+    await says('#via', `as ${name || 'default'}`)
+  }
+  await as('', 'secret')
+  await says('tbody th', 'greeting')
+  await press('Log out')
+
+  await as('shop', 'shop')
+  await says('[role=status]', /^3 keys/)
+  await page.goto(`${lab.url(1)}#/db/0/key/user:1:settings`)
+  await press('Edit', row('theme'))
+  await save({ Value: 'without scripts' })
+  await says('td', /^without scripts$/)
+  assert.equal(await page.locator('#notice').isVisible(), false)
+  await page.goto(`${lab.url(1)}#/console/0`)
+  await page.getByRole('textbox', { name: 'Command' }).fill('get greeting')
+  await press('Run')
+  await says('.log pre', 'NOPERM')
+  await press('Log out')
+
+  await as('watcher', 'watcher')
+  await page.goto(`${lab.url(1)}#/db/0/key/user:2:tags`)
+  await says('pre', '"<img src=x>"')
+  assert.equal(await page.getByRole('button', { name: 'Delete' }).isDisabled(), true)
+  await page.goto(`${lab.url(1)}#/lab/quorum`)
+  await says('.trouble', 'You may not run experiments on this node')
+  if (process.env.SHOTS) await page.screenshot({ path: `${process.env.SHOTS}/watcher-lab.png` })
+  quiet(/40[13]/)
+  await close()
+})

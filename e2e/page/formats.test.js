@@ -1,0 +1,68 @@
+// The pure parts of the screens for keys: bytes as text and back, the console's lines, and the tree.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import {
+  editable,
+  escaped,
+  hexDump,
+  indented,
+  milliseconds,
+  unescaped,
+} from '../../crates/http/page/js/data/formats.js'
+import { linesOf, split } from '../../crates/http/page/js/data/line.js'
+import { level, sorted } from '../../crates/http/page/js/data/tree.js'
+import { bytesOf, textOf } from '../../crates/http/page/js/value.js'
+
+test('any bytes survive editing', () => {
+  const all = Uint8Array.from({ length: 256 }, (_, byte) => byte)
+  const texts = ['', 'Łódź 🎉', '\\x41\\', 'a\r\nb', '\ufeffa\u202e'].map(bytesOf)
+  for (const bytes of [all, all.subarray(0, 128), ...texts])
+    assert.deepEqual(unescaped(escaped(bytes)), bytes)
+  assert.deepEqual(texts.map(editable), ['', 'Łódź 🎉', '\\x41\\', null, null])
+  for (const wrong of ['\\x4', '\\q', 'a\\']) assert.throws(() => unescaped(wrong), /not an escape/)
+  assert.equal(hexDump(Uint8Array.of(65, 0, 255), 2), '00000  41 00  A.\n00002  ff     .')
+})
+
+test('JSON is indented, and nothing but its white space changes', () => {
+  const ordinary = { a: [1, {}, []], 'b", {': 'c:\\ ]', d: { e: null } }
+  assert.equal(indented(` ${JSON.stringify(ordinary, null, 1)}`), JSON.stringify(ordinary, null, 2))
+  assert.equal(indented('{"2":1.0,"1":9007199254740993}'), '{\n  "2": 1.0,\n  "1": 9007199254740993\n}')
+  for (const other of ['12', '"a"', '{a}', '[1,']) assert.equal(indented(other), null)
+})
+
+test('a TTL has a unit, or is in seconds', () => {
+  assert.deepEqual(['90', '500ms', '1.5 h', '7d'].map(milliseconds), [90e3, 500, 5400e3, 604800e3])
+  for (const wrong of ['', '0', '-1', '1w', '1e9', '9'.repeat(20)]) assert.throws(() => milliseconds(wrong))
+})
+
+test('lines are split and replies shown as in redis-cli', () => {
+  const words = (/** @type {string} */ line) => split(line).map((word) => textOf(word))
+  assert.deepEqual(words(` set  "a \\"b\\"\\x41" 'c\\n\\'' "" {"k":1} `), [
+    'set',
+    'a "b"A',
+    "c\\n'",
+    '',
+    '{"k":1}',
+  ])
+  for (const wrong of ['get "a', 'get "a"b', "get 'a"]) assert.throws(() => split(wrong), /quote/)
+  assert.deepEqual(linesOf([Uint8Array.of(34, 255), [1, null], [], { status: 'OK' }]), [
+    '1) "\\"\\xff"',
+    '2) 1) (integer) 1',
+    '   2) (nil)',
+    '3) (empty array)',
+    '4) OK',
+  ])
+})
+
+test('keys that share a part before a colon are a folder', () => {
+  const keys = ['a', 'a:', 'a:10', 'a:9', 'a:b:1', 'a:b:2', 'c:1'].map((key) => ({
+    key,
+    type: 'string',
+    value_bytes: 1,
+  }))
+  const names = (/** @type {typeof keys} */ some, /** @type {string} */ prefix) =>
+    sorted(level(some, prefix), 'name').map((item) => `${item.key}=${item.value_bytes}`)
+  assert.deepEqual(names(keys, ''), ['a:=5', 'a=1', 'c:1=1'])
+  assert.deepEqual(names(keys.slice(1, 6), 'a:'), ['a:b:=2', 'a:=1', 'a:9=1', 'a:10=1'])
+})
