@@ -95,7 +95,7 @@ test('keys and values are text, whatever is in them', async () => {
   const key = '<img src=x onerror=document.title="hacked">/../?#%41\u202e'
   const value = '<script>document.title="hacked"</script>\u200b'
   await lab.command(['put', '--', key, value])
-  const { page, quiet, close } = await open(browser, `${lab.url(2)}#/keys`)
+  const { page, quiet, close } = await open(browser, `${lab.url(2)}#/db/cluster`)
   const link = page.locator('tbody a').filter({ hasText: '<img src=x' })
   assert.equal(await link.textContent(), key.replace('\u202e', '\\u202e'))
   await link.click()
@@ -109,7 +109,7 @@ test('keys and values are text, whatever is in them', async () => {
 })
 
 test('a key is written, changed and deleted by keyboard alone, and no write of others is lost', async () => {
-  const { page, quiet, close } = await open(browser, `${lab.url(3)}#/keys`)
+  const { page, quiet, close } = await open(browser, `${lab.url(3)}#/db/cluster`)
   const press = async (/** @type {string} */ button) => {
     await page.getByRole('button', { name: button, exact: true }).focus()
     await page.keyboard.press('Enter')

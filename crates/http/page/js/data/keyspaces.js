@@ -7,6 +7,8 @@ import { textOf } from '../value.js'
 
 /** @typedef {import('../redis.js').Db} Db */
 
+const ASKS = 4 // a page of a listing may be empty and not be the last: so many are read to find a key
+
 export const KEYSPACES = [...Array.from({ length: 16 }, (_, number) => String(number)), 'cluster']
 
 /** @param {Db} db */
@@ -23,9 +25,13 @@ export async function usual() {
   const last = kept('sessionStorage', 'db')
   if (last && KEYSPACES.includes(last)) return last
   for (const query of ['db=0', 'db=cluster', '']) {
-    const page = await session.json(`/v1/list?limit=1&${query}`).catch(() => null)
-    const [record] = page?.records ?? []
-    if (record) return String(record.database ?? 'cluster')
+    let cursor = ''
+    for (let asked = 0; asked < ASKS; asked++) {
+      const page = await session.json(`/v1/list?limit=1&${query}${cursor}`).catch(() => null)
+      if (page?.records.length) return String(page.records[0].database ?? 'cluster')
+      if (!page?.next) break
+      cursor = `&cursor=${encodeURIComponent(page.next)}`
+    }
   }
   return '0'
 }
