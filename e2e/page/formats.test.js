@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { hash } from '../../crates/http/page/js/data/collections.js'
 import {
   editable,
   escaped,
@@ -65,4 +66,22 @@ test('keys that share a part before a colon are a folder', () => {
     sorted(level(some, prefix), 'name').map((item) => `${item.key}=${item.value_bytes}`)
   assert.deepEqual(names(keys, ''), ['a:=5', 'a=1', 'c:1=1'])
   assert.deepEqual(names(keys.slice(1, 6), 'a:'), ['a:b:=2', 'a:=1', 'a:9=1', 'a:10=1'])
+})
+
+test('an edited field keeps its TTL, unless the TTL is changed too', async () => {
+  const read = async (/** @type {any[]} */ [name]) =>
+    name === 'HPTTL' ? [59_500] : [bytesOf('0'), ['f', 'old'].map(bytesOf)]
+  const { rows } = await hash(bytesOf('k')).page(read, { at: null, find: '', isReversed: false, size: 50 })
+  const [edit] = rows[0].actions
+  const written = (/** @type {string} */ ttl) =>
+    edit
+      .change(['new', ttl].map(bytesOf))
+      .commands[0].map((word) => (word instanceof Uint8Array ? textOf(word) : word))
+      .join(' ')
+  assert.deepEqual(edit.fields?.[1].value, bytesOf('60s'))
+  assert.deepEqual(['60s', '2m', ''].map(written), [
+    'HSETEX k KEEPTTL FIELDS 1 f new',
+    'HSETEX k PX 120000 FIELDS 1 f new',
+    'HSET k f new',
+  ])
 })
