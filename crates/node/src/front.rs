@@ -41,6 +41,26 @@ impl fmt::Display for Endpoint {
     }
 }
 
+/// A key whose value may have changed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct KeyChange {
+    /// As the cluster stores it.
+    pub key: Bytes,
+    /// The request of this node that has changed it, if it is certain that no other has.
+    pub writer: Option<Tag>,
+}
+
+/// What has changed in the cluster since the previous report.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ChangeReport {
+    /// The keys that are known to have changed.
+    pub changes: Vec<KeyChange>,
+    /// Any other key may have changed too.
+    pub has_gap: bool,
+    /// Whether all changes will be reported from now on, until a report says otherwise.
+    pub is_complete: bool,
+}
+
 /// What a client wants that takes longer than a turn may: it is done elsewhere.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Errand {
@@ -184,6 +204,16 @@ pub trait Frontend {
     /// The front-end of another node tells something.
     fn on_news(&mut self, from: NodeId, news: News) {
         drop((from, news));
+    }
+
+    /// Whether it wants to know which keys change in the cluster.
+    fn wants_changes(&self) -> bool {
+        false
+    }
+
+    /// What has changed. The requests of this node that made the changes are answered afterwards.
+    fn on_changes(&mut self, report: ChangeReport) {
+        drop(report);
     }
 
     /// Who may do what has changed.

@@ -20,6 +20,7 @@ pub(super) struct ClientCounts {
     pub(super) blocking_keys: usize,
     pub(super) subscribed: usize,
     pub(super) tracking: usize,
+    pub(super) prefixes: usize,
     pub(super) watching: usize,
     pub(super) watched_keys: usize,
 }
@@ -40,6 +41,8 @@ impl RespFront {
             counts.blocked += usize::from(conn.is_blocked());
             counts.subscribed += usize::from(!conn.listens_to.is_empty());
             counts.tracking += usize::from(conn.tracking.is_some());
+            let prefixes = conn.tracking.as_ref().and_then(|it| it.prefixes());
+            counts.prefixes += prefixes.map_or(0, <[_]>::len);
             counts.watching += usize::from(!conn.watches.is_empty());
             watched.extend(conn.watched_keys());
             if let Some(running) = conn.blocked.and_then(|job| self.jobs.get(job))

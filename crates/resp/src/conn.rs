@@ -23,7 +23,7 @@ use super::slab::Key;
 use super::space::Space;
 use super::subscriptions::Names;
 use super::tally::Begun;
-use super::tracking::{Kept, Tracking, invalidate, list};
+use super::tracking::{Kept, Tracking};
 
 /// Commands of one connection whose replies are not all written: no further command is parsed, and
 /// the shell is asked to read no more, until some are.
@@ -68,8 +68,6 @@ struct Slot {
     begun: Begun,
     /// Its client does not want the reply.
     is_silent: bool,
-    /// Keys of which the client hears behind the reply that they are old.
-    kept: Kept,
     state: SlotState,
 }
 
@@ -121,8 +119,8 @@ pub(super) struct Conn {
     pub(super) tracking: Option<Box<Tracking>>,
     /// Keys that the command in hand reads, and that the client keeps.
     pub(super) kept: Kept,
-    /// Such keys of replies that were just written.
-    pub(super) replied: Kept,
+    /// Such keys of commands that have just started.
+    pub(super) started: Kept,
     /// A command that waits for others in flight. Nothing is parsed meanwhile.
     pub(super) stalled: Option<Action>,
     /// Its words, for another permission check; or a command that was paused before it was planned.
@@ -201,7 +199,7 @@ impl Conn {
             watches: Vec::new(),
             tracking: None,
             kept: Kept::default(),
-            replied: Kept::default(),
+            started: Kept::default(),
             stalled: None,
             stalled_command: Command::default(),
             is_user_changed: false,
@@ -340,13 +338,29 @@ impl Conn {
         self.is_silent = self.replies != Replies::All;
     }
 
+    fn start_reading(&mut self) {
+        if !self.kept.is_empty() {
+            self.started.extend(std::mem::take(&mut self.kept));
+        }
+    }
+
+    /// The slot that its next command gets.
+    pub(super) fn next_slot(&self) -> u64 {
+        self.first + self.slots.len() as u64
+    }
+
+    /// The slot before which all replies are written; none while `EXEC` collects its reply.
+    pub(super) fn written_slots(&self) -> Option<u64> {
+        self.epilogue.is_none().then_some(self.first)
+    }
+
     /// Takes the next place in the order of replies.
     pub(super) fn reserve_slot(&mut self) -> u64 {
+        self.start_reading();
         self.slots.push_back(Slot {
             protocol: self.protocol,
             begun: self.begun,
             is_silent: self.is_silent,
-            kept: std::mem::take(&mut self.kept),
             state: SlotState::Waiting,
         });
         self.first + self.slots.len() as u64 - 1
@@ -354,15 +368,14 @@ impl Conn {
 
     /// A reply that is known at once: written if nothing is before it, else kept in its place.
     pub(super) fn answer_now(&mut self, answer: Answer) {
-        let kept = std::mem::take(&mut self.kept);
+        self.start_reading();
         if self.slots.is_empty() {
-            self.write(answer, (self.protocol, self.is_silent), kept);
+            self.write(answer, (self.protocol, self.is_silent));
         } else {
             self.slots.push_back(Slot {
                 protocol: self.protocol,
                 begun: self.begun,
                 is_silent: self.is_silent,
-                kept,
                 state: SlotState::Ready(answer),
             });
         }
@@ -393,7 +406,7 @@ impl Conn {
             };
             self.first += 1;
             if let SlotState::Ready(answer) = slot.state {
-                self.write(answer, (slot.protocol, slot.is_silent), slot.kept);
+                self.write(answer, (slot.protocol, slot.is_silent));
             }
         }
     }
@@ -407,12 +420,7 @@ impl Conn {
         self.answer(slot, answer);
     }
 
-    fn write(
-        &mut self,
-        answer: Answer,
-        (protocol, mut is_silent): (Protocol, bool),
-        mut kept: Kept,
-    ) {
+    fn write(&mut self, answer: Answer, (protocol, mut is_silent): (Protocol, bool)) {
         if self.space.database().is_some() && answer.is_of_unknown_outcome() {
             return self.break_off();
         }
@@ -429,12 +437,9 @@ impl Conn {
             }
         };
         if let Some(mut epilogue) = self.epilogue.take() {
-            epilogue.kept.extend(kept);
             self.is_fenced = true;
             match epilogue.take(reply, &mut self.space) {
-                Some(whole) => {
-                    (reply, is_silent, kept) = (whole, epilogue.is_silent, epilogue.kept)
-                }
+                Some(whole) => (reply, is_silent) = (whole, epilogue.is_silent),
                 None => {
                     self.epilogue = Some(epilogue);
                     return;
@@ -448,9 +453,6 @@ impl Conn {
         if !self.late_pushes.is_empty() {
             self.output.unsplit(std::mem::take(&mut self.late_pushes));
         }
-        if !kept.is_empty() {
-            self.forget(kept, protocol);
-        }
         if self.untaken_bytes() > self.untaken_bytes_max && !self.is_full_of_replies {
             // Replies of what was begun before there were so many.
             self.is_full_of_replies = true;
@@ -462,21 +464,6 @@ impl Conn {
     /// How many replicas beyond the first have acknowledged its last write.
     fn further_replicas(&self) -> Reply {
         Reply::Integer(self.last_acked.unwrap_or(0).saturating_sub(1).into())
-    }
-
-    /// Says that what the client has just read is old, so that it does not keep it.
-    fn forget(&mut self, kept: Kept, protocol: Protocol) {
-        let Some(tracking) = &self.tracking else {
-            return;
-        };
-        if tracking.redirect.is_none() && protocol == Protocol::Resp3 && !kept.keys.is_empty() {
-            encode(
-                &invalidate(list(kept.keys.clone())),
-                protocol,
-                &mut self.output,
-            );
-        }
-        self.replied.extend(kept);
     }
 
     /// Ends a connection whose client leaves more unread than it may. It is told so behind the
@@ -505,11 +492,16 @@ impl Conn {
     /// Says something that answers no command. As in Redis, what a transaction or a script causes
     /// follows its reply.
     pub(super) fn push(&mut self, said: &Reply) {
+        let running = self.slots.front().and_then(|slot| slot.begun.row());
+        let is_late = self.epilogue.is_some() || running.is_some_and(|row| row.has(Flags::SCRIPT));
+        self.push_when(said, is_late);
+    }
+
+    /// Says something that answers no command, now or after the next reply.
+    pub(super) fn push_when(&mut self, said: &Reply, is_late: bool) {
         if self.ending || self.is_cut {
             return;
         }
-        let running = self.slots.front().and_then(|slot| slot.begun.row());
-        let is_late = self.epilogue.is_some() || running.is_some_and(|row| row.has(Flags::SCRIPT));
         let output = match is_late {
             true => &mut self.late_pushes,
             false => &mut self.output,

@@ -16,7 +16,6 @@ use mds_commands::Reply;
 use super::codec::Command;
 use super::reply::{Protocol, encode};
 use super::space::Space;
-use super::tracking::Kept;
 
 /// Bytes of their replies together, at most: all are kept until the last one is there.
 const REPLIES_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -47,8 +46,6 @@ pub(super) struct Epilogue {
     space: Space,
     /// Whether its client does not want to hear the reply of `EXEC`.
     pub(super) is_silent: bool,
-    /// What that client may keep of it.
-    pub(super) kept: Kept,
 }
 
 impl Epilogue {
@@ -60,7 +57,6 @@ impl Epilogue {
             bytes: 0,
             space,
             is_silent,
-            kept: Kept::default(),
         }
     }
 

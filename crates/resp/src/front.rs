@@ -31,7 +31,7 @@ use mds_commands::Reply;
 use mds_node::api::{
     FRONT_RESP, Now, Op, Outcome, Request, RequestError, RequestOptions, Submit, Tag,
 };
-use mds_node::front::{Caller, Endpoint, Errand, ErrandDone, ErrandError, Frontend};
+use mds_node::front::{Caller, ChangeReport, Endpoint, Errand, ErrandDone, ErrandError, Frontend};
 use mds_node::wire::{News, Publish};
 use mds_types::{NodeId, planted};
 
@@ -208,6 +208,7 @@ impl RespFront {
         }
         self.command.clear();
         self.mark_dirty(key);
+        self.tend_caches();
         self.feed_monitors();
         self.resume_others(now, core);
     }
@@ -421,7 +422,12 @@ impl RespFront {
     }
 
     pub(super) fn mark_dirty(&mut self, key: Key) {
-        self.invalidate_replied(key);
+        self.track(key);
+        self.note_output(key);
+    }
+
+    /// Has the shell look at the output of a connection.
+    pub(super) fn note_output(&mut self, key: Key) {
         let Some(conn) = self.conns.get_mut(key) else {
             return;
         };
@@ -715,6 +721,14 @@ impl Frontend for RespFront {
         self.resume_others(now, core);
     }
 
+    fn wants_changes(&self) -> bool {
+        self.shared.trackers.wants_changes()
+    }
+
+    fn on_changes(&mut self, report: ChangeReport) {
+        self.invalidate_changed(report);
+    }
+
     fn on_published(&mut self, message: &Publish) {
         self.hand_out(message);
     }
@@ -886,7 +900,7 @@ impl RespFront {
         self.shared.latest_ns = now.mono_ns;
         if conn.has_more() {
             self.advance(now, key, core);
-        } else if conn.has_output() || !conn.replied.is_empty() || conn.ending || conn.is_fenced {
+        } else if conn.has_output() || conn.tracking.is_some() || conn.ending || conn.is_fenced {
             self.mark_dirty(key);
         }
     }

@@ -32,7 +32,17 @@ impl RespFront {
         core: &mut dyn Submit,
     ) {
         match result {
-            Ok(Outcome::Read { value: Some(_), .. }) => self.shared.tally.hits += 1,
+            Ok(Outcome::Read {
+                value: Some(_),
+                expires_at_ms,
+                ..
+            }) => {
+                self.shared.tally.hits += 1;
+                let trackers = &mut self.shared.trackers;
+                if let Some(at_ms) = expires_at_ms.filter(|_| trackers.wants_changes()) {
+                    trackers.table.note_expiry(&space.stored_name(key), at_ms);
+                }
+            }
             Ok(Outcome::Read { value: None, .. }) => {
                 self.shared.tally.misses += 1;
                 self.tell_of_miss(space, key, core);

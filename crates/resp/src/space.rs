@@ -94,6 +94,11 @@ impl Space {
         }
     }
 
+    /// The name under which the cluster stores a client's key.
+    pub(super) fn stored_name(self, key: &Bytes) -> Bytes {
+        (self.database()).map_or_else(|| key.clone(), |number| key_in(number, key))
+    }
+
     /// What an answer of the core says here.
     pub(super) fn outer(self, outcome: Outcome) -> Outcome {
         let Outcome::Page { mut records, next } = outcome else {

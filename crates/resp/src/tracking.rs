@@ -1,20 +1,15 @@
-//! `CLIENT TRACKING`: the state of a client that caches what it reads.
+//! `CLIENT TRACKING`: the state of one client that caches what it reads.
 //!
-//! Any key can change through any node, and no node sees all changes. So invalidations do not wait
-//! for a change. A client hears that its keys are stale right after it has read them, and a `BCAST`
-//! client, which may read through other connections, regularly hears that all keys are. Such caches
-//! save little, and depend on no message between nodes.
+//! [`invalidations`](super::invalidations) decides what it is told. This part decides when.
 //!
 //! **Invariants**
 //!
-//! 1. Each key that a client caches is invalidated after the reply, and again no sooner than
-//!    [`REPEAT_AFTER`]: some clients store a value only after they have processed the first
-//!    message, and with `REDIRECT` it can overtake the reply.
-//! 2. Where the keys of a read are unknown, or too many, all keys are invalidated.
-//! 3. An invalidation that cannot be delivered stays due until it can.
+//! 1. An invalidation follows the replies that were in flight when it arose, because any of them
+//!    may hold the old value.
+//! 2. A slow or blocked command does not hold it up for long: it is then sent early as well.
+//! 3. An invalidation that cannot be delivered is replaced by one of all keys, as soon as it can.
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use bytes::Bytes;
 use mds_commands::Reply;
@@ -22,11 +17,8 @@ use mds_commands::Reply;
 /// Prefixes that one client names, at most.
 pub const PREFIXES_MAX: usize = 1024;
 
-/// Keys that wait for their second invalidation, at most. Beyond that all keys are invalidated.
-const REPEATS_MAX: usize = 1024;
-
-/// The least time between a reply and the second invalidation of its keys.
-const REPEAT_AFTER: Duration = Duration::from_millis(100);
+/// Keys that wait for the replies of one client, at most. Beyond that all keys are invalidated.
+const DUE_KEYS_MAX: usize = 16 * 1024;
 
 /// Which reads a client keeps.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -44,6 +36,7 @@ pub(super) enum Mode {
 /// The keys that a client may cache from one or more replies.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Kept {
+    /// As the cluster stores them.
     pub(super) keys: Vec<Bytes>,
     /// There may be others, which the command does not name.
     pub(super) has_others: bool,
@@ -60,6 +53,19 @@ impl Kept {
     }
 }
 
+/// The keys of one invalidation, as their client names them. None: all keys.
+pub(super) type Stale = Option<Vec<Bytes>>;
+
+/// An invalidation that waits for replies.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Due {
+    /// It is sent when the replies before this slot are written.
+    slot: u64,
+    stale: Stale,
+    /// The rounds that have found it waiting.
+    rounds: u8,
+}
+
 /// What a client has asked for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Tracking {
@@ -71,10 +77,12 @@ pub(super) struct Tracking {
     pub(super) is_broken: bool,
     /// What `CLIENT CACHING` has said of the next command.
     pub(super) next: Option<bool>,
-    /// Keys to be invalidated again, and when, in monotonic nanoseconds; the earliest first.
-    repeats: VecDeque<(u64, Bytes)>,
-    /// All keys are invalidated in each round, up to the first one at or after this time.
-    flush_until_ns: Option<u64>,
+    /// It has read something since all its keys were last invalidated.
+    pub(super) has_read: bool,
+    /// All its keys are invalidated in the next round.
+    pub(super) is_flush_due: bool,
+    due: VecDeque<Due>,
+    due_keys: usize,
 }
 
 impl Tracking {
@@ -85,65 +93,75 @@ impl Tracking {
             redirect: None,
             is_broken: false,
             next: None,
-            repeats: VecDeque::new(),
-            flush_until_ns: None,
+            has_read: false,
+            is_flush_due: false,
+            due: VecDeque::new(),
+            due_keys: 0,
         }
     }
 
-    /// The part of the command in hand's keys that the client caches.
-    pub(super) fn kept(&self, mut read: Kept) -> Kept {
-        let is_kept = match &self.mode {
+    /// Whether the keys that the command in hand reads have to be remembered.
+    pub(super) fn tracks_next(&self) -> bool {
+        match self.mode {
             Mode::All => true,
             Mode::Chosen => self.next == Some(true),
             Mode::NotRefused => self.next != Some(false),
-            Mode::Prefixes(prefixes) => {
-                let begins = |key: &Bytes| prefixes.iter().any(|prefix| key.starts_with(prefix));
-                read.keys.retain(|key| prefixes.is_empty() || begins(key));
-                true
-            }
-        };
-        match is_kept {
-            true => read,
-            false => Kept::default(),
+            Mode::Prefixes(_) => false,
         }
     }
 
-    /// Schedules the second invalidation for replies that were written at this time.
-    pub(super) fn repeat(&mut self, now_ns: u64, kept: &Kept) {
-        let due_ns = now_ns + REPEAT_AFTER.as_nanos() as u64;
-        if kept.has_others || self.repeats.len() + kept.keys.len() > REPEATS_MAX {
-            self.repeats.clear();
-            self.flush_until_ns = Some(due_ns);
-        } else {
-            let keys = kept.keys.iter();
-            self.repeats.extend(keys.map(|key| (due_ns, key.clone())));
+    /// Its prefixes, if it is in `BCAST` mode.
+    pub(super) fn prefixes(&self) -> Option<&[Bytes]> {
+        static ANY: [Bytes; 1] = [Bytes::new()];
+        match &self.mode {
+            Mode::Prefixes(prefixes) if prefixes.is_empty() => Some(&ANY),
+            Mode::Prefixes(prefixes) => Some(prefixes),
+            _ => None,
         }
     }
 
-    /// What to invalidate in a round at this time: some keys, or null for all.
-    pub(super) fn take_due(&mut self, now_ns: u64) -> Option<Reply> {
-        let count = self.repeats.partition_point(|(at_ns, _)| *at_ns <= now_ns);
-        let keys: Vec<Bytes> = self.repeats.drain(..count).map(|(_, key)| key).collect();
-        let is_all = self.flush_until_ns.is_some() || matches!(self.mode, Mode::Prefixes(_));
-        self.flush_until_ns.take_if(|until_ns| *until_ns <= now_ns);
-        match is_all {
-            true => Some(Reply::Nil),
-            false => (!keys.is_empty()).then(|| list(keys)),
+    /// Queues an invalidation behind the replies before this slot.
+    pub(super) fn invalidate(&mut self, slot: u64, stale: Stale) {
+        let keys = self.due_keys + stale.as_ref().map_or(0, Vec::len);
+        let stale = stale.filter(|_| keys <= DUE_KEYS_MAX);
+        let mut rounds = 0;
+        self.due_keys = keys;
+        if stale.is_none() {
+            // It replaces those that wait, and must not be later than they would have been.
+            rounds = self
+                .due
+                .drain(..)
+                .map(|it| it.rounds.min(1))
+                .max()
+                .unwrap_or(0);
+            self.due_keys = 0;
         }
+        self.due.push_back(Due {
+            slot,
+            stale,
+            rounds,
+        });
     }
 
-    /// An invalidation could not be delivered: the next round invalidates all keys.
-    pub(super) fn retry(&mut self) {
-        self.flush_until_ns.get_or_insert(0);
+    /// The next invalidation, if the replies before this slot have been written.
+    pub(super) fn take_due(&mut self, written: u64) -> Option<Stale> {
+        let due = self.due.pop_front_if(|due| due.slot <= written)?;
+        self.due_keys -= due.stale.as_ref().map_or(0, Vec::len);
+        Some(due.stale)
+    }
+
+    /// A round has come: those that have waited since the one before, to be sent early.
+    pub(super) fn overdue(&mut self) -> Vec<Stale> {
+        let waiting = self.due.iter_mut().filter_map(|due| {
+            due.rounds = due.rounds.saturating_add(1);
+            (due.rounds == 2).then(|| due.stale.clone())
+        });
+        waiting.collect()
     }
 }
 
-/// Keys as they are named in such a message.
-pub(super) fn list(keys: Vec<Bytes>) -> Reply {
-    Reply::Array(keys.into_iter().map(Reply::Bulk).collect())
-}
-
-/// Says that keys are old, to a client that understands RESP 3.
-pub(super) fn invalidate(keys: Reply) -> Reply {
-    Reply::Push(vec![Reply::text("invalidate"), keys])
+/// The keys as an invalidation names them.
+pub(super) fn list(stale: Stale) -> Reply {
+    let array = |keys: Vec<Bytes>| Reply::Array(keys.into_iter().map(Reply::Bulk).collect());
+    stale.map_or(Reply::Nil, array)
 }

@@ -17,6 +17,7 @@ impl Core {
             now,
             is_serving: self.is_replica_serving(),
             events: self.keyspace.events.enabled(),
+            reports_commits: self.keyspace.changes.is_on(),
             view: &self.view,
             rings: &self.rings,
             config: &self.config,
@@ -57,6 +58,7 @@ impl Core {
             match output {
                 Output::Reply(caller, result) => self.reply(now, caller, result),
                 Output::Changed(key) => self.unblock(now, |it| it.unblock_first(&key)),
+                Output::Committed(key, writer) => self.keyspace.changes.note(&key, writer),
                 Output::StreamChanged(key) => self.unblock(now, |it| it.unblock_all(&key)),
                 Output::Publish(message) => self.keyspace.pubsub.publish(&mut self.links, message),
                 Output::Block(submission) => self.block(now, submission),

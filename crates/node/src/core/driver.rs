@@ -9,6 +9,7 @@ use mds_types::NodeId;
 
 use super::{Core, Inquiry, LinkId, LongRun};
 use crate::api::{MachineTime, Now, Outcome, RequestError, Tag};
+use crate::front::ChangeReport;
 use crate::store_io::{ReadQuery, StoreBatch, Ticket};
 use crate::wire::{News, Publish};
 
@@ -33,6 +34,16 @@ pub trait Driver {
     /// Messages of clients of other nodes, for those that listen here.
     fn publish(&mut self, messages: Vec<Publish>) {
         drop(messages);
+    }
+
+    /// Whether the front-end wants to know which keys change in the cluster.
+    fn wants_changes(&self) -> bool {
+        false
+    }
+
+    /// What has changed, for such a front-end.
+    fn report_changes(&mut self, report: ChangeReport) {
+        drop(report);
     }
 
     /// What the front-end has to tell those of other nodes since the last call.
@@ -91,6 +102,8 @@ impl Core {
         for run in std::mem::take(&mut self.proposer.evaluator.long_runs) {
             driver.run(self, now, run);
         }
+        let changes = &mut self.keyspace.changes;
+        changes.end_turn(now.mono_ns, &self.view, &mut self.links, driver);
         let mut answers = std::mem::take(&mut self.done);
         self.keyspace.delayed.hold(now.mono_ns, &mut answers);
         let is_stopping = self.is_draining || self.stopped.is_some();

@@ -379,6 +379,11 @@ impl Core {
                 self.with_proposer(now, |it, cx| it.on_provisional_ack(cx, link, &ack));
             }
             Message::Publish(message) => self.keyspace.pubsub.messages.push(message),
+            Message::Changes(changes) => {
+                if let Some((from, _)) = self.links.peer(link) {
+                    self.keyspace.changes.on_message(now, from, changes);
+                }
+            }
             Message::Telling(telling) => self.keyspace.events.on_setting(telling),
             Message::News(news) => {
                 let from = self.links.peer(link);

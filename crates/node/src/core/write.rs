@@ -794,6 +794,7 @@ impl Core {
         let answer = match verdict {
             Some(verdict) if !op.is_answered => {
                 op.is_answered = true;
+                self.keyspace.changes.note(&op.record.key, op.caller.tag());
                 // The first sending of a repeated write has emitted its event.
                 if verdict.is_ok() && op.is_new && self.keyspace.events.enabled().is_any() {
                     written = Some(op.record.clone());

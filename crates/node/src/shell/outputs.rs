@@ -9,6 +9,7 @@ use mds_types::NodeId;
 use super::data_loop::DataLoop;
 use crate::api::{FRONT_HTTP, MachineTime, Now, Outcome, RequestError, Tag};
 use crate::core::{Core, Driver, Inquiry, LinkId, LongRun};
+use crate::front::ChangeReport;
 use crate::store_io::{ReadQuery, StoreBatch, Ticket, read_in_memory};
 use crate::wire::{News, Publish};
 
@@ -64,6 +65,14 @@ impl Driver for Outputs<'_> {
         for message in &messages {
             front.on_published(message);
         }
+    }
+
+    fn wants_changes(&self) -> bool {
+        self.0.front.borrow().wants_changes()
+    }
+
+    fn report_changes(&mut self, report: ChangeReport) {
+        self.0.front.borrow_mut().on_changes(report);
     }
 
     fn take_news(&mut self) -> Vec<News> {

@@ -288,6 +288,20 @@ pub struct News {
     pub cluster_hosts: Vec<String>,
 }
 
+/// A subscription to changed keys, or a report of them. It has no answer.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Changes {
+    /// The sender wants reports.
+    #[prost(bool, tag = "1")]
+    pub subscribes: bool,
+    /// The number of this report, one above the previous one. None: it is no report.
+    #[prost(fixed64, optional, tag = "2")]
+    pub sequence: Option<u64>,
+    /// The keys whose writes the sender has completed since its previous report.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub keys: Vec<Bytes>,
+}
+
 /// A pause of Redis clients.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
 pub struct Pause {

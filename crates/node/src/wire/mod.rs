@@ -36,8 +36,8 @@ use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub use data::{
-    Describe, Description, Get, GetReply, Listeners, News, Pause, Ping, Pong, Publish, Purpose,
-    Put, PutReply, Scan, ScanReply, Status, Telling,
+    Changes, Describe, Description, Get, GetReply, Listeners, News, Pause, Ping, Pong, Publish,
+    Purpose, Put, PutReply, Scan, ScanReply, Status, Telling,
 };
 pub use full_repair::{RepairReport, RepairReports, Versions, VersionsReply};
 pub use paxos::{
@@ -150,6 +150,7 @@ messages! {
     33 => Affinity,
     34 => News,
     35 => ProvisionalAck,
+    36 => Changes,
     40 => RepairReports,
     41 => Versions,
     42 => VersionsReply,

@@ -447,6 +447,11 @@ fn one_of_each() -> Vec<Message> {
             scripts: vec![bytes("s")],
             ..News::default()
         }),
+        Message::Changes(Changes {
+            subscribes: true,
+            sequence: Some(3),
+            keys: vec![bytes("k")],
+        }),
         Message::Publish(Publish {
             channel: bytes("c"),
             message: bytes("m"),

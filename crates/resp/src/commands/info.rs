@@ -176,6 +176,8 @@ fn stats(call: &Call<'_>) -> String {
     let shared = &call.shared;
     let tally = &shared.tally;
     let [commands, input, output] = shared.rates.map(|rate| rate.per_s());
+    let (tracked_keys, tracked_items) = shared.trackers.table.counts();
+    let prefixes = shared.client_counts.prefixes;
     let [auth, command, key, channel, database] = shared.refusals.counts;
     format!(
         "total_connections_received:{}\ntotal_commands_processed:{}\n\
@@ -185,6 +187,8 @@ fn stats(call: &Call<'_>) -> String {
          evicted_keys:{}\n\
          keyspace_hits:{}\nkeyspace_misses:{}\n\
          pubsub_channels:{}\npubsub_patterns:{}\npubsubshard_channels:{}\ntotal_error_replies:{}\n\
+         tracking_total_keys:{tracked_keys}\ntracking_total_items:{tracked_items}\n\
+         tracking_total_prefixes:{prefixes}\n\
          client_output_buffer_limit_disconnections:{}\nacl_access_denied_auth:{auth}\n\
          acl_access_denied_cmd:{command}\nacl_access_denied_key:{key}\n\
          acl_access_denied_channel:{channel}\nacl_access_denied_db:{database}\n",

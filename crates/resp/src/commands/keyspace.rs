@@ -70,6 +70,7 @@ pub(super) fn flush(call: &mut Call<'_>, spec: &Spec) -> Planned {
         2 if call.is(1, "ASYNC") || call.is(1, "SYNC") => {}
         _ => return Err(SYNTAX_ERROR.into()),
     }
+    call.shared.trackers.is_flush_due = true;
     if call.conn.space.database().is_some() && spec.handler == Handler::FlushAll {
         let partitions = u32::from(call.partition_count()?);
         let walk = Walk::new(WalkKind::DeleteDatabases, 0, partitions);

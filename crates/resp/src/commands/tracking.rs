@@ -1,4 +1,4 @@
-//! `CLIENT TRACKING` and what belongs to it. What it comes to is said in [`crate::tracking`].
+//! `CLIENT TRACKING` and what belongs to it. What it comes to is said in [`crate::invalidations`].
 
 use std::borrow::Cow;
 
@@ -8,6 +8,7 @@ use mds_commands::{Args, Flags, Handler, Reply, find_public};
 
 use super::strings::words_of;
 use super::{Action, Call, Planned, SYNTAX_ERROR, ok, reply, shown};
+use crate::space::Space;
 use crate::tracking::{Kept, Mode, PREFIXES_MAX, Tracking};
 
 const BOTH_MODES: &str = "ERR You can't specify both OPTIN mode and OPTOUT mode";
@@ -80,7 +81,7 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Planned {
     let tracking = call.conn.tracking.get_or_insert_with(new);
     (tracking.mode, tracking.next, tracking.is_broken) = (mode, None, false);
     (tracking.is_noloop, tracking.redirect) = (is_noloop, redirect);
-    call.shared.trackers.ids.insert(call.conn.id);
+    call.shared.trackers.add(call.now, call.conn.id);
     ok()
 }
 
@@ -118,43 +119,44 @@ pub(super) fn note_read(call: &mut Call<'_>, action: &Action) {
     if call.conn.queue.is_some() {
         return;
     }
-    let read = read_by(call, action);
     let is_client = find_public(call.arg(0)).is_some_and(|it| it.handler == Handler::Client);
-    let Some(tracking) = &mut call.conn.tracking else {
-        return;
-    };
-    if call.conn.epilogue.is_some() {
-        // Such a command runs after the reads of its transaction, for which it may have turned
-        // tracking or caching on; or it reads a key itself.
-        call.conn.kept.has_others = is_client || !read.is_empty();
-    } else {
-        call.conn.kept = tracking.kept(read);
+    let is_choice = is_client && (call.is(1, "TRACKING") || call.is(1, "CACHING"));
+    if (call.conn.tracking.as_ref()).is_some_and(|tracking| tracking.tracks_next()) {
+        call.conn.kept = read_by(call, action);
     }
-    if !is_client {
-        tracking.next = None;
+    if let Some(tracking) = &mut call.conn.tracking {
+        // In a transaction it runs after the reads that it was meant for, which were not tracked.
+        tracking.is_flush_due |= is_choice && call.conn.epilogue.is_some();
+        if !is_client {
+            tracking.next = None;
+        }
     }
 }
 
 /// The keys that the command in hand reads.
 fn read_by(call: &Call<'_>, action: &Action) -> Kept {
+    let mut kept = Kept::default();
     if let Action::Exec(queue, _) = action {
-        return Kept {
-            keys: queue.keys().cloned().collect(),
-            has_others: queue.has_scripts(),
-        };
+        let space = queue.space().unwrap_or(call.conn.space);
+        queue.reads().for_each(|it| kept.extend(named(space, it)));
+        kept.has_others |= queue.has_scripts();
+    } else if let Some(spec) = find_public(call.arg(0)) {
+        if spec.has(Flags::SCRIPT) {
+            kept.has_others = true;
+        } else if spec.resolve(call.arg(1)).has(Flags::READONLY) {
+            kept = named(call.conn.space, &words_of(call));
+        }
     }
-    let Some(spec) = find_public(call.arg(0)) else {
-        return Kept::default();
-    };
-    let is_script = spec.has(Flags::SCRIPT);
-    let reads = is_script || spec.resolve(call.arg(1)).has(Flags::READONLY);
-    let Some(asked) = reads.then(|| Asked::of(&words_of(call))).flatten() else {
-        return Kept::default();
-    };
-    Kept {
-        keys: asked.keys.into_iter().map(|(key, _)| key).collect(),
-        has_others: is_script || asked.finds_keys,
-    }
+    kept
+}
+
+/// The keys that a read command names.
+fn named(space: Space, words: &[Bytes]) -> Kept {
+    let kept = Asked::of(words).map(|asked| Kept {
+        keys: (asked.keys.iter().map(|(key, _)| space.stored_name(key))).collect(),
+        has_others: asked.finds_keys,
+    });
+    kept.unwrap_or_default()
 }
 
 pub(super) fn caching(call: &mut Call<'_>) -> Planned {
@@ -209,11 +211,9 @@ pub(super) fn info(call: &mut Call<'_>) -> Planned {
             Mode::All => {}
             Mode::Chosen => flags.push("optin"),
             Mode::NotRefused => flags.push("optout"),
-            Mode::Prefixes(known) => {
-                flags.push("bcast");
-                prefixes = known;
-            }
+            Mode::Prefixes(_) => flags.push("bcast"),
         }
+        prefixes = tracking.prefixes().unwrap_or_default();
         flags.extend(
             tracking
                 .next

@@ -79,9 +79,18 @@ impl Queue {
         self.selected
     }
 
-    /// The keys that its commands name.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
-        self.keys.iter()
+    /// The words of those of its commands that only read.
+    pub(crate) fn reads(&self) -> impl Iterator<Item = &[Bytes]> {
+        let reads = self.commands.iter().filter(|program| {
+            let row = program.spec().map(|it| it.resolve(program.words().arg(1)));
+            row.is_some_and(|row| row.has(Flags::READONLY))
+        });
+        reads.map(|program| &program.words()[..])
+    }
+
+    /// Whose keys its commands name.
+    pub(crate) fn space(&self) -> Option<Space> {
+        self.space
     }
 
     /// Whether scripts are among them: these may use other keys too.

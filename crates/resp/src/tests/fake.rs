@@ -14,7 +14,7 @@ use mds_commands::database::{client_key, database_of, key_in};
 use mds_commands::{Found, Published, Reply, WorkingSet};
 use mds_exec::Program;
 use mds_node::api::{Events, Now, Op, Outcome, Request, RequestError, Submit, Tag};
-use mds_node::front::{Errand, ErrandDone, ErrandError};
+use mds_node::front::{Errand, ErrandDone, ErrandError, KeyChange};
 use mds_node::wire::Publish;
 use mds_protocol::Placement;
 use mds_types::slot::partition_of;
@@ -39,6 +39,10 @@ pub(super) struct FakeCore {
     events: Events,
     /// Messages for those that listen at this node.
     pub(super) said: Vec<Publish>,
+    /// The keys that have been written since the last report.
+    pub(super) changes: Vec<KeyChange>,
+    /// Whether the front-end has been told that the reports are complete.
+    pub(super) is_reporting: bool,
     /// Who waits for something to come, and until when.
     awaits: Vec<(Tag, Vec<Bytes>, Version, u64)>,
 }
@@ -161,6 +165,8 @@ impl FakeCore {
             stamp: 0,
             events: Events::NONE,
             said: Vec::new(),
+            changes: Vec::new(),
+            is_reporting: false,
             awaits: Vec::new(),
         }
     }
@@ -195,6 +201,9 @@ impl FakeCore {
             Some(error) => Err(error),
             None => self.execute(request.op, version, now),
         };
+        for change in &mut self.changes {
+            change.writer = Some(tag);
+        }
         Some((tag, result))
     }
 
@@ -340,7 +349,8 @@ impl FakeCore {
             Some(present) => present.merge(record),
             None => record,
         };
-        self.records.insert(key, merged);
+        self.records.insert(key.clone(), merged);
+        self.changes.push(KeyChange { key, writer: None });
         Ok(Outcome::Written { version, acked: 3 })
     }
 }

@@ -20,7 +20,7 @@ mod transactions;
 
 use bytes::BytesMut;
 use mds_node::api::Now;
-use mds_node::front::Frontend;
+use mds_node::front::{ChangeReport, Frontend};
 
 use super::{ClientSettings, RespFront, SentinelSettings};
 use fake::FakeCore;
@@ -76,6 +76,21 @@ impl Client {
             .on_bytes(self.now, CONN, &mut input, &mut self.core);
         assert!(input.is_empty());
         self.run_errands();
+        self.report_changes();
+    }
+
+    /// Tells the front-end which keys have changed, as the core does before its answers.
+    fn report_changes(&mut self) {
+        let changes = std::mem::take(&mut self.core.changes);
+        let is_wanted = self.front.wants_changes();
+        let has_gap = !std::mem::replace(&mut self.core.is_reporting, is_wanted);
+        if is_wanted && (has_gap || !changes.is_empty()) {
+            self.front.on_changes(ChangeReport {
+                changes,
+                has_gap,
+                is_complete: true,
+            });
+        }
     }
 
     /// Sends a line on a new connection to the port for a single Redis.
@@ -107,6 +122,7 @@ impl Client {
         let Some((tag, result)) = self.core.complete(pick, self.now) else {
             return false;
         };
+        self.report_changes();
         self.front.on_done(self.now, tag, result, &mut self.core);
         self.run_errands();
         for message in std::mem::take(&mut self.core.said) {

@@ -110,3 +110,34 @@ fn a_unix_socket_serves_the_databases_and_goes_with_shutdown() {
     assert!(!path.exists());
     lab.stop();
 }
+
+#[test]
+fn a_cached_key_is_invalidated_by_any_node_and_all_are_when_a_node_is_lost() {
+    let lab = voting("tracking");
+    let (mut reader, mut listener) = (connect(&lab, 1), connect(&lab, 1));
+    let id = listener.call(&["CLIENT", "ID"]).unwrap();
+    let channel = "__redis__:invalidate";
+    listener.call(&["SUBSCRIBE", channel]).unwrap();
+    let tracking = ["CLIENT", "TRACKING", "ON", "REDIRECT", &id[1..]];
+    assert_eq!(reader.call(&tracking).unwrap(), "+OK");
+    for node in 1..=3 {
+        for write in [&["SET", "k", "1"][..], &["INCR", "k"], &["DEL", "k"]] {
+            // All keys are invalidated until the nodes report, and whenever one is slow.
+            lab.wait_until("the key is invalidated by its name", || {
+                reader.call(&["GET", "k"]).unwrap();
+                connect(&lab, node).call(write).unwrap();
+                let is_named = listener.reply().unwrap() == format!("message {channel} k");
+                // Makes the next DEL a change again.
+                if !is_named {
+                    connect(&lab, node).call(&["SET", "k", "1"]).unwrap();
+                }
+                is_named
+            });
+        }
+    }
+    lab.act("kill-node", 3);
+    lab.wait_until("all keys are invalidated", || {
+        listener.reply().unwrap() == format!("message {channel} (nil)")
+    });
+    lab.stop();
+}

@@ -1,6 +1,7 @@
 //! Features of a Redis keyspace that act on keys outside the commands of clients.
 //!
 //! - [`blocking`]: clients that wait in `BLPOP` and similar commands;
+//! - [`changes`]: the keys that have changed, for clients that cache them;
 //! - [`eviction`]: databases with a size limit;
 //! - [`gc`]: garbage collection of expired keys and orphaned pages;
 //! - [`events`]: keyspace events; [`pubsub`]: channels, and the state that front-ends share.
@@ -9,6 +10,7 @@
 //! itself, but leaves a [`Job`] in its [`Context`], and [`wiring`] submits that.
 
 mod blocking;
+mod changes;
 mod events;
 mod eviction;
 mod gc;
@@ -36,6 +38,7 @@ use crate::api::{Now, Outcome, RequestError};
 #[derive(Default)]
 pub(super) struct Keyspace {
     pub(super) blocked: blocking::BlockedClients,
+    pub(super) changes: changes::ChangeFeed,
     pub(super) eviction: eviction::Evictor,
     pub(super) gc: gc::Collector,
     pub(super) delayed: gc::DelayedReplies<Result<Outcome, RequestError>>,

@@ -274,6 +274,14 @@ impl Proposer {
             let node = origin.map(|(_, node)| node);
             self.recent.keep(records[0].clone(), round.ring, node);
         }
+        if cx.reports_commits {
+            let writer = match &round.commands[..] {
+                [only] => only.submission.caller.tag(),
+                _ => None,
+            };
+            let committed = |record: &Record| Output::Committed(record.key.clone(), writer);
+            self.outputs.extend(records.iter().map(committed));
+        }
         self.answer(cx, round, accepted.replies, version);
         if let Some(origin) = origin {
             self.affinity.offer(cx, round, origin);

@@ -14,7 +14,7 @@ use mds_types::{Epoch, Hlc, HlcClock, HlcError, NodeId, PartitionId, Version};
 
 use super::evaluate::{Events, Published};
 use super::{Caller, Completion, Submission};
-use crate::api::{Now, RequestError};
+use crate::api::{Now, RequestError, Tag};
 use crate::core::exchange::ReplicaRequest;
 use crate::core::links::Links;
 use crate::core::outbox::Outbox;
@@ -29,6 +29,8 @@ pub(in crate::core) enum Output {
     Reply(Caller, Completion),
     /// A round has committed a value at this key.
     Changed(Bytes),
+    /// A round has committed this key, for the one request of this node that is given.
+    Committed(Bytes, Option<Tag>),
     /// A round has added entries to this stream, or deleted it.
     StreamChanged(Bytes),
     /// A committed command publishes a message or a keyspace event.
@@ -56,6 +58,8 @@ pub(in crate::core) struct Context<'a> {
     pub is_serving: bool,
     /// The keyspace events that commands emit.
     pub events: Events,
+    /// Whether [`Output::Committed`] is wanted.
+    pub reports_commits: bool,
     pub time: &'a mut Timekeeping,
     pub clock: &'a mut HlcClock,
     pub links: &'a mut Links,

@@ -43,6 +43,16 @@ pub(in crate::core) enum Caller {
     Gc(u64),
 }
 
+impl Caller {
+    /// The request, if it is that of a client of this node.
+    pub(in crate::core) fn tag(self) -> Option<Tag> {
+        match self {
+            Caller::Client { tag, .. } | Caller::Writer { tag, .. } => Some(tag),
+            Caller::Peer { .. } | Caller::Eviction(_) | Caller::Gc(_) => None,
+        }
+    }
+}
+
 /// What is to be done.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(in crate::core) enum Operation {

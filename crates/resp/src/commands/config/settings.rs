@@ -86,6 +86,8 @@ pub(super) const SETTINGS: &[Setting] = settings! {
         |_, text| number(text, 0..=KEEPALIVE_S_MAX, |it, s| it.keepalive = duration(s));
     "timeout": |call| seconds(call.shared.settings.idle_max),
         |_, text| number(text, 0..=i32::MAX.into(), |it, s| it.settings.idle_max = duration(s));
+    "tracking-table-max-keys": |call| call.shared.trackers.keys_max,
+        |_, text| number(text, 0..=i64::MAX, |it, n| it.trackers.keys_max = n as usize);
 };
 
 fn local(apply: impl FnOnce(&mut Shared) + 'static) -> Parsed {

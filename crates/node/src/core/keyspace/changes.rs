@@ -1,0 +1,179 @@
+//! The feed of changed keys, for a node whose clients cache what they read (`CLIENT TRACKING`).
+//!
+//! No node sees every write. So a node that wants the feed subscribes at all other members, and
+//! each sends it the keys whose writes it has completed: as the coordinator of a plain write, or as
+//! the proposer of a Paxos round. Reports are numbered, and an empty one serves as a heartbeat. A
+//! subscription lapses unless it is renewed, so nobody has to cancel it.
+//!
+//! **Invariants**
+//!
+//! 1. A key is reported after its write has met the quorum, so a read that starts after the report
+//!    finds the new value.
+//! 2. The feed is complete only while every other member has reported within [`SILENCE_NS_MAX`].
+//!    After a lost report, or a time without reports, the subscriber is told of a gap.
+//! 3. Without a subscriber, nothing is recorded or sent.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use mds_cluster::ClusterView;
+use mds_commands::is_page;
+use mds_types::{FeatureLevel, NodeId};
+
+use crate::api::{Now, Tag};
+use crate::core::Driver;
+use crate::core::links::Links;
+use crate::front::{ChangeReport, KeyChange};
+use crate::wire::{Changes, Message};
+
+/// The least time between two heartbeats. A tick follows within a quarter of a second.
+const HEARTBEAT_NS: u64 = 100_000_000;
+
+/// A member that has not reported for this long may have changed any key.
+const SILENCE_NS_MAX: u64 = 700_000_000;
+
+/// A subscription lapses after this long.
+const SUBSCRIPTION_NS: u64 = 5_000_000_000;
+
+/// Keys in one report, at most: it has to fit a frame.
+const KEYS_MAX: usize = 256;
+
+/// The latest report to or from another node.
+#[derive(Clone, Copy, Debug)]
+struct Stream {
+    sequence: u64,
+    /// When that node was last heard, monotonic nanoseconds.
+    heard_ns: u64,
+}
+
+#[derive(Debug, Default)]
+pub(in crate::core) struct ChangeFeed {
+    /// Whether this node's front-end wants the feed.
+    is_wanted: bool,
+    subscribers: BTreeMap<NodeId, Stream>,
+    sources: BTreeMap<NodeId, Stream>,
+    /// What this node has completed since the last turn.
+    own: Vec<KeyChange>,
+    /// What the front-end gets at the end of the turn.
+    report: ChangeReport,
+    next_heartbeat_ns: u64,
+}
+
+impl ChangeFeed {
+    /// Whether any node wants to know of changes.
+    pub(in crate::core) fn is_on(&self) -> bool {
+        self.is_wanted || !self.subscribers.is_empty()
+    }
+
+    /// A write of a key has ended. `writer`: this node's request, if only that has changed the key.
+    pub(in crate::core) fn note(&mut self, key: &Bytes, writer: Option<Tag>) {
+        if self.is_on() && !is_page(key) {
+            let key = key.clone();
+            self.own.push(KeyChange { key, writer });
+        }
+    }
+
+    pub(in crate::core) fn on_message(&mut self, now: Now, from: NodeId, message: Changes) {
+        let heard_ns = now.mono_ns;
+        if message.subscribes {
+            if !self.subscribers.contains_key(&from) {
+                self.next_heartbeat_ns = 0;
+            }
+            // The numbers of a new subscription never continue those of an earlier one.
+            let sequence = now.wall_us.wrapping_mul(1_000);
+            let new = Stream { sequence, heard_ns };
+            self.subscribers.entry(from).or_insert(new).heard_ns = heard_ns;
+        }
+        if let Some(sequence) = message.sequence.filter(|_| self.is_wanted) {
+            let last = self.sources.insert(from, Stream { sequence, heard_ns });
+            self.report.has_gap |= last.is_none_or(|it| it.sequence.wrapping_add(1) != sequence);
+            let changes = (message.keys.into_iter()).map(|key| KeyChange { key, writer: None });
+            self.report.changes.extend(changes);
+        }
+    }
+
+    /// Reports to the subscribers and to this node's front-end, before that gets its answers.
+    pub(in crate::core) fn end_turn(
+        &mut self,
+        now_ns: u64,
+        view: &ClusterView,
+        links: &mut Links,
+        driver: &mut impl Driver,
+    ) {
+        if std::mem::replace(&mut self.is_wanted, driver.wants_changes()) != self.is_wanted {
+            (self.sources, self.report, self.next_heartbeat_ns) = Default::default();
+        }
+        if !self.is_on() {
+            return self.own.clear();
+        }
+        self.send(now_ns, view, links);
+        if !self.is_wanted {
+            return self.own.clear();
+        }
+        let is_heard = |node| {
+            let source = self.sources.get(&node);
+            source.is_some_and(|it| now_ns.saturating_sub(it.heard_ns) <= SILENCE_NS_MAX)
+        };
+        let is_complete = view.other_members().all(is_heard);
+        let next = ChangeReport {
+            is_complete,
+            ..ChangeReport::default()
+        };
+        let mut report = std::mem::replace(&mut self.report, next);
+        report.changes.append(&mut self.own);
+        report.has_gap |= std::mem::replace(&mut report.is_complete, is_complete) != is_complete;
+        if report.has_gap || !report.changes.is_empty() {
+            driver.report_changes(report);
+        }
+    }
+
+    fn send(&mut self, now_ns: u64, view: &ClusterView, links: &mut Links) {
+        let mut reports: Vec<&[KeyChange]> = self.own.chunks(KEYS_MAX).collect();
+        if self.next_heartbeat_ns <= now_ns {
+            self.next_heartbeat_ns = now_ns + HEARTBEAT_NS;
+            let is_recent = |it: &Stream| now_ns.saturating_sub(it.heard_ns) < SUBSCRIPTION_NS;
+            self.subscribers.retain(|_, it| is_recent(it));
+            self.sources.retain(|_, it| is_recent(it));
+            reports.push(&[]);
+            if self.is_wanted && view.level >= FeatureLevel::REDIS_7_4 {
+                links.tell_all(&Message::Changes(Changes {
+                    subscribes: true,
+                    ..Changes::default()
+                }));
+            }
+        }
+        for (node, stream) in &mut self.subscribers {
+            for report in &reports {
+                // A report that the link does not take leaves a gap in the numbers.
+                stream.sequence = stream.sequence.wrapping_add(1);
+                let report = Changes {
+                    subscribes: false,
+                    sequence: Some(stream.sequence),
+                    keys: report.iter().map(|change| change.key.clone()).collect(),
+                };
+                links.tell(*node, &Message::Changes(report));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_report_is_a_gap() {
+        let mut feed = ChangeFeed {
+            is_wanted: true,
+            ..ChangeFeed::default()
+        };
+        for (sequence, has_gap) in [(5, true), (6, false), (8, true), (9, false)] {
+            let report = Changes {
+                sequence: Some(sequence),
+                ..Changes::default()
+            };
+            feed.on_message(Now::default(), NodeId(2), report);
+            assert_eq!(std::mem::take(&mut feed.report.has_gap), has_gap);
+        }
+    }
+}
