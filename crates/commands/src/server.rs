@@ -126,7 +126,7 @@ const OBJECT: &[Spec] = commands! { Generic:
         syntax: "<key>";
     "OBJECT|FREQ" 3 [READONLY] second(META), "Fails, because reads are not counted",
         syntax: "<key>";
-    "OBJECT|IDLETIME" 3 [READONLY] second(META), "Returns the seconds since the last write",
+    "OBJECT|IDLETIME" 3 [READONLY] second(META), "Returns the seconds since the last use",
         syntax: "<key>";
     "OBJECT|REFCOUNT" 3 [READONLY] second(META), "Returns 1", syntax: "<key>";
     "OBJECT|HELP" 2 [ANYTIME] NO_KEYS, "Lists the subcommands";
@@ -263,7 +263,8 @@ const CLIENT: &[Spec] = commands! { Connection:
     "CLIENT|LIST" -2 [ADMIN NOSCRIPT ANYTIME] NO_KEYS, "Lists the connections",
         syntax: "[<filter> <value> ...]";
     "CLIENT|NO-EVICT" 3 [ADMIN NOSCRIPT ANYTIME] NO_KEYS, "Has no effect", syntax: "ON|OFF";
-    "CLIENT|NO-TOUCH" 3 [NOSCRIPT ANYTIME] NO_KEYS, "Has no effect", syntax: "ON|OFF";
+    "CLIENT|NO-TOUCH" 3 [NOSCRIPT ANYTIME] NO_KEYS, "Keeps reads from resetting the idle time",
+        syntax: "ON|OFF";
     "CLIENT|PAUSE" -3 [ADMIN NOSCRIPT ANYTIME] NO_KEYS,
         "Holds the commands of Redis clients on all nodes", syntax: "<ms> [WRITE|ALL]";
     "CLIENT|REPLY" 3 [NOSCRIPT ANYTIME] NO_KEYS, "Turns replies on or off", syntax: "ON|OFF|SKIP";

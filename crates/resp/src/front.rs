@@ -454,9 +454,12 @@ pub(super) fn answer_later(
     now: Now,
     slot: u64,
     (keys, waited): (&[Bytes], bool),
-    answer: Answer,
+    mut answer: Answer,
 ) {
     let begun = conn.begun(slot);
+    if let Some(row) = begun.row() {
+        shared.last_reads.apply(now, conn, (row, keys), &mut answer);
+    }
     shared.note_refused_script(now, conn, begun, &answer);
     let tally = &mut shared.tally;
     let took_us = tally.answered(now, begun, waited, &answer);

@@ -52,6 +52,7 @@ mod hearsay;
 mod invalidations;
 mod jobs;
 mod known_scripts;
+mod last_reads;
 mod monitor;
 mod news;
 mod output_limit;

@@ -66,6 +66,7 @@ use super::hazards::Access;
 use super::invalidations::Trackers;
 use super::jobs::{Gather, GatherKind, Job};
 use super::known_scripts::KnownScripts;
+use super::last_reads::LastReads;
 use super::monitor::Monitors;
 use super::news::Audience;
 use super::output_limit::OutputLimits;
@@ -112,6 +113,7 @@ pub(super) struct Shared {
     pub(super) gauge: Option<UsageGauge>,
     /// As of the latest `INFO`.
     pub(super) client_counts: ClientCounts,
+    pub(super) last_reads: LastReads,
     pub(super) monitors: Monitors,
     pub(super) pause: Pause,
     pub(super) commands: u64,
@@ -184,6 +186,7 @@ impl Shared {
             rates: [Rate::default(); 3],
             gauge: None,
             client_counts: ClientCounts::default(),
+            last_reads: LastReads::default(),
             monitors: Monitors::default(),
             pause: Pause::default(),
             commands: 0,

@@ -281,3 +281,22 @@ fn a_slow_command_is_a_latency_spike() {
         ":1\r\n*0\r\n"
     );
 }
+
+#[test]
+fn reads_and_touch_reset_the_idle_time() {
+    for (commands, is_reset) in [
+        ("get k", true),
+        ("touch other k", true),
+        ("client no-touch on\r\ntouch k", true),
+        ("client no-touch on\r\nget k", false),
+        ("type k\r\nttl k\r\nget other", false),
+    ] {
+        let mut client = Client::single();
+        client.text("set k v");
+        client.text(commands);
+        client.pass_ms(3_000);
+        let reply = client.text("object idletime k");
+        let seconds: u64 = reply[1..].trim_end().parse().unwrap();
+        assert_eq!(seconds == 3, is_reset, "{commands}: {reply}");
+    }
+}

@@ -1,0 +1,59 @@
+//! When keys were last read through this node, so that reads and `TOUCH` reset `OBJECT IDLETIME`.
+//!
+//! A record knows only the time of its write, and a read must not become a write. So the times are
+//! kept in a hash table of fixed size. A key whose place another key has taken counts from its last
+//! write again.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use bytes::Bytes;
+use mds_commands::{Flags, Group, Reply, Spec};
+use mds_node::api::Now;
+
+use super::answer::Answer;
+use super::conn::Conn;
+
+/// Places in the table, of 8 bytes each.
+const PLACES: usize = 64 * 1024;
+
+/// For each place, a fingerprint of its key and the second of the read. Empty until the first read.
+#[derive(Debug, Default)]
+pub(super) struct LastReads(Vec<(u32, u32)>);
+
+/// The place of a key, and its fingerprint, which is never 0.
+fn locate(conn: &Conn, key: &[u8]) -> (usize, u32) {
+    let mut hasher = DefaultHasher::new();
+    (conn.space.database(), key).hash(&mut hasher);
+    let hash = hasher.finish();
+    (hash as usize % PLACES, (hash >> 32) as u32 | 1)
+}
+
+impl LastReads {
+    /// Notes the keys that a command has read, or corrects the answer of `OBJECT IDLETIME`.
+    pub(super) fn apply(
+        &mut self,
+        now: Now,
+        conn: &Conn,
+        (row, keys): (&Spec, &[Bytes]),
+        answer: &mut Answer,
+    ) {
+        let now_s = (now.mono_ns / 1_000_000_000) as u32;
+        if !row.has(Flags::READONLY) {
+            return;
+        }
+        // As in Redis, commands such as `TYPE` and `TTL` do not count.
+        let is_use = !matches!(row.group, Group::Generic | Group::Server) && !conn.is_no_touch;
+        if is_use || row.name == "TOUCH" {
+            self.0.resize(PLACES, (0, 0));
+            for (place, fingerprint) in keys.iter().map(|key| locate(conn, key)) {
+                self.0[place] = (fingerprint, now_s);
+            }
+        } else if let ("OBJECT|IDLETIME", [key]) = (row.name, keys)
+            && let Answer::Reply(Reply::Integer(idle_s)) = answer
+            && let (place, fingerprint) = locate(conn, key)
+            && let Some((_, read_s)) = self.0.get(place).filter(|it| it.0 == fingerprint)
+        {
+            *idle_s = i64::from(now_s.saturating_sub(*read_s)).min(*idle_s);
+        }
+    }
+}
