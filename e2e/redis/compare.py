@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Sends the same random commands to a node and to a Redis 7.2, and compares the answers byte by byte.
+"""Sends the same random commands to a node and to a Redis 7.4 or 8, and compares the answers byte by byte.
 
     redis-server --port 29379 --bind 127.0.0.1 --save '' --hz 500
     mydatastore lab
@@ -88,6 +88,13 @@ class Connection:
         return line + b"".join(sorted(items) if is_unordered else items)
 
 
+def is_served(template: str, redis: Connection) -> bool:
+    """Whether that Redis has the commands of a template. Redis 7.4 lacks those of Redis 8."""
+    names = template.lstrip("!~").split()[0].strip("()").split("|")
+    infos = redis.ask([Command(["COMMAND", "INFO", name]) for name in names])
+    return b"*1\r\n$-1\r\n" not in infos
+
+
 def templates() -> list[str]:
     lines = Path(__file__).with_name("commands.txt").read_text(encoding="utf-8").splitlines()
     return [one.strip() for line in lines if line and not line.startswith("#") for one in line.split(";")]
@@ -136,7 +143,8 @@ def main() -> int:
     parser.add_argument("--commands", type=int, default=100_000, help="for each protocol")
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
-    lot, known = random.Random(options.seed), templates()
+    lot, redis = random.Random(options.seed), Connection(options.redis_port, 2)
+    known = [template for template in templates() if is_served(template, redis)]
     compared, different, excused = 0, 0, 0
     for protocol in (2, 3):
         both = [Connection(port, protocol) for port in (options.port, options.redis_port)]

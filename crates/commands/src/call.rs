@@ -118,9 +118,11 @@ pub(crate) fn flag(is_so: bool) -> Outcome {
 
 /// What `HSCAN` and its kin are asked.
 pub(crate) struct Scan<'a> {
-    cursor: u64,
-    count: usize,
+    pub(crate) cursor: u64,
+    pub(crate) count: usize,
     pattern: Option<&'a Bytes>,
+    /// False with the option `NOVALUES`.
+    pub(crate) has_values: bool,
 }
 
 impl<'a> Scan<'a> {
@@ -134,8 +136,12 @@ impl<'a> Scan<'a> {
         if number.is_none() && !text.is_empty() {
             return Err("ERR invalid cursor".into());
         }
-        let cursor = number.unwrap_or(0);
-        let (mut count, mut pattern) = (SCANNED, None);
+        let mut scan = Scan {
+            cursor: number.unwrap_or(0),
+            count: SCANNED,
+            pattern: None,
+            has_values: true,
+        };
         let scanned = match call.spec.group {
             Group::Hash => Collection::Hash,
             Group::Set => Collection::Set,
@@ -144,31 +150,29 @@ impl<'a> Scan<'a> {
         let there = call.db.value(call.word(1));
         if there.and_then(|value| value.data.collection()) != Some(scanned) {
             // Then Redis does not look at the options.
-            return Ok(Scan {
-                cursor,
-                count,
-                pattern,
-            });
+            return Ok(scan);
         }
-        for index in (3..call.len()).step_by(2) {
-            if index + 1 == call.len() {
-                return Err(SYNTAX_ERROR.into());
-            }
-            if call.is(index, "COUNT") {
-                let number = call.integer(index + 1)?;
-                let number = usize::try_from(number).ok().filter(|count| *count > 0);
-                count = number.ok_or(SYNTAX_ERROR)?;
-            } else if call.is(index, "MATCH") {
-                pattern = Some(call.word(index + 1));
+        let mut index = 3;
+        while index < call.len() {
+            let has_operand = index + 1 < call.len();
+            if call.is(index, "COUNT") && has_operand {
+                index += 1;
+                let number = usize::try_from(call.integer(index)?).ok();
+                scan.count = number.filter(|count| *count > 0).ok_or(SYNTAX_ERROR)?;
+            } else if call.is(index, "MATCH") && has_operand {
+                index += 1;
+                scan.pattern = Some(call.word(index));
+            } else if call.is(index, "NOVALUES") {
+                if scanned != Collection::Hash {
+                    return Err("ERR NOVALUES option can only be used in HSCAN".into());
+                }
+                scan.has_values = false;
             } else {
                 return Err(SYNTAX_ERROR.into());
             }
+            index += 1;
         }
-        Ok(Scan {
-            cursor,
-            count,
-            pattern,
-        })
+        Ok(scan)
     }
 
     /// The fields that are found, and the next cursor.

@@ -10,7 +10,7 @@ use mds_types::Body;
 use rustc_hash::FxHashSet;
 
 use super::call::{Call, Outcome, count_of};
-use super::{Found, Group, Published, Spec, Stored, WorkingSet};
+use super::{FieldTimes, Found, Group, Published, Spec, Stored, WorkingSet};
 
 /// What kind of change it is. The numbers are what nodes tell each other.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -182,6 +182,10 @@ impl Teller {
     pub(crate) fn is_on(&self) -> bool {
         self.events.is_any()
     }
+
+    pub(crate) fn tells(&self, change: Change) -> bool {
+        self.events.tells(change)
+    }
 }
 
 impl WorkingSet {
@@ -197,14 +201,22 @@ impl WorkingSet {
 
     /// Adds a key, as [`WorkingSet::place`] does. If it has expired and `expired` events are on, it
     /// is deleted, and only the proposer that commits the deletion publishes the event. Otherwise
-    /// it stays until garbage collection deletes it.
+    /// it stays until garbage collection deletes it. A hash that has expired with its last field
+    /// has the events `hexpired` and `del` instead.
     pub fn place_or_bury(&mut self, key: Bytes, found: Option<Found>) {
         let now_ms = self.now_ms();
         let is_over = |found: &Found| {
             found.body != Body::Tombstone
                 && found.expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms)
         };
-        let is_told = self.teller.events.tells(Change::Expired);
+        let times = found.as_ref().and_then(|found| FieldTimes::of(&found.body));
+        let events: &[_] = match times.is_some_and(FieldTimes::ends_with_fields) {
+            true => &[(Change::Hash, "hexpired"), (Change::Generic, "del")],
+            false => &[(Change::Expired, "expired")],
+        };
+        // While `expired` events are on, nodes rely on a round to delete any expired record.
+        let is_told = self.teller.tells(Change::Expired)
+            || events.iter().any(|(change, _)| self.teller.tells(*change));
         let buried = (is_told && found.as_ref().is_some_and(is_over)).then(|| key.clone());
         self.place(key, found);
         if let Some(key) = buried {
@@ -213,7 +225,9 @@ impl WorkingSet {
                 expires_at_ms: None,
             };
             self.write(&key, nothing);
-            self.say(&key, Change::Expired, "expired");
+            for (change, event) in events {
+                self.say(&key, *change, event);
+            }
         }
     }
 
@@ -259,12 +273,16 @@ impl WorkingSet {
     pub(crate) fn publish_events(&mut self, existed: Option<FxHashSet<Bytes>>, is_ok: bool) {
         let Some(mut existed) = existed else { return };
         let pending = std::mem::take(&mut self.teller.pending);
-        for (key, change, event) in pending.into_iter().filter(|_| is_ok) {
+        let mut pending = pending.into_iter().filter(|_| is_ok).peekable();
+        while let Some((key, change, event)) = pending.next() {
             let is_there = self.is_there(&key);
-            if is_there && existed.insert(key.clone()) && change != Change::New {
+            if change == Change::New {
+                existed.insert(key.clone());
+            } else if is_there && existed.insert(key.clone()) {
                 self.say(&key, Change::New, "new");
             }
-            let is_deleted = !is_there && existed.remove(&key);
+            let is_last = pending.peek().is_none_or(|(next, ..)| *next != key);
+            let is_deleted = !is_there && is_last && existed.remove(&key);
             if event != "del" || is_deleted {
                 self.say(&key, change, event);
             }

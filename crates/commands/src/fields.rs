@@ -10,7 +10,7 @@ use indexmap::IndexMap;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::part::{measure_part, part_bytes, put_part, read_part, take_part};
-use crate::btree::pages::{Opened, PageWriter, paged, whole};
+use crate::btree::pages::{Location, Opened, PageWriter, paged, whole};
 use crate::btree::{Entry, Tree, cmp_numbered};
 
 /// Bits of a name's hash that are no part of a cursor: some clients keep it as a floating-point
@@ -79,13 +79,18 @@ impl Entry for Field {
     }
 }
 
+/// The cursor of the field with this name.
+pub(crate) fn cursor_of(name: &[u8]) -> u64 {
+    xxh3_64(name) >> CURSOR_SHIFT
+}
+
 /// Some fields from a cursor on, about `count`, and where the next ones begin: zero behind the
 /// last. Whoever goes on to that meets each field that stays.
 pub(crate) fn scan(tree: &Tree<Field>, cursor: u64, count: usize) -> (Vec<&Field>, u64) {
     let from = tree.count_before(&(cursor << CURSOR_SHIFT).to_be_bytes());
     let (mut found, mut latest) = (Vec::new(), None);
     for (_, field) in tree.range(from..tree.len()) {
-        let place = xxh3_64(&field.name) >> CURSOR_SHIFT;
+        let place = cursor_of(&field.name);
         if found.len() >= count && latest != Some(place) {
             return (found, place);
         }
@@ -129,28 +134,54 @@ impl Fields {
 
     /// The form that records have.
     pub(crate) fn encode(&mut self, writer: &mut PageWriter<'_>, has_values: bool) -> Bytes {
+        self.pack(writer);
+        let mut out = match self {
+            Fields::Few(_, bytes) => whole(*bytes),
+            Fields::Many(tree) => paged(tree.location().as_slice()),
+        };
+        self.put(&mut out, has_values);
+        out.freeze()
+    }
+
+    /// As [`Fields::encode`] with values, but returns the location of its tree instead of a header.
+    pub(crate) fn encode_apart(
+        &mut self,
+        writer: &mut PageWriter<'_>,
+    ) -> (Option<&Location>, BytesMut) {
+        self.pack(writer);
+        let mut out = BytesMut::new();
+        self.put(&mut out, true);
+        match self {
+            Fields::Few(..) => (None, out),
+            Fields::Many(tree) => (tree.location(), out),
+        }
+    }
+
+    /// Afterwards it is a tree exactly if it has pages.
+    fn pack(&mut self, writer: &mut PageWriter<'_>) {
         if let Fields::Few(few, bytes) = self
             && !writer.is_whole(few.len(), *bytes, false)
         {
             self.make_tree();
         }
-        if let Fields::Many(tree) = self {
-            if !tree.pack(writer) {
-                let mut out = paged(tree.location().as_slice());
-                tree.put_root(&mut out);
-                return out.freeze();
-            }
+        if let Fields::Many(tree) = self
+            && tree.pack(writer)
+        {
             let all = tree.iter().map(|one| (one.name.clone(), one.value.clone()));
             *self = all.collect();
         }
-        let mut out = whole(self.bytes());
+    }
+
+    fn put(&self, out: &mut BytesMut, has_values: bool) {
+        if let Fields::Many(tree) = self {
+            return tree.put_root(out);
+        }
         for (name, value) in self.iter() {
-            put_part(&mut out, name);
+            put_part(out, name);
             if has_values {
-                put_part(&mut out, value);
+                put_part(out, value);
             }
         }
-        out.freeze()
     }
 
     fn make_tree(&mut self) {

@@ -69,6 +69,7 @@ pub use show::{Elements, bytes_in_pages, elements};
 pub use space::{Growth, OUT_OF_SPACE};
 pub use spec::{CATEGORIES, Categories, Channels, Flags, Group, Keys, Need, Places, Spec};
 pub use table::{all, find, find_public, lookup};
+pub use types::hash::times::{FieldTimes, key_expiry};
 pub use types::keys::{Wait, type_name};
 pub use types::sort::{check_sorted_slots, sorts_by_pattern};
 pub use types::stream::entries_added;

@@ -1,8 +1,6 @@
 //! The rows of the commands that need a connection or a node: pub/sub, transactions, scripting,
 //! administration. The RESP front-end binds their code to a [`Handler`].
 
-use mds_types::FeatureLevel;
-
 use crate::call::{Call, Outcome};
 use crate::spec::{Spec, commands};
 use crate::{Args, Reply};

@@ -22,14 +22,17 @@ pub enum Elements {
     Scored(Vec<(Bytes, f64)>),
     /// The entries of a stream: their ids, and fields with values.
     Entries(Vec<(String, Vec<(Bytes, Bytes)>)>),
-    /// So many that they do not lie in the collection's own record.
+    /// So many that they do not lie in the collection's own record. The number includes the
+    /// expired fields of a hash that garbage collection has not deleted yet.
     Many(usize),
 }
 
-/// Reads a record's collection. `None`: it is damaged, or of a type that is not known here.
-pub fn elements(collection: Collection, bytes: &Bytes) -> Option<Elements> {
+/// Reads a record's collection as it is at `now_ms`. `None`: it is damaged, or of an unknown type.
+pub fn elements(collection: Collection, bytes: &Bytes, now_ms: u64) -> Option<Elements> {
     let opened = Opened::new(bytes.clone(), PageReader::default())?;
     let is_whole = opened.locations.is_empty();
+    // Expired fields cannot be counted without the pages.
+    let opened = opened.at(if is_whole { now_ms } else { 0 });
     let (count, elements) = match collection {
         Collection::Hash => {
             let hash = Hash::decode(opened)?;
@@ -70,6 +73,6 @@ pub fn bytes_in_pages(body: &Body) -> usize {
     let mut data = Data::Closed(*collection, bytes.clone());
     // The members of a sorted set lie in two trees.
     let trees = 1 + usize::from(*collection == Collection::SortedSet);
-    data.open(&PageReader::default())
+    data.open(&PageReader::default(), 0)
         .map_or(0, |()| trees * data.bytes())
 }

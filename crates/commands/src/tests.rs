@@ -8,15 +8,15 @@ use super::*;
 use crate::Reply;
 use crate::btree::pages_below;
 
-const NOW_MS: u64 = 1_700_000_000_000;
+pub(crate) const NOW_MS: u64 = 1_700_000_000_000;
 const BYTES_MAX: usize = 1 << 20;
 
-fn split(command: &str) -> Vec<Bytes> {
+pub(crate) fn split(command: &str) -> Vec<Bytes> {
     let word = |word: &str| Bytes::from(word.trim_matches('"').to_owned());
     command.split(' ').map(word).collect()
 }
 
-fn show(reply: &Reply) -> String {
+pub(crate) fn show(reply: &Reply) -> String {
     let list = |replies: &[Reply]| replies.iter().map(show).collect::<Vec<_>>().join(" ");
     let pairs = |pairs: &[(Reply, Reply)]| {
         let pairs = pairs
@@ -44,17 +44,19 @@ fn show(reply: &Reply) -> String {
 
 /// A database of one node.
 #[derive(Default)]
-struct Bench {
-    keys: std::collections::BTreeMap<Bytes, Stored>,
+pub(crate) struct Bench {
+    pub(crate) keys: std::collections::BTreeMap<Bytes, Stored>,
     sizes: Sizes,
     /// If not all that this version knows is in force.
-    level: Option<FeatureLevel>,
+    pub(crate) level: Option<FeatureLevel>,
+    /// The time since [`NOW_MS`].
+    pub(crate) passed_ms: u64,
     votes: u64,
 }
 
 impl Bench {
     /// One that cuts collections as soon as they have some elements.
-    fn with_small_pages() -> Bench {
+    pub(crate) fn with_small_pages() -> Bench {
         Bench {
             sizes: Sizes {
                 whole_bytes_max: 120,
@@ -66,12 +68,21 @@ impl Bench {
     }
 
     /// Runs a command on what is stored, and stores what comes of it: as a vote does.
-    fn run(&mut self, command: &[Bytes]) -> Reply {
+    pub(crate) fn run(&mut self, command: &[Bytes]) -> Reply {
         self.run_on(command).0
     }
 
     /// Also returns the keys that were looked at.
-    fn run_on(&mut self, command: &[Bytes]) -> (Reply, Vec<Bytes>) {
+    pub(crate) fn run_on(&mut self, command: &[Bytes]) -> (Reply, Vec<Bytes>) {
+        self.vote(|db| {
+            let reply = db.run(command);
+            assert!(reply.is_ok() || !db.is_changed(), "{command:?}");
+            reply.unwrap_or_else(Reply::Error)
+        })
+    }
+
+    /// Repeats a run until it has all keys, and stores its result. Also returns those keys.
+    pub(crate) fn vote<T>(&mut self, run: impl Fn(&mut WorkingSet) -> T) -> (T, Vec<Bytes>) {
         self.votes += 1;
         let vote = Version {
             hlc: Hlc(self.votes),
@@ -79,7 +90,7 @@ impl Bench {
         };
         let (mut known, mut rounds): (Vec<Bytes>, _) = (Vec::new(), 0);
         loop {
-            let mut db = WorkingSet::new(NOW_MS, BYTES_MAX, 7);
+            let mut db = WorkingSet::new(NOW_MS + self.passed_ms, BYTES_MAX, 7);
             db.set_trees(vote, self.sizes);
             db.set_level(self.level.unwrap_or(FeatureLevel::KNOWN));
             for key in &known {
@@ -90,31 +101,29 @@ impl Bench {
                 });
                 db.place(key.clone(), found);
             }
-            let reply = db.run(command);
+            let result = run(&mut db);
             db.settle();
             if db.missing().is_empty() {
-                assert!(!db.is_torn(), "{command:?}");
-                let is_refused = reply.is_err();
-                assert!(!is_refused || !db.is_changed(), "{command:?}");
+                assert!(!db.is_torn());
                 for (key, stored) in db.into_results() {
                     self.keep(key, stored);
                 }
-                return (reply.unwrap_or_else(Reply::Error), known);
+                return (result, known);
             }
             known.extend_from_slice(db.missing());
             rounds += 1;
-            assert!(rounds < 20, "{command:?} asks for ever: {:?}", db.missing());
+            assert!(rounds < 20, "it asks for ever: {:?}", db.missing());
         }
     }
 
-    fn record_of(&self, key: impl AsRef<[u8]>) -> Bytes {
+    pub(crate) fn record_of(&self, key: impl AsRef<[u8]>) -> Bytes {
         match self.keys.get(key.as_ref()).map(|stored| &stored.body) {
             Some(Body::Collection(_, bytes)) => bytes.clone(),
             _ => Bytes::new(),
         }
     }
 
-    fn trees_of(&self, key: &str) -> usize {
+    pub(crate) fn trees_of(&self, key: &str) -> usize {
         let opened =
             btree::pages::Opened::new(self.record_of(key), btree::pages::PageReader::default());
         opened.map_or(0, |opened| opened.locations.len())
@@ -131,12 +140,12 @@ impl Bench {
 
 /// Lines of a command, `->`, and its answer.
 #[track_caller]
-fn check(script: &str) {
+pub(crate) fn check(script: &str) {
     check_on(&mut Bench::default(), script);
 }
 
 #[track_caller]
-fn check_on(bench: &mut Bench, script: &str) {
+pub(crate) fn check_on(bench: &mut Bench, script: &str) {
     let lines = script.lines().map(str::trim);
     for line in lines.filter(|line| !line.is_empty()) {
         let (command, expected) = line.split_once(" -> ").expect("a command and its answer");
@@ -631,7 +640,7 @@ fn a_key_is_deleted_as_expired_only_by_both_clocks_and_if_it_was_not_written() {
         let (mut db, _) = list_to_sweep(NOW_MS + now_ms);
         db.run(&split(command)).unwrap();
         let (keys, by_ms) = (vec!["k".into()], NOW_MS + by_ms);
-        Expiry { keys, by_ms }.run(&mut db)
+        Expiry { keys, by_ms }.run(&mut db)[0]
     };
     assert_eq!(deleted(10, 10, "EXISTS k"), 1);
     assert_eq!(deleted(9, 10, "EXISTS k"), 0);

@@ -3,8 +3,10 @@
 use bytes::Bytes;
 use mds_types::{Body, Collection};
 
+use crate::Stored;
 use crate::btree::pages::{Opened, PageReader, PageWriter};
 use crate::types::hash::Hash;
+use crate::types::hash::times::{FieldTimes, key_expiry};
 use crate::types::list::List;
 use crate::types::set::Set;
 use crate::types::stream::Stream;
@@ -73,9 +75,9 @@ macro_rules! in_data {
             }
 
             /// Decodes a collection, unless that was done.
-            pub(crate) fn open(&mut self, reader: &PageReader) -> Option<()> {
+            pub(crate) fn open(&mut self, reader: &PageReader, now_ms: u64) -> Option<()> {
                 if let Data::Closed(collection, bytes) = self {
-                    let opened = Opened::new(bytes.clone(), reader.clone())?;
+                    let opened = Opened::new(bytes.clone(), reader.clone())?.at(now_ms);
                     *self = match collection {
                         $(Collection::$form => $form::decode(opened)?.into(),)*
                         Collection::Page => return None,
@@ -124,13 +126,39 @@ macro_rules! in_data {
 
 in_data!(Hash List Set SortedSet Stream);
 
-impl Data {
+impl Value {
+    /// The value in a record with this expiry. None for a tombstone.
+    pub(crate) fn of(body: Body, expires_at_ms: Option<u64>) -> Option<Value> {
+        let expires_at_ms = key_expiry(&body, expires_at_ms);
+        let data = match body {
+            Body::Value(bytes) => Data::String(bytes),
+            Body::Collection(collection, bytes) => Data::Closed(collection, bytes),
+            Body::Tombstone => return None,
+        };
+        Some(Value {
+            data,
+            expires_at_ms,
+        })
+    }
+
     /// What a record holds of it. Forms were closed before.
-    pub(crate) fn into_body(self) -> Body {
-        match self {
+    pub(crate) fn into_stored(self) -> Stored {
+        let mut expires_at_ms = self.expires_at_ms;
+        let mut body = match self.data {
             Data::String(bytes) => Body::Value(bytes),
             Data::Closed(collection, bytes) => Body::Collection(collection, bytes),
             _ => Body::Tombstone,
+        };
+        if let (Some(mut times), Body::Collection(_, record)) = (FieldTimes::of(&body), &mut body) {
+            if times.key_ms != expires_at_ms {
+                times.key_ms = expires_at_ms;
+                *record = times.before(&[&record[FieldTimes::BYTES..]]);
+            }
+            expires_at_ms = times.record_ms();
+        }
+        Stored {
+            body,
+            expires_at_ms,
         }
     }
 }

@@ -82,6 +82,8 @@ struct Cell {
     /// not change this.
     paged: Option<Bytes>,
     is_changed: bool,
+    /// A batch of expired fields has been purged from it.
+    is_purged: bool,
 }
 
 /// A savepoint.
@@ -203,24 +205,14 @@ impl WorkingSet {
             });
             self.reader.put(key.clone(), page);
         }
-        let value = found.and_then(|found| {
-            let data = match found.body {
-                Body::Value(bytes) => Data::String(bytes),
-                Body::Collection(collection, bytes) => Data::Closed(collection, bytes),
-                Body::Tombstone => return None,
-            };
-            let expires_at_ms = found.expires_at_ms;
-            Some(Value {
-                data,
-                expires_at_ms,
-            })
-        });
+        let value = found.and_then(|found| Value::of(found.body, found.expires_at_ms));
         let cell = Cell {
             value,
             version,
             expired_at_ms,
             paged,
             is_changed: false,
+            is_purged: false,
         };
         self.cells.insert(key, cell);
     }
@@ -272,7 +264,7 @@ impl WorkingSet {
                 && Opened::new(bytes.clone(), PageReader::default())
                     .is_some_and(|opened| opened.has_moved_to(key))
             {
-                value.data.open(&self.reader);
+                value.data.open(&self.reader, self.now_ms);
             }
             value.data.close(&mut PageWriter {
                 key,
@@ -385,17 +377,8 @@ impl WorkingSet {
     pub fn write(&mut self, key: &Bytes, stored: Stored) {
         self.changes += 1;
         let index = self.index_of(key);
-        let data = match stored.body {
-            Body::Value(bytes) => Some(Data::String(bytes)),
-            Body::Collection(collection, bytes) => Some(Data::Closed(collection, bytes)),
-            Body::Tombstone => None,
-        };
-        let expires_at_ms = stored.expires_at_ms;
         self.cells[index] = Cell {
-            value: data.map(|data| Value {
-                data,
-                expires_at_ms,
-            }),
+            value: Value::of(stored.body, stored.expires_at_ms),
             paged: self.cells[index].paged.take(),
             is_changed: true,
             ..Cell::default()
@@ -406,13 +389,13 @@ impl WorkingSet {
     pub fn into_results(mut self) -> impl Iterator<Item = (Bytes, Option<Stored>)> {
         self.settle();
         self.cells.into_iter().map(|(key, cell)| {
-            let stored = cell.is_changed.then(|| Stored {
-                expires_at_ms: cell.value.as_ref().and_then(|value| value.expires_at_ms),
-                body: match cell.value {
-                    Some(value) => value.data.into_body(),
-                    None => Body::Tombstone,
-                },
-            });
+            let tombstone = Stored {
+                body: Body::Tombstone,
+                expires_at_ms: None,
+            };
+            let stored = cell
+                .is_changed
+                .then(|| cell.value.map_or(tombstone, Value::into_stored));
             (key, stored)
         })
     }
@@ -624,7 +607,7 @@ impl WorkingSet {
         if value.data.collection() != Some(F::COLLECTION) {
             return Err(WRONG_TYPE.into());
         }
-        value.data.open(&self.reader).ok_or(DAMAGED)?;
+        value.data.open(&self.reader, self.now_ms).ok_or(DAMAGED)?;
         Ok(F::of(&value.data))
     }
 
@@ -690,13 +673,18 @@ impl WorkingSet {
         is_due
     }
 
+    /// Notes that expired fields are purged from a key. False if that has been done before.
+    pub(crate) fn begin_purge(&mut self, key: &Bytes) -> bool {
+        !std::mem::replace(&mut self.cell(key).is_purged, true)
+    }
+
     /// A copy of what is at a key, to be put elsewhere.
     pub(crate) fn copy(&mut self, key: &Bytes) -> Result<Option<Value>, Refusal> {
         let Some(mut value) = self.value(key).cloned() else {
             return Ok(None);
         };
         if value.data.collection().is_some() {
-            value.data.open(&self.reader).ok_or(DAMAGED)?;
+            value.data.open(&self.reader, self.now_ms).ok_or(DAMAGED)?;
             value.data.detach();
         }
         Ok(Some(value))

@@ -179,6 +179,8 @@ fn bulk_commands_allocate_in_proportion_to_their_elements() {
         "GEOADD new {degrees degrees member}",
         "SADD set {number}",
         "HSET hash {number member}",
+        "EACH HSETEX new EX 9 FIELDS 1 {member number}",
+        "EACH HEXPIRE hash 9 FIELDS 1 {member}",
         "EACH XADD new * field {member}",
         "SUNIONSTORE new set set",
         "SINTERSTORE new set set",

@@ -93,11 +93,12 @@ impl<'a> Execution<'a> {
         if records.iter().flatten().any(|it| is_in_pages(&it.body)) {
             db.lend_from(pages_max, pages);
         }
+        let has_purged = db.purge_for_events();
         Execution {
             db,
             keys,
             database,
-            is_blind: true,
+            is_blind: !has_purged,
         }
     }
 

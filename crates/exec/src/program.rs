@@ -41,7 +41,7 @@ pub enum Maintenance {
     OrphanList(OrphanList),
     /// Evicts keys from a database that exceeds its memory limit.
     Eviction(Eviction),
-    /// Deletes expired keys.
+    /// Deletes expired keys and hash fields, and replies with the number of each.
     Expiry(Expiry),
 }
 
@@ -187,7 +187,9 @@ impl Program {
                 Maintenance::Sweep(sweep) => sweep.run(db).map_or(Reply::Nil, Reply::length),
                 Maintenance::OrphanList(list) => Reply::length(list.run(db)),
                 Maintenance::Eviction(eviction) => Reply::length(eviction.run(db)),
-                Maintenance::Expiry(expiry) => Reply::length(expiry.run(db)),
+                Maintenance::Expiry(expiry) => {
+                    Reply::Array(expiry.run(db).map(Reply::length).into())
+                }
             },
         })
     }

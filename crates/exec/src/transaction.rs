@@ -40,6 +40,9 @@ pub enum Watched {
     AbsentSince(Option<Version>),
     /// This version.
     Version(Version),
+    /// A hash with expiring fields, in this version and at this Unix time in milliseconds. A field
+    /// that expires later changes the hash, although its version stays until the field is purged.
+    Fields(Version, u64),
 }
 
 impl Watched {
@@ -60,25 +63,31 @@ impl Watched {
         }
     }
 
-    /// The two numbers of its version, with a leading minus if the key is absent.
+    /// The two numbers of its version, with a leading minus if the key is absent. A time follows
+    /// the second number, after `@`.
     fn words(self) -> [Bytes; 2] {
         let (sign, version) = match self {
             Watched::Absent => ("", Version::default()),
             Watched::AbsentSince(version) => ("-", version.unwrap_or_default()),
-            Watched::Version(version) => ("", version),
+            Watched::Version(version) | Watched::Fields(version, _) => ("", version),
         };
-        [
-            format!("{sign}{}", version.hlc.0).into(),
-            number(version.node.0),
-        ]
+        let node = match self {
+            Watched::Fields(_, at_ms) => format!("{}@{at_ms}", version.node.0).into(),
+            _ => number(version.node.0),
+        };
+        [format!("{sign}{}", version.hlc.0).into(), node]
     }
 
     fn parse(hlc: &[u8], node: &[u8]) -> Option<Watched> {
         let of_absence = hlc.strip_prefix(b"-");
+        let mut parts = node.splitn(2, |byte| *byte == b'@');
         let version = Version {
             hlc: Hlc(number_of(of_absence.unwrap_or(hlc))?),
-            node: NodeId(number_of(node)?),
+            node: NodeId(number_of(parts.next()?)?),
         };
+        if let Some(at_ms) = parts.next() {
+            return Some(Watched::Fields(version, number_of(at_ms)?));
+        }
         let version = (version.hlc != Hlc(0)).then_some(version);
         Some(match of_absence {
             Some(_) => Watched::AbsentSince(version),
@@ -187,6 +196,9 @@ impl Transaction {
             }
             Watched::Version(version) => {
                 db.version(key) == Some(*version) || planted!(WatchSeesNoVersion)
+            }
+            Watched::Fields(version, at_ms) => {
+                db.version(key) == Some(*version) && !db.has_field_expired_since(key, *at_ms)
             }
         };
         if !self.watched.iter().all(is_as_watched) {
@@ -387,6 +399,29 @@ mod tests {
         ] {
             let mut db = working_set(100, current);
             assert_ne!(run("incr k", Some(watched), &mut db), Reply::NilArray);
+        }
+    }
+
+    #[test]
+    fn a_field_that_expires_after_the_watch_aborts_it() {
+        let mut source = WorkingSet::new(0, 1_000, 0);
+        for command in commands("hset k a 1 b 2 c 3;hpexpireat k 500 fields 1 a") {
+            command.run(&mut source);
+        }
+        let stored = source.into_results().next().unwrap().1.unwrap();
+        for (watched_ms, now_ms, is_aborted) in
+            [(1, 499, false), (499, 500, true), (500, 900, false)]
+        {
+            let mut db = WorkingSet::new(now_ms, 1_000, 0);
+            let found = Found {
+                body: stored.body.clone(),
+                expires_at_ms: stored.expires_at_ms,
+                version: Some(version(5)),
+            };
+            db.place("k".into(), Some(found));
+            let watched = Watched::Fields(version(5), watched_ms);
+            let reply = run("hset k d 4", Some(watched), &mut db);
+            assert_eq!(reply == Reply::NilArray, is_aborted, "at {now_ms}");
         }
     }
 

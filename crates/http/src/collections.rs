@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use mds_commands::{Elements, bytes_in_pages, elements};
+use mds_node::shell;
 use mds_types::{Collection, Record};
 use serde_json::{Map, Number, Value};
 
@@ -19,7 +20,8 @@ pub(super) fn value_bytes(record: &Record) -> u64 {
 
 /// The number of elements, if the record holds a collection.
 pub(super) fn length(record: &Record) -> Option<u64> {
-    let length = match elements(record.collection()?, record.value()?)? {
+    let now_ms = shell::now().wall_ms();
+    let length = match elements(record.collection()?, record.value()?, now_ms)? {
         Elements::Many(count) => count,
         Elements::Fields(fields) => fields.len(),
         Elements::Plain(elements) => elements.len(),
@@ -31,7 +33,7 @@ pub(super) fn length(record: &Record) -> Option<u64> {
 
 /// The document. Bytes that are no text are shown as replacement characters.
 pub(super) fn document(collection: Collection, bytes: &Bytes) -> Value {
-    match elements(collection, bytes) {
+    match elements(collection, bytes, shell::now().wall_ms()) {
         None => Value::Null,
         // Whoever wants them all takes them by Redis' commands, a part after the other.
         Some(Elements::Many(count)) => {

@@ -39,7 +39,7 @@ use mds_types::{ClusterId, Epoch, EpochFloors, Hlc, PartitionId, Record};
 
 pub use batch::{EndedVote, Merge, MergeResult, ReplyTo, StoreBatch, StoreDone, Ticket};
 pub use flush::{Flushed, flush};
-pub use garbage::{Candidate, GarbageAnswer, GarbageQuery, Orphans};
+pub use garbage::{Candidate, Cost, GarbageAnswer, GarbageQuery, Orphans};
 pub use hints::{HINT_BATCH_BYTES_MAX, HINT_SYNC_EVERY_MS};
 pub use orders::{LedgerOrder, ROWS_JOINED_MAX};
 pub use queries::{PAGE_BYTES_MAX, ReadAnswer, ReadQuery, read, read_in_memory};

@@ -624,7 +624,7 @@ impl Frontend for RespFront {
                 conn.saw(version_of(&result));
                 conn.hazards.leave(std::slice::from_ref(&name), access);
                 if let Then::Watching(space) = &then {
-                    let was = commands::watched(&result);
+                    let was = commands::watched(now, &result);
                     commands::begin_watch(conn, *space, name.clone(), was);
                 }
                 let keys = std::slice::from_ref(&name);

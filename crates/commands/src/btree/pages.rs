@@ -9,6 +9,7 @@
 //! ```text
 //! record   0 | elements                            without pages
 //!          1 | trees 1 | name 20 | tag 2 | next page 8 | owner 8 ... | data of its type
+//!          2 | header | one of these               a hash with expiring fields
 //! page     00 p { tag 2 } name 20 | number 8   ->  a node of that tree
 //!          ... number 0                        ->  the key of the collection that owns it
 //!          ... numbers beyond 2^63             ->  a list of orphaned pages
@@ -32,7 +33,7 @@ pub(crate) use super::orphans::Dropped;
 pub use super::orphans::OrphanList;
 pub use super::reader::PageCache;
 pub(crate) use super::reader::PageReader;
-use crate::WorkingSet;
+use crate::{FieldTimes, WorkingSet};
 
 const WHOLE: u8 = 0;
 const PAGED: u8 = 1;
@@ -198,13 +199,17 @@ impl TreeName {
 pub(crate) fn paged_record(body: &Body) -> Option<&Bytes> {
     match body {
         Body::Collection(Collection::Page, _) | Body::Value(_) | Body::Tombstone => None,
-        Body::Collection(_, bytes) => (bytes.first() == Some(&PAGED)).then_some(bytes),
+        Body::Collection(_, bytes) => has_pages(bytes).then_some(bytes),
     }
+}
+
+fn has_pages(record: &[u8]) -> bool {
+    record.get(FieldTimes::bytes_in(record)) == Some(&PAGED)
 }
 
 /// The locations in such a record.
 fn locations_in(record: &Bytes) -> impl Iterator<Item = Location> + use<> {
-    let mut rest = record.slice(1..);
+    let mut rest = record.slice(FieldTimes::bytes_in(record) + 1..);
     let count = rest.try_get_u8().unwrap_or(0);
     (0..count).map_while(move |_| Location::take(&mut rest))
 }
@@ -243,7 +248,7 @@ impl Sweep {
 pub fn is_in_pages(body: &Body) -> bool {
     match body {
         Body::Collection(Collection::Page, _) => true,
-        Body::Collection(_, bytes) => bytes.first() == Some(&PAGED),
+        Body::Collection(_, bytes) => has_pages(bytes),
         Body::Value(_) | Body::Tombstone => false,
     }
 }
@@ -254,10 +259,16 @@ pub(crate) struct Opened {
     pub(crate) locations: Vec<Location>,
     pub(crate) bytes: Bytes,
     pub(crate) reader: PageReader,
+    /// The header of a hash with expiring fields.
+    pub(crate) field_times: Option<FieldTimes>,
+    /// Fields that have expired at this time are absent.
+    pub(crate) now_ms: u64,
 }
 
 impl Opened {
     pub(crate) fn new(mut bytes: Bytes, reader: PageReader) -> Option<Opened> {
+        let field_times = FieldTimes::read(&bytes);
+        bytes.advance(FieldTimes::bytes_in(&bytes));
         let mut locations = Vec::new();
         if bytes.try_get_u8().ok()? == PAGED {
             for _ in 0..bytes.try_get_u8().ok()? {
@@ -268,7 +279,14 @@ impl Opened {
             locations,
             bytes,
             reader,
+            field_times,
+            now_ms: 0,
         })
+    }
+
+    /// Has the collection decoded as it is at this time.
+    pub(crate) fn at(self, now_ms: u64) -> Opened {
+        Opened { now_ms, ..self }
     }
 
     /// Whether the owner pages name a key other than this one.

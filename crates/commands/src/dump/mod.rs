@@ -3,14 +3,16 @@
 //! A dump is a type byte, the value as in an RDB file, a two-byte format version, and a CRC-64 of
 //! all that. Both numbers are little-endian.
 //!
-//! `RESTORE` reads all types that Redis 4 to 7.2 write. `DUMP` writes the most widely known ones: a
-//! count followed by plain strings.
+//! `RESTORE` reads all types that Redis 4 to 8.8 and Valkey 9.1 write for the data types that exist
+//! here, and refuses the others by name. `DUMP` writes the most widely known ones: a count followed
+//! by plain strings.
 
+mod hash;
 mod libraries;
 pub(crate) mod packed;
 pub(crate) mod raw;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use crc::{CRC_64_REDIS, Crc, Table};
 use mds_types::Collection;
 use mds_types::limits::VALUE_BYTES_MAX;
@@ -38,6 +40,10 @@ const FORMAT: u16 = 6;
 const FORMAT_OF_SCORES: u16 = 8;
 /// The first version with function libraries and a stream's `entries-added`.
 const FORMAT_OF_STREAMS: u16 = 10;
+/// The first version with hash fields that expire.
+const FORMAT_OF_FIELD_EXPIRY: u16 = 12;
+/// Valkey 9 counts its versions from here. Its types above 21 differ from those of Redis.
+const FORMAT_OF_VALKEY: u16 = 80;
 
 const CHECKSUM: Crc<u64, Table<1>> = Crc::<u64, Table<1>>::new(&CRC_64_REDIS);
 
@@ -50,6 +56,11 @@ mod form {
     pub(super) const SORTED_SET_OF_TEXT: u8 = 3;
     pub(super) const HASH: u8 = 4;
     pub(super) const SORTED_SET: u8 = 5;
+    /// Of release candidates of Redis 4.
+    pub(super) const MODULE_UNTAGGED: u8 = 6;
+    pub(super) const MODULE: u8 = 7;
+    /// Of Redis before 2.6.
+    pub(super) const HASH_ZIPMAP: u8 = 9;
     pub(super) const LIST_PACKED: u8 = 10;
     pub(super) const SET_OF_NUMBERS: u8 = 11;
     pub(super) const SORTED_SET_PACKED: u8 = 12;
@@ -63,6 +74,15 @@ mod form {
     pub(super) const STREAM_COUNTED: u8 = 19;
     pub(super) const SET_LISTPACK: u8 = 20;
     pub(super) const STREAM_WITH_TIMES: u8 = 21;
+    pub(super) const VALKEY_HASH_WITH_EXPIRY: u8 = 22;
+    /// These two are of release candidates of Redis 7.4.
+    pub(super) const HASH_WITH_TIMES: u8 = 22;
+    pub(super) const HASH_LISTPACK_WITH_TIMES: u8 = 23;
+    pub(super) const HASH_WITH_EXPIRY: u8 = 24;
+    pub(super) const HASH_LISTPACK_WITH_EXPIRY: u8 = 25;
+    pub(super) const ARRAY: u8 = 28;
+    /// Not a type: it precedes one if modules have attached data to the key.
+    pub(super) const KEY_METADATA: u8 = 243;
 }
 
 fn dump(call: &mut Call<'_>) -> Outcome {
@@ -87,13 +107,8 @@ fn dump(call: &mut Call<'_>) -> Outcome {
             out.strings(form::SET, &members.collect::<Vec<_>>());
         }
         Some(Collection::Hash) => {
-            let hash = call.see::<Hash>(1)?.cloned().unwrap_or_default();
-            let fields = hash.into_fields();
-            out.byte(form::HASH);
-            out.length(fields.len() as u64);
-            for (field, value) in &fields {
-                out.string(field);
-                out.string(value);
+            if let Some(hash) = call.see::<Hash>(1)? {
+                format = hash::write(hash, &mut out);
             }
         }
         Some(Collection::SortedSet) => {
@@ -142,6 +157,8 @@ fn unfooted(dump: &Bytes) -> Result<Bytes, Refusal> {
 enum Dumped {
     String(Bytes),
     Stream(Stream),
+    /// A hash whose fields may have an expiry.
+    Hash(Vec<hash::Field>),
     /// A command that builds the collection, its arguments, and the number of elements, which must
     /// be distinct.
     Made(&'static str, Vec<Bytes>, usize),
@@ -150,14 +167,15 @@ enum Dumped {
 impl Dumped {
     fn read(dump: &Bytes, bytes_max: usize) -> Result<Dumped, Refusal> {
         let mut reader = Reader::new(unfooted(dump)?, bytes_max);
-        let dumped = Dumped::take(&mut reader)?;
+        let format = (&dump[dump.len() - FOOTER_BYTES..]).get_u16_le();
+        let dumped = Dumped::take(&mut reader, format)?;
         match reader.is_at_end() {
             true => Ok(dumped),
             false => Err(BAD_DATA.into()),
         }
     }
 
-    fn take(reader: &mut Reader) -> Result<Dumped, Refusal> {
+    fn take(reader: &mut Reader, format: u16) -> Result<Dumped, Refusal> {
         let form = reader.byte()?;
         let made = |command, parts: usize, words: Vec<Bytes>| {
             let is_whole = !words.is_empty() && words.len().is_multiple_of(parts);
@@ -166,6 +184,16 @@ impl Dumped {
             is_whole.then_some(made).ok_or(Refusal::from(BAD_DATA))
         };
         match form {
+            form::VALKEY_HASH_WITH_EXPIRY if format >= FORMAT_OF_VALKEY => {
+                Ok(Dumped::Hash(hash::read_valkey(reader)?))
+            }
+            form::VALKEY_HASH_WITH_EXPIRY.. if format >= FORMAT_OF_VALKEY => {
+                Err(unknown_type(form, format))
+            }
+            form::HASH_WITH_TIMES
+            | form::HASH_LISTPACK_WITH_TIMES
+            | form::HASH_WITH_EXPIRY
+            | form::HASH_LISTPACK_WITH_EXPIRY => Ok(Dumped::Hash(hash::read(reader, form)?)),
             form::STRING => Ok(Dumped::String(reader.string()?)),
             form::LIST => made("RPUSH", 1, reader.strings(1)?),
             form::SET => made("SADD", 1, reader.strings(1)?),
@@ -223,7 +251,14 @@ impl Dumped {
                 let has_times = form == form::STREAM_WITH_TIMES;
                 Ok(Dumped::Stream(stream::read(reader, is_counted, has_times)?))
             }
-            _ => Err(BAD_DATA.into()),
+            form::MODULE | form::MODULE_UNTAGGED => {
+                let name = module_type_name(reader.length()?);
+                Err(unsupported(&format!("a value of the module type {name}")))
+            }
+            form::ARRAY => Err(unsupported("an array")),
+            form::HASH_ZIPMAP => Err(unsupported("a hash in the zipmap encoding of Redis 2.4")),
+            form::KEY_METADATA => Err(unsupported("key metadata of a module")),
+            _ => Err(unknown_type(form, format)),
         }
     }
 
@@ -246,6 +281,7 @@ impl Dumped {
                 }
                 db.put(key, stream);
             }
+            Dumped::Hash(fields) => hash::put(db, key, fields)?,
             Dumped::Made(command, words, elements) => {
                 let made = db.rebuild(key, command, words)?;
                 if made != Reply::length(elements) {
@@ -255,6 +291,21 @@ impl Dumped {
         }
         Ok(())
     }
+}
+
+fn unsupported(content: &str) -> Refusal {
+    format!("ERR the DUMP payload holds {content}, which MyDataStore does not support").into()
+}
+
+fn unknown_type(form: u8, format: u16) -> Refusal {
+    unsupported(&format!("a value of type {form} of RDB version {format}"))
+}
+
+/// The name in the ID of a module's type: nine characters of six bits, before a version of ten.
+fn module_type_name(id: u64) -> String {
+    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+    let character = |place: u32| char::from(ALPHABET[(id >> (10 + 6 * place) & 0x3f) as usize]);
+    (0..9).rev().map(character).collect()
 }
 
 fn score_word(score: f64) -> Result<Bytes, Refusal> {
@@ -404,6 +455,71 @@ mod tests {
         }
     }
 
+    fn of_hex(hex: &str) -> Vec<u8> {
+        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+        (0..hex.len()).step_by(2).map(byte).collect()
+    }
+
+    /// A hash as Redis 7.4 and 8.8 dump it in both encodings, and as Valkey 9.1 does. Its fields
+    /// `a` and `b` expire in 2100, five seconds apart, and `c` never does.
+    const HASHES_WITH_EXPIRY: [(&str, u16); 5] = [
+        (PACKED_HASH_WITH_EXPIRY, 12),
+        (PACKED_HASH_WITH_EXPIRY, 14),
+        ("1800d8c32cbb03000003010161c001000163c00353890162c002", 12),
+        ("1800d8c32cbb0300000353890162c002000163c003010161c001", 14),
+        (
+            "16030161c00100d8c32cbb0300000162c00288ebc32cbb0300000163c003ffffffffffffffff",
+            80,
+        ),
+    ];
+    const PACKED_HASH_WITH_EXPIRY: &str = "1900d8c32cbb0300002c2c00000009008161020101f400d8c32cbb\
+        030000098162020201f488ebc32cbb0300000981630203010001ff";
+
+    #[test]
+    fn hashes_keep_the_expiries_of_their_fields() {
+        const FIRST_MS: i64 = 4_102_444_800_000;
+        let times = |db: &mut WorkingSet| {
+            run(
+                db,
+                &[b"HPEXPIRETIME", b"k", b"FIELDS", b"3", b"a", b"b", b"c"],
+            )
+            .unwrap()
+        };
+        let expected = |a| Reply::Array([a, FIRST_MS + 5_000, -1].map(Reply::Integer).into());
+        for (value, format) in HASHES_WITH_EXPIRY {
+            let dump = whole(&of_hex(value), format);
+            let mut db = restore(&dump).unwrap();
+            assert_eq!(times(&mut db), expected(FIRST_MS));
+            assert_eq!(
+                run(&mut db, &[b"HGET", b"k", b"b"]),
+                Ok(Reply::Bulk("2".into()))
+            );
+            let ours = of_hex("1800d8c32cbb0300000301016101315389016201320001630133");
+            let ours = Reply::Bulk(whole(&ours, 12).into());
+            assert_eq!(run(&mut db, &[b"DUMP", b"k"]), Ok(ours));
+            let mut later = WorkingSet::new(FIRST_MS as u64, 1 << 20, 0);
+            run(&mut later, &[b"RESTORE", b"k", b"0", &dump]).unwrap();
+            assert_eq!(times(&mut later), expected(-2));
+        }
+        // The release candidates of Redis 7.4 mean this by Valkey's type.
+        let mut db = restore(&whole(b"\x16\x01\x47\xd0\x01a\x011", 12)).unwrap();
+        let ttl = run(&mut db, &[b"HPTTL", b"k", b"FIELDS", b"1", b"a"]);
+        assert_eq!(ttl, Ok(Reply::Array(vec![Reply::Integer(1_000)])));
+    }
+
+    #[test]
+    fn what_has_no_data_type_here_is_refused_by_name() {
+        for (value, format, name) in [
+            ("0781bde72da2bb1eb40000", 14, "the module type vectorset,"),
+            ("1c010000030178", 14, "an array"),
+            ("1800", 80, "type 24 of RDB version 80"),
+            ("6300", 15, "type 99 of RDB version 15"),
+        ] {
+            let why = restore(&whole(&of_hex(value), format)).unwrap_err();
+            assert!(why.contains(name), "{why}");
+        }
+    }
+
     #[test]
     fn wrong_words_are_refused_by_name() {
         let dump = whole(b"\x00\x01a", 6);
@@ -472,6 +588,7 @@ mod tests {
         for value in [
             &b"\x02\x02\x01a\x01a"[..],
             b"\x04\x02\x01a\x01b\x01a\x01c",
+            b"\x16\x02\x00\x01a\x01b\x01\x01a\x01c",
             b"\x01\x00",
         ] {
             assert_eq!(restore(&whole(value, 6)).unwrap_err(), BAD_DATA);
@@ -547,7 +664,9 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         });
-        let values = made.iter().map(|value| &value[..]).chain(packed);
+        let hashes = [1, 3].map(|index| of_hex(HASHES_WITH_EXPIRY[index].0));
+        let values = made.iter().chain(&hashes).map(|value| &value[..]);
+        let values = values.chain(packed);
         for value in values {
             for _ in 0..4_000 {
                 let mut damaged = value.to_vec();

@@ -97,6 +97,8 @@ pub(crate) use commands;
 
 /// The names that are in scope in a row.
 pub(crate) mod row {
+    pub(crate) use mds_types::FeatureLevel;
+
     pub(crate) use super::keys::shorthand::*;
     pub(crate) use super::{Categories as Acl, Channels};
     pub(crate) use crate::Handler;

@@ -130,8 +130,20 @@ pub(super) enum Unit {
 }
 
 impl Unit {
+    /// The unit of the option `EX`, `PX`, `EXAT` or `PXAT`.
+    pub(super) fn of_option(word: &[u8]) -> Option<Unit> {
+        const OPTIONS: [(&str, Unit); 4] = [
+            ("EX", Unit::InSeconds),
+            ("PX", Unit::InMilliseconds),
+            ("EXAT", Unit::AtSecond),
+            ("PXAT", Unit::AtMillisecond),
+        ];
+        let is_named = |(name, _): &(&str, Unit)| word.eq_ignore_ascii_case(name.as_bytes());
+        OPTIONS.into_iter().find(is_named).map(|(_, unit)| unit)
+    }
+
     /// Milliseconds per unit, and the Unix time in milliseconds that zero stands for.
-    fn scale(self, now_ms: u64) -> (u64, u64) {
+    pub(super) fn scale(self, now_ms: u64) -> (u64, u64) {
         match self {
             Unit::InSeconds => (1_000, now_ms),
             Unit::InMilliseconds => (1, now_ms),
@@ -157,14 +169,8 @@ impl Deadline {
 
     /// Parses the option of `SET` or `GETEX` at `index`, and its operand.
     pub(super) fn option(words: &[Bytes], index: usize) -> Option<Deadline> {
-        const OPTIONS: [(&str, Unit); 4] = [
-            ("EX", Unit::InSeconds),
-            ("PX", Unit::InMilliseconds),
-            ("EXAT", Unit::AtSecond),
-            ("PXAT", Unit::AtMillisecond),
-        ];
-        let (_, unit) = OPTIONS.iter().find(|(name, _)| words.is(index, name))?;
-        (index + 1 < words.len()).then(|| Deadline::new(words, index + 1, *unit))
+        let unit = Unit::of_option(words.arg(index))?;
+        (index + 1 < words.len()).then(|| Deadline::new(words, index + 1, unit))
     }
 
     /// Whether both are the same option. Redis accepts a repeated option, and uses the last.
@@ -190,7 +196,7 @@ impl Deadline {
     }
 }
 
-fn invalid_time(words: &[Bytes]) -> Refusal {
+pub(super) fn invalid_time(words: &[Bytes]) -> Refusal {
     format!("ERR invalid expire time in '{}' command", words.name()).into()
 }
 

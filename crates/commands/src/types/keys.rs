@@ -248,8 +248,12 @@ impl WorkingSet {
                 _ => "raw",
             },
             Some(Collection::Hash) => {
-                let (count, longest) = self.see::<Hash>(key).ok()??.extent();
-                packed(count, longest, "hashtable")
+                let hash = self.see::<Hash>(key).ok()??;
+                let (count, longest) = hash.extent();
+                match packed(count, longest, "hashtable") {
+                    "listpack" if hash.expiring_len() > 0 => "listpackex",
+                    encoding => encoding,
+                }
             }
             Some(Collection::List) => match self.see::<List>(key).ok()??.extent() {
                 (_, ..=LIST_BYTES_MAX) => "listpack",

@@ -22,12 +22,6 @@ use crate::types::zset::SortedSet;
 use crate::value::Data;
 use crate::{Args, Change, Flags, Refusal, Reply, WRONG_TYPE, WorkingSet, lookup, parse_double};
 
-impl Hash {
-    fn value_of(&self, field: &[u8]) -> Option<Bytes> {
-        self.fields.get(field)
-    }
-}
-
 /// The most keys that one run requests. The caller enforces its own limit on the total.
 const ASKED_MAX: usize = 8_192;
 
@@ -72,7 +66,7 @@ impl<'a> Pattern<'a> {
         }
         match self.field {
             // A key of another type has no such field.
-            Some(field) => db.see::<Hash>(&key).ok()??.value_of(field),
+            Some(field) => db.see::<Hash>(&key).ok()??.get(field),
             None => match &db.value(&key)?.data {
                 Data::String(bytes) => Some(bytes.clone()),
                 _ => None,

@@ -17,7 +17,7 @@ use super::{sha1_hex, values};
 const REDIS_VERSION: &str = "7.4.0";
 const REDIS_VERSION_NUM: u32 = 0x0007_0400;
 
-/// The same for scripts that were written for Valkey.
+/// The version that scripts see which were written for Valkey.
 const VALKEY_VERSION: &str = "8.0.0";
 const VALKEY_VERSION_NUM: u32 = 0x0008_0000;
 

@@ -17,6 +17,7 @@
 //! client sees it as absent.
 
 use bytes::Bytes;
+use mds_commands::FieldTimes;
 use mds_protocol::quorum::{Outcome as Quorum, ReadQuorum, ReplicaSet, check_quorum};
 use mds_types::planted;
 use mds_types::{ClusterConfig, FeatureLevel, NodeId, Record, TopologyVersion, Version};
@@ -579,7 +580,7 @@ impl Core {
 
 /// Whether what a client sees of a record depends on the time.
 pub(super) fn has_expiry(record: &Record) -> bool {
-    record.expires_at_ms.is_some()
+    record.expires_at_ms.is_some() || FieldTimes::of(&record.body).is_some()
 }
 
 /// What a client sees of a record.

@@ -82,6 +82,8 @@ pub struct CoreStats {
     pub evicted_keys: u64,
     /// Expired keys that garbage collection has deleted.
     pub gc_expired_keys: u64,
+    /// Expired hash fields that garbage collection has deleted.
+    pub gc_expired_fields: u64,
     /// Orphaned pages that garbage collection has deleted.
     pub gc_pages: u64,
     /// Records that its scans have read.

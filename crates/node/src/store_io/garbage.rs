@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use mds_commands::database::{client_key, database_of, key_in};
-use mds_commands::{OrphanList, Sweep, TreeName};
+use mds_commands::{FieldTimes, OrphanList, Sweep, TreeName, is_in_pages};
 use mds_storage::store::{Purpose, StoreError, StoreReader};
 use mds_types::{Collection, PartitionId, Record};
 
@@ -21,14 +21,14 @@ const PAGES_WITHOUT_OWNER: (usize, usize) = (OrphanList::PAGES_MAX, OrphanList::
 /// Something that is, or will become, garbage. Keys are as the cluster knows them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Candidate {
-    /// A record has an expiry.
+    /// A record has an expiry, or is a hash with a field that has one.
     Expiring {
         /// Its key.
         key: Bytes,
         /// Its expiry, milliseconds since 1970.
         at_ms: u64,
-        /// Its length.
-        bytes: usize,
+        /// What deleting it takes.
+        cost: Cost,
     },
     /// A record that had an expiry was replaced.
     Replaced {
@@ -46,6 +46,15 @@ pub enum Candidate {
     },
     /// The owner page of a tree that may be orphaned, or an [`OrphanList`].
     Orphans(Bytes),
+}
+
+/// What a round needs to delete something that has expired.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Cost {
+    /// The length of its record.
+    pub bytes: usize,
+    /// Whether it is fields of a long hash, whose pages the round reads and writes.
+    pub has_pages: bool,
 }
 
 /// A question of garbage collection.
@@ -108,18 +117,30 @@ fn tree_of(record: &Record) -> Option<TreeName> {
     Some(tree)
 }
 
-/// What a record says by itself: that it expires, or lists orphaned pages.
-fn of_record(record: &Record) -> Option<Candidate> {
+/// When the first field of a hash expires, if that is before its record does, and then the record.
+fn expiries(record: &Record) -> impl Iterator<Item = u64> + use<> {
+    let first_ms = FieldTimes::of(&record.body).map(|times| times.first_ms);
+    let is_earlier = |first_ms: &u64| record.expires_at_ms.is_none_or(|at_ms| *first_ms < at_ms);
+    let first_ms = first_ms.filter(is_earlier);
+    first_ms.into_iter().chain(record.expires_at_ms)
+}
+
+/// Appends what a record says by itself: that it or a field expires, or that it lists orphaned
+/// pages.
+fn of_record(record: &Record, found: &mut Vec<Candidate>) {
     if record.collection() == Some(Collection::Page) {
         let list = OrphanList::of_page(&client_key(&record.key));
-        return list.map(|_| Candidate::Orphans(record.key.clone()));
+        found.extend(list.map(|_| Candidate::Orphans(record.key.clone())));
+    } else if record.value().is_some() {
+        found.extend(expiries(record).map(|at_ms| Candidate::Expiring {
+            at_ms,
+            key: record.key.clone(),
+            cost: Cost {
+                bytes: record.encoded_len(),
+                has_pages: Some(at_ms) != record.expires_at_ms && is_in_pages(&record.body),
+            },
+        }));
     }
-    record.value()?;
-    Some(Candidate::Expiring {
-        at_ms: record.expires_at_ms?,
-        key: record.key.clone(),
-        bytes: record.encoded_len(),
-    })
 }
 
 /// Appends what follows from `new` having replaced `old`.
@@ -130,14 +151,14 @@ pub(super) fn of_merge(
     found: &mut Vec<Candidate>,
 ) {
     if let Some(old) = old {
-        found.extend(old.expires_at_ms.map(|at_ms| Candidate::Replaced {
+        found.extend(expiries(old).map(|at_ms| Candidate::Replaced {
             key: new.key.clone(),
             at_ms,
         }));
         let dropped = TreeName::dropped(&old.body, &new.body);
         found.extend(dropped.map(|page| Candidate::Orphans(beside(&new.key, &page))));
     }
-    found.extend(of_record(new));
+    of_record(new, found);
     let is_page = |record: &Record| record.collection() == Some(Collection::Page);
     let is_collectable = |record: &Record| record.expires_at_ms.is_some() || is_page(record);
     if is_collectable(new) && !old.is_some_and(is_collectable) {
@@ -192,7 +213,7 @@ fn scan(
     for record in &records {
         let key = &record.key;
         let Some(tree) = tree_of(record) else {
-            candidates.extend(of_record(record));
+            of_record(record, &mut candidates);
             continue;
         };
         if *key <= skipped_to {
@@ -200,7 +221,7 @@ fn scan(
         }
         skipped_to = match ownership(reader, &tree, key)? {
             Ownership::Alive => {
-                candidates.extend(of_record(record));
+                of_record(record, &mut candidates);
                 beside(key, &tree.before_orphan_lists())
             }
             Ownership::Orphaned(_) => {

@@ -11,12 +11,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_access::User;
-use mds_commands::{Args, Flags, Handler, Reply, Spec};
+use mds_commands::{Args, FieldTimes, Flags, Handler, Reply, Spec};
 use mds_exec::{COMMANDS_MAX, Program, Script, Transaction, Watched};
 use mds_node::api::{Now, Outcome, RequestError};
 use mds_types::{FeatureLevel, Hlc, Version};
 
 use super::{Action, Call, Planned, Then, connection, functions, keyed, ok, reply, scripts};
+use crate::action::body_of;
 use crate::answer::Answer;
 use crate::conn::Conn;
 use crate::epilogue::Aside;
@@ -326,8 +327,16 @@ pub(super) fn break_off(conn: &mut Conn) {
 
 /// What a `WATCH` has found. Where it could not look, that is a version which no key has: an `EXEC`
 /// behind it in a pipeline must not go through unguarded.
-pub(crate) fn watched(read: &Result<Outcome, RequestError>) -> Watched {
+pub(crate) fn watched(now: Now, read: &Result<Outcome, RequestError>) -> Watched {
     match read {
+        Ok(Outcome::Read {
+            version: Some(version),
+            value: Some(value),
+            collection,
+            ..
+        }) if FieldTimes::of(&body_of(*collection, value.clone())).is_some() => {
+            Watched::Fields(*version, now.wall_ms())
+        }
         Ok(Outcome::Read { version, value, .. }) => Watched::of(*version, value.is_some()),
         _ => Watched::Version(Version {
             hlc: Hlc(u64::MAX),

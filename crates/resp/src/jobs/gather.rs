@@ -1,7 +1,7 @@
 //! `MGET`, `MSET`, `DEL`, `EXISTS`: the same for each of many keys.
 
 use bytes::Bytes;
-use mds_node::api::{Op, Outcome, RequestError};
+use mds_node::api::{Now, Op, Outcome, RequestError};
 
 use mds_commands::Reply;
 use mds_exec::{Program, Watched};
@@ -124,13 +124,14 @@ impl Gather {
 
     pub(super) fn on_done(
         &mut self,
+        now: Now,
         part: u32,
         result: Result<Outcome, RequestError>,
         wanted: &mut Vec<(u32, Op)>,
     ) {
         if let (GatherKind::Watch, Some(key)) = (&self.kind, self.keys.get(part as usize)) {
             self.watched
-                .push((key.clone(), crate::commands::watched(&result)));
+                .push((key.clone(), crate::commands::watched(now, &result)));
         }
         match (&self.kind, result) {
             (

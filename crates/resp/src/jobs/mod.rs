@@ -155,7 +155,7 @@ impl Job {
         wanted: &mut Vec<(u32, Op)>,
     ) {
         match self {
-            Job::Gather(gather) => gather.on_done(part, result, wanted),
+            Job::Gather(gather) => gather.on_done(now, part, result, wanted),
             Job::Snapshot(snapshot) => snapshot.on_done(part, result, wanted),
             Job::Blocked(blocked) => blocked.on_done(now, result, wanted),
             Job::Libraries(libraries) => libraries.on_done(now, part, result, wanted),

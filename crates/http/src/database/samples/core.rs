@@ -26,6 +26,8 @@ pub(super) fn core_samples(core: &CoreStats) -> Vec<Sample> {
         counter "evicted_keys" = core.evicted_keys,
             "Keys evicted from databases that have a size limit.";
         counter "gc_expired_keys" = core.gc_expired_keys, "Expired keys deleted by this node.";
+        counter "gc_expired_fields" = core.gc_expired_fields,
+            "Expired hash fields deleted by this node.";
         counter "gc_pages" = core.gc_pages, "Orphaned pages deleted by this node.";
         counter "gc_scanned_records" = core.gc_scanned_records, "Records read to find garbage.";
         counter "gc_delayed_replies" = core.gc_delayed_replies,

@@ -7,7 +7,8 @@
 //! Expiry changes nothing by itself. While `expired` events are enabled, each replica therefore
 //! remembers when its keys expire, and then starts a Paxos round that deletes the key and publishes
 //! the event. A key that no replica remembers is found by a read, by the scrub or by garbage
-//! collection.
+//! collection. While hash events are enabled, the same is done for the first field of a short
+//! hash and for the last field of a long one, whose round publishes `hexpired`.
 //!
 //! The setting applies to the whole cluster. It starts as configured. A client's change is sent to
 //! all nodes, and to each that connects later; the latest change wins.
@@ -18,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use mds_commands::database::{client_key, database_of};
-use mds_commands::{Change, Events, Published};
+use mds_commands::{Change, Events, FieldTimes, Published, is_in_pages};
 use mds_types::slot::partition_of;
 use mds_types::{FeatureLevel, NodeId, Record, Version};
 
@@ -97,8 +98,15 @@ impl KeyspaceEvents {
     pub(super) fn set(&mut self, events: Events, since_us: u64) {
         (self.enabled, self.since_us) = (events, since_us);
         if !events.tells(Change::Expired) {
-            (self.expiries, self.found) = Default::default();
+            self.found.clear();
         }
+        if !self.tells_expiry() {
+            self.expiries = Expiries::default();
+        }
+    }
+
+    fn tells_expiry(&self) -> bool {
+        self.enabled.tells(Change::Expired) || self.enabled.tells(Change::Hash)
     }
 
     /// A client of this node changes the setting.
@@ -138,11 +146,19 @@ impl KeyspaceEvents {
     }
 
     pub(super) fn note_write(&mut self, record: &Record, rings: &RingMap, me: NodeId) {
-        if self.enabled.tells(Change::Expired) {
+        if self.tells_expiry() {
             let partition = partition_of(&record.key, rings.partition_count());
             let rank = rings.write_replicas(partition).index_of(me);
             let wait_ms = rank.unwrap_or_default() as u64 * NEXT_REPLICA_MS;
-            let at_ms = record.expires_at_ms.map(|it| it.saturating_add(wait_ms));
+            let is_told = |change| self.enabled.tells(change);
+            let key_ms = record.expires_at_ms.filter(|_| is_told(Change::Expired));
+            let times = FieldTimes::of(&record.body).filter(|_| is_told(Change::Hash));
+            let field_ms = times.and_then(|times| match is_in_pages(&record.body) {
+                true => times.last_ms,
+                false => Some(times.first_ms),
+            });
+            let at_ms = key_ms.into_iter().chain(field_ms).min();
+            let at_ms = at_ms.map(|it| it.saturating_add(wait_ms));
             self.expiries.note(record, at_ms);
         }
     }

@@ -1,9 +1,10 @@
-//! Garbage collection: deleting expired keys and the orphaned pages of long collections.
+//! Garbage collection: deleting expired keys and hash fields, and orphaned pages.
 //!
 //! Deleting, overwriting or trimming a long collection writes one small record and orphans its
 //! pages. Expiry writes nothing at all. The first reachable replica of a partition, its
 //! *collector*, replaces both kinds of garbage with tombstones. The store then frees the values,
-//! and drops the tombstones once their epoch is verified.
+//! and drops the tombstones once their epoch is verified. Expired fields are removed from their
+//! hash in batches: the record that one round writes is the candidate for the next.
 //!
 //! The collector learns of [`Candidate`]s from the merges of its own store, and keeps them in a
 //! bounded [`index`]. What it does not have there, after a restart, a failover, an overflow or a
@@ -14,8 +15,8 @@
 //!
 //! 1. Only Paxos rounds delete, and each checks under its own ballot that its target is garbage. A
 //!    candidate that is stale or wrong costs a round and nothing else.
-//! 2. A key is deleted only if it has expired on the slowest known clock of the cluster, and all
-//!    of its replicas hold the expired record (see `paxos/evaluate/expiry.rs`).
+//! 2. A key or field is deleted only if it has expired on the slowest known clock of the cluster,
+//!    and all of its replicas hold its record (see `paxos/evaluate/expiry.rs`).
 //! 3. A page is deleted only if its tree's owner does not name the tree
 //!    ([`Sweep`](mds_commands::Sweep)), or if it is on an [`OrphanList`].
 //! 4. No candidate is lost: it is in the index, in a deletion, or its partition will be scanned.
@@ -68,7 +69,7 @@ const BATCHES_PER_DELAY: u64 = 4;
 /// Garbage is overdue when it has been due for this many times `GcConfig::delay_ms`.
 const OVERDUE_DELAYS: u64 = 2;
 
-/// What a deletion counts for while its pages are being read.
+/// What a deletion counts for while its pages are being read, and one of fields in pages.
 const READING: Load = Load {
     keys: 64,
     bytes: 256 * 1024,
@@ -191,8 +192,8 @@ impl Collector {
                     };
                     self.backpressure.flows[kind as usize].created += i64::from(is_mine(&key));
                 }
-                Candidate::Expiring { key, at_ms, bytes } if is_mine(&key) => {
-                    self.expiring.insert(at_ms, &key, bytes);
+                Candidate::Expiring { key, at_ms, cost } if is_mine(&key) => {
+                    self.expiring.insert(at_ms, &key, cost);
                     while let Some((at_ms, key)) = self.expiring.pop_excess(config.index_bytes_max)
                     {
                         self.leave_to_scan(cx, &key, at_ms);
@@ -268,8 +269,10 @@ impl Collector {
         let mut room = self.room(cx, Kind::Expired);
         let mut groups: BTreeMap<_, Vec<(Bytes, usize)>> = BTreeMap::new();
         let mut taken = Load::default();
-        while let Some((at_ms, key, bytes)) = self.expiring.first(by_ms) {
-            let group = group_of(cx, &key);
+        while let Some((at_ms, key, cost)) = self.expiring.first(by_ms) {
+            // A round can add pages only to the slot of its first key, so a long hash has its own.
+            let group = (group_of(cx, &key), cost.has_pages.then(|| key.clone()));
+            let bytes = cost.bytes + usize::from(cost.has_pages) * READING.bytes;
             let in_group = groups.get(&group).map_or(0, Vec::len);
             let is_new_round = in_group.is_multiple_of(ROUND_KEYS_MAX);
             let is_full = taken.keys == EXPIRED_BATCH_MAX.keys
@@ -423,16 +426,22 @@ impl Collector {
         });
     }
 
-    /// The round of a deletion has ended, with the number of deleted records unless it failed.
+    /// The round of a deletion has ended, with the numbers of what it deleted unless it failed.
     pub(in crate::core) fn on_reply(&mut self, cx: &mut Context<'_>, id: u64, result: Completion) {
         let Some(deletion) = self.end(id) else { return };
-        let Ok((Reply::Integer(count), _)) = result else {
-            return self.retry(cx, deletion.partition);
+        let (count, fields) = match result.as_ref().map(|(reply, _)| reply) {
+            Ok(Reply::Integer(pages)) => (*pages, 0),
+            Ok(Reply::Array(counts)) => match counts[..] {
+                [Reply::Integer(keys), Reply::Integer(fields)] => (keys, fields),
+                _ => (0, 0),
+            },
+            _ => return self.retry(cx, deletion.partition),
         };
-        if count > 0 {
+        cx.stats.gc_expired_fields += fields.unsigned_abs();
+        if count + fields > 0 {
             self.scans.succeeded(deletion.partition);
         }
-        self.backpressure.flows[deletion.kind as usize].deleted += count;
+        self.backpressure.flows[deletion.kind as usize].deleted += count + fields;
         match deletion.kind {
             Kind::Expired => cx.stats.gc_expired_keys += count.unsigned_abs(),
             Kind::Orphans => cx.stats.gc_pages += count.unsigned_abs(),

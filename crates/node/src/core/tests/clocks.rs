@@ -104,6 +104,10 @@ fn a_node_that_cannot_tell_the_time_refuses_only_reads_that_find_an_expiry() {
     for jump_us in JUMPS_US {
         let mut trio = with_expiring_key();
         trio.put(1, "lasting", "v").unwrap();
+        (1..=3).for_each(|node| trio.learn_of(node, mds_types::FeatureLevel::KNOWN));
+        for command in ["HSET hash a 1 b 2", "HEXPIRE hash 60 FIELDS 1 a"] {
+            trio.command(1, command).unwrap();
+        }
         trio.kill(3);
         trio.restart(3);
         trio.ahead_us.insert(id(3), jump_us);
@@ -111,6 +115,7 @@ fn a_node_that_cannot_tell_the_time_refuses_only_reads_that_find_an_expiry() {
         trio.revive(3);
         trio.pass_ms(3_000);
         assert_not_ready(trio.get(3, "k"));
+        assert_not_ready(trio.get(3, "hash"));
         assert_eq!(trio.get(3, "lasting"), Ok(Some("v".to_owned())));
         trio.frozen.clear();
         trio.pass_ms(3_000);

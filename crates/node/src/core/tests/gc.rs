@@ -341,3 +341,52 @@ fn clients_are_slowed_down_to_the_pace_of_deletion() {
     assert_eq!(trio.time().wall_ms(), started_ms);
     assert_eq!(total(&mut trio, |stats| stats.gc_delayed_replies), delayed);
 }
+
+/// Sets fields that expire after `ttl_ms`, and are named after it.
+fn set_fields(trio: &mut Trio, database: Option<u8>, name: &str, count: usize, ttl_ms: u64) {
+    let pairs: String = (0..count).map(|it| format!(" {ttl_ms}-{it} v")).collect();
+    let words = format!("HSETEX {name} PX {ttl_ms} FIELDS {count}{pairs}");
+    assert_eq!(run(trio, 1, database, &words), Reply::Integer(1));
+}
+
+#[test]
+fn expired_fields_go_without_being_read_and_the_key_with_the_last() {
+    for database in PORTS {
+        let mut trio = with_small_pages();
+        (1..=3).for_each(|node| trio.learn_of(node, FeatureLevel::KNOWN));
+        // Short and long hashes, in several slots of each partition.
+        for (number, count) in (0..24).zip([1, 30].into_iter().cycle()) {
+            let name = format!("{{{number}}}");
+            set_fields(&mut trio, database, &name, count, 300);
+            set_fields(&mut trio, database, &name, count, 10_000);
+            // This one expires while the one before it waits for garbage collection.
+            set_fields(&mut trio, database, &name, 1, 10_500);
+        }
+        set_fields(&mut trio, database, "{large}", 1_100, 300);
+        set_fields(&mut trio, database, "{large}", 600, 10_000);
+        trio.pass_ms(2 * PROMPT_MS);
+        let purged = total(&mut trio, |stats| stats.gc_expired_fields);
+        assert_eq!(purged, 12 * 31 + 1_100);
+        assert_eq!(
+            run(&mut trio, 2, database, "HLEN {large}"),
+            Reply::Integer(600)
+        );
+        trio.pass_ms(10_000 + PROMPT_MS);
+        assert_eq!(counts(&mut trio), [0; 3]);
+        assert_eq!(total(&mut trio, |stats| stats.gc_scanned_records), 0);
+    }
+}
+
+#[test]
+fn expired_fields_are_found_by_a_scan_and_wait_for_all_replicas() {
+    let mut trio = knowing_all();
+    run(&mut trio, 1, None, "HSET {h} stays 1");
+    set_fields(&mut trio, None, "{h}", 3, 100);
+    let last = replicas(&mut trio, "{h}")[2];
+    trio.kill(last);
+    trio.pass_ms(2 * PROMPT_MS);
+    assert_eq!(total(&mut trio, |stats| stats.gc_expired_fields), 0);
+    trio.revive(last);
+    trio.pass_ms(10_000);
+    assert_eq!(total(&mut trio, |stats| stats.gc_expired_fields), 3);
+}

@@ -99,6 +99,35 @@ fn the_end_of_a_key_is_told_once_whoever_has_died() {
 }
 
 #[test]
+fn the_expiry_of_fields_is_told_once_and_on_time() {
+    let mut trio = super::pages::with_small_pages();
+    (1..=3).for_each(|node| trio.learn_of(node, mds_types::FeatureLevel::KNOWN));
+    trio.tell(1, "KA");
+    // Garbage collection reports the first fields of a long hash, about a second later.
+    for (key, count, late_ms) in [("short", 1, 0), ("long", 40, 1_200)] {
+        for ttl_ms in [400, 3_000] {
+            let pairs: String = (0..count).map(|it| format!(" {ttl_ms}-{it} v")).collect();
+            let words = format!("HSETEX {key} PX {ttl_ms} FIELDS {count}{pairs}");
+            trio.command(2, &words).unwrap();
+        }
+        trio.heard(1);
+        for (ms, events) in [
+            (250, ""),
+            (350 + late_ms, "hexpired"),
+            (2_600 - late_ms, "hexpired del"),
+            (4_000, ""),
+        ] {
+            trio.pass_ms(ms);
+            let events = events.split_whitespace();
+            let told: Vec<_> = events
+                .map(|it| format!("__keyspace@0__:{key} {it}"))
+                .collect();
+            assert_eq!(trio.heard(1), told, "{key} after {ms} ms more");
+        }
+    }
+}
+
+#[test]
 fn a_read_that_meets_a_dead_key_has_it_told() {
     let mut trio = voting();
     trio.put_for_ms(1, "k", 100);

@@ -6,21 +6,23 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
+use crate::store_io::Cost;
+
 /// Memory of an entry beside its key, about.
 const ENTRY_BYTES: usize = 96;
 
-/// Keys in the order of their expiry, each with the length of its record.
+/// Keys in the order of their expiry, each with the cost of its deletion.
 #[derive(Debug, Default)]
 pub(super) struct ExpiryIndex {
-    entries: BTreeMap<(u64, Bytes), usize>,
+    entries: BTreeMap<(u64, Bytes), Cost>,
     memory: usize,
 }
 
 impl ExpiryIndex {
-    pub(super) fn insert(&mut self, at_ms: u64, key: &[u8], bytes: usize) {
+    pub(super) fn insert(&mut self, at_ms: u64, key: &[u8], cost: Cost) {
         // A copy, because the key may share its memory with the value.
         let entry = (at_ms, Bytes::copy_from_slice(key));
-        if self.entries.insert(entry, bytes).is_none() {
+        if self.entries.insert(entry, cost).is_none() {
             self.memory += ENTRY_BYTES + key.len();
         }
     }
@@ -31,10 +33,10 @@ impl ExpiryIndex {
         }
     }
 
-    /// The key that expires first, if it does so by `by_ms`: its expiry, itself, and its bytes.
-    pub(super) fn first(&self, by_ms: u64) -> Option<(u64, Bytes, usize)> {
-        let ((at_ms, key), bytes) = self.entries.first_key_value()?;
-        (*at_ms <= by_ms).then(|| (*at_ms, key.clone(), *bytes))
+    /// The key that expires first, if it does so by `by_ms`: its expiry, itself, and its cost.
+    pub(super) fn first(&self, by_ms: u64) -> Option<(u64, Bytes, Cost)> {
+        let ((at_ms, key), cost) = self.entries.first_key_value()?;
+        (*at_ms <= by_ms).then(|| (*at_ms, key.clone(), *cost))
     }
 
     /// Takes out the key that expires last, if the index needs more memory than this.
@@ -105,14 +107,18 @@ mod tests {
     #[test]
     fn a_full_index_gives_back_the_keys_that_expire_last() {
         let mut index = ExpiryIndex::default();
+        let cost = Cost {
+            bytes: 7,
+            has_pages: false,
+        };
         for (at_ms, key) in [(20, b"b"), (30, b"c"), (10, b"a"), (10, b"a")] {
-            index.insert(at_ms, key, 7);
+            index.insert(at_ms, key, cost);
         }
         assert_eq!(index.pop_excess(TWO_ENTRIES), Some((30, "c".into())));
         assert_eq!(index.pop_excess(TWO_ENTRIES), None);
         assert_eq!(index.first(9), None);
         index.remove(10, &"a".into());
-        assert_eq!(index.first(20), Some((20, "b".into(), 7)));
+        assert_eq!(index.first(20), Some((20, "b".into(), cost)));
         index.remove(20, &"b".into());
         assert_eq!(index.memory, 0);
     }

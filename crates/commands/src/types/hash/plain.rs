@@ -1,61 +1,16 @@
-//! Hashes: fields with values.
-//!
-//! ```text
-//! field | value | field | value ...        each a part; in pages too
-//! ```
+//! The commands on hashes that take no expiry. Those that replace a value remove the field's
+//! expiry; increments keep it.
 
 use bytes::Bytes;
 
+use super::Hash;
 use crate::args::{NOT_A_FLOAT, SYNTAX_ERROR};
-use crate::btree::pages::{Opened, PageWriter};
 use crate::call::{Call, Draw, Outcome, Scan};
 use crate::call::{count_of, flag};
-use crate::fields::Fields;
 use crate::spec::{Spec, commands};
-use crate::types::keys::PACKED_MAX;
-use crate::value::{Data, Form, within_data};
 use crate::{Args, LongDouble, Reply, integer};
 
-/// A decoded hash.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Hash {
-    pub(crate) fields: Fields,
-}
-
-impl Form for Hash {
-    within_data!(Hash fields);
-
-    fn decode(opened: Opened) -> Option<Hash> {
-        let fields = Fields::decode(opened, true)?;
-        Some(Hash { fields })
-    }
-
-    fn encode(&mut self, writer: &mut PageWriter<'_>) -> Bytes {
-        self.fields.encode(writer, true)
-    }
-
-    fn detach(&mut self) {
-        self.fields.detach();
-    }
-}
-
-impl Hash {
-    pub(crate) fn into_fields(self) -> Vec<(Bytes, Bytes)> {
-        let fields = self.fields.iter();
-        fields
-            .map(|(field, value)| (field.clone(), value.clone()))
-            .collect()
-    }
-
-    /// The number of fields and, in a small hash, the length of the longest field or value.
-    pub(crate) fn extent(&self) -> (usize, usize) {
-        let lengths = self.fields.iter().take(PACKED_MAX + 1);
-        let longest = lengths.map(|(field, value)| field.len().max(value.len()));
-        (self.fields.len(), longest.max().unwrap_or(0))
-    }
-}
-
-fn bulk(bytes: Option<Bytes>) -> Reply {
+pub(super) fn bulk(bytes: Option<Bytes>) -> Reply {
     bytes.map_or(Reply::Nil, Reply::Bulk)
 }
 
@@ -67,7 +22,7 @@ fn put_all(call: &mut Call<'_>) -> Result<usize, crate::Refusal> {
     let hash = call.fill::<Hash>(1)?;
     let mut added = 0;
     for pair in pairs.chunks_exact(2) {
-        added += usize::from(hash.fields.set(pair[0].clone(), pair[1].clone()));
+        added += usize::from(hash.set(pair[0].clone(), pair[1].clone(), None));
     }
     call.changed(1, "hset");
     Ok(added)
@@ -85,9 +40,9 @@ fn hmset(call: &mut Call<'_>) -> Outcome {
 fn hsetnx(call: &mut Call<'_>) -> Outcome {
     let (field, value) = (call.word(2), call.word(3));
     let hash = call.fill::<Hash>(1)?;
-    let is_new = !hash.fields.contains(field);
+    let is_new = !hash.contains(field);
     if is_new {
-        hash.fields.set(field.clone(), value.clone());
+        hash.set(field.clone(), value.clone(), None);
         call.changed(1, "hset");
     }
     flag(is_new)
@@ -96,63 +51,61 @@ fn hsetnx(call: &mut Call<'_>) -> Outcome {
 fn hget(call: &mut Call<'_>) -> Outcome {
     let field = call.word(2);
     let hash = call.see::<Hash>(1)?;
-    Ok(bulk(hash.and_then(|hash| hash.fields.get(field))))
+    Ok(bulk(hash.and_then(|hash| hash.get(field))))
 }
 
 fn hmget(call: &mut Call<'_>) -> Outcome {
     let fields = call.rest(2);
     let hash = call.see::<Hash>(1)?;
-    let value = |field: &Bytes| bulk(hash.and_then(|hash| hash.fields.get(field)));
+    let value = |field: &Bytes| bulk(hash.and_then(|hash| hash.get(field)));
     Ok(Reply::Array(fields.iter().map(value).collect()))
 }
 
 fn hgetall(call: &mut Call<'_>) -> Outcome {
     let hash = call.see::<Hash>(1)?;
-    let fields = hash.iter().flat_map(|hash| hash.fields.iter());
-    let pair =
-        |(field, value): (&Bytes, &Bytes)| (Reply::Bulk(field.clone()), Reply::Bulk(value.clone()));
-    Ok(Reply::Map(fields.map(pair).collect()))
+    let fields = hash.iter().flat_map(|hash| hash.iter());
+    let pairs = fields.map(|(field, value, _)| (field.clone(), value.clone()));
+    let pairs = pairs.map(|(field, value)| (Reply::Bulk(field), Reply::Bulk(value)));
+    Ok(Reply::Map(pairs.collect()))
 }
 
 fn hkeys(call: &mut Call<'_>) -> Outcome {
     let hash = call.see::<Hash>(1)?;
-    let fields = hash.iter().flat_map(|hash| hash.fields.names());
+    let fields = hash.iter().flat_map(|hash| hash.iter());
+    let fields = fields.map(|(field, ..)| field);
     Ok(Reply::Array(fields.cloned().map(Reply::Bulk).collect()))
 }
 
 fn hvals(call: &mut Call<'_>) -> Outcome {
     let hash = call.see::<Hash>(1)?;
-    let values = hash.iter().flat_map(|hash| hash.fields.iter());
-    let values = values.map(|(_, value)| value);
+    let values = hash.iter().flat_map(|hash| hash.iter());
+    let values = values.map(|(_, value, _)| value);
     Ok(Reply::Array(values.cloned().map(Reply::Bulk).collect()))
 }
 
 fn hlen(call: &mut Call<'_>) -> Outcome {
     let hash = call.see::<Hash>(1)?;
-    count_of(hash.map_or(0, |hash| hash.fields.len()))
+    count_of(hash.map_or(0, Hash::len))
 }
 
 fn hstrlen(call: &mut Call<'_>) -> Outcome {
     let field = call.word(2);
     let hash = call.see::<Hash>(1)?;
-    let value = hash.and_then(|hash| hash.fields.get(field));
+    let value = hash.and_then(|hash| hash.get(field));
     count_of(value.map_or(0, |value| value.len()))
 }
 
 fn hexists(call: &mut Call<'_>) -> Outcome {
     let field = call.word(2);
     let hash = call.see::<Hash>(1)?;
-    flag(hash.is_some_and(|hash| hash.fields.contains(field)))
+    flag(hash.is_some_and(|hash| hash.contains(field)))
 }
 
 fn hdel(call: &mut Call<'_>) -> Outcome {
     let fields = call.rest(2);
     let mut removed = 0;
     if let Some(hash) = call.edit::<Hash>(1)? {
-        removed = fields
-            .iter()
-            .filter(|field| hash.fields.remove(field))
-            .count();
+        removed = fields.iter().filter(|field| hash.remove(field)).count();
     }
     call.changed_by(removed, "hdel")
 }
@@ -160,11 +113,11 @@ fn hdel(call: &mut Call<'_>) -> Outcome {
 fn hincrby(call: &mut Call<'_>) -> Outcome {
     let (field, change) = (call.word(2), call.integer(3)?);
     let hash = call.fill::<Hash>(1)?;
-    let old = hash.fields.get(field).map_or(Some(0), |old| integer(&old));
+    let old = hash.get(field).map_or(Some(0), |old| integer(&old));
     let old = old.ok_or("ERR hash value is not an integer")?;
     let sum = old.checked_add(change);
     let sum = sum.ok_or("ERR increment or decrement would overflow")?;
-    hash.fields.set(field.clone(), sum.to_string().into());
+    hash.update(field.clone(), sum.to_string().into());
     call.changed(1, "hincrby");
     Ok(Reply::Integer(sum))
 }
@@ -176,13 +129,13 @@ fn hincrbyfloat(call: &mut Call<'_>) -> Outcome {
         return Err("ERR value is NaN or Infinity".into());
     }
     let hash = call.fill::<Hash>(1)?;
-    let old = hash.fields.get(field);
+    let old = hash.get(field);
     let old = old.as_deref().unwrap_or(b"0");
     let old = LongDouble::parse(old).ok_or("ERR hash value is not a float")?;
     let sum = old.sum(change);
     let sum = sum.ok_or("ERR increment would produce NaN or Infinity")?;
     let text = Bytes::from(sum.to_string());
-    hash.fields.set(field.clone(), text.clone());
+    hash.update(field.clone(), text.clone());
     call.changed(1, "hincrbyfloat");
     Ok(Reply::Bulk(text))
 }
@@ -196,11 +149,10 @@ fn hrandfield(call: &mut Call<'_>) -> Outcome {
     let words = call.len();
     let mut random = call.db.random().split();
     let hash = call.see::<Hash>(1)?;
-    let places = draw.places(hash.map_or(0, |hash| hash.fields.len()), &mut random);
-    let drawn = places.into_iter().filter_map(|place| {
-        let (field, value) = hash?.fields.at(place)?;
-        Some((Reply::Bulk(field.clone()), Reply::Bulk(value.clone())))
-    });
+    let places = draw.places(hash.map_or(0, Hash::len), &mut random);
+    let drawn = hash.map(|hash| hash.at(places)).into_iter().flatten();
+    let drawn =
+        drawn.map(|(field, value)| (Reply::Bulk(field.clone()), Reply::Bulk(value.clone())));
     Ok(match words {
         2 => drawn.map(|(field, _)| field).next().unwrap_or(Reply::Nil),
         3 => Reply::Array(drawn.map(|(field, _)| field).collect()),
@@ -211,10 +163,18 @@ fn hrandfield(call: &mut Call<'_>) -> Outcome {
 fn hscan(call: &mut Call<'_>) -> Outcome {
     let scan = Scan::parse(call)?;
     let hash = call.see::<Hash>(1)?;
-    let (fields, next) = hash.map_or_else(Default::default, |hash| scan.of(&hash.fields));
-    let both = fields.into_iter();
-    let both = both.flat_map(|(field, value)| [field.clone(), value.clone()]);
-    Scan::reply(both, next)
+    let (fields, next) =
+        hash.map_or_else(Default::default, |hash| hash.scan(scan.cursor, scan.count));
+    let fields = fields.into_iter().filter(|(field, _)| scan.takes(field));
+    let both =
+        fields.flat_map(|(field, value)| [Some(field.clone()), scan.has_values.then_some(value)]);
+    Scan::reply(both.flatten(), next)
+}
+
+/// Finds `NOVALUES` among the options of `HSCAN`. The others have one operand each.
+fn no_values(words: &[Bytes]) -> Option<&'static str> {
+    let mut options = (3..words.len()).step_by(2);
+    (options.any(|index| words.is(index, "NOVALUES"))).then_some("NOVALUES")
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Hash:
@@ -233,5 +193,6 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Hash:
     "HINCRBY" 4 [WRITE DENYOOM FAST BATCH] key(RW) => hincrby, "Adds an integer to a field";
     "HINCRBYFLOAT" 4 [WRITE DENYOOM FAST] key(RW) => hincrbyfloat, "Adds a float to a field";
     "HRANDFIELD" -2 [READONLY] key(R) => hrandfield, "Returns random fields";
-    "HSCAN" -3 [READONLY] key(R) => hscan, "Iterates over the fields";
+    "HSCAN" -3 [READONLY] key(R) => hscan, "Iterates over the fields",
+        new_option: Some(no_values);
 };
