@@ -91,7 +91,7 @@ pub(crate) use transactions::{Queue, Watch, begin_watch, enqueue_function, execu
 
 /// The Redis version whose behaviour and texts are followed; clients read it to know what they may
 /// use.
-pub const REDIS_VERSION: &str = "7.2.0";
+pub const REDIS_VERSION: &str = "7.4.0";
 
 /// What a command came to: what to do, or the text of an error.
 type Planned = Result<Action, Cow<'static, str>>;
