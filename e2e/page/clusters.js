@@ -141,6 +141,7 @@ export function cluster(wanted = {}, seconds = 0) {
           reason: 'ready',
           epoch: 812,
           boot: 1,
+          version: '0.1.0',
           raft: {
             role: leads && m.id === leader ? 'leader' : 'follower',
             leader: leads ? leader : null,
@@ -150,7 +151,11 @@ export function cluster(wanted = {}, seconds = 0) {
           numbers: {
             'requests operation=get outcome=unavailable': away.length > 1 ? seconds * 31 : 0,
             clock_ahead_seconds: 0.0002,
-            store_engine_bytes: 7e9,
+            redis_connections: 40 + i,
+            memory_used_bytes: 310e6,
+            memory_limit_bytes: 2 ** 30,
+            disk_free_bytes: 180e9,
+            disk_total_bytes: 250e9,
           },
         },
         times: {
@@ -383,4 +388,22 @@ export const STATES = {
     ],
     ...down('warning', '<img src=x onerror=alert(1)> is alone.', ['$(reboot)']),
   },
+}
+
+/** `GET /v1/disk`, as far as the overview reads it. @param {Wanted} wanted @returns {object} */
+export function disk(wanted) {
+  const { members, config } = cluster(wanted)
+  /** @type {{name: string, id: string, alive: boolean}[]} */
+  const all = members.members
+  const records = { keys: 12_480_113, bytes: 9.1e9, tombstones: 310, tombstone_bytes: 2e4 }
+  const files = { engine: 7e9, wal: 6e7, hints: 0, epoch_index: 2e6, other: 1e5 }
+  const partitions = config?.partition_count ?? 0
+  return {
+    total: records,
+    nodes: all
+      .filter((m) => m.alive)
+      .map(({ name, id }) => ({ node: name, id, used_bytes: 7.1e9, free_bytes: 180e9, files, records })),
+    count: { partitions, partitions_counted: partitions, counted_at_ms: null, counting: [] },
+    missing: all.filter((m) => !m.alive).map(({ name, id }) => ({ node: name, id })),
+  }
 }

@@ -29,6 +29,8 @@ export async function start(binary, nodes) {
   return {
     /** The page of a node. @param {number} node from 1 */
     url: (node) => `http://${host(node)}/`,
+    /** The single-Redis port of a node. @param {number} node from 1 */
+    singlePort: (node) => 6100 + PORTS + node,
     /** Breaks or mends something: `lab('kill-node', '2')`. @param {string[]} words */
     lab: (...words) => run(binary, ['lab', ...words, '--dir', dir]),
     /** The command line, at the first node. @param {string[]} words @param {NodeJS.ProcessEnv} [env] */

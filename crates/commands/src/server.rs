@@ -122,7 +122,7 @@ pub(crate) const KEYSPACE: &[Spec] = commands! { Generic:
 const OBJECT: &[Spec] = commands! { Generic:
     "OBJECT|ENCODING" 3 [READONLY] second(META), "Returns the encoding that Redis would use",
         syntax: "<key>";
-    "OBJECT|FREQ" 3 [READONLY] second(META), "Fails, because reads are not counted",
+    "OBJECT|FREQ" 3 [READONLY] second(META), "Returns a counter of recent use",
         syntax: "<key>";
     "OBJECT|IDLETIME" 3 [READONLY] second(META), "Returns the seconds since the last use",
         syntax: "<key>";

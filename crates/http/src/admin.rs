@@ -45,6 +45,7 @@ MyDataStore, a leaderless replicated key-value database.
   curl -d '{\"commands\":[[\"PING\"]]}' '/v1/commands?db=0'                   run Redis commands
   curl /v1/status /v1/ring /v1/members /v1/config /v1/digest
   curl /v1/health                               the health of the whole cluster
+  curl /v1/hotkeys /v1/bigkeys /v1/slowlog /v1/clients /v1/disk        of the whole cluster
   curl /v1/epochs                               how far this node has verified epochs
   curl '/v1/verify?partition=P&epoch=E'         this replica's state for one epoch
   curl -X POST -d '{\"nodes\":3}' /v1/init        initialize a cluster

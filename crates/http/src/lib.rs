@@ -12,6 +12,7 @@
 //! | `GET /v1/health` | the health of the whole cluster; see [`watch`] and [`mds_health`] |
 //! | `GET /v1/watch` | the whole cluster, as a stream of what changes; see [`watch`] |
 //! | `GET /v1/trace` | what becomes of single requests, as a stream; see [`trace`] |
+//! | `GET /v1/hotkeys`, `/v1/bigkeys`, `/v1/slowlog`, `/v1/clients`, `/v1/disk` | [`diagnostics`] |
 //! | `POST /v1/init` | gives birth to a cluster |
 //! | `GET POST /v1/transition` | changes of the ring; see [`transition`] |
 //! | `GET POST /v1/reform` | forms the cluster anew from the nodes that are left; see [`reform`] |
@@ -51,6 +52,7 @@ mod commands;
 mod conditions;
 mod counters;
 pub mod database;
+pub mod diagnostics;
 mod epochs;
 mod guarded;
 mod key;
@@ -201,6 +203,11 @@ pub fn router(app: Arc<App>) -> Router {
         .route("/v1/list", get(scan::list))
         .route("/v1/digest", get(admin::digest))
         .route("/v1/verify", get(epochs::verify))
+        .route("/v1/hotkeys", get(diagnostics::hot_keys))
+        .route("/v1/bigkeys", get(diagnostics::big_keys))
+        .route("/v1/slowlog", get(diagnostics::slow_log))
+        .route("/v1/clients", get(diagnostics::clients))
+        .route("/v1/disk", get(diagnostics::disk))
         .route("/set", get(original::set))
         .route("/get", get(original::get))
         .layer(middleware::from_fn_with_state(Arc::clone(&app), shed));

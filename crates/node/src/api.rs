@@ -140,6 +140,12 @@ pub enum Survey {
         /// The marks of the descriptions that the asker has: those are not sent again.
         known: Vec<(NodeId, u64)>,
     },
+    /// The answers of all other members' front-ends to a question. The outcome is
+    /// [`Outcome::Members`].
+    Reports {
+        /// Not empty. Only the front-ends interpret it.
+        question: Bytes,
+    },
     /// What has become of single requests, whoever coordinated them. Nodes note some of the next
     /// seconds' when they are asked.
     Requests {

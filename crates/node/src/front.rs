@@ -15,7 +15,8 @@ use bytes::{Bytes, BytesMut};
 use mds_access::{User, Users};
 use mds_types::NodeId;
 
-use crate::api::{Now, Outcome, RequestError, Submit, Tag};
+use crate::activity::{Activity, Topic};
+use crate::api::{Now, Op, Outcome, RequestError, Submit, Tag};
 use crate::wire::{News, Publish};
 
 /// A client of which nothing is heard for so long is asked, by the system, whether its machine is
@@ -240,6 +241,17 @@ pub trait Frontend {
         core: &mut dyn Submit,
     ) {
         let _ = (now, number, done, core);
+    }
+
+    /// A client of another protocol has sent a request. It counts for the hot keys.
+    fn on_other_request(&mut self, now: Now, op: &Op) {
+        let _ = (now, op);
+    }
+
+    /// A report on what clients are doing, if this front-end keeps track of that.
+    fn activity(&self, now: Now, topic: Topic) -> Option<Activity> {
+        let _ = (now, topic);
+        None
     }
 
     /// Time has passed: a quarter of a second at most since the last call.

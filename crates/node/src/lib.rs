@@ -11,16 +11,20 @@
 //! - [`handshake`]: how they greet each other;
 //! - [`store_io`]: what the core asks of the disk, and how it is carried out;
 //! - [`front`]: what a protocol for clients has to offer;
+//! - [`activity`]: hot keys, slow commands and clients;
+//! - [`inventory`]: keys and bytes by database, and the biggest keys;
 //! - [`digest`]: what a replica holds, in a few numbers;
 //! - [`epoch_set`]: what a replica has of one epoch of a partition, to compare by eye;
 //! - [`shell`]: threads, sockets and files around it all.
 
+pub mod activity;
 pub mod api;
 pub mod core;
 pub mod digest;
 pub mod epoch_set;
 pub mod front;
 pub mod handshake;
+pub mod inventory;
 pub mod shell;
 pub mod store_io;
 pub mod sync_io;

@@ -76,6 +76,8 @@ pub(super) enum Then {
     Command(Box<Program>),
     /// What is asked of it, or null.
     Question(Question),
+    /// This access frequency, or null.
+    Frequency(u8),
     /// What a vote has answered, whose result so many replicas have at least.
     Updated(u8),
     /// OK: what is there is remembered, with whose keys it belongs to.
@@ -147,6 +149,8 @@ impl Then {
             (Then::Value, Some(_)) => Reply::Error(WRONG_TYPE.into()),
             (Then::Value | Then::Question(_), None) => Reply::Nil,
             (Then::Question(question), Some(_)) => question.answer(now, key, found),
+            (Then::Frequency(frequency), Some(_)) => Reply::Integer(frequency.into()),
+            (Then::Frequency(_), None) => Reply::Nil,
             (Then::Type, Some(Body::Collection(collection, _))) => {
                 Reply::Status(type_name(Some(*collection)))
             }

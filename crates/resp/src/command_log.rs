@@ -26,6 +26,7 @@ pub(super) struct Logged {
     pub(super) at_s: u64,
     /// Microseconds or bytes, depending on the log.
     pub(super) amount: u64,
+    pub(super) database: Option<u8>,
     /// Its name and its keys. Values are never logged.
     pub(super) words: Vec<Bytes>,
     pub(super) client: String,
@@ -81,6 +82,7 @@ impl CommandLog {
             id: self.next_id,
             at_s: now.wall_us / 1_000_000,
             amount,
+            database: conn.space.database(),
             words: names.chain(keys).collect(),
             client: conn.peer.clone(),
             name: conn.name.clone(),

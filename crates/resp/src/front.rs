@@ -28,6 +28,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use mds_access::Users;
 use mds_commands::Reply;
+use mds_node::activity::{Activity, Topic};
 use mds_node::api::{
     FRONT_RESP, Now, Op, Outcome, Request, RequestError, RequestOptions, Submit, Tag,
 };
@@ -693,7 +694,16 @@ impl Frontend for RespFront {
         self.end_errand(now, number, done, core);
     }
 
+    fn on_other_request(&mut self, now: Now, op: &Op) {
+        self.sample_request(now, op);
+    }
+
+    fn activity(&self, now: Now, topic: Topic) -> Option<Activity> {
+        Some(self.report(now, topic))
+    }
+
     fn on_time(&mut self, now: Now, core: &dyn Submit) {
+        self.shared.hot_keys.on_time(now);
         self.shared.latest_ns = now.mono_ns;
         self.fail_over(now, core);
         self.answer_late_censuses(now);

@@ -34,6 +34,7 @@
 //! later writes get later stamps through any coordinator.
 
 mod action;
+mod activity;
 mod answer;
 mod batch;
 mod census;

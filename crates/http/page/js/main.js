@@ -20,6 +20,7 @@ const ROUTES = {
   db: 'keys',
   console: 'console',
   settings: 'settings',
+  diagnostics: 'diagnostics',
   lab: 'lab',
 }
 

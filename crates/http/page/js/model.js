@@ -18,6 +18,7 @@ const SAMPLES = 60 // kept for the small curves, one for each document
  * @property {string} resp
  * @property {string} peer
  * @property {number} boot
+ * @property {string | null} version null if it has not reported one
  * @property {string} stage     where it is in a member's life
  * @property {boolean} here     whether it is not known to be down
  * @property {boolean} silent   whether it is there and could not be asked, as nodes of older versions cannot
@@ -151,6 +152,7 @@ export function model(document, history) {
       here,
       silent: here && !told,
       boot: status?.boot ?? m.boot,
+      version: status?.version ?? null,
       ready: said?.state === 'serving',
       restart: said?.restart ?? null,
       raft: status?.raft ?? null,

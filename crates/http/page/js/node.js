@@ -6,8 +6,10 @@ import { findings } from './health.js'
 import { grave } from './marks.js'
 import { state } from './nodes.js'
 import { forHere } from './session.js'
+import { FILE_KINDS, followDisk, known, reported, versionOf } from './usage.js'
 
 /** @typedef {import('./model.js').Model} Model @typedef {import('./model.js').Node} Node */
+/** @typedef {import('./usage.js').NodeDisk} NodeDisk */
 
 /** The answer to the question at night. @param {Node} node @returns {[import('./health.js').Level, string]} */
 function answer(node) {
@@ -24,7 +26,7 @@ function answer(node) {
   ]
 }
 
-/** @param {string} label @param {any} value */
+/** @param {string | Element} label @param {any} value */
 const fact = (label, value) =>
   value === undefined || value === null || value === false || value === ''
     ? null
@@ -33,8 +35,11 @@ const code = (/** @type {any} */ text) => (text ? h('code', null, text) : null)
 const group = (/** @type {string} */ title, /** @type {any[]} */ ...facts) =>
   h('section', null, h('h2', null, title), h('dl', null, facts))
 
-/** @param {Node} node */
-function facts(node) {
+/** @param {number | undefined} part @param {number | undefined} whole @returns {string} */
+const outOf = (part, whole) => known(part, bytes) + (whole ? ` of ${bytes(whole)}` : '')
+
+/** @param {Node} node @param {NodeDisk | undefined} disk */
+function facts(node, disk) {
   const n = node.numbers
   const waits = node.epochs?.blocked_by?.map((/** @type {any} */ b) => b.name) ?? []
   const keeps = Object.entries(node.keeps)
@@ -44,15 +49,29 @@ function facts(node) {
   return [
     group(
       'Data',
+      fact('Keys', node.here && known(disk?.records?.keys, count)),
+      fact('Size, uncompressed', disk?.records && bytes(disk.records.bytes)),
+      fact('Tombstones', disk?.records && count(disk.records.tombstones)),
       fact('Partitions', count(node.ring?.partitions ?? 0)),
       fact('Load', node.ring && `${Math.round(node.ring.load_milli / 10)} % of its fair share`),
-      fact('On disk', node.here && bytes(n.store_engine_bytes ?? 0)),
       fact(
         'Hints for this node',
         node.missed ? `${count(node.missed)}, stored on other nodes` : node.here && 'none',
       ),
       fact('Hints stored here', node.here && (keeps.length ? list(keeps) : 'none')),
     ),
+    node.here &&
+      group(
+        'Resources',
+        fact('Redis clients', known(reported(node, 'redis_connections'), count)),
+        fact('Memory', outOf(n.memory_used_bytes, n.memory_limit_bytes)),
+        fact('Disk free', outOf(n.disk_free_bytes, n.disk_total_bytes)),
+        fact('On disk', known(disk?.used_bytes, bytes)),
+        disk &&
+          FILE_KINDS.map(([kind, title]) =>
+            fact(h('span', { class: 'part' }, title), bytes(disk.files[kind])),
+          ),
+      ),
     node.here &&
       group(
         'Replication',
@@ -76,6 +95,7 @@ function facts(node) {
       ),
       fact('Redis address', code(node.resp)),
       fact('Peer address', code(node.peer)),
+      fact('Version', versionOf(node)),
       fact('Zone', node.zone),
       fact('Node id', code(node.id)),
       fact('Starts', count(node.boot)),
@@ -90,8 +110,11 @@ export function node([name = '']) {
   const said = part('div', { class: 'standing' })
   const does = h('div', { class: 'figures' })
   const knows = part('div', { class: 'facts' })
+  /** @type {NodeDisk[]} */
+  let disks = []
   return {
     waits: true,
+    close: followDisk((counted) => (disks = counted?.nodes ?? [])),
     root: h(
       'div',
       { class: 'onenode' },
@@ -125,7 +148,10 @@ export function node([name = '']) {
           : [grave(level), h('strong', null, text)],
       )
       does.replaceChildren(...(node.here && !node.silent ? figures([node]) : []))
-      knows.say([node.numbers, node.here, node.epochs, node.missed, node.keeps], () => facts(node))
+      const disk = disks.find(({ id }) => id === node.id)
+      knows.say([node.numbers, node.here, node.epochs, node.missed, node.keeps, disk], () =>
+        facts(node, disk),
+      )
     },
   }
 }

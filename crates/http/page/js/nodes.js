@@ -1,19 +1,25 @@
 // The table of nodes: what each does, and whether it may be restarted.
 
-import { count, h, plain, span } from './dom.js'
+import { bytes, count, h, plain, span } from './dom.js'
 import { curve } from './figures.js'
+import { known, reported, versionOf } from './usage.js'
 
 /** @typedef {import('./model.js').Model} Model @typedef {import('./model.js').Node} Node */
+/** @typedef {import('./usage.js').Disk} Disk */
 
 const MANY = 12
 /** Each column, and its class. What is asked at night comes first: a narrow screen cuts off the end. */
 const COLUMNS = [
   ['State', 'state'],
   ['Safe to restart?', 'restart'],
+  ['Keys', 'figure'],
+  ['Memory', 'figure'],
+  ['Disk free', 'figure'],
+  ['Clients', 'figure'],
   ['Requests per second', 'did'],
-  ['Read p99', 'figure'],
-  ['Write p99', 'figure'],
-  ['Partitions', 'figure'],
+  ['Read p99', 'figure p99'],
+  ['Write p99', 'figure p99'],
+  ['Version', 'version'],
 ]
 
 /** A member that answers, in a word; the rest is on its own screen. @param {Node} node @param {number} at */
@@ -41,6 +47,8 @@ export function nodes() {
   let drawn = ''
   /** @type {Model} */
   let model
+  /** @type {Disk | null} */
+  let disk = null
 
   /** Of many nodes those that are away or in trouble, then those with most to do. */
   function shown() {
@@ -87,7 +95,7 @@ export function nodes() {
           class: 'all',
           onclick: () => {
             everybody = !everybody
-            update(model)
+            update(model, disk)
           },
         },
         everybody ? 'Show fewer nodes' : `Show all ${count(model.nodes.length)} nodes`,
@@ -100,13 +108,19 @@ export function nodes() {
 
   /** @param {Node} node @param {number} top */
   function fill(node, top) {
-    const [is, restart, did, read, write, holds] = /** @type {HTMLTableCellElement[]} */ (rows.get(node.id))
+    const cells = /** @type {HTMLTableCellElement[]} */ (rows.get(node.id))
+    const [is, restart, keys, memory, free, clients, did, read, write, version] = cells
     const { kind, text } = state(node, model.at)
     is.className = `state ${kind}`
     is.textContent = text
-    holds.textContent = count(node.ring?.partitions ?? 0)
     const { reads, writes } = node.did
     const says = node.here && !node.silent
+    const records = disk?.nodes.find(({ id }) => id === node.id)?.records
+    keys.textContent = says ? known(records?.keys, count) : ''
+    memory.textContent = says ? known(node.numbers.memory_used_bytes, bytes) : ''
+    free.textContent = says ? known(node.numbers.disk_free_bytes, bytes) : ''
+    clients.textContent = says ? known(reported(node, 'redis_connections'), count) : ''
+    version.textContent = versionOf(node)
     const all = node.past.map((p) => p.reads.perSecond + p.writes.perSecond)
     const now = h('span', { class: 'number' }, count(reads.perSecond + writes.perSecond))
     did.replaceChildren(...(says ? [curve(all, top), now] : []))
@@ -118,9 +132,10 @@ export function nodes() {
     restart.replaceChildren(h('b', null, LEAD[may.answer]), may.reason && h('span', null, `: ${may.reason}`))
   }
 
-  /** @param {Model} next */
-  function update(next) {
+  /** @param {Model} next @param {Disk | null} counted */
+  function update(next, counted) {
     model = next
+    disk = counted
     const these = shown()
     const key = JSON.stringify([everybody, model.nodes.length, these.map((n) => [n.id, n.label])])
     if (key !== drawn) frame(these)

@@ -8,6 +8,7 @@ import { nodes } from './nodes.js'
 import { proof } from './proof.js'
 import { ring, stateOf } from './ring.js'
 import { forHere } from './session.js'
+import { followDisk, usage } from './usage.js'
 
 /** @typedef {import('./model.js').Model} Model @typedef {import('./health.js').Finding} Finding */
 
@@ -177,15 +178,37 @@ export function overview() {
   const numbers = h('section', { class: 'figures', 'aria-label': 'Requests' })
   const proved = part('section', { class: 'epochs' })
   const seen = part('section', { class: 'seen' })
+  const used = part('section', { class: 'figures usage', 'aria-label': 'Data and resources' })
+  const map = h('figure', { class: 'map' }, circle.root, legend.root)
   const rest = h(
     'div',
-    { class: 'evidence' },
-    h('figure', { class: 'map' }, circle.root, legend.root),
-    h('div', { class: 'column' }, table.root, numbers, proved.root),
+    { class: 'column' },
+    used.root,
+    table.root,
+    h('div', { class: 'evidence' }, h('div', { class: 'column' }, numbers, proved.root), map),
   )
+  /** @type {import('./usage.js').Disk | null} */
+  let disk = null
+  /** @type {Model | null} */
+  let latest = null
+
+  /** Shows what depends on the count of keys too. @param {Model} model @returns {void} */
+  function showUsage(model) {
+    latest = model
+    const figures = usage(model, disk)
+    used.say(
+      figures.map((figure) => figure.textContent),
+      () => figures,
+    )
+    table.update(model, disk)
+  }
 
   return {
     waits: true,
+    close: followDisk((counted) => {
+      disk = counted
+      if (latest) showUsage(latest)
+    }),
     root: h('div', { class: 'overview' }, head.root, seen.root, change.root, rest),
     /** @param {Model} model */
     update(model) {
@@ -215,7 +238,7 @@ export function overview() {
           ),
         ]),
       )
-      table.update(model)
+      showUsage(model)
       numbers.replaceChildren(...figures(model.nodes), kept(model.nodes))
       const proven = proof(model)
       proved.say(proven, () => proven && epochs(proven))

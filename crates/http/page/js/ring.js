@@ -226,9 +226,8 @@ export function ring() {
       s('circle', { r: size, class: 'disc' }),
     )
     if (!node.here) g.append(sign('away', size * 0.5))
-    else if (!many) g.append(s('text', { class: 'load', y: 5 }, String(node.ring?.partitions ?? 0)))
     if (!many || !node.here || keeps) {
-      const [lx, ly] = many ? polar(turn, 30) : [0, size + 17]
+      const [lx, ly] = many ? polar(turn, 30) : [0, size + 28]
       g.append(s('text', { class: 'label', x: lx, y: many ? ly + 5 : ly }, short(node.name)))
     }
     return g

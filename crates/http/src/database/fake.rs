@@ -16,11 +16,12 @@ use mds_cluster::{
 };
 use mds_commands::{Found, WorkingSet};
 use mds_exec::Program;
+use mds_node::activity::{Activity, Topic};
 use mds_node::api::{Described, Holding, Op, Outcome, Request, RequestError, Survey};
 use mds_node::core::{Condition, Copying, CoreStats, SyncReport};
 use mds_node::epoch_set::EpochSet;
 use mds_node::front::{Caller, Errand, ErrandDone, ErrandError};
-use mds_node::shell::{Inquiries, NodeStats, Pipeline, PipelineOutput};
+use mds_node::shell::{Count, Inquiries, NodeStats, Pipeline, PipelineOutput, Recount};
 use mds_node::wire::TracedRequest;
 use mds_protocol::Placement;
 use mds_storage::store::StoreStats;
@@ -56,6 +57,8 @@ struct State {
     epoch_set: Option<EpochSet>,
     holdings: Vec<(NodeId, Holding)>,
     said: Vec<(NodeId, Described)>,
+    activity: Option<Activity>,
+    count: Count,
     hints: Vec<(NodeId, u64)>,
     away: Vec<(NodeId, u64)>,
     traced: BTreeMap<NodeId, Vec<TracedRequest>>,
@@ -139,6 +142,8 @@ impl FakeDatabase {
                 epoch_set: None,
                 holdings: Vec::new(),
                 said: Vec::new(),
+                activity: None,
+                count: Count::default(),
                 hints: Vec::new(),
                 away: Vec::new(),
                 traced: BTreeMap::new(),
@@ -188,6 +193,16 @@ impl FakeDatabase {
     /// What the other nodes say of themselves from now on.
     pub(crate) fn set_said(&self, said: Vec<(NodeId, Described)>) {
         self.state.lock().unwrap().said = said;
+    }
+
+    /// Sets the report on this node's clients, for any topic.
+    pub(crate) fn set_activity(&self, activity: Activity) {
+        self.state.lock().unwrap().activity = Some(activity);
+    }
+
+    /// Sets the count of this node's records.
+    pub(crate) fn set_count(&self, count: Count) {
+        self.state.lock().unwrap().count = count;
     }
 
     /// Whom this node cannot reach from now on.
@@ -334,6 +349,7 @@ impl State {
                 };
                 Outcome::Members(self.said.iter().map(says).collect())
             }
+            Op::Survey(Survey::Reports { .. }) => Outcome::Members(self.said.clone()),
             Op::Survey(Survey::Requests { since }) => {
                 let is_new = |node: &NodeId, number: u64| {
                     let known = since.iter().find(|(known, _)| known == node);
@@ -570,6 +586,26 @@ impl Database for FakeDatabase {
         None
     }
 
+    fn activity(&self, topic: Topic) -> Answer<'_, Option<Activity>> {
+        let activity = self.state.lock().unwrap().activity.clone();
+        let activity = activity.unwrap_or_else(|| match topic {
+            Topic::HotKeys => Activity::HotKeys(Default::default()),
+            Topic::Latencies => Activity::Latencies(Default::default()),
+            Topic::Clients => Activity::Clients(Default::default()),
+        });
+        Box::pin(std::future::ready(Some(activity)))
+    }
+
+    fn count(&self, _: Recount) -> Answer<'_, Count> {
+        Box::pin(std::future::ready(self.state.lock().unwrap().count.clone()))
+    }
+
+    fn files(&self) -> Answer<'_, BTreeMap<String, u64>> {
+        let names = ["engine", "log", "hints", "runs", "raft", "epochs"];
+        let files = (0..).zip(names).map(|(n, name)| (name.to_owned(), 1 << n));
+        Box::pin(std::future::ready(files.collect()))
+    }
+
     fn samples(&self) -> Vec<Sample> {
         let mut core = CoreStats::default();
         core.puts.ok = self.state.lock().unwrap().writes;
@@ -583,6 +619,7 @@ impl Database for FakeDatabase {
             core,
             store: Some(StoreStats::default()),
             logins_failed: 0,
+            clients: 3,
         };
         let sync = SyncReport::default();
         let epochs = self.epochs(0);

@@ -11,7 +11,7 @@ mod node;
 mod sample;
 mod samples;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,11 +19,12 @@ use std::sync::Arc;
 use mds_cluster::reform::Outlook;
 use mds_cluster::state::Blocker;
 use mds_cluster::{ClusterView, RingRequest, TransitionView};
+use mds_node::activity::{Activity, Topic};
 use mds_node::api::{Outcome, Request, RequestError};
 use mds_node::core::{Condition, Copying};
 use mds_node::epoch_set::EpochSet;
 use mds_node::front::{Errand, ErrandDone, ErrandError};
-use mds_node::shell::{Inquiries, Pipeline, PipelineOutput};
+use mds_node::shell::{Count, Inquiries, Pipeline, PipelineOutput, Recount};
 use mds_protocol::Placement;
 use mds_types::{ClusterConfig, ClusterId, Epoch, NodeId, PartitionId, RequestId};
 use serde::{Deserialize, Serialize};
@@ -108,6 +109,15 @@ pub trait Database: Send + Sync + 'static {
 
     /// Where other nodes ask how this one is. None: they do not, or somebody listens already.
     fn inquiries(&self) -> Option<Inquiries>;
+
+    /// What this node's clients are doing. None: it cannot say now.
+    fn activity(&self, topic: Topic) -> Answer<'_, Option<Activity>>;
+
+    /// The latest count of this node's records.
+    fn count(&self, recount: Recount) -> Answer<'_, Count>;
+
+    /// The allocated bytes of each entry of the data directory, by name.
+    fn files(&self) -> Answer<'_, BTreeMap<String, u64>>;
 
     /// What this node has counted, now.
     fn samples(&self) -> Vec<Sample>;

@@ -1,17 +1,18 @@
 //! The running node as the database behind the HTTP front-end.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use mds_cluster::control::{self, AdminReply, AdminRequest};
 use mds_cluster::state::Blocker;
 use mds_cluster::{ClusterView, RingRequest, Standing, TransitionView};
+use mds_node::activity::{Activity, Topic};
 use mds_node::api::{Outcome, Request, RequestError};
 use mds_node::core::{Condition, Copying};
 use mds_node::epoch_set::EpochSet;
 use mds_node::front::{Errand, ErrandDone, ErrandError};
-use mds_node::shell::{self, Inquiries, NodeHandle, Pipeline, PipelineOutput};
+use mds_node::shell::{self, Count, Inquiries, NodeHandle, Pipeline, PipelineOutput, Recount};
 use mds_protocol::Placement;
 use mds_types::{Epoch, NodeId, PartitionId, RequestId};
 
@@ -204,6 +205,20 @@ impl Database for RunningNode {
 
     fn inquiries(&self) -> Option<Inquiries> {
         self.handle.inquiries()
+    }
+
+    fn activity(&self, topic: Topic) -> Answer<'_, Option<Activity>> {
+        Box::pin(self.handle.activity(topic))
+    }
+
+    fn count(&self, recount: Recount) -> Answer<'_, Count> {
+        Box::pin(self.handle.count(recount))
+    }
+
+    fn files(&self) -> Answer<'_, BTreeMap<String, u64>> {
+        let handle = self.handle.clone();
+        let measured = tokio::task::spawn_blocking(move || handle.files());
+        Box::pin(async move { measured.await.unwrap_or_default() })
     }
 
     fn samples(&self) -> Vec<Sample> {

@@ -6,6 +6,7 @@ mod cluster;
 mod commands;
 mod conditional;
 mod data;
+mod diagnostics;
 mod epochs;
 mod health;
 mod keyspaces;

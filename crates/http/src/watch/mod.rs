@@ -53,7 +53,7 @@ use self::survey::Surveyor;
 use self::times::Times;
 use super::access::Asker;
 use super::server::Stopping;
-use super::{App, Shared, limits, reply};
+use super::{App, Shared, diagnostics, limits, reply};
 
 /// Time between two looks at the cluster.
 pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -64,6 +64,9 @@ const ANSWER_MS_MAX: u32 = 700;
 /// A stream in which there is nothing to say for so long has a comment, so that no proxy takes it
 /// for dead.
 const COMMENT_AFTER: Duration = Duration::from_secs(5);
+
+/// Reports that are prepared for other nodes at a time. Further questions get no answer.
+const REPORTS_MAX: usize = 64;
 
 /// What all who watch share.
 pub(super) struct Watch {
@@ -130,12 +133,24 @@ pub(super) async fn ask(app: &App, survey: Survey) -> Option<Outcome> {
     app.database.request(Request { op, options }).await.ok()
 }
 
-/// Tells other nodes how this one is, as long as it runs.
+/// Answers the questions of other nodes, as long as this one runs.
 pub(super) async fn answer(app: Arc<App>, mut inquiries: Inquiries) {
-    while let Some(inquiry) = inquiries.recv().await {
-        let portrait = app.watch.portrait(&app, now().wall_ms());
-        // Whoever asked may have gone away.
-        let _ = inquiry.send(Bytes::from(portrait.to_string()));
+    let reports = Arc::new(Semaphore::new(REPORTS_MAX));
+    while let Some((question, asker)) = inquiries.recv().await {
+        if question.is_empty() {
+            let portrait = app.watch.portrait(&app, now().wall_ms());
+            // The asker may have timed out.
+            let _ = asker.send(Bytes::from(portrait.to_string()));
+        } else if let Ok(permit) = Arc::clone(&reports).try_acquire_owned() {
+            // A report may wait for a count, and the node's status must not wait behind it.
+            let app = Arc::clone(&app);
+            drop(tokio::spawn(async move {
+                if let Some(report) = diagnostics::answer(&app, &question).await {
+                    let _ = asker.send(report);
+                }
+                drop(permit);
+            }));
+        }
     }
 }
 

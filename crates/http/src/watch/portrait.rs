@@ -18,7 +18,7 @@ use crate::{App, admin, epochs, transition};
 const EPOCHS: usize = 8;
 
 /// Metrics that are told, by their names without labels, unless they are zero.
-const NUMBERS: [&str; 19] = [
+const NUMBERS: [&str; 22] = [
     "requests",
     "request_duration_seconds",
     "replica_reads",
@@ -36,6 +36,9 @@ const NUMBERS: [&str; 19] = [
     "trouble",
     "disk_total_bytes",
     "disk_reserve_bytes",
+    "redis_connections",
+    "memory_limit_bytes",
+    MEMORY_USED,
     DISK_FREE,
     CLOCK,
 ];
@@ -45,6 +48,9 @@ const CLOCK: &str = "clock_ahead_seconds";
 
 /// Free bytes on the node's disk.
 const DISK_FREE: &str = "disk_free_bytes";
+
+/// The memory of the process.
+const MEMORY_USED: &str = "memory_used_bytes";
 
 /// Describes this node. `times` remembers the looks before.
 pub(super) fn portrait(app: &App, times: &mut Times, now_ms: u64) -> Value {
@@ -57,7 +63,7 @@ pub(super) fn portrait(app: &App, times: &mut Times, now_ms: u64) -> Value {
             // Good clocks differ by some milliseconds, and by others at each look.
             *number = (*number * 10.0).round() / 10.0;
         }
-        if name == DISK_FREE && *number >= 1.0 {
+        if [DISK_FREE, MEMORY_USED].contains(&name) && *number >= 1.0 {
             // Two digits, rounded down: every write changes the others.
             let unit = 10f64.powf((number.log10().floor() - 1.0).max(0.0));
             *number = (*number / unit).floor() * unit;
@@ -94,6 +100,7 @@ pub(super) fn portrait(app: &App, times: &mut Times, now_ms: u64) -> Value {
                 "voters": view.raft.voters.iter().map(ToString::to_string).collect::<Vec<_>>(),
             },
             "boot": view.my_boot,
+            "version": env!("CARGO_PKG_VERSION"),
             "numbers": numbers,
         },
         "epochs": epochs,

@@ -1,11 +1,11 @@
 //! Inspection requests, which need no quorum: what each replica has of a key, the status of the
-//! other nodes, and their traced requests.
+//! other nodes, their reports, and their traced requests.
 //!
 //! The node asks each peer once, and answers when all have replied, have failed or have run out of
 //! time. A survey causes no read repair, Paxos round or hint, and is not counted as a request:
 //! observing a cluster must not change it.
 //!
-//! A node's status comes from its front-end: the core passes the question on as an [`Inquiry`].
+//! A node's status and reports come from its front-end, which gets the question as an [`Inquiry`].
 
 use bytes::Bytes;
 use mds_types::{FeatureLevel, NodeId};
@@ -17,17 +17,24 @@ use super::{Core, LinkId, Pending};
 use crate::api::{Described, Holding, Now, Outcome, RequestError, Survey, Tag};
 use crate::wire::{Describe, Description, Message, Status, Trace, TracedRequest};
 
-/// A peer's question for this node's status.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// A peer's question for this node's status, or for a report.
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Inquiry {
     link: LinkId,
     id: u64,
     known: u64,
+    /// Which report is wanted; empty for the status.
+    pub question: Bytes,
 }
 
 impl Inquiry {
-    pub(super) fn new(link: LinkId, Describe { id, known }: Describe) -> Inquiry {
-        Inquiry { link, id, known }
+    pub(super) fn new(link: LinkId, asked: Describe) -> Inquiry {
+        Inquiry {
+            link,
+            id: asked.id,
+            known: asked.known,
+            question: asked.question,
+        }
     }
 }
 
@@ -101,7 +108,11 @@ impl Core {
     ) -> Result<(), RequestError> {
         let me = self.view.me;
         let others = self.view.members.keys().copied().filter(|node| *node != me);
-        let is_understood = self.view.level >= FeatureLevel::SURVEYS;
+        let level = match survey {
+            Survey::Reports { .. } => FeatureLevel::ACTIVITY_REPORTS,
+            _ => FeatureLevel::SURVEYS,
+        };
+        let is_understood = self.view.level >= level;
         let can_answer = |node: &NodeId| is_understood && self.links.is_usable(*node);
         let mut asked: Vec<NodeId> = others.clone().filter(can_answer).collect();
         let outcome = match survey {
@@ -114,7 +125,7 @@ impl Core {
                 asked = replicas.nodes().to_vec();
                 Outcome::Replicas(asked.iter().map(|it| (*it, Holding::Unknown)).collect())
             }
-            Survey::Members { .. } => {
+            Survey::Members { .. } | Survey::Reports { .. } => {
                 let unanswered = |node| match self.links.is_usable(node) {
                     true if is_understood => Described::Silent,
                     true => Described::Unasked,
@@ -143,10 +154,9 @@ impl Core {
                     self.ask(now, node, id, request, deadline_ns)
                 }
                 Survey::Members { known } => {
-                    let known = known_of(known, node);
-                    let question = Message::Describe(Describe { id, known });
-                    self.links.send(node, &question).is_ok()
+                    self.ask_front(node, id, known_of(known, node), Bytes::new())
                 }
+                Survey::Reports { question } => self.ask_front(node, id, 0, question.clone()),
                 Survey::Requests { since } => {
                     let since = known_of(since, node);
                     let question = Message::Trace(Trace { id, since });
@@ -161,6 +171,16 @@ impl Core {
             self.end_survey(id);
         }
         Ok(())
+    }
+
+    /// Sends a question to a peer's front-end. False if it cannot be sent.
+    fn ask_front(&mut self, node: NodeId, id: u64, known: u64, question: Bytes) -> bool {
+        let describe = Describe {
+            id,
+            known,
+            question,
+        };
+        self.links.send(node, &Message::Describe(describe)).is_ok()
     }
 
     pub(super) fn on_survey_answer(&mut self, id: u64, from: NodeId, answer: SurveyAnswer) {
@@ -179,7 +199,7 @@ impl Core {
         }
     }
 
-    /// Sends the front-end's status text to the peer that asked for it.
+    /// Sends the front-end's answer to the peer that asked for it.
     pub fn describe(&mut self, inquiry: Inquiry, text: Bytes) {
         // Zero means that nothing is known.
         let mark = xxh3_64(&text).max(1);

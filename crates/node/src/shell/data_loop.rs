@@ -40,6 +40,7 @@ use super::protection::Protection;
 use super::read_thread::{AnswerQueue, ReadThreads};
 use super::script_threads::ScriptThreads;
 use super::store_thread::DoneQueue;
+use crate::activity::{Activity, Topic};
 use crate::api::{FRONT_HTTP, MachineTime, Outcome, Request, RequestError, Tag};
 use crate::core::{
     Condition, Core, CoreStats, Driver as _, Inquiry, LinkId, LongRunDone, RingReport, SyncReport,
@@ -60,6 +61,9 @@ const SHUTTING_DOWN: &str = "this node is shutting down";
 
 /// A request from another thread of this process, and where its answer goes.
 pub(super) type Call = (Request, oneshot::Sender<Result<Outcome, RequestError>>);
+
+/// A request for a report of the front-end, and where the report goes.
+pub(super) type ActivityCall = (Topic, oneshot::Sender<Option<Activity>>);
 
 /// That the node is to take leave of its clients: for how long it says so first, and who waits for
 /// the end.
@@ -104,7 +108,8 @@ pub(super) struct DataLoopParts {
     pub(super) requests: Arc<RequestThreads>,
     pub(super) leaving: mpsc::Receiver<LeaveCall>,
     /// Whoever answers for this node when others ask how it is.
-    pub(super) inquiries: mpsc::Sender<oneshot::Sender<Bytes>>,
+    pub(super) inquiries: mpsc::Sender<(Bytes, oneshot::Sender<Bytes>)>,
+    pub(super) activity: mpsc::Receiver<ActivityCall>,
     /// Notified when a client sends `SHUTDOWN`.
     pub(super) shutdown: Arc<Notify>,
     pub(super) stop: watch::Receiver<bool>,
@@ -115,6 +120,7 @@ pub(super) struct DataLoopParts {
 pub(super) struct Health {
     pub(super) stats: CoreStats,
     pub(super) sync: SyncReport,
+    pub(super) clients: usize,
     pub(super) usable_peers: Vec<NodeId>,
     pub(super) hints: Vec<(NodeId, u64)>,
     pub(super) away: Vec<(NodeId, u64)>,
@@ -163,7 +169,7 @@ pub(super) struct DataLoop {
     health: Arc<Mutex<Health>>,
     reports: watch::Sender<Option<RingReport>>,
     requests: Arc<RequestThreads>,
-    inquiries: mpsc::Sender<oneshot::Sender<Bytes>>,
+    inquiries: mpsc::Sender<(Bytes, oneshot::Sender<Bytes>)>,
 }
 
 /// Runs the data thread until it is told to stop and has drained.
@@ -217,6 +223,7 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
     shared.spawn(attach_task(shared.clone(), parts.store));
     shared.spawn(call_task(shared.clone(), parts.calls));
     shared.spawn(pipelines::accept_task(shared.clone(), parts.pipelines));
+    shared.spawn(activity_task(shared.clone(), parts.activity));
     shared.spawn(peers::view_task(shared.clone(), parts.view));
     shared.spawn(peers::accepted_task(shared.clone(), parts.peers));
 
@@ -291,6 +298,7 @@ impl DataLoop {
         health.judged_ns = now.mono_ns;
         self.judged.notify_one();
         health.stats = core.stats();
+        health.clients = self.clients.borrow().len();
         health.sync = core.sync_report();
         health.usable_peers = core.usable_peers();
         health.hints = core.hints_pending();
@@ -340,10 +348,21 @@ impl DataLoop {
         }
     }
 
-    /// Has the front-end say how this node is, for others that have asked. It says the same to all.
+    /// Passes the questions of other nodes to the front-end. Equal questions share one answer.
     pub(super) fn describe(self: &Rc<Self>, inquiries: Vec<Inquiry>) {
+        let mut by_question = BTreeMap::<Bytes, Vec<Inquiry>>::new();
+        for inquiry in inquiries {
+            let same = by_question.entry(inquiry.question.clone()).or_default();
+            same.push(inquiry);
+        }
+        for (question, inquiries) in by_question {
+            self.answer(question, inquiries);
+        }
+    }
+
+    fn answer(self: &Rc<Self>, question: Bytes, inquiries: Vec<Inquiry>) {
         let (teller, told) = oneshot::channel();
-        if self.inquiries.try_send(teller).is_err() {
+        if self.inquiries.try_send((question, teller)).is_err() {
             // Nobody speaks for this node, or not fast enough: the others go on without it.
             return;
         }
@@ -504,6 +523,14 @@ async fn leave_task(shared: Rc<DataLoop>, mut calls: mpsc::Receiver<LeaveCall>) 
     }
 }
 
+async fn activity_task(shared: Rc<DataLoop>, mut calls: mpsc::Receiver<ActivityCall>) {
+    while let Some((topic, caller)) = calls.recv().await {
+        let now = shared.core.borrow_mut().now(clock::machine());
+        // The caller may have timed out.
+        let _ = caller.send(shared.front.borrow().activity(now, topic));
+    }
+}
+
 async fn call_task(shared: Rc<DataLoop>, mut calls: mpsc::Receiver<Call>) {
     while let Some((request, caller)) = calls.recv().await {
         let id = shared.number();
@@ -512,10 +539,10 @@ async fn call_task(shared: Rc<DataLoop>, mut calls: mpsc::Receiver<Call>) {
             front: FRONT_HTTP,
             id,
         };
-        shared
-            .core
-            .borrow_mut()
-            .submit(clock::machine(), request, tag);
+        let (now, mut core) = (clock::machine(), shared.core.borrow_mut());
+        let mut front = shared.front.borrow_mut();
+        front.on_other_request(core.now(now), &request.op);
+        core.submit(now, request, tag);
         shared.schedule_flush();
     }
 }

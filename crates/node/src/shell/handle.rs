@@ -1,5 +1,6 @@
 //! How the rest of the process talks to a running node: from any thread, and without holding it up.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -14,9 +15,11 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::access::AccessDesk;
-use super::data_loop::{Call, Health, LeaveCall};
+use super::data_loop::{ActivityCall, Call, Health, LeaveCall};
 use super::pipelines::{Pipeline, PipelineCall, PipelineOutput};
+use super::usage::{Count, Recount, UsageMeter};
 use super::{clock, control_loop};
+use crate::activity::{Activity, Topic};
 use crate::api::{Outcome, Request, RequestError};
 use crate::core::{Condition, CoreStats, SyncReport, Trouble};
 use crate::digest::{PartitionDigest, digest};
@@ -41,10 +44,12 @@ pub struct NodeHandle {
     pub(super) reader: Arc<OnceLock<StoreReader>>,
     pub(super) access: AccessDesk,
     pub(super) inquiries: Arc<Mutex<Option<Inquiries>>>,
+    pub(super) activity: mpsc::Sender<ActivityCall>,
+    pub(super) usage: UsageMeter,
 }
 
-/// Each is another node's question how this one is, and takes the answer.
-pub type Inquiries = mpsc::Receiver<oneshot::Sender<Bytes>>;
+/// The questions of other nodes, each with where its answer goes. An empty one asks for the status.
+pub type Inquiries = mpsc::Receiver<(Bytes, oneshot::Sender<Bytes>)>;
 
 /// Counters and gauges of a node.
 #[derive(Clone, Debug)]
@@ -55,6 +60,8 @@ pub struct NodeStats {
     pub store: Option<StoreStats>,
     /// Logins with a wrong password, or by names that nobody has.
     pub logins_failed: u64,
+    /// Open connections of Redis clients.
+    pub clients: usize,
 }
 
 fn gone() -> RequestError {
@@ -166,8 +173,13 @@ impl NodeHandle {
 
     /// Counters and gauges, at most a moment old.
     pub fn stats(&self) -> NodeStats {
+        let (core, clients) = {
+            let health = self.health.lock();
+            (health.stats, health.clients)
+        };
         NodeStats {
-            core: self.health.lock().stats,
+            core,
+            clients,
             store: self.reader.get().map(StoreReader::stats),
             logins_failed: self.access.logins_failed(),
         }
@@ -216,6 +228,29 @@ impl NodeHandle {
     /// What other nodes ask, for whoever answers for this one. None: somebody does already.
     pub fn inquiries(&self) -> Option<Inquiries> {
         self.inquiries.lock().take()
+    }
+
+    /// What this node's clients are doing. None: the node is stopping, or too many callers wait.
+    pub async fn activity(&self, topic: Topic) -> Option<Activity> {
+        let (caller, answer) = oneshot::channel();
+        self.activity.try_send((topic, caller)).ok()?;
+        answer.await.ok()?
+    }
+
+    /// The allocated bytes of each entry of the data directory, by name. Blocking.
+    pub fn files(&self) -> BTreeMap<String, u64> {
+        self.usage.files()
+    }
+
+    /// The latest count of the partitions that this node holds in the current ring.
+    pub async fn count(&self, recount: Recount) -> Count {
+        let view = self.view();
+        let (Some(reader), Some(ring)) = (self.reader.get(), self.ring(&view)) else {
+            return Count::default();
+        };
+        let partitions = (0..ring.partition_count()).map(PartitionId);
+        let held = partitions.filter(|partition| ring.replicas(*partition).contains(&view.me));
+        self.usage.count(recount, reader, held.collect()).await
     }
 
     /// How it goes with anti-entropy, at most a moment old.

@@ -34,6 +34,7 @@ mod script_threads;
 mod store_thread;
 mod transport;
 mod unix_socket;
+mod usage;
 
 use std::net::{TcpListener, UdpSocket};
 use std::path::PathBuf;
@@ -57,6 +58,7 @@ pub use directory::random_bytes;
 pub use handle::{Inquiries, NodeHandle, NodeStats};
 pub use pipelines::{Pipeline, PipelineOutput};
 pub use protection::{PROTECTED, Protection};
+pub use usage::{Count, Progress, Recount};
 
 use crate::core::{Core, CoreConfig};
 use crate::front::Frontend;
@@ -208,10 +210,12 @@ impl Node {
             .map_err(|error| NodeError::new("cannot get random numbers", error))?;
         let (peers_tx, peers) = mpsc::channel(ACCEPTED_PEERS_MAX);
         let (inquiries_tx, inquiries) = mpsc::channel(INQUIRIES_MAX);
+        let (activity_tx, activity) = mpsc::channel(INQUIRIES_MAX);
         let store_done = Arc::new(store_thread::DoneQueue::default());
         let health = Arc::new(Mutex::new(Health::default()));
         let (attach, attached) = oneshot::channel();
         let requests = Arc::new(RequestThreads::default());
+        let usage = usage::UsageMeter::new(config.data_dir.clone(), requests.clone());
         let opener = StoreOpener {
             root: config.data_dir.clone(),
             engine: config.engine,
@@ -256,6 +260,7 @@ impl Node {
             leaving,
             shutdown: shutdown.clone(),
             inquiries: inquiries_tx,
+            activity,
             stop: stopped.clone(),
         };
         let control_parts = control_loop::ControlLoopParts {
@@ -286,6 +291,8 @@ impl Node {
             reader,
             access,
             inquiries: Arc::new(Mutex::new(Some(inquiries))),
+            activity: activity_tx,
+            usage,
         };
         Ok(Node {
             handle,

@@ -331,7 +331,7 @@ pub struct Listeners {
 }
 
 /// How are you? What the answer says is between the front-ends of the two nodes.
-#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Describe {
     /// The asker's number.
     #[prost(uint64, tag = "1")]
@@ -339,6 +339,9 @@ pub struct Describe {
     /// The mark of the description that the asker has; 0: it has none.
     #[prost(fixed64, tag = "2")]
     pub known: u64,
+    /// Which report is wanted; empty for the node's status. From feature level 8 on.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub question: Bytes,
 }
 
 /// Answer to [`Describe`].

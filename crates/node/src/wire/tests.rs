@@ -461,7 +461,11 @@ fn one_of_each() -> Vec<Message> {
             events: 7,
             since_us: 8,
         }),
-        Message::Describe(Describe { id: 1, known: 2 }),
+        Message::Describe(Describe {
+            id: 1,
+            known: 2,
+            question: Bytes::new(),
+        }),
         Message::Description(Description {
             id: 1,
             mark: 3,

@@ -47,6 +47,7 @@ use mds_cluster::ClusterView;
 use mds_commands::{
     Args, Flags, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, Spec, all, find_public, wrong_number,
 };
+use mds_node::activity::HotKeySampler;
 use mds_node::api::{Change, Now, Op, Submit};
 use mds_node::front::KEEPALIVE;
 use mds_node::wire::News;
@@ -108,6 +109,9 @@ pub(super) struct Shared {
     pub(super) news: Vec<News>,
     pub(super) keyspaces: Keyspaces,
     pub(super) tally: Tally,
+    pub(super) hot_keys: HotKeySampler,
+    /// The words of a sampled command; kept for its memory.
+    pub(super) sampled_words: Vec<Bytes>,
     /// Commands, bytes that came and bytes that went, in a second.
     pub(super) rates: [Rate; 3],
     pub(super) gauge: Option<UsageGauge>,
@@ -183,6 +187,8 @@ impl Shared {
             news: Vec::new(),
             keyspaces: Keyspaces::default(),
             tally: Tally::new(),
+            hot_keys: HotKeySampler::new(!seed),
+            sampled_words: Vec::new(),
             rates: [Rate::default(); 3],
             gauge: None,
             client_counts: ClientCounts::default(),
@@ -443,6 +449,7 @@ fn plan_known(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
     let monitors = &mut call.shared.monitors;
     monitors.note(call.now, call.conn, row, call.command);
     monitoring::note_request(call, row);
+    crate::activity::sample(call, spec, row);
     if spec.has(Flags::IMMEDIATE) {
         // Its own errors, such as a nested `MULTI`, leave the transaction intact.
         return handlers::run(call, spec).or_else(|why| reply(Reply::Error(why)));

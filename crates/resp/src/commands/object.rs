@@ -11,10 +11,6 @@ use super::{Call, Planned, SYNTAX_ERROR, Then, read};
 /// What a record takes beside its key and its value.
 const HEADER_BYTES_MAX: usize = RECORD_BYTES_MAX - KEY_BYTES_MAX - VALUE_BYTES_MAX;
 
-const NO_FREQUENCY: &str = "ERR An LFU maxmemory policy is not selected, access frequency not \
-    tracked. Please note that when switching between policies at runtime LRU and LFU data will \
-    take some time to adjust.";
-
 /// What is asked of a value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Question {
@@ -22,7 +18,6 @@ pub(crate) enum Question {
     Encoding,
     /// How long it has not been written.
     IdleSeconds,
-    Frequency,
     References,
     /// The bytes that its record and its pages take on each replica, its key's among them.
     Bytes,
@@ -43,7 +38,6 @@ impl Question {
                 let idle_us = now.wall_us.saturating_sub(written_us);
                 Reply::Integer((idle_us / 1_000_000).cast_signed())
             }
-            Question::Frequency => Reply::Error(NO_FREQUENCY.into()),
             Question::References => Reply::Integer(1),
             Question::Bytes => {
                 let paged_bytes = found
@@ -60,12 +54,14 @@ impl Question {
 }
 
 pub(super) fn object(call: &mut Call<'_>) -> Planned {
+    if call.is(1, "FREQ") {
+        let frequency = crate::activity::frequency(call, call.arg(2));
+        return read(call.command.share(2), Then::Frequency(frequency));
+    }
     let question = if call.is(1, "ENCODING") {
         Question::Encoding
     } else if call.is(1, "IDLETIME") {
         Question::IdleSeconds
-    } else if call.is(1, "FREQ") {
-        Question::Frequency
     } else if call.is(1, "REFCOUNT") {
         Question::References
     } else {

@@ -1,5 +1,6 @@
 //! The front-end over a stand-in for the database: golden scripts, and properties.
 
+mod activity;
 mod administration;
 mod batches;
 mod blocked;

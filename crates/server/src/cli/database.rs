@@ -1,14 +1,20 @@
-//! `database`: which databases of the single Redis are caches.
+//! `database`: the size of each database of the single Redis, and which of them are caches.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Args;
 use mds_http::bounds::{DatabaseBody, DatabasesBody};
+use serde::Serialize;
 use ureq::http::Method;
 
 use super::NodeArgs;
+use super::diagnostics::disk_usage;
 use crate::client::Call;
 use crate::output::{self, Failure};
+
+/// How long the command waits for a new count before it shows the previous one.
+const COUNT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Arguments of `database`.
 #[derive(Args, Debug)]
@@ -32,9 +38,18 @@ fn size(text: &str) -> Result<u64, String> {
     size.map_err(|_| "expected a number with a unit, such as 500MB or 1.5GiB".to_owned())
 }
 
+/// One row of the output. Keys and bytes are none if the database was not counted.
+#[derive(Serialize)]
+struct Row {
+    #[serde(flatten)]
+    limit: DatabaseBody,
+    keys: Option<u64>,
+    bytes: Option<u64>,
+}
+
 pub(super) fn database(args: &DatabaseArgs) -> Result<ExitCode, Failure> {
     let client = args.node.client()?;
-    let mut body: DatabasesBody = match args.number {
+    let limits = match args.number {
         Some(number) if args.unbounded || args.bytes_max.is_some() => {
             let wanted = serde_json::json!({ "bytes_max": args.bytes_max }).to_string();
             let call = Call::new(Method::PUT, format!("/v1/databases/{number}"));
@@ -42,29 +57,41 @@ pub(super) fn database(args: &DatabaseArgs) -> Result<ExitCode, Failure> {
             if !reply.status.is_success() {
                 return Err(reply.failure());
             }
-            DatabasesBody {
-                databases: vec![reply.json()?],
-            }
+            vec![reply.json()?]
         }
-        _ => client.get("/v1/databases")?,
+        _ => client.get::<DatabasesBody>("/v1/databases")?.databases,
     };
-    body.databases
-        .retain(|one| args.number.is_none_or(|number| one.database == number));
+    // The limits are shown even if the keys cannot be counted.
+    let usage = disk_usage(&client, COUNT_WAIT_MAX)
+        .inspect_err(|why| output::note(format!("the keys were not counted: {why}")))
+        .map_or(Vec::new(), |usage| usage.databases);
+    let is_named = |it: &DatabaseBody| args.number.is_none_or(|number| it.database == number);
+    let rows = limits.into_iter().filter(is_named).map(|limit| {
+        let counted = usage.iter().find(|it| it.database == Some(limit.database));
+        Row {
+            limit,
+            keys: counted.map(|it| it.totals.keys),
+            bytes: counted.map(|it| it.totals.bytes),
+        }
+    });
+    let rows: Vec<Row> = rows.collect();
     if args.node.json {
-        output::json(&body)?;
+        output::json(&serde_json::json!({ "databases": rows }))?;
         return Ok(ExitCode::SUCCESS);
     }
-    let mut table = output::table(&["database", "size limit", "evicts"]);
-    for DatabaseBody {
-        database,
-        bytes_max,
-    } in body.databases
-    {
-        let (bound, evicts) = match bytes_max {
-            Some(bytes) => (output::bytes(bytes), "least recently used keys"),
+    let mut table = output::table(&["database", "keys", "size", "size limit", "evicts"]);
+    for Row { limit, keys, bytes } in rows {
+        let (bound, evicts) = match limit.bytes_max {
+            Some(bytes) => (output::bytes(bytes), "least recently used"),
             None => ("none".to_owned(), "nothing"),
         };
-        table.add_row([database.to_string(), bound, evicts.to_owned()]);
+        table.add_row([
+            limit.database.to_string(),
+            keys.map_or("?".to_owned(), |keys| keys.to_string()),
+            bytes.map_or("?".to_owned(), output::bytes),
+            bound,
+            evicts.to_owned(),
+        ]);
     }
     output::line(table)?;
     Ok(ExitCode::SUCCESS)

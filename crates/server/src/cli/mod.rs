@@ -11,6 +11,7 @@ mod cert;
 mod cluster;
 mod data;
 mod database;
+mod diagnostics;
 mod epochs;
 mod healthcheck;
 mod incr;
@@ -309,6 +310,37 @@ Each replica hashes all its records in key order, including tombstones. Equal di
 identical data. Replicas can differ briefly while writes are in progress. The exit code is 1 if \
 any replicas differ, or if a replica could not be queried.")]
     Digest(NodeArgs),
+    /// Show the most used keys of the whole cluster
+    #[command(after_help = "\
+Each node samples the requests of its clients. The rates are estimates for the last 30 to 60 \
+seconds. The exit code is 3 if a node is missing from the result.
+
+Examples:
+  mydatastore hotkeys
+  mydatastore hotkeys --db 0 --limit 5 --json")]
+    Hotkeys(diagnostics::KeyListArgs),
+    /// Show the biggest keys of the whole cluster
+    #[command(after_help = "\
+Each node reads all its records in the background, and yields to requests. The exit code is 3 if \
+no replica of some partition could be counted.
+
+Examples:
+  mydatastore bigkeys
+  mydatastore bigkeys --db 0 --limit 100")]
+    Bigkeys(diagnostics::BigKeysArgs),
+    /// Show the slow commands of all nodes, and the time taken by each command
+    #[command(after_help = "\
+Each node has its own threshold, 10 ms by default: CONFIG SET slowlog-log-slower-than \
+MICROSECONDS. The exit code is 3 if a node is missing from the result.")]
+    Slowlog(diagnostics::ListArgs),
+    /// Show the Redis clients that are connected to any node
+    #[command(after_help = "The exit code is 3 if a node is missing from the result.")]
+    Clients(diagnostics::ListArgs),
+    /// Show what fills the disks, by database and by kind of file, and how much is free
+    #[command(after_help = "\
+Each node reads all its records in the background, and yields to requests. File sizes are \
+allocated blocks, as `du` counts them. The exit code is 3 if a node is missing from the result.")]
+    Disk(diagnostics::DiskArgs),
     /// Record a CPU profile of a node as a flame graph
     #[command(after_help = "\
 Examples:
@@ -331,7 +363,7 @@ Examples:
 
 docs/internals/simulator-events.md lists the parameters, actions and events.")]
     Simulate(simulate::SimulateArgs),
-    /// Show or set the size limits of the databases on the single-Redis port
+    /// Show the keys and sizes of the databases on the single-Redis port, or set a size limit
     #[command(after_help = "\
 A database with a size limit is a cache: above the limit, it evicts the least recently used keys \
 of any type. A database without a limit never evicts, so use one of those for queues and sessions.
@@ -461,6 +493,11 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Verify(args) => verify::verify(&args),
         Command::Replicas(args) => replicas::replicas(&args),
         Command::Digest(args) => cluster::digest(&args),
+        Command::Hotkeys(args) => diagnostics::hot_keys(&args),
+        Command::Bigkeys(args) => diagnostics::big_keys(&args),
+        Command::Slowlog(args) => diagnostics::slow_log(&args),
+        Command::Clients(args) => diagnostics::clients(&args),
+        Command::Disk(args) => diagnostics::disk(&args),
         Command::Profile(args) => profile::profile(&args),
         #[cfg(feature = "simulator")]
         Command::Simulate(args) => simulate::simulate(&args),

@@ -16,6 +16,7 @@ mod commands;
 mod conditional;
 mod course;
 mod deletes;
+mod diagnostics;
 mod epochs;
 mod lab;
 mod options;

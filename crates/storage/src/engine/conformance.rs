@@ -306,7 +306,7 @@ fn takes_a_large_run(kind: EngineKind) {
         paged.extend(page);
     }
     assert!(paged.into_iter().eq(model.clone()), "pages differ");
-    assert!(engine.disk_bytes() > 1_000_000);
+    assert!((1_000_000..50_000_000).contains(&engine.disk_bytes()));
     let engine = home.crash();
     assert!(
         everything(&*engine) == model,

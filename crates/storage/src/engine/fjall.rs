@@ -338,7 +338,8 @@ impl Engine for FjallEngine {
     }
 
     fn disk_bytes(&self) -> u64 {
-        self.call(|open| Ok(open.db.disk_space()?)).unwrap_or(0)
+        // Without fjall's journal: ingestion bypasses it, so it is an empty sparse file.
+        self.call(|open| Ok(open.records.disk_space())).unwrap_or(0)
     }
 
     fn close(&self) -> Result<(), EngineError> {

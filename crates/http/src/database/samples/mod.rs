@@ -37,6 +37,7 @@ pub(super) fn node_samples(
     samples.extend(samples! {
         counter "logins_failed" = stats.logins_failed,
             "Logins that failed because of a wrong password or an unknown user.";
+        gauge "redis_connections" = stats.clients as u64, "Open connections of Redis clients.";
         counter "log_lines_dropped" = mds_log::dropped_lines(),
             "Log lines that could not be written.";
         counter "log_lines_suppressed" = mds_log::suppressed_lines(),

@@ -128,3 +128,30 @@ fn nobody_is_asked_what_an_older_version_would_not_understand() {
         [(id(2), Described::Unasked), (id(3), Described::Unasked)]
     );
 }
+
+#[test]
+fn reports_are_asked_for_only_when_all_members_know_them() {
+    let question = Bytes::from_static(b": clients");
+    let reports = || {
+        Op::Survey(Survey::Reports {
+            question: question.clone(),
+        })
+    };
+    let mut older = Trio::knowing(FeatureLevel::FULL_REPAIR);
+    let unasked = vec![(id(2), Described::Unasked), (id(3), Described::Unasked)];
+    assert_eq!(ask(&mut older, reports()), Some(Outcome::Members(unasked)));
+
+    let mut trio = Trio::knowing(FeatureLevel::ACTIVITY_REPORTS);
+    trio.kill(3);
+    let Some(Outcome::Members(said)) = ask(&mut trio, reports()) else {
+        panic!("no answer");
+    };
+    let [
+        (_, Described::Changed { text, .. }),
+        (_, Described::Away(_)),
+    ] = &said[..]
+    else {
+        panic!("{said:?}");
+    };
+    assert_eq!(text, "node 2: clients");
+}

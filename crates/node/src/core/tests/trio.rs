@@ -158,7 +158,7 @@ impl Driver for Outputs<'_> {
 
     fn describe(&mut self, core: &mut Core, inquiries: Vec<Inquiry>) {
         for inquiry in inquiries {
-            let text = format!("node {}", core.view.me.0);
+            let text = format!("node {}{}", core.view.me.0, inquiry.question.escape_ascii());
             core.describe(inquiry, text.into());
         }
     }

@@ -1,0 +1,172 @@
+//! `GET /v1/disk`: keys and bytes by database, and each node's files and free space.
+
+use std::collections::BTreeMap;
+
+use axum::extract::State;
+use axum::http::Uri;
+use axum::response::Response;
+use mds_commands::database::{DATABASE_COUNT, prefix};
+use mds_types::slot::partition_of;
+use serde::{Deserialize, Serialize};
+
+use super::count::{CountBody, CountMode, Coverage, Sources, TotalsBody};
+use super::{Gathered, MissingBody, Parameters, Question, gather, respond};
+use crate::{App, Shared, admin};
+
+/// What the cluster stores.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DiskBody {
+    /// One copy of all databases.
+    pub total: TotalsBody,
+    /// The databases whose partition is counted, then the Cluster keyspace.
+    pub databases: Vec<DatabaseUsageBody>,
+    /// The nodes that have answered.
+    pub nodes: Vec<NodeDiskBody>,
+    /// The count of the records.
+    pub count: CountBody,
+    /// Nodes that have not answered. Other replicas may cover their partitions.
+    pub missing: Vec<MissingBody>,
+}
+
+/// One copy of a database.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DatabaseUsageBody {
+    /// None: the keyspace of the Cluster port.
+    pub database: Option<u8>,
+    /// Its records.
+    #[serde(flatten)]
+    pub totals: TotalsBody,
+}
+
+/// The disk of one node.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NodeDiskBody {
+    /// Its name.
+    pub node: String,
+    /// Its id.
+    pub id: String,
+    /// The allocated size of its data directory.
+    pub used_bytes: u64,
+    /// The allocated size of each kind of file.
+    pub files: FilesBody,
+    /// Free space on its file system. None: it has not been measured.
+    pub free_bytes: Option<u64>,
+    /// The size of its file system.
+    pub total_bytes: Option<u64>,
+    /// The part of the free space that new data may not use.
+    pub reserve_bytes: Option<u64>,
+    /// The records that it holds. None: it has not finished a count yet.
+    pub records: Option<TotalsBody>,
+}
+
+/// Allocated bytes by the kind of file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct FilesBody {
+    /// The storage engine: the records, and overwritten ones that compaction has not removed yet.
+    pub engine: u64,
+    /// The write-ahead log.
+    pub wal: u64,
+    /// Writes that are kept for replicas that missed them.
+    pub hints: u64,
+    /// The index for anti-entropy.
+    pub epoch_index: u64,
+    /// Raft's files, small files, and whatever else is in the data directory.
+    pub other: u64,
+}
+
+/// One node's answer.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Report {
+    coverage: Coverage,
+    /// Partition, database and records.
+    totals: Vec<(u16, Option<u8>, TotalsBody)>,
+    disk: NodeDiskBody,
+}
+
+pub(super) async fn report(app: &App, mode: CountMode) -> Report {
+    let (count, entries) = tokio::join!(app.database.count(mode.recount()), app.database.files());
+    let mut files = FilesBody::default();
+    for (name, bytes) in &entries {
+        *match name.as_str() {
+            "engine" => &mut files.engine,
+            "log" => &mut files.wal,
+            "hints" => &mut files.hints,
+            "runs" => &mut files.epoch_index,
+            _ => &mut files.other,
+        } += bytes;
+    }
+    let (mut totals, mut records) = (Vec::new(), TotalsBody::default());
+    for (partition, databases) in count.latest.iter().flat_map(|(_, it)| &it.partitions) {
+        for (database, counted) in databases {
+            let counted = TotalsBody::of(counted);
+            records.add(&counted);
+            totals.push((partition.0, *database, counted));
+        }
+    }
+    let numbers = admin::numbers(&app.database.samples());
+    let number = |name: &str| numbers.get(name).map(|number| *number as u64);
+    Report {
+        coverage: Coverage::of(&count),
+        totals,
+        disk: NodeDiskBody {
+            node: String::new(),
+            id: String::new(),
+            used_bytes: entries.values().sum(),
+            files,
+            free_bytes: number("disk_free_bytes"),
+            total_bytes: number("disk_total_bytes"),
+            reserve_bytes: number("disk_reserve_bytes"),
+            records: count.latest.is_some().then_some(records),
+        },
+    }
+}
+
+pub(crate) async fn disk(State(app): Shared, uri: Uri) -> Response {
+    let parameters = Parameters::parse(&uri, &["count"], 0);
+    respond(parameters, async move |parameters| {
+        let gathered = gather(&app, Question::Disk(parameters.count)).await;
+        merge(gathered, super::partition_count(&app))
+    })
+    .await
+}
+
+fn merge(gathered: Gathered<Report>, partitions: u16) -> DiskBody {
+    let answers = gathered.answers.iter();
+    let coverages: Vec<_> = answers.map(|(node, it)| (node, &it.coverage)).collect();
+    let sources = Sources::choose(partitions, &coverages);
+    let (mut total, mut nodes) = (TotalsBody::default(), Vec::new());
+    let mut by_database = BTreeMap::<Option<u8>, TotalsBody>::new();
+    for (index, (member, report)) in gathered.answers.into_iter().enumerate() {
+        for (partition, database, totals) in report.totals {
+            if sources.of(partition) == Some(index) {
+                by_database.entry(database).or_default().add(&totals);
+                total.add(&totals);
+            }
+        }
+        nodes.push(NodeDiskBody {
+            node: member.name,
+            id: member.id.to_string(),
+            ..report.disk
+        });
+    }
+    let is_counted = |database: &Option<u8>| match database {
+        _ if partitions == 0 || sources.body.partitions_counted == 0 => false,
+        Some(number) => {
+            let partition = partition_of(&prefix(*number), partitions);
+            sources.of(partition.0).is_some()
+        }
+        None => true,
+    };
+    let databases = (0..DATABASE_COUNT).map(Some).chain([None]);
+    let databases = databases.filter(is_counted).map(|database| {
+        let totals = by_database.get(&database).copied().unwrap_or_default();
+        DatabaseUsageBody { database, totals }
+    });
+    DiskBody {
+        total,
+        databases: databases.collect(),
+        nodes,
+        count: sources.body,
+        missing: gathered.missing,
+    }
+}
