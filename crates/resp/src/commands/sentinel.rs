@@ -72,7 +72,7 @@ pub(super) fn sentinel(call: &mut Call<'_>) -> Planned {
                 "CKQUORUM <name>  checks that a node is serving",
                 "GET-MASTER-ADDR-BY-NAME <name>  returns the address of a serving node",
                 "MASTER <name>  describes that node; any name is accepted",
-                "MASTERS  lists that node under sentinel_names, and under every name that was asked for",
+                "MASTERS  lists that node under sentinel_names and the names in use",
                 "MYID  returns the ID of this node",
                 "REPLICAS <name>  returns an empty list, because every node is a master",
                 "SENTINELS <name>  lists the other nodes, which also answer SENTINEL",
