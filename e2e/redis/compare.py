@@ -54,6 +54,15 @@ ASIDES = [
 ]
 #: How Redis lays a stream out in memory.
 LAYOUT = re.compile(rb"(radix-tree-\w+\r\n:)\d+")
+#: What Valkey leaves out of errors.
+WORDING = re.compile(rb" Please use EVAL\.|(?<=script:) [0-9a-f]{40},")
+#: Fields of XINFO STREAM that a node leaves out while they have these values.
+UNUSED = {
+    b"$%d\r\n%s\r\n:%d\r\n" % (len(name), name, 100 if name.startswith(b"idmp") else 0)
+    for name in b"idmp-duration idmp-maxsize pids-tracked iids-tracked iids-added iids-duplicates".split()
+}
+#: A pending entry ends with its idle time and its delivery count.
+IDLE = re.compile(rb"(\*4\r\n\$\d+\r\n\d+-\d+\r\n(?:\*2\r\n\$\d+\r\n.*\r\n)?\$\d+\r\n.*\r\n:)\d+")
 
 
 @dataclass
@@ -74,7 +83,7 @@ class Connection:
         for command in commands:
             lines += [f"*{len(command.words)}\r\n", *(f"${len(word)}\r\n{word}\r\n" for word in command.words)]
         self.socket.sendall("".join(lines).encode())
-        return [LAYOUT.sub(rb"\1", self.reply(command.is_unordered)) for command in commands]
+        return [WORDING.sub(b"", LAYOUT.sub(rb"\1", self.reply(command.is_unordered))) for command in commands]
 
     def reply(self, is_unordered: bool) -> bytes:
         line = self.input.readline()
@@ -85,7 +94,11 @@ class Connection:
         if line[0] not in b"*~%":
             return line
         items = [self.reply(is_unordered) for _ in range(int(line[1:]) * (2 if line[0] in b"%" else 1))]
-        return line + b"".join(sorted(items) if is_unordered else items)
+        if b"$13\r\nidmp-duration\r\n" in items:
+            pairs = [name + value for name, value in zip(items[::2], items[1::2], strict=True)]
+            items = [pair for pair in pairs if pair not in UNUSED]
+            line = b"%c%d\r\n" % (line[0], len(items) * (1 if line[0] in b"%" else 2))
+        return IDLE.sub(rb"\1", line + b"".join(sorted(items) if is_unordered else items))
 
 
 def is_served(template: str, redis: Connection) -> bool:
@@ -95,9 +108,13 @@ def is_served(template: str, redis: Connection) -> bool:
     return b"*1\r\n$-1\r\n" not in infos
 
 
-def templates() -> list[str]:
+def templates(server: Connection) -> list[str]:
+    """Those that this server knows: a line that begins with `@redis7`, `@redis8` or `@valkey` is only for that one."""
+    info = server.ask([Command(["INFO", "server"])])[0]
+    kind = "@valkey" if b"valkey_version" in info else "@redis8" if b"redis_version:8" in info else "@redis7"
     lines = Path(__file__).with_name("commands.txt").read_text(encoding="utf-8").splitlines()
-    return [one.strip() for line in lines if line and not line.startswith("#") for one in line.split(";")]
+    lines = [line.removeprefix(kind) for line in lines]
+    return [one.strip() for line in lines if line and line[0] not in "#@" for one in line.split(";")]
 
 
 def draw(template: str, lot: random.Random) -> Command:
@@ -123,7 +140,8 @@ def step(known: list[str], lot: random.Random) -> list[Command]:
         lot.shuffle(queued)
         return [Command(["MULTI"]), *queued, Command(["EXEC"], command.is_unordered)]
     if way == 1:
-        script = lot.choice(SCRIPTS)
+        # What is left out of these replies cannot be found once they are sorted.
+        script = lot.choice(SCRIPTS[:2] if {"XINFO", "XPENDING", "CLAIM"} & set(command.words) else SCRIPTS)
         # Maps are tables there, whose order is Lua's own.
         return [Command(["EVAL", script, "0", *command.words], command.is_unordered or "setresp" in script)]
     return [command, *(draw(template, lot) for _ in range(3 if way == 2 else 0))]
@@ -144,7 +162,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
     lot, redis = random.Random(options.seed), Connection(options.redis_port, 2)
-    known = [template for template in templates() if is_served(template, redis)]
+    known = [template for template in templates(redis) if is_served(template, redis)]
     compared, different, excused = 0, 0, 0
     for protocol in (2, 3):
         both = [Connection(port, protocol) for port in (options.port, options.redis_port)]

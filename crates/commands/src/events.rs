@@ -173,7 +173,8 @@ impl std::fmt::Display for Events {
 #[derive(Default, Debug)]
 pub(crate) struct Teller {
     events: Events,
-    database: u8,
+    /// The database of the keys; 0 on the Cluster port.
+    pub(crate) database: u8,
     /// The events of the running command.
     pending: Vec<(Bytes, Change, &'static str)>,
 }

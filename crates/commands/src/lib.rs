@@ -13,10 +13,12 @@
 //! | `spec/`, `table.rs` | the format of a row, and the lookup by name |
 //! | `types/` | for each type its encoding, functions and rows |
 //! | `server.rs` | the rows of commands that only the RESP front-end can serve |
+//! | `omitted.rs` | the families of commands that are left out |
 //! | `call.rs`, `args.rs`, `options.rs` | the arguments of one call |
 //! | `reply.rs`, `number/` | replies, and numbers as Redis parses and formats them |
 //! | `database.rs` | the numbered databases, as key prefixes |
 //! | `working_set.rs`, `value.rs` | the keys that commands work on, and their values |
+//! | `object.rs` | `OBJECT` and `MEMORY USAGE` |
 //! | `events.rs` | keyspace events |
 //! | `eviction.rs`, `expiry.rs` | deletions that nodes start themselves |
 //! | `btree/`, `fields.rs`, `part.rs` | long collections |
@@ -38,6 +40,8 @@ mod expiry;
 mod fields;
 pub mod glob;
 mod number;
+mod object;
+mod omitted;
 mod options;
 mod part;
 mod rebuild;
@@ -62,6 +66,8 @@ pub use events::{Change, Events};
 pub use eviction::Eviction;
 pub use expiry::Expiry;
 pub use number::{LongDouble, double_text, integer, parse_double};
+pub use object::Property;
+pub use omitted::omitted;
 pub use options::Syntax;
 pub use reply::Reply;
 pub use server::Handler;

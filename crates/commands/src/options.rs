@@ -18,6 +18,9 @@ pub struct Syntax {
 /// An option with this many operands takes all remaining words.
 const REST: usize = usize::MAX;
 
+/// An option with this many operands has a number, and then that many pairs of words.
+const PAIRS: usize = usize::MAX - 1;
+
 pub(crate) const SORT: Syntax = Syntax {
     first: 2,
     operands: &[("BY", 1), ("GET", 1), ("LIMIT", 2), ("STORE", 1)],
@@ -37,6 +40,7 @@ pub(crate) const GEOSEARCH: Syntax = Syntax {
     first: 2,
     operands: &[
         ("BYBOX", 3),
+        ("BYPOLYGON", PAIRS),
         ("BYRADIUS", 2),
         ("COUNT", 1),
         ("FROMLONLAT", 2),
@@ -49,10 +53,21 @@ pub(crate) const GEOSEARCHSTORE: Syntax = Syntax {
     ..GEOSEARCH
 };
 
+pub(crate) const ZSCAN: Syntax = Syntax {
+    first: 3,
+    operands: &[("COUNT", 1), ("MATCH", 1)],
+};
+
 /// Also that of `XREADGROUP`.
 pub(crate) const XREAD: Syntax = Syntax {
     first: 1,
-    operands: &[("BLOCK", 1), ("COUNT", 1), ("GROUP", 2), ("STREAMS", REST)],
+    operands: &[
+        ("BLOCK", 1),
+        ("CLAIM", 1),
+        ("COUNT", 1),
+        ("GROUP", 2),
+        ("STREAMS", REST),
+    ],
 };
 
 impl Syntax {
@@ -62,7 +77,14 @@ impl Syntax {
         std::iter::successors(within(self.first), move |&at| {
             let mut known = self.operands.iter();
             let known = known.find(|(name, _)| words[at].eq_ignore_ascii_case(name.as_bytes()));
-            within((at + 1).saturating_add(known.map_or(0, |(_, count)| *count)))
+            let operands = match known.map_or(0, |(_, count)| *count) {
+                PAIRS => {
+                    let pairs = usize::try_from(crate::integer(words.get(at + 1)?)?).ok()?;
+                    pairs.saturating_mul(2).saturating_add(1)
+                }
+                count => count,
+            };
+            within((at + 1).saturating_add(operands))
         })
     }
 

@@ -205,6 +205,7 @@ const SCRIPT: &[Spec] = commands! { Scripting:
         "Fails, because scripts stop at their step limit";
     "SCRIPT|LOAD" 3 [NOSCRIPT STALE] NO_KEYS, "Caches a script on all nodes and returns its SHA-1",
         syntax: "<script>";
+    "SCRIPT|SHOW" 3 [NOSCRIPT] NO_KEYS, "Returns the text of a cached script", syntax: "<sha1>";
     "SCRIPT|HELP" 2 [ANYTIME] NO_KEYS, "Lists the subcommands";
 };
 

@@ -1,5 +1,7 @@
 //! Commands against a small model of each type, and what holds for all of them.
 
+mod newer;
+
 use bytes::Bytes;
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Collection, FeatureLevel, Hlc, NodeId, Version};

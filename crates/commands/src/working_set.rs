@@ -111,6 +111,8 @@ pub struct Published {
 pub struct WorkingSet {
     cells: IndexMap<Bytes, Cell>,
     missing: Vec<Bytes>,
+    /// The keys that existed when they were placed.
+    keys_found: usize,
     /// Cells that the running command may have emptied.
     edited: Vec<usize>,
     steps: Vec<Step>,
@@ -147,6 +149,7 @@ impl WorkingSet {
         WorkingSet {
             cells: IndexMap::new(),
             missing: Vec::new(),
+            keys_found: 0,
             edited: Vec::new(),
             steps: Vec::new(),
             messages: Vec::new(),
@@ -206,6 +209,7 @@ impl WorkingSet {
             self.reader.put(key.clone(), page);
         }
         let value = found.and_then(|found| Value::of(found.body, found.expires_at_ms));
+        self.keys_found += usize::from(value.is_some() && !is_page(&key));
         let cell = Cell {
             value,
             version,
@@ -347,6 +351,17 @@ impl WorkingSet {
     /// The keys that were placed or used, without pages.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         self.cells.keys().filter(|key| !is_page(key))
+    }
+
+    /// The number of keys that commands have created, less those that they have deleted.
+    pub fn keys_gained(&self) -> i64 {
+        let keys = self.keys().filter(|key| self.is_there(key)).count();
+        keys as i64 - self.keys_found as i64
+    }
+
+    /// Whether a key was placed or used, and does not exist.
+    pub fn is_known_absent(&self, key: &[u8]) -> bool {
+        self.cells.get(key).is_some_and(|cell| cell.value.is_none())
     }
 
     /// Whether a key exists.

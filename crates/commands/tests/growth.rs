@@ -202,6 +202,10 @@ fn bulk_commands_allocate_in_proportion_to_their_elements() {
         "ZPOPMIN zset 1000000",
         "ZREMRANGEBYRANK zset 1 -2",
         "XGROUP CREATE stream g 0; XREADGROUP GROUP g c STREAMS stream >; XACK stream g {id}",
+        "XGROUP CREATE stream g 0; XREADGROUP GROUP g c STREAMS stream >; \
+        EACH XNACK stream g FAIL IDS 1 {id}; XREADGROUP GROUP g d CLAIM 0 STREAMS stream >; \
+        XTRIM stream MAXLEN 1 DELREF",
+        "EACH XADD new IDMP {number} {member} * field value",
         "SUNIONSTORE new set; SREM new {member}",
         "SUNIONSTORE new set; EACH SPOP new",
         "ZUNIONSTORE new 1 zset; ZADD new {degrees number}",

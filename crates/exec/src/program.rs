@@ -15,7 +15,7 @@ use mds_commands::{
     Eviction, Expiry, Flags, Growth, OrphanList, Reply, Spec, Sweep, WorkingSet, find,
 };
 
-use crate::{Allowance, Script, TIME_MAX, Transaction};
+use crate::{Allowance, Answers, Needs, Script, TIME_MAX, Transaction};
 
 /// A command, a script or a transaction. Clones share the words and the parsed form.
 #[derive(Clone)]
@@ -159,6 +159,27 @@ impl Program {
             Kind::Script(script) => script.finds_keys(),
             Kind::Transaction(transaction) => transaction.finds_keys(),
             Kind::Maintenance(_) => false,
+        }
+    }
+
+    /// What its scripts may ask a front-end.
+    pub fn needs(&self) -> Needs {
+        match &self.kind {
+            Kind::Script(script) => script.needs(),
+            Kind::Transaction(transaction) => transaction.needs(),
+            Kind::Command(_) | Kind::Maintenance(_) => Needs::default(),
+        }
+    }
+
+    /// The same program, in which the scripts that may ask have these answers.
+    #[must_use]
+    pub fn with_answers(&self, answers: &Arc<Answers>) -> Program {
+        match &self.kind {
+            Kind::Script(script) if script.needs() != Needs::default() => {
+                Script::clone(script).with_answers(answers.clone()).into()
+            }
+            Kind::Transaction(transaction) => transaction.with_answers(answers).into(),
+            _ => self.clone(),
         }
     }
 

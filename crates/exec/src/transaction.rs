@@ -7,6 +7,7 @@
 //!    transaction, even if a script catches the error. In Redis it would have succeeded, so
 //!    applications do not expect a part of their transaction to be missing.
 //! 3. The commands of a [batch](Transaction::batch) are independent: each fails alone.
+//! 4. A script that needs [answers](Answers) aborts the transaction with its questions.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use mds_commands::{Growth, OUT_OF_SPACE, Refusal, Reply, WorkingSet};
 use mds_types::{FeatureLevel, Hlc, NodeId, Version, planted};
 
 use crate::words::{number, number_of};
-use crate::{Allowance, Program, REPLY_BYTES_MAX};
+use crate::{Allowance, Answers, Needs, Program, REPLY_BYTES_MAX};
 
 /// The most steps that the commands of a transaction may cost, without the work of scripts.
 const STEPS_MAX: usize = 1_000_000;
@@ -102,7 +103,7 @@ enum Abort {
     Allowance,
     /// A script has failed whose writes cannot be taken back separately.
     ScriptFailed,
-    /// A limit was exceeded; the client gets this error.
+    /// A limit was exceeded, or a script has questions; the front-end gets this error.
     Limit(Refusal),
 }
 
@@ -173,6 +174,22 @@ impl Transaction {
     /// Whether one of its commands may use keys that it does not name.
     pub(crate) fn finds_keys(&self) -> bool {
         self.commands.iter().any(Program::finds_keys)
+    }
+
+    /// What its scripts may ask a front-end.
+    pub(crate) fn needs(&self) -> Needs {
+        let needs = self.commands.iter().map(Program::needs);
+        needs.fold(Needs::default(), Needs::union)
+    }
+
+    /// The same transaction, in which the scripts that may ask have these answers.
+    pub(crate) fn with_answers(&self, answers: &Arc<Answers>) -> Transaction {
+        let commands = self.commands.iter().map(|it| it.with_answers(answers));
+        Transaction {
+            commands: commands.collect(),
+            watched: self.watched.clone(),
+            is_batch: self.is_batch,
+        }
     }
 
     /// None: its scripts need a greater allowance, and nothing has changed.
@@ -262,6 +279,11 @@ impl Transaction {
                 return Err(Abort::Limit(why.into()));
             }
             let reply = reply.ok_or(Abort::ScriptFailed)?;
+            if let (Reply::Error(questions), Some(script)) = (&reply, command.script())
+                && script.is_asking(&reply)
+            {
+                return Err(Abort::Limit(questions.clone()));
+            }
             bytes += bytes_of(&reply);
             if bytes > REPLY_BYTES_MAX {
                 let why = "ERR the transaction wrote nothing: its replies are too long";

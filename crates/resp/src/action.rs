@@ -1,7 +1,7 @@
 //! What a command wants done, and what its answer becomes.
 
 use bytes::Bytes;
-use mds_commands::{Events, Found, Reply, WRONG_TYPE, WorkingSet, type_name};
+use mds_commands::{Events, Found, Property, Reply, WRONG_TYPE, WorkingSet, type_name};
 use mds_exec::Program;
 use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_node::front::Errand;
@@ -9,7 +9,7 @@ use mds_node::wire::Publish;
 use mds_types::{Body, Collection};
 
 use super::answer::{Answer, error_reply};
-use super::commands::{Listening, Question, Queue, Which};
+use super::commands::{Listening, Queue, Which};
 use super::hazards::Access;
 use super::jobs::Job;
 use super::reply::Protocol;
@@ -75,7 +75,7 @@ pub(super) enum Then {
     /// What this command, which only reads, says of it.
     Command(Box<Program>),
     /// What is asked of it, or null.
-    Question(Question),
+    Property(Property),
     /// This access frequency, or null.
     Frequency(u8),
     /// What a vote has answered, whose result so many replicas have at least.
@@ -100,7 +100,7 @@ impl Then {
     pub(super) fn looks_up(&self) -> bool {
         matches!(
             self,
-            Then::Value | Then::Type | Then::Command(_) | Then::Question(_)
+            Then::Value | Then::Type | Then::Command(_) | Then::Property(_)
         )
     }
 
@@ -147,8 +147,12 @@ impl Then {
         match (self, body) {
             (Then::Value, Some(Body::Value(value))) => Reply::Bulk(value.clone()),
             (Then::Value, Some(_)) => Reply::Error(WRONG_TYPE.into()),
-            (Then::Value | Then::Question(_), None) => Reply::Nil,
-            (Then::Question(question), Some(_)) => question.answer(now, key, found),
+            (Then::Value | Then::Property(_), None) => Reply::Nil,
+            (Then::Property(property), Some(_)) => {
+                let mut db = WorkingSet::new(now.wall_ms(), BYTES_MAX, 0);
+                db.place(key.clone(), found);
+                property.of(&mut db, key).unwrap_or_else(Reply::Error)
+            }
             (Then::Frequency(frequency), Some(_)) => Reply::Integer(frequency.into()),
             (Then::Frequency(_), None) => Reply::Nil,
             (Then::Type, Some(Body::Collection(collection, _))) => {

@@ -42,6 +42,20 @@ pub struct Command {
 }
 
 impl Command {
+    /// A command that did not come from a socket.
+    pub(crate) fn of_words(words: &[Bytes]) -> Command {
+        let mut end = 0;
+        let place = |word: &Bytes| {
+            let start = end;
+            end += word.len() as u32;
+            (start, end)
+        };
+        Command {
+            places: words.iter().map(place).collect(),
+            frame: words.concat().into(),
+        }
+    }
+
     /// Number of arguments, the name included. At least 1.
     pub fn len(&self) -> usize {
         self.places.len()

@@ -3,14 +3,18 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use mds_commands::Reply;
+use mds_exec::Question;
 use mds_node::api::{Now, Op, Submit};
 
 use super::answer::Answer;
+use super::codec::Command;
 use super::command_log::SLOW_KEYS_MAX;
-use super::commands;
+use super::commands::{self, Call, Shared};
+use super::conn::Conn;
 use super::front::{Pending, RespFront, answer_later, submit};
 use super::hazards::Access;
-use super::jobs::{Job, JobReply};
+use super::jobs::{Informant, Job, JobReply};
 use super::slab::Key;
 use super::space::Space;
 
@@ -44,6 +48,40 @@ impl RunningJob {
     }
 }
 
+/// Keeps the result of a job that has counted keys.
+fn keep_count(now: Now, shared: &mut Shared, job: &mut Job) {
+    if let Job::Census(census) = job {
+        let keyspace = shared.keyspaces.of(census.space());
+        keyspace.end(now, census.counted());
+        census.set_last(keyspace.clone());
+    }
+}
+
+/// Answers a script's questions as if its client had sent them.
+struct ClientNode<'a> {
+    now: Now,
+    conn: &'a mut Conn,
+    shared: &'a mut Shared,
+    core: &'a dyn Submit,
+}
+
+impl Informant for ClientNode<'_> {
+    fn plan(&mut self, question: &Question) -> Result<Reply, Box<Job>> {
+        commands::plan_question(&mut Call {
+            now: self.now,
+            command: &Command::of_words(question),
+            conn: self.conn,
+            shared: self.shared,
+            view: self.core.view(),
+            core: self.core,
+        })
+    }
+
+    fn end(&mut self, job: &mut Job) {
+        keep_count(self.now, self.shared, job);
+    }
+}
+
 impl RespFront {
     /// Submits what a job wants next, or ends it if nothing is left to wait for.
     pub(super) fn go_on(
@@ -54,6 +92,17 @@ impl RespFront {
         core: &mut dyn Submit,
     ) {
         while let Some(running) = self.jobs.get_mut(key) {
+            if let Some(asking) = running.job.asking()
+                && let Some(conn) = self.conns.get_mut(running.conn)
+            {
+                let mut front = ClientNode {
+                    now,
+                    conn,
+                    shared: &mut self.shared,
+                    core,
+                };
+                asking.advance(now, &mut front, &mut wanted);
+            }
             let conn = self.conns.get(running.conn).filter(|conn| !conn.is_cut);
             // A blocked command needs its permissions for each attempt.
             if let (Job::Blocked(blocked), Some(conn)) = (&mut running.job, conn)
@@ -135,11 +184,7 @@ impl RespFront {
             return;
         };
         let waits = running.job.waits();
-        if let Job::Census(census) = &mut running.job {
-            let keyspace = self.shared.keyspaces.of(census.space());
-            keyspace.end(now, census.counted());
-            census.set_last(keyspace.clone());
-        }
+        keep_count(now, &mut self.shared, &mut running.job);
         let conn = self.conns.get_mut(running.conn);
         let Some(conn) = conn.filter(|conn| !running.is_answered && !conn.is_cut) else {
             return;

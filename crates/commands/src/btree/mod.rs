@@ -471,6 +471,11 @@ impl<E: Entry> Tree<E> {
         self.pages.location.as_ref()
     }
 
+    /// Whether a page was missing, so that the running command's result will be discarded.
+    pub(crate) fn is_short_of_pages(&self) -> bool {
+        self.pages.reader.is_short()
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.root.extent().0
     }

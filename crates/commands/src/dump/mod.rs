@@ -25,6 +25,7 @@ use crate::spec::{Spec, commands};
 use crate::types::hash::Hash;
 use crate::types::list::List;
 use crate::types::set::Set;
+use crate::types::stream::dumped::Layout;
 use crate::types::stream::{Stream, dumped as stream};
 use crate::types::zset::SortedSet;
 use crate::value::{Data, Form, Value};
@@ -42,6 +43,8 @@ const FORMAT_OF_SCORES: u16 = 8;
 const FORMAT_OF_STREAMS: u16 = 10;
 /// The first version with hash fields that expire.
 const FORMAT_OF_FIELD_EXPIRY: u16 = 12;
+/// The first version with a stream's released entries.
+const FORMAT_OF_RELEASED: u16 = 14;
 /// Valkey 9 counts its versions from here. Its types above 21 differ from those of Redis.
 const FORMAT_OF_VALKEY: u16 = 80;
 
@@ -80,6 +83,8 @@ mod form {
     pub(super) const HASH_LISTPACK_WITH_TIMES: u8 = 23;
     pub(super) const HASH_WITH_EXPIRY: u8 = 24;
     pub(super) const HASH_LISTPACK_WITH_EXPIRY: u8 = 25;
+    pub(super) const STREAM_WITH_PRODUCERS: u8 = 26;
+    pub(super) const STREAM_WITH_RELEASED: u8 = 27;
     pub(super) const ARRAY: u8 = 28;
     /// Not a type: it precedes one if modules have attached data to the key.
     pub(super) const KEY_METADATA: u8 = 243;
@@ -123,10 +128,20 @@ fn dump(call: &mut Call<'_>) -> Outcome {
             }
         }
         Some(Collection::Stream) => {
-            format = FORMAT_OF_STREAMS;
-            out.byte(form::STREAM_COUNTED);
+            let now_ms = call.db.now_ms();
             if let Some(stream) = call.see::<Stream>(1)? {
-                stream::write(stream, &mut out);
+                // The oldest type that loses nothing.
+                let (form, layout);
+                (format, form, layout) = match stream.has_new_state() {
+                    true => (
+                        FORMAT_OF_RELEASED,
+                        form::STREAM_WITH_RELEASED,
+                        Layout::WithReleased,
+                    ),
+                    false => (FORMAT_OF_STREAMS, form::STREAM_COUNTED, Layout::Counted),
+                };
+                out.byte(form);
+                stream::write(stream, layout, now_ms, &mut out);
             }
         }
         Some(Collection::Page) => return Err(crate::WRONG_TYPE.into()),
@@ -246,11 +261,11 @@ impl Dumped {
                 }
                 made("ZADD", 2, words)
             }
-            form::STREAM | form::STREAM_COUNTED | form::STREAM_WITH_TIMES => {
-                let is_counted = form != form::STREAM;
-                let has_times = form == form::STREAM_WITH_TIMES;
-                Ok(Dumped::Stream(stream::read(reader, is_counted, has_times)?))
-            }
+            form::STREAM => Dumped::stream(reader, Layout::First),
+            form::STREAM_COUNTED => Dumped::stream(reader, Layout::Counted),
+            form::STREAM_WITH_TIMES => Dumped::stream(reader, Layout::WithTimes),
+            form::STREAM_WITH_PRODUCERS => Dumped::stream(reader, Layout::WithProducers),
+            form::STREAM_WITH_RELEASED => Dumped::stream(reader, Layout::WithReleased),
             form::MODULE | form::MODULE_UNTAGGED => {
                 let name = module_type_name(reader.length()?);
                 Err(unsupported(&format!("a value of the module type {name}")))
@@ -260,6 +275,10 @@ impl Dumped {
             form::KEY_METADATA => Err(unsupported("key metadata of a module")),
             _ => Err(unknown_type(form, format)),
         }
+    }
+
+    fn stream(reader: &mut Reader, layout: Layout) -> Result<Dumped, Refusal> {
+        stream::read(reader, layout).map(Dumped::Stream)
     }
 
     /// Replaces the value at a key.
@@ -278,6 +297,10 @@ impl Dumped {
                 // round stores this much; refuse it before its pages are built.
                 if stream.bytes() > 2 * VALUE_BYTES_MAX {
                     return Err(db.over_limit(TOO_LONG));
+                }
+                if stream.has_new_state() {
+                    let what = "RESTORE of a stream with idempotent producers or released entries";
+                    db.require(mds_types::FeatureLevel::REDIS_7_4, what)?;
                 }
                 db.put(key, stream);
             }

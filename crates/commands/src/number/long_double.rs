@@ -135,6 +135,31 @@ impl LongDouble {
         self.exponent <= EXPONENT_MAX - 63
     }
 
+    /// The largest finite number.
+    pub(crate) const MAX: LongDouble = LongDouble {
+        is_negative: false,
+        mantissa: u64::MAX,
+        exponent: EXPONENT_MAX - 63,
+    };
+
+    /// The same number with the other sign.
+    pub(crate) const fn negated(self) -> LongDouble {
+        LongDouble {
+            is_negative: !self.is_negative,
+            ..self
+        }
+    }
+
+    /// Compares numerically, so that both zeros are equal.
+    pub(crate) fn is_less(self, other: LongDouble) -> bool {
+        let rank = |it: LongDouble| {
+            let exponent = i128::from(it.exponent) - i128::from(i32::MIN);
+            let size = (exponent << 64 | i128::from(it.mantissa)) * i128::from(it.mantissa != 0);
+            if it.is_negative { -size } else { size }
+        };
+        rank(self) < rank(other)
+    }
+
     /// `None`: the sum is no number, or infinite.
     pub fn sum(self, other: LongDouble) -> Option<LongDouble> {
         let (great, small) = match (self.mantissa, other.mantissa) {

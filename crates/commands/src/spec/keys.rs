@@ -47,6 +47,8 @@ pub enum Places {
     /// The number of fixed keys at the start, and the position of a `numkeys` argument, which the
     /// other keys follow.
     Counted(usize, usize),
+    /// The first argument is a number of pairs of a key and a value, which follow it.
+    Pairs,
     /// The first half of the arguments after `STREAMS`.
     Streams,
     /// The first argument, and the operand of the last `STORE` or `STOREDIST` option.
@@ -57,6 +59,10 @@ impl Keys {
     /// The positions of the keys among these words.
     pub fn of(self, words: &[Bytes]) -> impl Iterator<Item = usize> + use<> {
         let length = words.len();
+        let count = |at: usize| {
+            let count = words.get(at).and_then(|count| integer(count));
+            count.map_or(0, |count| usize::try_from(count).unwrap_or(0))
+        };
         let (head, step, tail) = match self.places {
             Places::None => (0..0, 1, 0..0),
             Places::Range(first, last, step) => {
@@ -64,11 +70,9 @@ impl Keys {
                 (first..usize::try_from(end).unwrap_or(0), step, 0..0)
             }
             Places::Counted(fixed, at) => {
-                let count = words.get(at).and_then(|count| integer(count));
-                let count = count.and_then(|count| usize::try_from(count).ok());
-                let end = (at + 1).saturating_add(count.unwrap_or(0));
-                (1..1 + fixed, 1, at + 1..end)
+                (1..1 + fixed, 1, at + 1..count(at).saturating_add(at + 1))
             }
+            Places::Pairs => (2..count(1).saturating_mul(2).saturating_add(2), 2, 0..0),
             Places::Streams => {
                 let first = options::XREAD.operands_of(words, &["STREAMS"]).next();
                 let first = first.unwrap_or(length);
@@ -86,7 +90,7 @@ impl Keys {
     /// The first position, last position and step that `COMMAND INFO` reports.
     pub fn range(self) -> [i64; 3] {
         match self.places {
-            Places::None | Places::Streams => [0; 3],
+            Places::None | Places::Pairs | Places::Streams => [0; 3],
             Places::Range(first, last, step) => [first as i64, last, step as i64],
             Places::Counted(fixed, _) => [fixed as i64; 3],
             Places::Stored(_) => [1; 3],
@@ -117,6 +121,7 @@ pub(super) mod shorthand {
     pub(crate) const RW: Need = Need::BOTH;
 
     pub(crate) const NO_KEYS: Keys = keys(Places::None, META, META);
+    pub(crate) const PAIRS: Keys = keys(Places::Pairs, W, W);
     pub(crate) const STREAMS: Keys = keys(Places::Streams, R, R);
 
     const fn keys(places: Places, first: Need, rest: Need) -> Keys {

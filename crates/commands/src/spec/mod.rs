@@ -139,8 +139,21 @@ impl Spec {
 
     /// Whether a script can call it: it has a function, or the script engine serves it itself.
     pub fn is_scriptable(&self) -> bool {
-        use Handler::{Keys, Publish, Scan, Spublish};
-        self.is_runnable() || matches!(self.handler, Keys | Scan | Publish | Spublish)
+        use Handler::{Keys, Memory, Object, Publish, Scan, Spublish, Wait, WaitAof};
+        let is_of_engine = matches!(
+            self.handler,
+            Keys | Scan | Publish | Spublish | Object | Memory | Wait | WaitAof
+        );
+        self.is_runnable() || is_of_engine || self.is_question()
+    }
+
+    /// Whether it changes nothing, and only the front-end of a script's client can answer it.
+    pub fn is_question(&self) -> bool {
+        use Handler::{Cluster, Command, DbSize, Info, Memory, PubSub, RandomKey, Select};
+        matches!(
+            self.handler,
+            Cluster | Command | DbSize | Info | Memory | PubSub | RandomKey | Select
+        )
     }
 
     /// Whether its arity allows this number of words.

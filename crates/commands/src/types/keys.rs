@@ -1,10 +1,11 @@
 //! Commands on keys of any type, and on several strings.
 
 use bytes::Bytes;
-use mds_types::Collection;
+use mds_types::{Collection, FeatureLevel};
 
-use crate::args::{NOT_AN_INTEGER, SYNTAX_ERROR};
+use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome, count_of, flag};
+use crate::database::DATABASE_COUNT;
 use crate::spec::{Spec, commands};
 use crate::types::hash::Hash;
 use crate::types::list::List;
@@ -41,6 +42,8 @@ pub struct Wait {
     pub from_now: Vec<(usize, Bytes)>,
     /// The client waits as a consumer of a stream's group.
     pub is_of_group: bool,
+    /// The idle time of `CLAIM`: a pending entry can become available without any write.
+    pub claims_after_ms: Option<u64>,
 }
 
 impl Wait {
@@ -63,16 +66,18 @@ impl Wait {
             timeout_ms: timeout_of(words.get(timeout_at)?).ok()?,
             from_now: Vec::new(),
             is_of_group: false,
+            claims_after_ms: None,
         })
     }
 
     /// `XREAD` and `XREADGROUP` block only with the option `BLOCK`.
     fn for_streams(spec: &Spec, words: &[Bytes], keys: &[usize]) -> Option<Wait> {
         keys.first()?;
-        let block = crate::options::XREAD
-            .operands_of(words, &["BLOCK"])
-            .last()?;
-        let timeout_ms = u64::try_from(integer(words.get(block)?)?).ok()?;
+        let operand = |option| {
+            let at = crate::options::XREAD.operands_of(words, &[option]).last()?;
+            u64::try_from(integer(&words[at])?).ok()
+        };
+        let timeout_ms = operand("BLOCK")?;
         let key = |place: &usize| words[*place].clone();
         let ids = keys.iter().map(|place| (place + keys.len(), key(place)));
         Some(Wait {
@@ -82,6 +87,7 @@ impl Wait {
                 .filter(|(id, _)| words.get(*id).is_some_and(|id| id == "$"))
                 .collect(),
             is_of_group: spec.has(Flags::WRITE),
+            claims_after_ms: operand("CLAIM"),
         })
     }
 }
@@ -158,6 +164,19 @@ fn renamenx(call: &mut Call<'_>) -> Outcome {
     flag(rename_to(call, true)?)
 }
 
+/// Refuses any database but the command's own.
+fn check_database(call: &Call<'_>, index: usize) -> Result<(), Refusal> {
+    match u8::try_from(call.integer(index)?) {
+        Ok(database) if database == call.db.teller.database => {
+            call.db.require(FeatureLevel::REDIS_7_4, "COPY DB")
+        }
+        Ok(..DATABASE_COUNT) => {
+            Err("ERR COPY to another database is not supported, because it cannot be atomic".into())
+        }
+        _ => Err("ERR DB index is out of range".into()),
+    }
+}
+
 fn copy(call: &mut Call<'_>) -> Outcome {
     let (mut is_replacing, mut index) = (false, 3);
     while index < call.len() {
@@ -165,12 +184,7 @@ fn copy(call: &mut Call<'_>) -> Outcome {
             is_replacing = true;
         } else if call.is(index, "DB") && index + 1 < call.len() {
             index += 1;
-            integer(call.word(index)).ok_or(NOT_AN_INTEGER)?;
-            return Err(
-                "ERR COPY to another database is not supported, because it cannot be \
-            atomic"
-                    .into(),
-            );
+            check_database(call, index)?;
         } else {
             return Err(SYNTAX_ERROR.into());
         }

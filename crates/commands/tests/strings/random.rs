@@ -38,7 +38,6 @@ INCRBYFLOAT k %v
 SETBIT k %o %b
 GETBIT k %o
 BITCOUNT k
-BITCOUNT k %n
 BITCOUNT k %n %n
 BITCOUNT k %n %n BIT
 BITCOUNT k %n %n byte

@@ -177,6 +177,7 @@ fn bits() {
         GETBIT k 1                 | a            | =         | 1
         GETBIT k 100               | a            | =         | 0
         BITCOUNT k                 | foobar       | =         | 26
+        BITCOUNT k 1               | foobar       | =         | 22
         BITCOUNT k 0 0             | foobar       | =         | 4
         BITCOUNT k 1 1             | foobar       | =         | 6
         BITCOUNT k 1 1 byte        | foobar       | =         | 6
@@ -204,7 +205,6 @@ fn bits() {
         SETBIT k 800000 1   | bit offset is not an integer or out of range
         SETBIT k 1 2        | bit is not an integer or out of range
         GETBIT k a          | bit offset is not an integer or out of range
-        BITCOUNT k 1        | syntax error
         BITCOUNT k 1 2 BITS | syntax error
         BITCOUNT k 1 a      | value is not an integer or out of range
         BITPOS k 2          | The bit argument must be 1 or 0.

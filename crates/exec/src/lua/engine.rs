@@ -17,9 +17,9 @@ use mlua::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::answers::{Answers, Inquiry};
 use super::failure::{LIBRARY, SCRIPT, place, plain, refusal, stopped, text_of};
 use super::library::{Function as Registered, is_name};
-use super::listings::Listings;
 use super::meter::{Allowance, INSTRUCTIONS_PER_LOOK, Meter};
 use super::random::Random;
 use super::values::{self, REPLY_BYTES_MAX, REPLY_ITEMS_MAX, Room, Unfit};
@@ -58,9 +58,9 @@ pub(crate) struct Host {
     pub(crate) is_resp3: Rc<Cell<bool>>,
     /// The user whose rights commands need; none if they are not checked.
     pub(crate) user: Rc<RefCell<Option<Arc<User>>>>,
-    pub(crate) listings: Rc<RefCell<Option<Arc<Listings>>>>,
-    /// The script was broken off for want of a listing, with this error.
-    pub(crate) unlisted: Rc<Cell<Option<String>>>,
+    pub(crate) inquiry: Rc<RefCell<Inquiry>>,
+    /// The settings of `cjson`.
+    json: Rc<Cell<json::Settings>>,
     /// What errors call the script: a function by its name, any other by its hash.
     name: Rc<RefCell<Bytes>>,
 }
@@ -90,7 +90,7 @@ pub(crate) struct Task<'a> {
     pub(crate) arguments: &'a [Bytes],
     /// The user whose rights its commands need; none if they are not checked.
     pub(crate) user: Option<&'a Arc<User>>,
-    pub(crate) listings: Option<&'a Arc<Listings>>,
+    pub(crate) answers: Option<&'a Arc<Answers>>,
 }
 
 impl Engine {
@@ -109,7 +109,8 @@ impl Engine {
         text::install(&lua, &string, &host.meter)?;
         super::random::install(&lua, &libraries.raw_get("math")?, &host.random)?;
         libraries.raw_set("redis", redis::library(&lua, &host)?)?;
-        libraries.raw_set("cjson", json::library(&lua, &host.meter)?)?;
+        libraries.raw_set("cjson", json::library(&lua, &host.meter, &host.json)?)?;
+        libraries.raw_set("os", os_library(&lua, &host.meter)?)?;
         libraries.raw_set("cmsgpack", msgpack::library(&lua, &host.meter)?)?;
         libraries.raw_set("struct", structs::library(&lua, &host.meter)?)?;
         libraries.raw_set("bit", bits::library(&lua)?)?;
@@ -157,7 +158,8 @@ impl Engine {
         host.is_resp3.set(false);
         std::mem::swap(db, &mut host.db.borrow_mut());
         host.user.replace(task.user.cloned());
-        host.listings.replace(task.listings.cloned());
+        host.inquiry.replace(Inquiry::new(task.answers.cloned()));
+        host.json.take();
         host.name.replace(match task.function {
             Some(name) => name.clone(),
             None => task.text.clone(),
@@ -166,8 +168,7 @@ impl Engine {
         *allowance = host.meter.rest();
         std::mem::swap(db, &mut host.db.borrow_mut());
         host.name.take();
-        host.listings.take();
-        if let Some(why) = host.unlisted.take() {
+        if let Some(why) = host.inquiry.take().into_error() {
             return Some(Err(why.into()));
         }
         if host.meter.is_stopped() && !allowance.is_last {
@@ -348,6 +349,13 @@ impl Engine {
             .map(|bytes| self.rest_bytes = bytes)
             .is_ok()
     }
+}
+
+/// The library `os`, which has only `clock`.
+fn os_library(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Table> {
+    let meter = meter.clone();
+    let clock = lua.create_function(move |_, ()| Ok(meter.seconds_used()))?;
+    lua.create_table_from([("clock", clock)])
 }
 
 /// Collects all garbage. Returns the bytes that are left.

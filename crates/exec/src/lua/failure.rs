@@ -79,10 +79,39 @@ pub(crate) fn plain(lua: &Lua, value: Value) -> mlua::Result<Value> {
     match value {
         Value::Error(error) => match refused(&error) {
             Some(Refused(why)) => Ok(Value::Table(super::values::error(lua, why)?)),
-            None => Ok(Value::String(lua.create_string(&*text_of(&error))?)),
+            None => {
+                let error = with_function_name(lua, &error).unwrap_or(*error);
+                Ok(Value::String(lua.create_string(&*text_of(&error))?))
+            }
         },
         value => Ok(value),
     }
+}
+
+/// Adds the line and the name of the function to the error for an argument of the wrong type. An
+/// error handler finds that function on the stack, right above the script's own code.
+fn with_function_name(lua: &Lua, error: &Error) -> Option<Error> {
+    let (index, cause) = match error {
+        Error::CallbackError { cause, .. } => return with_function_name(lua, cause),
+        Error::BadArgument { pos, cause, .. } => (*pos, text_of(cause)),
+        _ => return None,
+    };
+    let mut name = None;
+    for level in 1.. {
+        let is_script = lua.inspect_stack(level, |debug| {
+            let source = debug.source();
+            if source.what == "C" {
+                name = debug.names().name.map(Cow::into_owned);
+            }
+            source
+                .source
+                .is_some_and(|it| it == SCRIPT || it == LIBRARY)
+        });
+        if is_script? {
+            break;
+        }
+    }
+    Some(bad_argument(lua, index, &name?, &cause))
 }
 
 /// What is wrong, without where in the program it was noticed.

@@ -1,46 +1,71 @@
 //! The library `cjson`.
 
 mod decode;
+mod settings;
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use mlua::{Lua, LuaString, Table, Value};
 
+use self::settings::Invalid;
+pub(crate) use self::settings::Settings;
 use super::failure::{failure, stopped};
 use super::meter::Meter;
 use super::number;
 
-/// Tables within tables, at most, as in Redis.
+/// Tables within tables, at most. A script can lower it, but not raise it.
 const DEPTH_MAX: usize = 1_000;
 
-/// A list may have so many places, or twice as many as items: further gaps are taken for a mistake.
-const PLACES_SAFE: usize = 10;
+/// The field of a metatable that makes its table an array, even if it is empty.
+const IS_ARRAY: &str = "__is_cjson_array";
+
+/// Steps that `cjson.new` counts for.
+const NEW_STEPS: usize = 10_000;
 
 /// Steps that a value or a token counts for, besides its bytes.
 const VALUE_STEPS: usize = 10;
 
-pub(crate) fn library(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Table> {
+pub(crate) fn library(
+    lua: &Lua,
+    meter: &Rc<Meter>,
+    settings: &Rc<Cell<Settings>>,
+) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     library.raw_set("null", Value::NULL)?;
-    let own = meter.clone();
+    library.raw_set("_NAME", "cjson")?;
+    library.raw_set("_VERSION", "2.1.0")?;
+    let (own, chosen) = (meter.clone(), settings.clone());
     let encode = lua.create_function(move |lua, value: Value| {
         let mut text = Vec::new();
-        let encoder = Encoder { lua, meter: &own };
+        let encoder = Encoder {
+            lua,
+            meter: &own,
+            settings: chosen.get(),
+        };
         encoder.write(&mut text, &value, 0)?;
         lua.create_string(text)
     })?;
     library.raw_set("encode", encode)?;
-    let meter = meter.clone();
+    let (own, chosen) = (meter.clone(), settings.clone());
     let decode = lua.create_function(move |lua, text: LuaString| {
-        decode::decode(lua, &meter, &text.as_bytes())
+        decode::decode(lua, &own, chosen.get(), &text.as_bytes())
     })?;
     library.raw_set("decode", decode)?;
+    let meter = meter.clone();
+    let new = lua.create_function(move |lua, ()| {
+        meter.charge(NEW_STEPS).map_err(stopped)?;
+        self::library(lua, &meter, &Rc::default())
+    })?;
+    library.raw_set("new", new)?;
+    settings::install(lua, &library, settings)?;
     Ok(library)
 }
 
 struct Encoder<'a> {
     lua: &'a Lua,
     meter: &'a Meter,
+    settings: Settings,
 }
 
 impl Encoder<'_> {
@@ -59,7 +84,7 @@ impl Encoder<'_> {
             Value::Integer(number) => self.write_number(text, *number as f64)?,
             Value::Number(number) => self.write_number(text, *number)?,
             Value::String(string) => self.write_string(text, &string.as_bytes())?,
-            Value::Table(_) if depth == DEPTH_MAX => {
+            Value::Table(_) if depth >= self.settings.encode_depth.min(DEPTH_MAX) => {
                 return self.refuse(&format!(", excessive nesting ({})", depth + 1));
             }
             Value::Table(table) => match self.places(table)? {
@@ -80,11 +105,16 @@ impl Encoder<'_> {
         Ok(())
     }
 
+    #[inline(never)]
     fn write_number(&self, text: &mut Vec<u8>, number: f64) -> mlua::Result<()> {
-        if !number.is_finite() {
-            return self.refuse(" number: must not be NaN or Inf");
+        match self.settings.encode_invalid {
+            _ if number.is_finite() => {
+                text.extend(number::text_of(number, self.settings.precision).bytes());
+            }
+            Invalid::Refused => return self.refuse(" number: must not be NaN or Inf"),
+            Invalid::Null => text.extend(b"null"),
+            Invalid::Written => text.extend(number.to_string().to_lowercase().bytes()),
         }
-        text.extend(number::text_of(number, 14).bytes());
         Ok(())
     }
 
@@ -149,6 +179,8 @@ impl Encoder<'_> {
     }
 
     /// How many places a list has. `None`: the table is none, or has nothing.
+    // Not inlined, to keep the frames of the recursion small.
+    #[inline(never)]
     fn places(&self, table: &Table) -> mlua::Result<Option<usize>> {
         let (mut items, mut places, mut is_list) = (0, 0, true);
         table.for_each(|name: Value, _: Value| {
@@ -161,11 +193,19 @@ impl Encoder<'_> {
             Ok(())
         })?;
         self.meter.charge(items).map_err(stopped)?;
+        let is_marked = |meta: Table| meta.raw_get(IS_ARRAY).unwrap_or(false);
+        if table.metatable().is_some_and(is_marked) {
+            return Ok(Some(table.raw_len()));
+        }
         if !is_list || items == 0 {
             return Ok(None);
         }
-        if places > PLACES_SAFE && places > 2 * items {
-            return self.refuse(" table: excessively sparse array");
+        let (ratio, safe) = (self.settings.sparse_ratio, self.settings.sparse_safe);
+        if ratio > 0 && places > safe && places > ratio.saturating_mul(items) {
+            return match self.settings.converts_sparse {
+                true => Ok(None),
+                false => self.refuse(" table: excessively sparse array"),
+            };
         }
         Ok(Some(places))
     }

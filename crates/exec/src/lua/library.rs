@@ -280,6 +280,8 @@ fn name_of(text: &[u8]) -> Result<String, String> {
         }
     }
     let name = name.ok_or("ERR Library name was not given")?;
+    let unquoted = |quote| name.strip_prefix(quote)?.strip_suffix(quote);
+    let name = unquoted('"').or_else(|| unquoted('\'')).unwrap_or(name);
     match is_name(name.as_bytes()) {
         true => Ok(name.to_owned()),
         false => Err(BAD_NAME.to_owned()),

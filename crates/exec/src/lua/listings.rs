@@ -18,6 +18,10 @@ const LISTED: &str = "mds.listed";
 /// What that error begins with. The pattern follows, a number for each of its bytes.
 const WANTED: &str = "MDS.UNLISTED";
 
+/// The error for a script that no front-end lists keys for.
+pub const NO_LISTINGS: &str = "ERR KEYS and SCAN can be called only on the single-Redis port, by a \
+    script whose text contains their name";
+
 /// The keys that match some patterns.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Listings(BTreeMap<Bytes, Vec<Bytes>>);
@@ -120,12 +124,4 @@ impl Listings {
         }
         Some((listings, rest))
     }
-}
-
-/// Whether a text has one of these commands' names between quotes.
-pub(crate) fn names_one(text: &[u8]) -> bool {
-    memchr::memchr2_iter(b'"', b'\'', text).any(|at| {
-        let is_named = |name: &[u8; 4]| text[at + 1..at + 5].eq_ignore_ascii_case(name);
-        text.get(at + 5) == Some(&text[at]) && [b"keys", b"scan"].into_iter().any(is_named)
-    })
 }

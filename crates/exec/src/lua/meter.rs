@@ -126,6 +126,13 @@ impl Meter {
         }
     }
 
+    /// The steps so far, in seconds at the rate of the limits. Unlike a clock, this is the same in
+    /// each run.
+    pub(crate) fn seconds_used(&self) -> f64 {
+        let steps = self.allowance.get().steps - self.left.get();
+        steps as f64 / STEPS_MAX as f64 * TIME_MAX.as_secs_f64()
+    }
+
     /// Takes these steps off.
     pub(crate) fn charge(&self, steps: usize) -> Result<(), Stopped> {
         match self.left.get().checked_sub(steps) {

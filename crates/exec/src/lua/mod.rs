@@ -11,10 +11,12 @@
 //! |---|---|
 //! | `script.rs`, `library.rs` | a script with its arguments, and libraries of functions |
 //! | `engine.rs`, `prelude.lua` | the Lua state and the sandbox |
-//! | `redis.rs`, `listings.rs` | the `redis` library, and `KEYS` and `SCAN` in scripts |
+//! | `redis.rs` | the `redis` library |
+//! | `answers.rs`, `listings.rs`, `needs.rs` | commands that only a front-end can answer |
 //! | `meter.rs` | the limits on steps, time and memory |
 //! | `patches.rs`, the crate's `build.rs` | the changes to stock Lua 5.1.5 |
 
+mod answers;
 mod bits;
 mod engine;
 mod failure;
@@ -23,6 +25,7 @@ mod library;
 mod listings;
 mod meter;
 mod msgpack;
+mod needs;
 mod number;
 mod patches;
 mod pattern;
@@ -36,9 +39,11 @@ mod tests;
 mod text;
 mod values;
 
+pub use answers::{Answers, Question, SAMPLE_KEYS};
 pub use library::{Function, LIBRARIES_MAX, Libraries, Library, Policy};
-pub use listings::Listings;
+pub use listings::{Listings, NO_LISTINGS};
 pub use meter::{Allowance, MEMORY_BYTES_MAX, STEPS_MAX, TIME_MAX, limit_time};
+pub use needs::Needs;
 pub use script::{SCRIPT_BYTES_MAX, Script, check, check_length};
 pub use values::{REPLY_BYTES_MAX, REPLY_DEPTH_MAX, REPLY_ITEMS_MAX};
 

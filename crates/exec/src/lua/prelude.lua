@@ -25,7 +25,7 @@ end
 libraries.string.gfind = libraries.string.gmatch
 
 local builtins = { _VERSION = globals._VERSION }
-for name in ([[assert error getmetatable ipairs next pairs rawequal rawget rawset select
+for name in ([[assert error getmetatable ipairs next rawequal rawget rawset select
         setmetatable tonumber tostring type]]):gmatch('%a+') do
     builtins[name] = globals[name]
 end
@@ -76,8 +76,15 @@ function builtins.pcall(call, ...)
     return settle(raw_pcall(call, ...))
 end
 
+local function handled(is_done, ...)
+    if is_done then
+        return true, ...
+    end
+    return false, caught((...))
+end
+
 function builtins.xpcall(call, handler)
-    return settle(raw_xpcall(call, function(problem)
+    return handled(raw_xpcall(call, function(problem)
         problem = host.caught(problem)
         if host.is_stopped() then
             return problem
@@ -102,15 +109,8 @@ function coroutine.create(call)
     return raw_create(call)
 end
 
-local function resumed(is_done, ...)
-    if is_done then
-        return true, ...
-    end
-    return false, caught((...))
-end
-
 function coroutine.resume(...)
-    return resumed(raw_resume(...))
+    return handled(raw_resume(...))
 end
 
 local function yielded(is_done, ...)
@@ -123,7 +123,7 @@ end
 function coroutine.wrap(call)
     local thread = coroutine.create(call)
     return function(...)
-        return yielded(resumed(raw_resume(thread, ...)))
+        return yielded(handled(raw_resume(thread, ...)))
     end
 end
 
@@ -146,6 +146,25 @@ function builtins.loadstring(text, name)
         return nil, caught(problem)
     end
     return setfenv(chunk, current)
+end
+
+function builtins.load(read, name)
+    if type(read) ~= 'function' then
+        error("bad argument #1 to 'load' (function expected, got " .. type(read) .. ')', 2)
+    end
+    local pieces, length = {}, 0
+    while length <= host.script_bytes_max do
+        local is_read, piece = builtins.pcall(read)
+        if not is_read then
+            return nil, piece
+        elseif piece == nil or piece == '' then
+            return builtins.loadstring(libraries.table.concat(pieces), name or '=(load)')
+        elseif type(piece) ~= 'string' and type(piece) ~= 'number' then
+            return nil, 'reader function must return a string'
+        end
+        pieces[#pieces + 1], length = piece, length + #tostring(piece)
+    end
+    return nil, host.text_too_long()
 end
 
 libraries.redis.call = host.call_or_raise
@@ -198,7 +217,24 @@ end
 -- What a script sees of a library: an empty table in front of it.
 local behind = {}
 for name, library in globals.pairs(libraries) do
-    behind[name] = { __index = library, __metatable = false }
+    behind[name] = { __index = library, __metatable = name }
+end
+
+-- Fills that table before it is traversed.
+local raw_pairs, getmetatable = globals.pairs, globals.getmetatable
+function builtins.pairs(list)
+    if type(list) ~= 'table' then
+        error("bad argument #1 to 'pairs' (table expected, got " .. type(list) .. ')', 2)
+    end
+    local library = libraries[getmetatable(list)]
+    if library then
+        for name, value in raw_pairs(library) do
+            if rawget(list, name) == nil then
+                rawset(list, name, value)
+            end
+        end
+    end
+    return raw_pairs(list)
 end
 
 local scope = { __metatable = false }

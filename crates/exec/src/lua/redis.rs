@@ -3,13 +3,15 @@
 use bytes::Bytes;
 use mds_access::Asked;
 use mds_commands::{
-    Args, Flags, Handler, Published, Refusal, Reply, WorkingSet, double_text, find_public,
+    Args, Flags, Handler, Property, Published, Refusal, Reply, Spec, WorkingSet, double_text,
+    find_public,
 };
+use mds_types::FeatureLevel;
 use mlua::{Lua, MultiValue, Table, Value, Variadic};
 
+use super::answers::Interrupted;
 use super::engine::Host;
 use super::failure::{refusal, stopped};
-use super::listings::Unanswered;
 use super::meter::Stopped;
 use super::{sha1_hex, values};
 
@@ -17,7 +19,7 @@ use super::{sha1_hex, values};
 const REDIS_VERSION: &str = "7.4.0";
 const REDIS_VERSION_NUM: u32 = 0x0007_0400;
 
-/// The version that scripts see which were written for Valkey.
+/// The version for scripts that were written for Valkey.
 const VALKEY_VERSION: &str = "8.0.0";
 const VALKEY_VERSION_NUM: u32 = 0x0008_0000;
 
@@ -114,6 +116,9 @@ pub(crate) fn library(lua: &Lua, host: &Host) -> mlua::Result<Table> {
         Ok(())
     })?;
     redis.raw_set("log", log)?;
+    let own = host.clone();
+    let check = lua.create_function(move |_, words: MultiValue| is_permitted(&own, &words))?;
+    redis.raw_set("acl_check_cmd", check)?;
     Ok(redis)
 }
 
@@ -133,26 +138,55 @@ fn single(lua: &Lua, name: &str, text: Value) -> mlua::Result<Table> {
     lua.create_table_from([(name, lua.create_string(told)?)])
 }
 
-/// Carries a command out. Returns its reply, or nil and the error.
-pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(Value, Value)> {
-    let error = |text: &str| Ok((Value::Nil, Value::Table(values::error(lua, text)?)));
+/// The words of a command and the bytes that they take, or why these values are none.
+fn command_of(
+    host: &Host,
+    words: &MultiValue,
+) -> mlua::Result<Result<(Vec<Bytes>, usize), &'static str>> {
     if words.is_empty() {
-        return error("ERR Please specify at least one argument for this redis lib call");
+        return Ok(Err(NO_COMMAND));
     }
     // Before they are copied: one long string may be all of them.
     let texts = words.iter().filter_map(Value::as_string);
     let bytes = texts.map(|text| text.as_bytes().len()).sum::<usize>() + words.len() * WORD_BYTES;
     host.meter.fit(bytes).map_err(stopped)?;
     let mut command = Vec::with_capacity(words.len());
-    for word in &words {
+    for word in words {
         command.push(match word {
             Value::String(text) => Bytes::copy_from_slice(&text.as_bytes()),
             Value::Integer(whole) => double_text(*whole as f64).into(),
             // The sum has no negative zero.
             Value::Number(number) => double_text(number + 0.0).into(),
-            _ => return error("ERR Lua redis lib command arguments must be strings or integers"),
+            _ => return Ok(Err(NOT_WORDS)),
         });
     }
+    Ok(Ok((command, bytes)))
+}
+
+/// `redis.acl_check_cmd`: whether the script's user may run a command.
+fn is_permitted(host: &Host, words: &MultiValue) -> mlua::Result<bool> {
+    let (command, bytes) = command_of(host, words)?.map_err(refusal)?;
+    host.meter.charge_value(bytes).map_err(stopped)?;
+    let invalid = || refusal("ERR Invalid command passed to redis.acl_check_cmd()");
+    let spec = find_public(&command[0]).ok_or_else(invalid)?;
+    if !spec.resolve(command.arg(1)).takes(command.len()) {
+        return Err(refusal(
+            "ERR Wrong number of args for redis.acl_check_cmd()",
+        ));
+    }
+    let asked = Asked::of(&command).filter(|_| spec.check(&command).is_ok());
+    let asked = asked.ok_or_else(invalid)?;
+    let user = host.user.borrow();
+    Ok(user.as_ref().is_none_or(|user| user.check(&asked).is_ok()))
+}
+
+/// Carries a command out. Returns its reply, or nil and the error.
+pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(Value, Value)> {
+    let error = |text: &str| Ok((Value::Nil, Value::Table(values::error(lua, text)?)));
+    let (command, bytes) = match command_of(host, &words)? {
+        Ok(parsed) => parsed,
+        Err(why) => return error(why),
+    };
     let mut db = host.db.borrow_mut();
     let spec = find_public(&command[0]);
     let steps = db.steps_of(spec, &command);
@@ -184,16 +218,18 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
             is_sharded: spec.handler == Handler::Spublish,
         };
         return match db.publish(published) {
-            // Who hears it is known when the script is over.
-            Ok(()) => Ok((Value::Integer(0), Value::Nil)),
+            Ok(()) => {
+                let count = host.inquiry.borrow_mut().subscribers(spec, channel);
+                Ok((values::to_lua(lua, &host.meter, count, false)?, Value::Nil))
+            }
             Err(why) => error(&why),
         };
     }
     let length = |db: &WorkingSet| command.get(1).map_or(0, |key| db.string_bytes(key));
     let (changes, before) = (db.changes(), length(&db));
-    let outcome = match spec.handler {
-        Handler::Keys | Handler::Scan => list(host, &command, &mut db).map_err(stopped)?,
-        _ => db.run_spec(spec, &command),
+    let outcome = match spec.is_runnable() {
+        true => db.run_spec(spec, &command),
+        false => inquire(host, spec, &command, &mut db).map_err(stopped)?,
     };
     if db.changes() > changes {
         // A few words make a long value, as those of `SETRANGE` do.
@@ -222,29 +258,55 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
     }
 }
 
-fn list(
+/// Serves a command that has no function.
+fn inquire(
     host: &Host,
+    spec: &Spec,
     command: &[Bytes],
     db: &mut WorkingSet,
 ) -> Result<Result<Reply, Refusal>, Stopped> {
-    let Some(listings) = &*host.listings.borrow() else {
-        return Ok(Err(db.over_limit(NO_LISTINGS)));
+    let mut inquiry = host.inquiry.borrow_mut();
+    host.meter.charge(inquiry.steps(db))?;
+    let answered = match spec.handler {
+        Handler::Keys | Handler::Scan => inquiry.list(command, db),
+        _ => match answer_here(spec, command, db).transpose() {
+            Some(outcome) => Ok(outcome),
+            None => inquiry.ask(spec, command, db),
+        },
     };
-    host.meter.charge(listings.steps(db))?;
-    match listings.answer(command, db) {
-        Ok(reply) => Ok(Ok(reply)),
-        Err(Unanswered::Refused(why)) => Ok(Err(why)),
-        Err(Unanswered::Unlisted(why)) => {
-            host.unlisted.set(Some(why));
-            // So that the script cannot catch it.
-            host.meter.exhaust();
-            Err(Stopped)
-        }
-    }
+    answered.map_err(|Interrupted| {
+        // So that the script cannot catch it.
+        host.meter.exhaust();
+        Stopped
+    })
 }
 
-const NO_LISTINGS: &str = "ERR KEYS and SCAN can be called only on the single-Redis port, by a \
-    script whose text contains their name, and not in a function or a transaction";
+/// Checks such a command, and answers it unless that takes a front-end.
+fn answer_here(
+    spec: &Spec,
+    command: &[Bytes],
+    db: &mut WorkingSet,
+) -> Result<Option<Reply>, Refusal> {
+    let row = spec.check(command)?;
+    let what = format!("{} in a script", spec.name);
+    db.require(FeatureLevel::REDIS_7_4, &what)?;
+    if let Some(property) = Property::parse(command)? {
+        return property.of(db, &command[2]).map(Some);
+    }
+    if let Handler::Wait | Handler::WaitAof = spec.handler {
+        (1..command.len()).try_for_each(|at| command.integer(at).map(drop))?;
+    }
+    Ok(match spec.handler {
+        // No replica has the script's writes yet.
+        Handler::Wait => Some(Reply::Integer(0)),
+        Handler::WaitAof => Some(Reply::Array(vec![Reply::Integer(0); 2])),
+        _ => (row.own_name() == "HELP").then(|| spec.help()),
+    })
+}
+
+const NO_COMMAND: &str = "ERR Please specify at least one argument for this redis lib call";
+
+const NOT_WORDS: &str = "ERR Lua redis lib command arguments must be strings or integers";
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 

@@ -8,9 +8,10 @@ use mds_access::User;
 use mds_commands::{Growth, OUT_OF_SPACE, Refusal, Reply, WorkingSet};
 use mds_types::planted;
 
+use super::answers::Answers;
 use super::engine::{Engine, Task};
-use super::listings::{Listings, names_one};
 use super::meter::Allowance;
+use super::needs::Needs;
 use crate::words::{number, number_of};
 
 /// Length of a script, at most.
@@ -44,8 +45,8 @@ pub struct Script {
     is_read_only: bool,
     /// Whose rights its commands need, unless these are all that there are.
     user: Option<Arc<User>>,
-    /// None if no front-end would list keys for it.
-    listings: Option<Arc<Listings>>,
+    /// None if no front-end would answer its questions.
+    answers: Option<Arc<Answers>>,
 }
 
 impl Script {
@@ -62,7 +63,7 @@ impl Script {
             arguments,
             function: None,
             user: None,
-            listings: None,
+            answers: None,
         })
     }
 
@@ -80,7 +81,7 @@ impl Script {
             function: Some(function),
             is_read_only: false,
             user: None,
-            listings: None,
+            answers: None,
         }
     }
 
@@ -99,16 +100,23 @@ impl Script {
         !super::reach::keeps_to_its_keys(&self.text)
     }
 
-    /// Whether its text names `KEYS` or `SCAN` as commands.
-    pub fn may_list(&self) -> bool {
-        names_one(&self.text)
+    /// What its text shows that it may ask a front-end.
+    pub fn needs(&self) -> Needs {
+        Needs::of(&self.text)
     }
 
-    /// The same script, which is told of these keys. For others see [`Listings::wanted_by`].
+    /// The same script with these answers. A run that needs others ends with an error that names
+    /// them: see [`Answers::wanted_by`] and [`Listings::wanted_by`](super::Listings::wanted_by).
     #[must_use]
-    pub fn with_listings(self, listings: Listings) -> Script {
-        let listings = Some(Arc::new(listings));
-        Script { listings, ..self }
+    pub(crate) fn with_answers(self, answers: Arc<Answers>) -> Script {
+        let answers = Some(answers);
+        Script { answers, ..self }
+    }
+
+    /// Whether this reply of the script asks its front-end for more answers.
+    pub(crate) fn is_asking(&self, reply: &Reply) -> bool {
+        let lists = || super::Listings::wanted_by(reply).is_some();
+        self.answers.is_some() && (lists() || Answers::wanted_by(reply).is_some())
     }
 
     /// The same script, which may not write.
@@ -143,7 +151,7 @@ impl Script {
             let sign = Bytes::from_static(AS_USER.as_bytes());
             [sign, user.name.clone().into(), user.describe().into()]
         });
-        let listed = self.listings.iter().flat_map(|listings| listings.words());
+        let listed = self.answers.iter().flat_map(|answers| answers.words());
         let head = listed
             .chain(as_user)
             .chain([name])
@@ -155,11 +163,11 @@ impl Script {
 
     /// Reads such words. `None`: they are not a script's.
     pub(crate) fn parse(words: &[Bytes]) -> Option<Result<Script, String>> {
-        let Some((listings, script)) = Listings::parse(words) else {
+        let Some((answers, script)) = Answers::parse(words) else {
             return Script::parse_with_user(words);
         };
         let script = Script::parse_with_user(script)?;
-        Some(script.map(|script| script.with_listings(listings)))
+        Some(script.map(|script| script.with_answers(Arc::new(answers))))
     }
 
     fn parse_with_user(words: &[Bytes]) -> Option<Result<Script, String>> {
@@ -254,7 +262,7 @@ impl Script {
             keys: &self.keys,
             arguments: &self.arguments,
             user: self.user.as_ref(),
-            listings: self.listings.as_ref(),
+            answers: self.answers.as_ref(),
         };
         let growth = db.growth();
         if growth != Growth::Allowed {
@@ -265,6 +273,10 @@ impl Script {
         }
         db.set_read_only(self.is_read_only);
         let outcome = match with_engine(|engine| engine.run(&task, db, allowance)) {
+            // It will run again, so a reply that looks like a question must not keep its writes.
+            Ok(Some(Ok(Reply::Error(why)))) if self.is_asking(&Reply::Error(why.clone())) => {
+                Some(Err(why))
+            }
             Ok(outcome) => outcome,
             Err(why) => Some(Err(why.into())),
         };

@@ -177,8 +177,8 @@ fn nothing_is_left_for_the_next_script() {
 #[test]
 fn there_is_no_way_out() {
     for name in [
-        "os", "io", "load", "loadfile", "dofile", "require", "package", "debug", "newproxy",
-        "getfenv", "setfenv", "print", "module",
+        "io", "loadfile", "dofile", "require", "package", "debug", "newproxy", "getfenv",
+        "setfenv", "print", "module",
     ] {
         let why = error(&format!("return {name}"));
         assert!(
@@ -188,7 +188,12 @@ fn there_is_no_way_out() {
     }
     assert!(error("own = 1").contains("Attempt to modify a readonly table"));
     assert!(error("return string.dump(function() end)").contains("nil value"));
-    assert!(error("return loadstring('return os')()").contains("nonexistent global"));
+    assert!(error("return loadstring('return io')()").contains("nonexistent global"));
+    let names =
+        "local names = {} for name in pairs(os) do names[#names + 1] = name end return names";
+    assert_eq!(reply(names), Reply::Array(vec![bulk("clock")]));
+    let binary = r"local it = {'\27LuaQ'} assert(load(function() return table.remove(it) end))";
+    assert!(error(binary).contains("binary chunk"));
     assert!(error(r"assert(loadstring('\27LuaQ'))").contains("binary chunk"));
     let bytecode = Script::new(Bytes::from_static(b"\x1bLuaQ"), Vec::new(), Vec::new());
     let said = Program::from(bytecode.expect("short enough")).answer(NOW_MS, None);
@@ -584,4 +589,59 @@ fn server_is_another_name_for_redis() {
     let script = Script::of_function(library.into(), "f".into(), Vec::new(), Vec::new());
     let said = Program::from(script).answer(NOW_MS, None);
     assert_eq!(said, Reply::Line("PONG".into()));
+}
+
+#[test]
+fn the_settings_of_cjson_last_for_one_script() {
+    let sparse = "return cjson.encode({[20] = 1 / 3})";
+    let set = "cjson.encode_sparse_array(true) cjson.encode_number_precision(3)";
+    assert_eq!(reply(&format!("{set} {sparse}")), bulk(r#"{"20":0.333}"#));
+    assert!(error(sparse).contains("excessively sparse array"));
+    let own = "local json = cjson.new() json.encode_invalid_numbers('null') \
+        return json.encode({1 / 0}) .. tostring(cjson.encode_invalid_numbers())";
+    assert_eq!(reply(own), bulk("[null]false"));
+    let arrays = "cjson.decode_array_with_array_mt(true) \
+        return cjson.encode(cjson.decode('[[],{}]'))";
+    assert_eq!(reply(arrays), bulk("[[],{}]"));
+    for (text, why) in [
+        (
+            "cjson.encode_max_depth(1) cjson.encode({{}})",
+            "nesting (2)",
+        ),
+        (
+            "cjson.decode_max_depth(1) cjson.decode('[[]]')",
+            "nested data",
+        ),
+        (
+            "cjson.decode_invalid_numbers(false) cjson.decode('01')",
+            "invalid number",
+        ),
+        ("cjson.encode_number_precision(15)", "between 1 and 14"),
+    ] {
+        assert!(error(text).contains(why), "{text}: {}", error(text));
+    }
+}
+
+#[test]
+fn the_smaller_functions_behave_as_in_redis() {
+    for text in [
+        "local parts = {'return ', 1} return load(function() return table.remove(parts, 1) end)()",
+        "return select(2, load(function() return ('x'):rep(1000) end)):find('longer') > 0",
+        "local start = os.clock() for i = 1, 1000 do end return os.clock() > start",
+        "for name in pairs(redis) do if name == 'sha1hex' then return true end end",
+        "local _, it = xpcall(function() redis.call('none') end, function(it) return it end) \
+        return type(it) == 'table'",
+        "local _, library = pairs(string) library.rep = nil return ('a'):rep(2) == 'aa'",
+    ] {
+        assert_eq!(reply(text), Reply::Integer(1), "{text}");
+    }
+    let why = "user_script:1: bad argument #1 to 'decode' (string expected, got table)";
+    assert!(error("local it = cjson.decode({})").contains(why));
+}
+
+#[test]
+fn the_name_of_a_library_may_be_quoted() {
+    let text = "#!lua name=\"l\"\nredis.register_function('f', function() end)";
+    let loaded = crate::Libraries::default().load(&text.into(), false);
+    assert_eq!(loaded.as_deref(), Ok("l"));
 }

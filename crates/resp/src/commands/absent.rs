@@ -21,7 +21,7 @@ pub(super) fn refusal(name: &str) -> Option<String> {
         }
         "SYNC" | "PSYNC" | "REPLCONF" => NO_STREAM,
         "RESTORE-ASKING" => "slots are never migrated by clients: use RESTORE",
-        "PFDEBUG" | "PFSELFTEST" => "it exists only for testing Redis itself",
+        "PFSELFTEST" => "it exists only for testing Redis itself",
         "SCRIPT|DEBUG" => "a script may run on another node, and more than once",
         "LATENCY|GRAPH" => "LATENCY HISTORY returns the samples, and the web page has graphs",
         "CLUSTER|LINKS"

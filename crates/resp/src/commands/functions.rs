@@ -33,6 +33,7 @@ pub(super) fn fcall(call: &mut Call<'_>, spec: &Spec) -> Planned {
         arguments: (3 + count..call.len()).map(own).collect(),
         is_read: spec.has(Flags::READONLY),
         is_cluster: call.is_cluster(),
+        level: call.view.level,
         user: call.conn.script_user(),
     });
     run(call, task)
@@ -54,7 +55,7 @@ pub(super) fn function(call: &mut Call<'_>) -> Planned {
     } else if call.is(1, "DELETE") {
         LibraryTask::Delete(call.command.share(2))
     } else if call.is(1, "FLUSH") {
-        call.expect_len(2..=3)?;
+        check_at_most(call, 3)?;
         if call.len() == 3 && !call.is(2, "SYNC") && !call.is(2, "ASYNC") {
             return Err("ERR FUNCTION FLUSH only supports SYNC|ASYNC option".into());
         }
@@ -62,7 +63,7 @@ pub(super) fn function(call: &mut Call<'_>) -> Planned {
     } else if call.is(1, "DUMP") {
         LibraryTask::Dump
     } else if call.is(1, "RESTORE") {
-        call.expect_len(3..=4)?;
+        check_at_most(call, 4)?;
         let policies = [
             ("APPEND", Policy::Append),
             ("REPLACE", Policy::Replace),
@@ -85,6 +86,17 @@ pub(super) fn function(call: &mut Call<'_>) -> Planned {
         return call.other_subcommand();
     };
     run(call, task)
+}
+
+/// Refuses a subcommand with more words than these.
+fn check_at_most(call: &Call<'_>, words: usize) -> Result<(), String> {
+    if call.len() <= words {
+        return Ok(());
+    }
+    let name = super::shown(call.arg(1));
+    Err(format!(
+        "ERR unknown subcommand or wrong number of arguments for '{name}'. Try FUNCTION HELP."
+    ))
 }
 
 fn list(call: &Call<'_>) -> Result<LibraryTask, std::borrow::Cow<'static, str>> {

@@ -78,7 +78,7 @@ pub(crate) fn run_without_keys(now: Now, program: &Program) -> Result<Reply, Vec
 }
 
 /// An unused key, for a Paxos round that has no other.
-pub(crate) fn idle_key(now: Now) -> Bytes {
+fn idle_key(now: Now) -> Bytes {
     format!("\0script:{}", now.mono_ns).into()
 }
 

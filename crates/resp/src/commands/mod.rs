@@ -86,8 +86,8 @@ pub(super) use clients::{Which, client_line};
 pub(super) use cluster::host_and_port;
 pub(crate) use connection::greeting;
 pub(crate) use info::with_keyspace;
-pub(crate) use keyed::{check_one_slot, each_once, idle_key, run_without_keys};
-pub(crate) use object::Question;
+pub(crate) use keyed::{check_one_slot, each_once, run_without_keys};
+pub(crate) use scripts::plan_question;
 pub(crate) use transactions::{Queue, Watch, begin_watch, enqueue_function, execute, watched};
 
 /// The Redis version whose behaviour and texts are followed; clients read it to know what they may
@@ -462,6 +462,9 @@ fn plan_known(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
 
 fn unknown_command(call: &Call<'_>) -> Cow<'static, str> {
     if let Some(why) = absent::refusal(&shown(call.arg(0)).to_ascii_uppercase()) {
+        return why.into();
+    }
+    if let Some(why) = mds_commands::omitted(&shown(call.arg(0))) {
         return why.into();
     }
     let mut text = format!(

@@ -146,7 +146,7 @@ fn histogram(call: &Call<'_>) -> Planned {
 
 pub(super) fn memory(call: &mut Call<'_>) -> Planned {
     match call.arg(1).to_ascii_uppercase().as_slice() {
-        b"USAGE" => object::memory_usage(call),
+        b"USAGE" => object::object(call),
         b"STATS" => {
             let clients = (
                 Reply::text("clients.normal"),

@@ -1,14 +1,14 @@
 //! Scripts: `EVAL` and its kin, and `SCRIPT`.
 
 use bytes::Bytes;
-use mds_commands::{Args, Flags, Handler, Reply, Spec};
-use mds_exec::{Program, Script};
-use mds_node::wire::News;
-use mds_types::FeatureLevel;
+use mds_commands::{Args, Flags, Handler, Reply, Spec, find_public};
+use mds_exec::{Program, SAMPLE_KEYS, Script};
+use mds_node::wire::{News, Publish};
 
 use super::strings::words_of;
-use super::{Action, Call, Planned, keyed, ok, reply};
-use crate::jobs::{Job, Listing};
+use super::{Action, Call, Planned, connection, handlers, keyed, ok, reply};
+use crate::answer::Answer;
+use crate::jobs::{Asking, Job, Walk, WalkKind};
 
 /// The text of the script whose hash is given.
 fn known(call: &mut Call<'_>) -> Result<Bytes, std::borrow::Cow<'static, str>> {
@@ -57,14 +57,13 @@ pub(super) fn script_of(
 /// Runs a script: in a vote on its keys, or, if it does not write, on what is read there.
 pub(super) fn eval(call: &mut Call<'_>, spec: &Spec) -> Planned {
     let script = script_of(call, spec)?;
-    let can_list = !call.is_cluster() && call.view.level >= FeatureLevel::LISTINGS;
-    if can_list && script.may_list() {
-        let listing = Listing::new(script, call.view.replicas_of_vote());
-        return Ok(Action::Run(Box::new(Job::Listing(Box::new(listing)))));
-    }
     let mut keys = keyed::each_once(script.keys().to_vec());
     let is_read = script.is_read();
     let program = Program::from(script);
+    let (level, replicas) = (call.view.level, call.view.replicas_of_vote());
+    if let Some(asking) = Asking::new(&keys, &program, call.is_cluster(), level, replicas) {
+        return Ok(Action::Run(Box::new(Job::Asking(asking))));
+    }
     if keys.is_empty() {
         keys = match keyed::run_without_keys(call.now, &program) {
             Ok(said) => return reply(said),
@@ -74,8 +73,52 @@ pub(super) fn eval(call: &mut Call<'_>, spec: &Spec) -> Planned {
     }
     Ok(match is_read {
         true => keyed::read(keys, program),
-        false => keyed::update(keys, program, call.view.replicas_of_vote()),
+        false => keyed::update(keys, program, replicas),
     })
+}
+
+/// Plans a script's question, whose permissions the script engine has checked. Returns its reply,
+/// or the job that finds it. It changes nothing, whatever the question is.
+pub(crate) fn plan_question(call: &mut Call<'_>) -> Result<Reply, Box<Job>> {
+    let unexpected = || Reply::Error("ERR this command cannot be called from a script".into());
+    let Some(spec) = find_public(call.arg(0)) else {
+        return Ok(unexpected());
+    };
+    let planned = match spec.handler {
+        Handler::Publish | Handler::Spublish => {
+            let message = Publish {
+                channel: call.command.share(1),
+                message: Bytes::new(),
+                is_sharded: spec.handler == Handler::Spublish,
+            };
+            let others = call.shared.audiences_beside(call.conn.space, call.core);
+            let elsewhere: usize = others.map(|audience| audience.hearers(&message)).sum();
+            let here = call.shared.subscriptions.hearers(&message).len();
+            reply(Reply::length(here + elsewhere))
+        }
+        _ if !spec.is_question() || !spec.resolve(call.arg(1)).takes(call.len()) => {
+            reply(unexpected())
+        }
+        Handler::Select => connection::selected(call).and_then(|space| match space {
+            space if space == call.conn.space => ok(),
+            _ => Err("ERR a script can use the keys of one database only".into()),
+        }),
+        Handler::DbSize | Handler::RandomKey if call.is_cluster() => {
+            let name = spec.name;
+            Err(format!("ERR a script can call {name} only on the single-Redis port").into())
+        }
+        Handler::RandomKey => {
+            let sample = WalkKind::Sample(SAMPLE_KEYS, call.shared.random.draw());
+            return Err(Box::new(Job::Walk(Walk::new(sample, 0, 1))));
+        }
+        _ => handlers::run(call, spec),
+    };
+    match planned {
+        Ok(Action::Answer(Answer::Reply(reply))) => Ok(reply),
+        Ok(Action::Run(job)) => Err(job),
+        Ok(_) => Ok(unexpected()),
+        Err(why) => Ok(Reply::Error(why)),
+    }
 }
 
 pub(super) fn script(call: &mut Call<'_>) -> Planned {
@@ -91,6 +134,9 @@ pub(super) fn script(call: &mut Call<'_>) -> Planned {
         let hashes = call.command.args_from(2).map(hash_of);
         let known = hashes.map(|hash| Reply::Integer(call.shared.scripts.has(&hash).into()));
         reply(Reply::Array(known.collect()))
+    } else if call.is(1, "SHOW") {
+        let text = call.shared.scripts.find(&hash_of(call.arg(2)));
+        reply(Reply::Bulk(text.ok_or("NOSCRIPT No matching script.")?))
     } else if call.is(1, "FLUSH") {
         call.expect_len(2..=3)?;
         if call.len() == 3 && !call.is(2, "SYNC") && !call.is(2, "ASYNC") {

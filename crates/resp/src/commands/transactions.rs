@@ -21,7 +21,7 @@ use crate::action::body_of;
 use crate::answer::Answer;
 use crate::conn::Conn;
 use crate::epilogue::Aside;
-use crate::jobs::GatherKind;
+use crate::jobs::{Asking, GatherKind, Job};
 use crate::pause::is_held_write;
 use crate::space::Space;
 
@@ -380,14 +380,17 @@ pub(crate) fn execute(
         .into_iter()
         .map(|watch| (watch.key, watch.was.at_level(level)));
     let program = Program::from(Transaction::new(queue.commands, watched.collect()));
+    let mut keys: Vec<Bytes> = keys.into_iter().collect();
+    if let Some(asking) = Asking::new(&keys, &program, space == Space::Cluster, level, replicas) {
+        return Action::Run(Box::new(Job::Asking(asking)));
+    }
     if keys.is_empty() {
         // A script among them may ask for keys that nobody has named.
         match keyed::run_without_keys(now, &program) {
             Ok(reply) => return said(reply),
-            Err(found) => keys.extend(found),
+            Err(found) => keys = keyed::each_once(found),
         }
     }
-    let keys: Vec<Bytes> = keys.into_iter().collect();
     match queue.writes || program.is_versioned() {
         true => keyed::update(keys, program, replicas),
         false => keyed::read(keys, program),

@@ -19,6 +19,10 @@ use crate::answer::Answer;
 /// gone.
 const AWAIT_MS_MAX: u64 = 5_000;
 
+/// `XREADGROUP CLAIM` looks again after a tenth of its idle time, within these bounds.
+const CLAIM_MS_MIN: u64 = 100;
+const CLAIM_MS_MAX: u64 = 1_000;
+
 const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 
 /// One such command.
@@ -160,10 +164,13 @@ impl Blocked {
                     self.step = Step::Await;
                     let left_ms =
                         left_ns.map_or(AWAIT_MS_MAX, |left_ns| left_ns.div_ceil(1_000_000));
+                    let most_ms = self.wait.claims_after_ms.map_or(AWAIT_MS_MAX, |idle_ms| {
+                        (idle_ms / 10).clamp(CLAIM_MS_MIN, CLAIM_MS_MAX)
+                    });
                     let wait = Op::Await {
                         keys: self.wait.keys.clone(),
                         seen: version,
-                        timeout_ms: left_ms.min(AWAIT_MS_MAX) as u32,
+                        timeout_ms: left_ms.min(most_ms) as u32,
                     };
                     wanted.push((0, wait));
                 }

@@ -12,9 +12,10 @@ use mds_commands::database::LIBRARIES;
 use mds_commands::{OUT_OF_SPACE, Reply};
 use mds_exec::{Libraries, Policy, Program, Script, Transaction, Watched};
 use mds_node::api::{Now, Op, Outcome, RequestError};
+use mds_types::FeatureLevel;
 
 use super::snapshot::Snapshot;
-use super::{failed, unexpected};
+use super::{Asking, failed, unexpected};
 use crate::answer::Answer;
 use crate::space::Space;
 
@@ -53,6 +54,8 @@ pub(crate) struct Call {
     pub(crate) is_read: bool,
     /// Its keys may lie in several slots.
     pub(crate) is_cluster: bool,
+    /// The cluster's feature level.
+    pub(crate) level: FeatureLevel,
     /// Whose rights it needs.
     pub(crate) user: Option<Arc<User>>,
 }
@@ -102,6 +105,8 @@ enum Step {
     Call,
     /// To read what a function that does not write looks at.
     CallToRead(Box<Snapshot>),
+    /// To carry out a function that may have questions.
+    Asking(Box<Asking>),
     /// Nothing more: the function was looked up.
     Queued(Box<Result<Script, String>>),
 }
@@ -123,6 +128,14 @@ impl OnLibraries {
         match self.step {
             Step::Read | Step::Change(_) | Step::Queued(_) => Space::Cluster,
             Step::Call | Step::CallToRead(_) => of_client,
+            Step::Asking(ref asking) => asking.space(of_client),
+        }
+    }
+
+    pub(super) fn asking(&mut self) -> Option<&mut Asking> {
+        match &mut self.step {
+            Step::Asking(asking) => Some(asking),
+            _ => None,
         }
     }
 
@@ -139,8 +152,10 @@ impl OnLibraries {
         result: Result<Outcome, RequestError>,
         wanted: &mut Vec<(u32, Op)>,
     ) {
-        if let Step::CallToRead(snapshot) = &mut self.step {
-            return snapshot.on_done(part, result, wanted);
+        match &mut self.step {
+            Step::CallToRead(snapshot) => return snapshot.on_done(part, result, wanted),
+            Step::Asking(asking) => return asking.on_done(now, part, result, wanted),
+            _ => {}
         }
         self.answer = match (&self.step, result) {
             (Step::Read, Ok(Outcome::Read { version, value, .. })) => {
@@ -263,6 +278,12 @@ impl OnLibraries {
         let is_read = script.is_read();
         let mut keys = crate::commands::each_once(script.keys().to_vec());
         let program = Program::from(script);
+        let asking = Asking::new(&keys, &program, call.is_cluster, call.level, self.replicas);
+        if let Some(mut asking) = asking {
+            asking.start(self.now, wanted);
+            self.step = Step::Asking(asking);
+            return Ok(None);
+        }
         if keys.is_empty() {
             keys = match crate::commands::run_without_keys(self.now, &program) {
                 Ok(said) => return Ok(Some(Answer::Reply(said))),
@@ -305,6 +326,7 @@ impl OnLibraries {
         match (self.answer, self.step) {
             (Some(answer), _) => answer,
             (None, Step::CallToRead(snapshot)) => snapshot.finish(),
+            (None, Step::Asking(asking)) => asking.finish(),
             (None, _) => Answer::Reply(Reply::Nil),
         }
     }

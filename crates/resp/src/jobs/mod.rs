@@ -9,11 +9,11 @@
 //! written by itself. If one request fails, no new ones are wanted, and the reply is the error of
 //! the earliest part that failed; what was written stays written.
 
+mod asking;
 mod blocked;
 mod census;
 mod gather;
 mod libraries;
-mod listing;
 mod scan;
 mod snapshot;
 mod walk;
@@ -28,12 +28,12 @@ use super::answer::{Answer, error_reply};
 use super::hazards::Access;
 use super::space::Space;
 
+pub(super) use asking::{Asking, Informant};
 pub(super) use blocked::Blocked;
 pub(super) use census::Census;
 pub use gather::GATHER_IN_FLIGHT_MAX;
 pub(super) use gather::{Gather, GatherKind};
 pub(super) use libraries::{Call as FunctionCall, OnLibraries, Task as LibraryTask};
-pub(super) use listing::Listing;
 pub use scan::SCAN_PAGES_MAX;
 pub(super) use scan::{RandomKey, Scan, ScanFrom};
 pub use snapshot::COMBINED_BYTES_MAX;
@@ -50,8 +50,8 @@ pub(super) enum Job {
     Blocked(Blocked),
     /// One that needs to know the libraries of functions.
     Libraries(OnLibraries),
-    /// A script that may ask which keys there are.
-    Listing(Box<Listing>),
+    /// A script that may ask which keys there are, or about the server.
+    Asking(Box<Asking>),
     /// Reads of some keys, as if at one moment.
     Snapshot(Snapshot),
     /// All partitions, several at a time.
@@ -84,7 +84,7 @@ impl Job {
             Job::Census(_) => Some((&[], Access::Read)),
             Job::Blocked(_)
             | Job::Libraries(_)
-            | Job::Listing(_)
+            | Job::Asking(_)
             | Job::Walk(_)
             | Job::Scan(_)
             | Job::RandomKey(_) => None,
@@ -116,6 +116,15 @@ impl Job {
         matches!(self, Job::Snapshot(snapshot) if snapshot.needs_one_replica(part))
     }
 
+    /// The script in it that may have questions.
+    pub(super) fn asking(&mut self) -> Option<&mut Asking> {
+        match self {
+            Job::Asking(asking) => Some(asking),
+            Job::Libraries(libraries) => libraries.asking(),
+            _ => None,
+        }
+    }
+
     /// Whether its client waits for others.
     pub(super) fn waits(&self) -> bool {
         matches!(self, Job::Blocked(_))
@@ -126,6 +135,7 @@ impl Job {
         match self {
             Job::Walk(walk) if walk.is_over_databases() => Space::Databases,
             Job::Libraries(libraries) => libraries.space(of_client),
+            Job::Asking(asking) => asking.space(of_client),
             Job::Census(census) => census.space(),
             _ => of_client,
         }
@@ -138,7 +148,7 @@ impl Job {
             Job::Snapshot(snapshot) => snapshot.start(now, wanted),
             Job::Blocked(blocked) => blocked.start(now, wanted),
             Job::Libraries(libraries) => libraries.start(now, wanted),
-            Job::Listing(listing) => listing.start(now, wanted),
+            Job::Asking(asking) => asking.start(now, wanted),
             Job::Walk(walk) => walk.start(wanted),
             Job::Scan(scan) => wanted.push((0, scan.next_page())),
             Job::RandomKey(random) => wanted.push((0, random.next_page())),
@@ -159,7 +169,7 @@ impl Job {
             Job::Snapshot(snapshot) => snapshot.on_done(part, result, wanted),
             Job::Blocked(blocked) => blocked.on_done(now, result, wanted),
             Job::Libraries(libraries) => libraries.on_done(now, part, result, wanted),
-            Job::Listing(listing) => listing.on_done(now, result, wanted),
+            Job::Asking(asking) => asking.on_done(now, part, result, wanted),
             Job::Walk(walk) => walk.on_done(part, result, wanted),
             Job::Scan(scan) => wanted.extend(scan.on_done(result).map(|op| (0, op))),
             Job::RandomKey(random) => wanted.extend(random.on_done(result).map(|op| (0, op))),
@@ -180,7 +190,7 @@ impl Job {
             Job::Snapshot(snapshot) => reply_only(snapshot.finish()),
             Job::Blocked(blocked) => reply_only(blocked.finish()),
             Job::Libraries(libraries) => reply_only(libraries.finish()),
-            Job::Listing(listing) => reply_only(listing.finish()),
+            Job::Asking(asking) => reply_only(asking.finish()),
             Job::Walk(walk) => reply_only(Answer::Reply(walk.finish())),
             Job::Scan(scan) => scan.finish(),
             Job::RandomKey(random) => reply_only(Answer::Reply(random.finish())),

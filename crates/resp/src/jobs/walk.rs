@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use mds_node::api::{Op, Outcome, RequestError};
+use mds_types::random::SplitMix64;
 use mds_types::slot::slot_of;
 use mds_types::{PartitionId, Record};
 
@@ -24,6 +25,8 @@ pub(crate) enum WalkKind {
     Size,
     /// Collect the keys that match a pattern.
     Keys(Bytes),
+    /// Collect the first keys, at most this many, and shuffle them with this seed.
+    Sample(usize, u64),
     /// Delete what is seen. What is written meanwhile may or may not be seen, as each deletion has
     /// its own stamp.
     Delete,
@@ -114,7 +117,7 @@ impl Walk {
 
     fn is_over(&self) -> bool {
         let enough = match self.kind {
-            WalkKind::KeysInSlot(_, most) => self.keys.len() >= most,
+            WalkKind::KeysInSlot(_, most) | WalkKind::Sample(most, _) => self.keys.len() >= most,
             _ => false,
         };
         self.error.is_some() || enough
@@ -163,6 +166,14 @@ impl Walk {
                         self.keys.push(record.key);
                     }
                 }
+                WalkKind::Sample(most, seed) => {
+                    let last = self.keys.len();
+                    if last < *most {
+                        let mut random = SplitMix64::new(seed.wrapping_add(last as u64));
+                        self.keys.push(record.key);
+                        self.keys.swap(last, random.below(last as u64 + 1) as usize);
+                    }
+                }
                 WalkKind::Delete | WalkKind::DeleteDatabases => {
                     self.lanes[part as usize].deletions += 1;
                     wanted.push((part, Op::Delete { key: record.key }));
@@ -194,7 +205,7 @@ impl Walk {
             (None, WalkKind::Size | WalkKind::CountInSlot(_)) => {
                 Reply::Integer(i64::try_from(self.count).unwrap_or(i64::MAX))
             }
-            (None, WalkKind::Keys(_) | WalkKind::KeysInSlot(..)) => {
+            (None, WalkKind::Keys(_) | WalkKind::Sample(..) | WalkKind::KeysInSlot(..)) => {
                 Reply::Array(self.keys.into_iter().map(Reply::Bulk).collect())
             }
             (None, WalkKind::Delete | WalkKind::DeleteDatabases) => Reply::Ok,

@@ -9,6 +9,7 @@ mod fake;
 mod pipelines;
 #[cfg(feature = "mutations")]
 mod planted;
+mod questions;
 mod rights;
 mod scans;
 mod scripts;

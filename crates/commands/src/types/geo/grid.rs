@@ -241,7 +241,37 @@ pub(super) fn scores_around(
     place: Place,
     (width_m, height_m, radius_m): (f64, f64, f64),
 ) -> Vec<Range<f64>> {
-    let asked = Area::around(place, width_m, height_m);
+    scores_near(place, Area::around(place, width_m, height_m), radius_m)
+}
+
+/// As [`scores_around`], for the bounding box of some places.
+pub(super) fn scores_between(center: Place, places: &[Place]) -> Vec<Range<f64>> {
+    let corner = |pick: fn(f64, f64) -> f64| {
+        let both = |one: Place, other: Place| Place {
+            longitude: pick(one.longitude, other.longitude),
+            latitude: pick(one.latitude, other.latitude),
+        };
+        places.iter().copied().reduce(both).unwrap_or(center)
+    };
+    let (least, greatest) = (corner(f64::min), corner(f64::max));
+    let corners = [least, greatest]
+        .into_iter()
+        .flat_map(|Place { latitude, .. }| {
+            [least, greatest].map(|Place { longitude, .. }| Place {
+                longitude,
+                latitude,
+            })
+        });
+    let radius_m = corners.map(|it| center.distance(it)).fold(0.0, f64::max);
+    // The centroid of a polygon that spans half of the earth may be far outside of it.
+    if greatest.longitude - least.longitude >= LONGITUDE_MAX || !center.is_valid() {
+        let all = 0.0..f64::INFINITY;
+        return vec![all];
+    }
+    scores_near(center, Area { least, greatest }, radius_m)
+}
+
+fn scores_near(place: Place, asked: Area, radius_m: f64) -> Vec<Range<f64>> {
     let mut steps = steps_for(radius_m, place.latitude);
     let at = |steps| Cell::at(place, steps, LATITUDE_MAX);
     let area = |east, north| at(steps).neighbour(east, north).area();

@@ -1,6 +1,7 @@
 //! Geospatial indexes: sorted sets whose scores are geohashes.
 
 mod grid;
+mod polygon;
 pub(crate) mod search;
 
 use std::ops::Range;

@@ -1,8 +1,9 @@
-//! Searches by radius and by box.
+//! Searches by radius, by box and by polygon.
 
 use bytes::Bytes;
 
 use super::grid::{Place, scores_around};
+use super::polygon::Polygon;
 use super::{distance_reply, place_at, place_reply, unit_at};
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome, count_of};
@@ -113,6 +114,8 @@ struct Search {
     /// None if the key does not exist.
     center: Option<Place>,
     shape: Option<Shape>,
+    /// It takes the place of both the center and the shape.
+    polygon: Option<Polygon>,
     with_distance: bool,
     with_score: bool,
     with_place: bool,
@@ -190,7 +193,8 @@ impl Search {
         at: usize,
     ) -> Result<(), Refusal> {
         let more = call.len() - 1 - at;
-        let is_other = |center| self.given_by.is_some_and(|given_by| given_by != center);
+        let is_polygon = self.polygon.is_some();
+        let is_other = |center| is_polygon || self.given_by.is_some_and(|it| it != center);
         let is_box = self
             .shape
             .is_some_and(|shape| matches!(shape.extent, Extent::Box(..)));
@@ -232,10 +236,20 @@ impl Search {
         {
             self.center = Some(place_at(call, at + 1)?);
             self.given_by = Some(Center::Degrees);
-        } else if kind.is_search() && more > 1 && call.is(at, "BYRADIUS") && !is_box {
+        } else if kind.is_search() && more > 1 && call.is(at, "BYRADIUS") && !is_box && !is_polygon
+        {
             self.shape = Some(Shape::radius_at(call, at + 1)?);
-        } else if kind.is_search() && more > 2 && call.is(at, "BYBOX") && !is_circle {
+        } else if kind.is_search() && more > 2 && call.is(at, "BYBOX") && !is_circle && !is_polygon
+        {
             self.shape = Some(Shape::box_at(call, at + 1)?);
+        } else if kind.is_search()
+            && more > 1
+            && call.is(at, "BYPOLYGON")
+            && self.shape.is_none()
+            && self.given_by.is_none()
+        {
+            let polygon = Polygon::parse(call, at + 1)?;
+            (self.center, self.polygon) = (Some(polygon.center()), Some(polygon));
         } else {
             return Err(SYNTAX_ERROR.into());
         }
@@ -254,13 +268,14 @@ impl Search {
             .into());
         }
         let name = String::from_utf8_lossy(call.word(0));
-        if kind.is_search() && self.given_by.is_none() {
+        let needs_both = kind.is_search() && self.polygon.is_none();
+        if needs_both && self.given_by.is_none() {
             return Err(format!(
                 "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {name}"
             )
             .into());
         }
-        if kind.is_search() && self.shape.is_none() {
+        if needs_both && self.shape.is_none() {
             return Err(format!(
                 "ERR exactly one of BYRADIUS and BYBOX can be specified for {name}"
             )
@@ -274,10 +289,15 @@ impl Search {
 
     /// The matching members in the requested order.
     fn hits(&self, set: &SortedSet) -> Vec<Hit> {
-        let Some((center, shape)) = self.center.zip(self.shape) else {
-            return Vec::new();
+        let (center, cells) = match (self.center, self.shape, &self.polygon) {
+            (Some(center), Some(shape), _) => (center, scores_around(center, shape.reach_m())),
+            (Some(center), _, Some(polygon)) => (center, polygon.scores()),
+            _ => return Vec::new(),
         };
-        let cells = scores_around(center, shape.reach_m());
+        let distance = |place| match &self.polygon {
+            Some(polygon) => polygon.contains(place).then(|| center.distance(place)),
+            None => self.shape?.distance(center, place),
+        };
         let near = cells.iter().flat_map(|scores| set.within(scores));
         let near = near.filter_map(|(score, member)| {
             let place = Place::of_score(*score);
@@ -285,7 +305,7 @@ impl Search {
                 member: member.clone(),
                 score: *score,
                 place,
-                distance_m: shape.distance(center, place)?,
+                distance_m: distance(place)?,
             })
         });
         let count = self.count.unwrap_or(usize::MAX);
@@ -349,6 +369,15 @@ fn search(call: &mut Call<'_>, kind: Kind, is_read: bool) -> Outcome {
     count_of(count)
 }
 
+fn by_polygon(words: &[Bytes]) -> Option<&'static str> {
+    let syntax = match words.is(0, "GEOSEARCH") {
+        true => options::GEOSEARCH,
+        false => options::GEOSEARCHSTORE,
+    };
+    let operand = syntax.operands_of(words, &["BYPOLYGON"]).next();
+    operand.map(|_| "BYPOLYGON")
+}
+
 fn georadius(call: &mut Call<'_>) -> Outcome {
     search(call, Kind::AroundPlace, false)
 }
@@ -381,7 +410,8 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Geo:
         "Returns or stores the members near a member";
     "GEORADIUSBYMEMBER_RO" -5 [READONLY] key(R) => georadiusbymember_ro,
         "Returns the members near a member";
-    "GEOSEARCH" -7 [READONLY] key(R) => geosearch, "Returns the members in a circle or box";
+    "GEOSEARCH" -7 [READONLY] key(R) => geosearch,
+        "Returns the members in a circle, box or polygon", new_option: Some(by_polygon);
     "GEOSEARCHSTORE" -8 [WRITE DENYOOM] two(W, R) => geosearchstore,
-        "Stores the members in a circle or box";
+        "Stores the members in a circle, box or polygon", new_option: Some(by_polygon);
 };

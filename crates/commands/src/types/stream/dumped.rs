@@ -2,19 +2,23 @@
 //!
 //! ```text
 //! stream    nodes | length | last id | first id | greatest deleted id | added | groups
+//!           | duration s | most per producer | producers | IIDs added | duplicates
 //! node      id | listpack: entries | deleted | field ... | 0 | entry ...
 //! entry     flags | id less that of the node | fields and values | elements so far
 //! group     name | last id | read | pending: id, delivered ms, deliveries | consumers
+//!           | released: id
 //! consumer  name | seen ms | active ms | pending: id
+//! producer  name | IIDs: IID, id
 //! ```
 //!
 //! Every list is preceded by its length. An entry with the fields of its node has only values.
-//! Older types lack the counters and the consumers' active times.
+//! Older types lack some of this: see [`Layout`].
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::producers::{DURATION_S_MAX, Identity, PER_PRODUCER_MAX, Producers};
 use super::{Consumer, Group, Id, Pending, PendingList, Stream};
 use crate::Refusal;
 use crate::dump::packed::{Listpack, listpack};
@@ -27,19 +31,22 @@ const NODE_ENTRIES: usize = 100;
 const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
 
+/// The types of serialized streams. Each has all that those before it have.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Layout {
+    /// Redis 5.
+    First,
+    /// Redis 7.0: `entries-added` and `entries-read`.
+    Counted,
+    /// Redis 7.2: the consumers' active times.
+    WithTimes,
+    /// Redis 8.6: idempotent producers.
+    WithProducers,
+    /// Redis 8.8: entries that `XNACK` has released.
+    WithReleased,
+}
+
 impl Id {
-    fn of_bytes(bytes: [u8; 16]) -> Id {
-        let both = u128::from_be_bytes(bytes);
-        Id {
-            ms: (both >> 64) as u64,
-            seq: both as u64,
-        }
-    }
-
-    fn to_bytes(self) -> [u8; 16] {
-        (u128::from(self.ms) << 64 | u128::from(self.seq)).to_be_bytes()
-    }
-
     fn read(reader: &mut Reader) -> Result<Id, Refusal> {
         Ok(Id {
             ms: reader.length()?,
@@ -53,7 +60,8 @@ impl Id {
     }
 }
 
-pub(crate) fn write(stream: &Stream, out: &mut Writer) {
+/// `layout` is at least [`Layout::Counted`].
+pub(crate) fn write(stream: &Stream, layout: Layout, now_ms: u64, out: &mut Writer) {
     let entries: Vec<&(Id, Vec<Bytes>)> = stream.entries.iter().collect();
     let nodes = entries.chunks(NODE_ENTRIES);
     out.length(nodes.len() as u64);
@@ -76,19 +84,70 @@ pub(crate) fn write(stream: &Stream, out: &mut Writer) {
         out.length(group.pending.len() as u64);
         for pending in group.pending.since(Id::ZERO, None) {
             out.bytes(&pending.id.to_bytes());
-            out.bytes(&pending.delivered_ms.to_le_bytes());
+            out.bytes(&pending.shown_ms().to_le_bytes());
             out.length(pending.deliveries);
         }
         out.length(group.consumers.len() as u64);
         for (name, consumer) in &group.consumers {
             out.string(name);
             out.bytes(&consumer.seen_ms.to_le_bytes());
-            out.length(group.pending.count_of(name) as u64);
+            if layout >= Layout::WithTimes {
+                out.bytes(&consumer.active_ms.unwrap_or(u64::MAX).to_le_bytes());
+            }
+            out.length(group.pending.count_of(Some(name)) as u64);
             for pending in group.pending.since(Id::ZERO, Some(name)) {
                 out.bytes(&pending.id.to_bytes());
             }
         }
+        if layout >= Layout::WithReleased {
+            let mut released = group.pending.released();
+            released.sort_by_key(|pending| pending.delivered_ms);
+            out.length(released.len() as u64);
+            released.iter().for_each(|it| out.bytes(&it.id.to_bytes()));
+        }
     }
+    if layout >= Layout::WithProducers {
+        let none = Producers::default();
+        write_producers(stream.producers.as_deref().unwrap_or(&none), now_ms, out);
+    }
+}
+
+fn write_producers(producers: &Producers, now_ms: u64, out: &mut Writer) {
+    let live = producers.live(now_ms);
+    out.length(producers.duration_s);
+    out.length(producers.per_producer);
+    out.length(live.len() as u64);
+    for (name, iids) in live {
+        out.string(&name);
+        out.length(iids.len() as u64);
+        for (iid, id) in iids {
+            out.string(&iid);
+            id.write(out);
+        }
+    }
+    out.length(producers.added);
+    out.length(producers.duplicates);
+}
+
+fn read_producers(reader: &mut Reader) -> Result<Producers, Refusal> {
+    let mut producers = Producers::default();
+    (producers.duration_s, producers.per_producer) = (reader.length()?, reader.length()?);
+    if !(1..=DURATION_S_MAX).contains(&producers.duration_s)
+        || !(1..=PER_PRODUCER_MAX).contains(&producers.per_producer)
+    {
+        return Err(BAD_DATA.into());
+    }
+    for _ in 0..reader.length()? {
+        let producer = reader.string()?;
+        for _ in 0..reader.length()? {
+            let (producer, iid) = (producer.clone(), reader.string()?);
+            let identity = Identity { producer, iid };
+            identity.check()?;
+            producers.record(&identity, Id::read(reader)?);
+        }
+    }
+    (producers.added, producers.duplicates) = (reader.length()?, reader.length()?);
+    Ok(producers)
 }
 
 fn node_of(first: Id, entries: &[&(Id, Vec<Bytes>)]) -> Vec<u8> {
@@ -118,12 +177,7 @@ fn node_of(first: Id, entries: &[&(Id, Vec<Bytes>)]) -> Vec<u8> {
     node.finish()
 }
 
-/// `is_counted`: the dump has `entries-added`. `has_times`: it has the consumers' active times.
-pub(crate) fn read(
-    reader: &mut Reader,
-    is_counted: bool,
-    has_times: bool,
-) -> Result<Stream, Refusal> {
+pub(crate) fn read(reader: &mut Reader, layout: Layout) -> Result<Stream, Refusal> {
     let mut stream = Stream {
         is_made: true,
         ..Stream::default()
@@ -136,7 +190,7 @@ pub(crate) fn read(
     let length = reader.length()?;
     stream.last = Id::read(reader)?;
     stream.added = length;
-    if is_counted {
+    if layout >= Layout::Counted {
         Id::read(reader)?;
         stream.greatest_deleted = Id::read(reader)?;
         stream.added = reader.length()?;
@@ -149,10 +203,14 @@ pub(crate) fn read(
     }
     for _ in 0..reader.length()? {
         let name = reader.string()?;
-        let group = read_group(&stream, reader, is_counted, has_times)?;
+        let group = read_group(&stream, reader, layout)?;
         if stream.groups.insert(name, group).is_some() {
             return Err(BAD_DATA.into());
         }
+    }
+    if layout >= Layout::WithProducers {
+        let producers = Some(read_producers(reader)?).filter(|it| !it.is_default());
+        stream.producers = producers.map(Box::new);
     }
     Ok(stream)
 }
@@ -198,16 +256,11 @@ fn read_node(stream: &mut Stream, first: Id, node: &[Bytes]) -> Option<()> {
     Some(())
 }
 
-fn read_group(
-    stream: &Stream,
-    reader: &mut Reader,
-    is_counted: bool,
-    has_times: bool,
-) -> Result<Group, Refusal> {
+fn read_group(stream: &Stream, reader: &mut Reader, layout: Layout) -> Result<Group, Refusal> {
     let last = Id::read(reader)?;
     let mut group = Group {
         last,
-        read: match is_counted {
+        read: match layout >= Layout::Counted {
             true => Some(reader.length()?).filter(|read| *read != u64::MAX),
             false => stream.count_to(last),
         },
@@ -218,35 +271,47 @@ fn read_group(
         let id = Id::of_bytes(reader.number()?);
         let pending = Pending {
             id,
-            consumer: Bytes::new(),
-            delivered_ms: u64::from_le_bytes(reader.number()?),
+            consumer: None,
+            delivered_ms: i64::from_le_bytes(reader.number()?).max(0).cast_unsigned(),
             deliveries: reader.length()?,
         };
         all.insert(id, pending);
     }
-    let mut owned = 0;
+    // Each pending entry must be listed exactly once: for a consumer, or as released.
+    let mut listed = BTreeMap::new();
+    let mut list = |reader: &mut Reader, consumer: Option<&Bytes>, position: u64| {
+        let id = Id::of_bytes(reader.number()?);
+        let mut pending = all.remove(&id).ok_or(BAD_DATA)?;
+        pending.consumer = consumer.cloned();
+        if consumer.is_none() {
+            pending.delivered_ms = position;
+        }
+        listed.insert(id, pending);
+        Ok::<(), Refusal>(())
+    };
     for _ in 0..reader.length()? {
         let name = reader.string()?;
         let seen_ms = u64::from_le_bytes(reader.number()?);
-        let active_ms = match has_times {
+        let active_ms = match layout >= Layout::WithTimes {
             true => u64::try_from(i64::from_le_bytes(reader.number()?)).ok(),
             false => Some(seen_ms),
         };
-        for _ in 0..reader.length()? {
-            let id = Id::of_bytes(reader.number()?);
-            all.get_mut(&id).ok_or(BAD_DATA)?.consumer = name.clone();
-            owned += 1;
+        for position in 0..reader.length()? {
+            list(reader, Some(&name), position)?;
         }
         let consumer = Consumer { seen_ms, active_ms };
         if group.consumers.insert(name, consumer).is_some() {
             return Err(BAD_DATA.into());
         }
     }
-    // Each pending entry must belong to exactly one consumer.
-    let is_owned = |pending: &Pending| group.consumers.contains_key(&pending.consumer);
-    if owned != all.len() || !all.values().all(is_owned) {
+    if layout >= Layout::WithReleased {
+        for position in 0..reader.length()? {
+            list(reader, None, position)?;
+        }
+    }
+    if !all.is_empty() {
         return Err(BAD_DATA.into());
     }
-    group.pending = PendingList::of(all.into_values());
+    group.pending = PendingList::of(listed.into_values());
     Ok(group)
 }

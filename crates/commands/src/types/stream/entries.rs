@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 
+use super::deletion::References;
+use super::producers::Identity;
 use super::{Id, Stream, entry_reply};
 use crate::args::{NOT_AN_INTEGER, SYNTAX_ERROR};
 use crate::call::{Call, Outcome, count_of};
@@ -29,12 +31,17 @@ struct Trim {
     keep: Keep,
     /// For approximate trimming, the most entries to remove.
     limit: Option<usize>,
+    references: References,
 }
 
 /// The options of `XADD` and `XTRIM`.
 struct Options {
     trim: Option<Trim>,
     makes_no_stream: bool,
+    /// The producer of `IDMP` or `IDMPAUTO`, and the IID of the former.
+    producer: Option<(Bytes, Option<Bytes>)>,
+    /// The name of an option that came after Redis 7.2.
+    new_option: Option<&'static str>,
     /// The position of the next argument.
     at: usize,
 }
@@ -63,15 +70,16 @@ pub(super) fn bound(word: &[u8], is_end: bool) -> Result<Id, Refusal> {
     }
 }
 
-fn options(call: &Call<'_>, is_add: bool) -> Result<Options, Refusal> {
+fn options(words: &[Bytes], is_add: bool) -> Result<Options, Refusal> {
     let (mut keep, mut limit, mut is_rough, mut makes_no_stream) = (None, None, false, false);
+    let (mut references, mut producer, mut new_option) = (None, None, None);
     let mut at = 2;
-    while at < call.len() {
-        let more = call.len() - 1 - at;
-        let is_length = call.is(at, "MAXLEN");
-        if is_add && call.is(at, "*") {
+    while at < words.len() {
+        let more = words.len() - 1 - at;
+        let is_length = words.is(at, "MAXLEN");
+        if is_add && words.is(at, "*") {
             break;
-        } else if more > 0 && (is_length || call.is(at, "MINID")) {
+        } else if more > 0 && (is_length || words.is(at, "MINID")) {
             if keep.is_some() {
                 return Err(
                     "ERR syntax error, MAXLEN and MINID options at the same time are not \
@@ -79,26 +87,54 @@ fn options(call: &Call<'_>, is_add: bool) -> Result<Options, Refusal> {
                         .into(),
                 );
             }
-            is_rough = more >= 2 && call.is(at + 1, "~");
-            if is_rough || more >= 2 && call.is(at + 1, "=") {
+            is_rough = more >= 2 && words.is(at + 1, "~");
+            if is_rough || more >= 2 && words.is(at + 1, "=") {
                 at += 1;
             }
             keep = Some(match is_length {
                 true => Keep::Newest(
-                    usize::try_from(call.integer(at + 1)?)
+                    usize::try_from(words.integer(at + 1)?)
                         .map_err(|_| "ERR The MAXLEN argument must be >= 0.")?,
                 ),
-                false => Keep::From(id(call.word(at + 1))?),
+                false => Keep::From(id(words.arg(at + 1))?),
             });
             at += 2;
-        } else if more > 0 && call.is(at, "LIMIT") {
-            let number = usize::try_from(call.integer(at + 1)?);
+        } else if more > 0 && words.is(at, "LIMIT") {
+            let number = usize::try_from(words.integer(at + 1)?);
             limit = Some(number.map_err(|_| "ERR The LIMIT argument must be >= 0.")?);
             at += 2;
-        } else if is_add && call.is(at, "NOMKSTREAM") {
+        } else if is_add && words.is(at, "NOMKSTREAM") {
             makes_no_stream = true;
             at += 1;
+        } else if let (Some((name, option)), None) = (References::option(words, at), references) {
+            (references, new_option) = (Some(option), Some(name));
+            at += 1;
+        } else if is_add
+            && (more > 0 && words.is(at, "IDMPAUTO") || more > 1 && words.is(at, "IDMP"))
+        {
+            let iid = words.is(at, "IDMP").then(|| words[at + 2].clone());
+            let name = if iid.is_some() { "IDMP" } else { "IDMPAUTO" };
+            if producer.is_some() {
+                return Err("ERR syntax error, IDMP/IDMPAUTO specified multiple times".into());
+            }
+            if words[at + 1].is_empty() {
+                return Err(
+                    format!("ERR syntax error, {name} requires a non-empty producer ID").into(),
+                );
+            }
+            if iid.as_ref().is_some_and(Bytes::is_empty) {
+                return Err("ERR syntax error, IDMP requires a non-empty idempotent ID".into());
+            }
+            let length = 2 + usize::from(iid.is_some());
+            (producer, new_option) = (Some((words[at + 1].clone(), iid)), Some(name));
+            at += length;
         } else if is_add {
+            id(words[at].strip_suffix(b"-*").unwrap_or(&words[at]))?;
+            if producer.is_some() {
+                let why =
+                    "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs";
+                return Err(why.into());
+            }
             break;
         } else {
             return Err(SYNTAX_ERROR.into());
@@ -123,6 +159,7 @@ fn options(call: &Call<'_>, is_add: bool) -> Result<Options, Refusal> {
         }
         (Some(keep), limit) => Some(Trim {
             keep,
+            references: references.unwrap_or_default(),
             limit: is_rough.then(|| match limit {
                 Some(0) => usize::MAX,
                 limit => limit.unwrap_or(LIMIT),
@@ -132,8 +169,14 @@ fn options(call: &Call<'_>, is_add: bool) -> Result<Options, Refusal> {
     Ok(Options {
         trim,
         makes_no_stream,
+        producer,
+        new_option,
         at,
     })
+}
+
+fn new_option(words: &[Bytes]) -> Option<&'static str> {
+    options(words, words.is(0, "XADD")).ok()?.new_option
 }
 
 impl Stream {
@@ -143,11 +186,23 @@ impl Stream {
             Keep::Newest(length) => self.entries.len().saturating_sub(length),
             Keep::From(id) => self.entries.count_before(&id.sort_key()),
         };
+        if trim.references == References::Respected {
+            let end = match trim.keep {
+                Keep::Newest(_) => self.entries.len(),
+                Keep::From(_) => surplus,
+            };
+            return self.trim_acknowledged(surplus, end.min(trim.limit.unwrap_or(end)));
+        }
         let removed = match trim.limit {
+            // As in Redis, `~` only limits the work here.
+            Some(limit) if trim.references == References::Deleted => surplus.min(limit),
             Some(limit) if surplus == self.entries.len() && surplus <= limit => surplus,
             Some(limit) => surplus.min(limit) / BLOCK * BLOCK,
             None => surplus,
         };
+        if trim.references == References::Deleted {
+            self.forget_oldest(removed);
+        }
         self.entries.cut(0..removed);
         removed
     }
@@ -184,13 +239,9 @@ impl Stream {
 }
 
 fn xadd(call: &mut Call<'_>) -> Outcome {
-    let options = options(call, true)?;
+    let options = options(call.words, true)?;
     let word = call.word(options.at);
     let is_whole = word != "*" && !word.ends_with(b"-*");
-    if options.at < call.len() && word != "*" {
-        let of_time = word.strip_suffix(b"-*").unwrap_or(word);
-        id(of_time)?;
-    }
     let fields = call.rest(options.at + 1);
     if fields.len() < 2 || fields.len() % 2 == 1 {
         return Err(call.wrong_number());
@@ -201,9 +252,29 @@ fn xadd(call: &mut Call<'_>) -> Outcome {
     if options.makes_no_stream && call.see::<Stream>(1)?.is_none() {
         return Ok(Reply::Nil);
     }
+    let identity = options.producer.map(|(producer, iid)| Identity {
+        producer,
+        iid: iid.unwrap_or_else(|| Identity::iid_of(fields)),
+    });
+    let checked = identity.iter().try_for_each(Identity::check);
+    checked.map_err(|why| call.db.over_limit(why))?;
     let now_ms = call.db.now_ms();
     let stream = call.fill::<Stream>(1)?;
+    if let (Some(identity), Some(producers)) = (&identity, &mut stream.producers)
+        && let Some(id) = producers.find(identity, now_ms)
+    {
+        producers.duplicates = producers.duplicates.saturating_add(1);
+        call.db.changed(call.word(1));
+        return Ok(id.reply());
+    }
     let id = stream.next_id(word, now_ms)?;
+    if let Some(identity) = &identity {
+        stream
+            .producers
+            .get_or_insert_default()
+            .record(identity, id);
+    }
+    stream.producers.iter_mut().for_each(|it| it.expire(now_ms));
     stream.insert(id, fields.to_vec());
     (stream.last, stream.is_made) = (id, true);
     stream.added += 1;
@@ -216,7 +287,7 @@ fn xadd(call: &mut Call<'_>) -> Outcome {
 }
 
 fn xtrim(call: &mut Call<'_>) -> Outcome {
-    let options = options(call, false)?;
+    let options = options(call.words, false)?;
     let (Some(stream), Some(trim)) = (call.edit::<Stream>(1)?, &options.trim) else {
         return count_of(0);
     };
@@ -277,13 +348,7 @@ fn xdel(call: &mut Call<'_>) -> Outcome {
     let Some(stream) = call.edit::<Stream>(1)? else {
         return count_of(0);
     };
-    let mut removed = 0;
-    for id in ids {
-        if stream.remove(id) {
-            stream.greatest_deleted = id.max(stream.greatest_deleted);
-            removed += 1;
-        }
-    }
+    let removed = ids.into_iter().filter(|id| stream.delete(*id)).count();
     call.changed_by(removed, "xdel")
 }
 
@@ -345,6 +410,8 @@ pub(super) struct Reading<'a> {
     pub(super) count: usize,
     pub(super) group: Option<(&'a Bytes, &'a Bytes)>,
     pub(super) needs_no_ack: bool,
+    /// `CLAIM`: pending entries that have been idle for this long are delivered first.
+    pub(super) idle_ms: Option<u64>,
     pub(super) keys: &'a [Bytes],
     pub(super) ids: &'a [Bytes],
 }
@@ -355,6 +422,7 @@ pub(super) fn reading<'a>(call: &Call<'a>) -> Result<Reading<'a>, Refusal> {
         count: usize::MAX,
         group: None,
         needs_no_ack: false,
+        idle_ms: None,
         keys: &[],
         ids: &[],
     };
@@ -374,13 +442,13 @@ pub(super) fn reading<'a>(call: &Call<'a>) -> Result<Reading<'a>, Refusal> {
             let rest = call.rest(at + 1);
             if rest.len() % 2 == 1 {
                 let (name, sign) = if of_group {
-                    ("xreadgroup", '>')
+                    ("xreadgroup", "ID or '>'")
                 } else {
-                    ("xread", '$')
+                    ("xread", "ID, '+', or '$'")
                 };
                 return Err(format!(
-                    "ERR Unbalanced '{name}' list of streams: for each stream key an ID or \
-                    '{sign}' must be specified."
+                    "ERR Unbalanced '{name}' list of streams: for each stream key an {sign} \
+                    must be specified."
                 )
                 .into());
             }
@@ -394,6 +462,18 @@ pub(super) fn reading<'a>(call: &Call<'a>) -> Result<Reading<'a>, Refusal> {
                 );
             }
             reading.group = Some((call.word(at + 1), call.word(at + 2)));
+        } else if more > 0 && call.is(at, "CLAIM") {
+            if !of_group {
+                return Err(
+                    "ERR The CLAIM option is only supported by XREADGROUP. You called \
+                    XREAD instead."
+                        .into(),
+                );
+            }
+            let idle_ms = integer(call.word(at + 1));
+            let idle_ms = idle_ms.ok_or("ERR min-idle-time is not an integer or out of range")?;
+            let why = "ERR min-idle-time must be a positive integer";
+            reading.idle_ms = Some(u64::try_from(idle_ms).map_err(|_| why)?);
         } else if call.is(at, "NOACK") {
             if !of_group {
                 return Err(
@@ -416,6 +496,16 @@ pub(super) fn reading<'a>(call: &Call<'a>) -> Result<Reading<'a>, Refusal> {
     Ok(reading)
 }
 
+/// The option of `XREAD` or `XREADGROUP` that came after Redis 7.2.
+pub(super) fn new_read_option(words: &[Bytes]) -> Option<&'static str> {
+    if XREAD.operands_of(words, &["CLAIM"]).next().is_some() {
+        return Some("CLAIM");
+    }
+    let rest = &words[XREAD.operands_of(words, &["STREAMS"]).next()?..];
+    let mut ids = rest[rest.len() / 2..].iter();
+    ids.any(|id| id == "+").then_some("with the ID +")
+}
+
 /// The entries by key, or nil if there are none.
 pub(super) fn read_reply(read: Vec<(Reply, Reply)>) -> Reply {
     match read.is_empty() {
@@ -431,6 +521,10 @@ fn xread(call: &mut Call<'_>) -> Outcome {
         let stream = call.db.see::<Stream>(key)?;
         after.push(match &word[..] {
             b"$" => stream.map_or(Id::ZERO, |stream| stream.last),
+            b"+" => {
+                let last = stream.and_then(|stream| stream.entries.last());
+                last.and_then(|(id, _)| id.previous()).unwrap_or(Id::ZERO)
+            }
             b">" => {
                 return Err(
                     "ERR The > ID can be specified only when calling XREADGROUP using the \
@@ -458,12 +552,15 @@ fn xread(call: &mut Call<'_>) -> Outcome {
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Stream:
-    "XADD" -5 [WRITE DENYOOM FAST BATCH HANDOVER] key(W) => xadd, "Appends an entry";
-    "XTRIM" -4 [WRITE] key(W) => xtrim, "Removes the oldest entries";
+    "XADD" -5 [WRITE DENYOOM FAST BATCH HANDOVER] key(W) => xadd, "Appends an entry",
+        new_option: Some(new_option);
+    "XTRIM" -4 [WRITE] key(W) => xtrim, "Removes the oldest entries",
+        new_option: Some(new_option);
     "XLEN" 2 [READONLY FAST] key(META) => xlen, "Counts the entries";
     "XRANGE" -4 [READONLY] key(R) => xrange, "Returns the entries between two IDs";
     "XREVRANGE" -4 [READONLY] key(R) => xrevrange, "Returns a range of entries, newest first";
     "XDEL" -3 [WRITE FAST] key(W) => xdel, "Deletes entries";
     "XSETID" -3 [WRITE DENYOOM FAST] key(W) => xsetid, "Sets the last ID";
-    "XREAD" -4 [READONLY BLOCKING] STREAMS => xread, "Returns the entries after an ID, or blocks";
+    "XREAD" -4 [READONLY BLOCKING] STREAMS => xread, "Returns the entries after an ID, or blocks",
+        new_option: Some(new_read_option);
 };

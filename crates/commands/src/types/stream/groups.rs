@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 
-use super::entries::{bound, id, read_reply, reading};
+use super::entries::{bound, id, new_read_option, read_reply, reading};
+use super::release::{claim_idle, with_history};
 use super::{Consumer, Group, Id, Pending, Stream, entry_reply};
 use crate::args::{NOT_AN_INTEGER, SYNTAX_ERROR};
 use crate::call::{Call, Outcome, count_of, flag};
@@ -27,7 +28,7 @@ const NEW_CONSUMER: &str = "xgroup-createconsumer";
 const NEEDS_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE \
     you may want to use the MKSTREAM option to create an empty stream automatically.";
 
-fn no_group(key: &Bytes, group: &Bytes) -> Refusal {
+pub(super) fn no_group(key: &Bytes, group: &Bytes) -> Refusal {
     format!(
         "NOGROUP No such key '{}' or consumer group '{}'",
         String::from_utf8_lossy(key),
@@ -48,7 +49,7 @@ impl Group {
     }
 
     /// Creates the consumer if necessary, and updates its seen time.
-    fn see(&mut self, name: &Bytes, now_ms: u64) -> &mut Consumer {
+    pub(super) fn see(&mut self, name: &Bytes, now_ms: u64) -> &mut Consumer {
         let consumer = self.consumers.entry(name.clone()).or_default();
         consumer.seen_ms = now_ms;
         consumer
@@ -205,7 +206,7 @@ fn deliver(
         if !needs_no_ack {
             group.pending.put(Pending {
                 id,
-                consumer: consumer.clone(),
+                consumer: Some(consumer.clone()),
                 delivered_ms: now_ms,
                 deliveries: 1,
             });
@@ -239,7 +240,7 @@ fn deliver_again(
         replies.push(match stream.fields_of(id) {
             Some(fields) => {
                 pending.delivered_ms = now_ms;
-                pending.deliveries += 1;
+                pending.count_delivery();
                 group.pending.put(pending);
                 entry_reply(id, &fields)
             }
@@ -268,13 +269,14 @@ fn xreadgroup(call: &mut Call<'_>) -> Outcome {
         }
         after.push(match &word[..] {
             b">" => None,
-            b"$" => {
-                return Err(
-                    "ERR The $ ID is meaningless in the context of XREADGROUP: you want \
-                    to read the history of this consumer by specifying a proper ID, or use the > \
-                    ID to get new messages. The $ ID would just return an empty result set."
-                        .into(),
-                );
+            [sign @ (b'$' | b'+')] => {
+                let sign = char::from(*sign);
+                return Err(format!(
+                    "ERR The {sign} ID is meaningless in the context of XREADGROUP: you want to \
+                    read the history of this consumer by specifying a proper ID, or use the > ID \
+                    to get new messages. The {sign} ID would just return an empty result set."
+                )
+                .into());
             }
             word => Some(id(word)?),
         });
@@ -291,9 +293,16 @@ fn xreadgroup(call: &mut Call<'_>) -> Outcome {
         let is_new = !its.consumers.contains_key(consumer);
         let must_store = its.record_poll(consumer, now_ms);
         let (who, count) = ((group, consumer), reading.count);
-        let replies = match after {
-            None => deliver(stream, who, count, reading.needs_no_ack, now_ms),
-            Some(after) => deliver_again(stream, who, after, count, now_ms),
+        let replies = match (after, reading.idle_ms) {
+            (None, None) => deliver(stream, who, count, reading.needs_no_ack, now_ms),
+            (None, Some(idle_ms)) => {
+                let mut replies = claim_idle(stream, who, (count, idle_ms), now_ms);
+                let left = count - replies.len();
+                let new = deliver(stream, who, left, reading.needs_no_ack, now_ms);
+                replies.extend(new.into_iter().map(|entry| with_history(entry, 0, 0)));
+                replies
+            }
+            (Some(after), _) => deliver_again(stream, who, after, count, now_ms),
         };
         let is_read = after.is_some() || !replies.is_empty();
         if is_new {
@@ -370,7 +379,7 @@ fn xpending(call: &mut Call<'_>) -> Outcome {
         let counts = group
             .consumers
             .keys()
-            .map(|name| (name, group.pending.count_of(name)));
+            .map(|name| (name, group.pending.count_of(Some(name))));
         let counts = counts
             .filter(|(_, count)| *count > 0)
             .map(|(consumer, count)| {
@@ -388,12 +397,15 @@ fn xpending(call: &mut Call<'_>) -> Outcome {
         .pending
         .since(first, consumer.map(|name| &name[..]))
         .take_while(|pending| pending.id <= last)
-        .filter(|pending| now_ms.saturating_sub(pending.delivered_ms) >= idle_ms);
+        .filter(|pending| pending.is_idle_for(idle_ms, now_ms));
     let pending = pending.take(count).map(|pending| {
         Reply::Array(vec![
             pending.id.reply(),
-            Reply::Bulk(pending.consumer.clone()),
-            Reply::Integer(now_ms.saturating_sub(pending.delivered_ms) as i64),
+            Reply::Bulk(pending.shown_consumer()),
+            Reply::Integer(match pending.consumer {
+                Some(_) => now_ms.saturating_sub(pending.delivered_ms) as i64,
+                None => -1,
+            }),
             Reply::Integer(pending.deliveries as i64),
         ])
     });
@@ -430,11 +442,11 @@ struct Claim {
 
 impl Claim {
     fn take(&self, mut pending: Pending) -> Pending {
-        pending.consumer = self.consumer.clone();
+        pending.consumer = Some(self.consumer.clone());
         pending.delivered_ms = self.delivered_ms;
         match self.deliveries {
             Some(deliveries) => pending.deliveries = deliveries,
-            None if !self.is_quiet => pending.deliveries += 1,
+            None if !self.is_quiet => pending.count_delivery(),
             None => {}
         }
         pending
@@ -510,14 +522,14 @@ fn xclaim(call: &mut Call<'_>) -> Outcome {
             continue;
         };
         let known = group.pending.get(id);
-        let is_due = |pending: &Pending| now_ms.saturating_sub(pending.delivered_ms) >= idle_ms;
+        let is_due = |pending: &Pending| pending.is_idle_for(idle_ms, now_ms);
         if !known.as_ref().map_or(is_forced, is_due) {
             continue;
         }
         group.see(&claim.consumer, now_ms).active_ms = Some(now_ms);
         let pending = known.unwrap_or_else(|| Pending {
             id,
-            consumer: claim.consumer.clone(),
+            consumer: None,
             delivered_ms: now_ms,
             deliveries: 0,
         });
@@ -577,12 +589,16 @@ fn xautoclaim(call: &mut Call<'_>) -> Outcome {
         }
         left -= 1;
         let Some(fields) = stream.fields_of(id) else {
+            // Its page may only be missing. Then go on, to ask for all pages in one round.
+            if stream.is_short_of_pages() {
+                continue;
+            }
             group.pending.remove(id);
             gone.push(id.reply());
             count -= 1;
             continue;
         };
-        if now_ms.saturating_sub(pending.delivered_ms) < idle_ms {
+        if !pending.is_idle_for(idle_ms, now_ms) {
             continue;
         }
         group.pending.put(claim.take(pending));
@@ -603,7 +619,7 @@ fn xautoclaim(call: &mut Call<'_>) -> Outcome {
 pub(crate) const COMMANDS: &[Spec] = commands! { Stream:
     "XGROUP" -2 [] NO_KEYS => xgroup, "Manages consumer groups", subcommands: XGROUP;
     "XREADGROUP" -7 [WRITE BLOCKING] STREAMS => xreadgroup,
-        "Delivers entries to a consumer of a group, or blocks";
+        "Delivers entries to a consumer of a group, or blocks", new_option: Some(new_read_option);
     "XACK" -4 [WRITE FAST] key(W) => xack, "Acknowledges entries";
     "XPENDING" -3 [READONLY] key(R) => xpending, "Lists the unacknowledged entries";
     "XCLAIM" -6 [WRITE FAST] key(W) => xclaim, "Gives pending entries to another consumer";

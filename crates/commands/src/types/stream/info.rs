@@ -31,11 +31,12 @@ fn entry(entry: Option<&(Id, Vec<Bytes>)>) -> Reply {
     entry.map_or(Reply::Nil, |(id, fields)| entry_reply(*id, fields))
 }
 
-/// The fields that both forms of `XINFO STREAM` begin with.
-fn head(stream: &Stream) -> Vec<(&'static str, Reply)> {
+/// The fields that both forms of `XINFO STREAM` begin with. Those of Redis 8 appear only for a
+/// stream that uses what they describe, because older clients fail on fields they do not know.
+fn head(stream: &Stream, now_ms: u64) -> Vec<(&'static str, Reply)> {
     // Redis describes its radix tree here, which does not exist in this database.
     let nodes = u64::from(!stream.entries.is_empty());
-    vec![
+    let mut fields = vec![
         ("length", Reply::length(stream.entries.len())),
         ("radix-tree-keys", number(nodes)),
         ("radix-tree-nodes", number(nodes + 1)),
@@ -43,7 +44,22 @@ fn head(stream: &Stream) -> Vec<(&'static str, Reply)> {
         ("max-deleted-entry-id", stream.greatest_deleted.reply()),
         ("entries-added", number(stream.added)),
         ("recorded-first-entry-id", stream.first().reply()),
-    ]
+    ];
+    if let Some(producers) = &stream.producers {
+        let live = producers.live(now_ms);
+        fields.extend([
+            ("idmp-duration", number(producers.duration_s)),
+            ("idmp-maxsize", number(producers.per_producer)),
+            ("pids-tracked", Reply::length(live.len())),
+            (
+                "iids-tracked",
+                Reply::length(live.values().map(Vec::len).sum()),
+            ),
+            ("iids-added", number(producers.added)),
+            ("iids-duplicates", number(producers.duplicates)),
+        ]);
+    }
+    fields
 }
 
 fn whole_group(stream: &Stream, (name, group): (&Bytes, &Group), count: usize) -> Reply {
@@ -54,8 +70,8 @@ fn whole_group(stream: &Stream, (name, group): (&Bytes, &Group), count: usize) -
         .map(|pending| {
             Reply::Array(vec![
                 pending.id.reply(),
-                Reply::Bulk(pending.consumer.clone()),
-                number(pending.delivered_ms),
+                Reply::Bulk(pending.shown_consumer()),
+                number(pending.shown_ms()),
                 number(pending.deliveries),
             ])
         });
@@ -76,19 +92,27 @@ fn whole_group(stream: &Stream, (name, group): (&Bytes, &Group), count: usize) -
             ("name", Reply::Bulk(name.clone())),
             ("seen-time", number(consumer.seen_ms)),
             ("active-time", Reply::Integer(active_ms)),
-            ("pel-count", Reply::length(group.pending.count_of(name))),
+            (
+                "pel-count",
+                Reply::length(group.pending.count_of(Some(name))),
+            ),
             ("pending", Reply::Array(own.collect())),
         ])
     });
-    named(vec![
+    let mut fields = vec![
         ("name", Reply::Bulk(name.clone())),
         ("last-delivered-id", group.last.reply()),
         ("entries-read", or_nil(group.read)),
         ("lag", stream.lag(group).map_or(Reply::Nil, Reply::Integer)),
         ("pel-count", Reply::length(group.pending.len())),
+    ];
+    let released = Some(group.pending.count_of(None)).filter(|count| *count > 0);
+    fields.extend(released.map(|count| ("nacked-count", Reply::length(count))));
+    fields.extend([
         ("pending", Reply::Array(pending.collect())),
         ("consumers", Reply::Array(consumers.collect())),
-    ])
+    ]);
+    named(fields)
 }
 
 fn stream_info(call: &mut Call<'_>) -> Outcome {
@@ -103,8 +127,9 @@ fn stream_info(call: &mut Call<'_>) -> Outcome {
         }
         _ => return Err(call.spec.wrong_options(call.word(1))),
     };
+    let now_ms = call.db.now_ms();
     let stream = call.see::<Stream>(2)?.ok_or("ERR no such key")?;
-    let mut told = head(stream);
+    let mut told = head(stream, now_ms);
     match full {
         None => told.extend([
             ("groups", Reply::length(stream.groups.len())),
@@ -156,7 +181,7 @@ fn consumers_info(call: &mut Call<'_>) -> Outcome {
         let inactive_ms = consumer.active_ms.map_or(-1, since);
         named(vec![
             ("name", Reply::Bulk(name.clone())),
-            ("pending", Reply::length(group.pending.count_of(name))),
+            ("pending", Reply::length(group.pending.count_of(Some(name)))),
             ("idle", Reply::Integer(since(consumer.seen_ms))),
             ("inactive", Reply::Integer(inactive_ms)),
         ])

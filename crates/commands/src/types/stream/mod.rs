@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! stream    last id | added | greatest deleted id | groups | entries
+//!           the same, with 2^64 - 1 | producers before the groups
 //! entry     id | parts                 fields and values in turn; in pages too
 //! group     name | last id | read + 1  0: not known
 //!           | consumers | pending
@@ -9,22 +10,27 @@
 //! ```
 //!
 //! Every list except that of the entries is preceded by its length. Numbers are varints, and an ID
-//! is two of them. A stream may be empty. [`pending`] describes its own format. The locations of
-//! the trees are stored in the reverse order of their roots.
+//! is two of them. A stream may be empty. [`pending`] and [`producers`] describe their own formats.
+//! The locations of the trees are stored in the reverse order of their roots.
 
+pub(crate) mod deletion;
 pub(crate) mod dumped;
 pub(crate) mod entries;
 pub(crate) mod groups;
+mod index;
 pub(crate) mod info;
 mod pending;
+pub(crate) mod producers;
+pub(crate) mod release;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use mds_types::{Body, Collection};
 
 use self::pending::{Pending, PendingList};
+use self::producers::Producers;
 use crate::Reply;
 use crate::btree::pages::{Opened, PageReader, PageWriter, TREES_MAX, paged, whole};
 use crate::btree::{Entry, Tree, cmp_numbered};
@@ -35,6 +41,10 @@ use crate::value::{Data, Form, within_data};
 
 /// The bytes counted for the numbers of an entry, a consumer or a pending entry.
 const NUMBERS_BYTES: usize = 40;
+
+/// Stands in the place of the number of groups if the stream has [`Producers`]. No older version
+/// reads it as a valid count.
+const WITH_PRODUCERS: u64 = u64::MAX;
 
 /// The ID of an entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -84,10 +94,19 @@ impl Id {
     }
 
     fn sort_key(self) -> Bytes {
-        let mut sort_key = BytesMut::with_capacity(16);
-        sort_key.put_u64(self.ms);
-        sort_key.put_u64(self.seq);
-        sort_key.freeze()
+        Bytes::copy_from_slice(&self.to_bytes())
+    }
+
+    fn of_bytes(bytes: [u8; 16]) -> Id {
+        let both = u128::from_be_bytes(bytes);
+        Id {
+            ms: (both >> 64) as u64,
+            seq: both as u64,
+        }
+    }
+
+    fn to_bytes(self) -> [u8; 16] {
+        (u128::from(self.ms) << 64 | u128::from(self.seq)).to_be_bytes()
     }
 
     fn cmp_sort_key(self, sort_key: &[u8]) -> Ordering {
@@ -186,6 +205,7 @@ pub(crate) struct Stream {
     added: u64,
     greatest_deleted: Id,
     groups: BTreeMap<Bytes, Group>,
+    producers: Option<Box<Producers>>,
     /// The stream exists, even without entries.
     is_made: bool,
 }
@@ -234,7 +254,12 @@ impl Form for Stream {
             is_made: true,
             ..Stream::default()
         };
-        for _ in 0..take_number(bytes)? {
+        let mut groups = take_number(bytes)?;
+        if groups == WITH_PRODUCERS {
+            stream.producers = Some(Box::new(Producers::take(&mut opened)?));
+            groups = take_number(&mut opened.bytes)?;
+        }
+        for _ in 0..groups {
             let name = take_part(&mut opened.bytes)?;
             stream.groups.insert(name, Group::take(&mut opened)?);
         }
@@ -247,12 +272,14 @@ impl Form for Stream {
 
     fn encode(&mut self, writer: &mut PageWriter<'_>) -> Bytes {
         let is_whole = self.entries.pack(writer);
-        self.pack_groups(writer);
+        self.pack_others(writer);
         let of_groups = self
             .groups
             .values()
             .flat_map(|group| group.pending.locations());
-        let mut locations: Vec<_> = of_groups.chain(self.entries.location()).collect();
+        let of_producers = self.producers.iter().filter_map(|it| it.location());
+        let others = of_producers.chain(of_groups);
+        let mut locations: Vec<_> = others.chain(self.entries.location()).collect();
         locations.reverse();
         let mut out = match locations.is_empty() {
             true => whole(self.bytes()),
@@ -261,6 +288,10 @@ impl Form for Stream {
         self.last.put(&mut out);
         put_number(&mut out, self.added);
         self.greatest_deleted.put(&mut out);
+        if let Some(producers) = &self.producers {
+            put_number(&mut out, WITH_PRODUCERS);
+            producers.put(&mut out);
+        }
         put_number(&mut out, self.groups.len() as u64);
         for (name, group) in &self.groups {
             put_part(&mut out, name);
@@ -275,6 +306,7 @@ impl Form for Stream {
 
     fn detach(&mut self) {
         self.entries.detach();
+        self.producers.iter_mut().for_each(|it| it.detach());
         for group in self.groups.values_mut() {
             group.pending.detach();
         }
@@ -290,7 +322,9 @@ impl Form for Stream {
             let numbers = 1 + group.consumers.len() + group.pending.len();
             part_bytes(name.len()) + names.sum::<usize>() + numbers * NUMBERS_BYTES
         };
-        2 * NUMBERS_BYTES + self.entries.bytes() + self.groups.iter().map(of_group).sum::<usize>()
+        let of_groups: usize = self.groups.iter().map(of_group).sum();
+        let of_producers = self.producers.as_ref().map_or(0, |it| it.bytes());
+        2 * NUMBERS_BYTES + self.entries.bytes() + of_groups + of_producers
     }
 }
 
@@ -331,25 +365,41 @@ impl Group {
 }
 
 impl Stream {
-    /// A group gets pages only while the record has room for the locations of its trees.
-    fn pack_groups(&mut self, writer: &mut PageWriter<'_>) {
+    /// Producers and groups get pages only while the record has room for the locations of their
+    /// trees.
+    fn pack_others(&mut self, writer: &mut PageWriter<'_>) {
         let lists = self.groups.values().map(|group| &group.pending);
         let mut locations = 1 + lists.flat_map(PendingList::locations).count();
+        if let Some(producers) = &mut self.producers
+            && (producers.location().is_some() || locations < TREES_MAX)
+        {
+            producers.pack(writer);
+            locations += usize::from(producers.location().is_some());
+        }
         for Group { pending, .. } in self.groups.values_mut() {
             let own = pending.locations().count();
-            if own > 0 || writer.pages_pending && locations + 2 <= TREES_MAX {
-                pending.pack(writer);
+            let room = TREES_MAX.saturating_sub(locations) + own;
+            if own > 0 || writer.pages_pending && room >= 2 {
+                pending.pack(writer, room);
                 locations = locations - own + pending.locations().count();
             }
         }
     }
 
-    fn insert(&mut self, id: Id, fields: Vec<Bytes>) {
-        self.entries.put((id, fields));
+    /// Whether a page was missing, so that the running command's result will be discarded.
+    fn is_short_of_pages(&self) -> bool {
+        let mut lists = self.groups.values().map(|group| &group.pending);
+        self.entries.is_short_of_pages() || lists.any(PendingList::is_short_of_pages)
     }
 
-    fn remove(&mut self, id: Id) -> bool {
-        self.entries.take_out(&id.sort_key()).is_some()
+    /// Whether it has state that Redis 7 and nodes below feature level 8 do not know.
+    pub(crate) fn has_new_state(&self) -> bool {
+        let mut groups = self.groups.values();
+        self.producers.is_some() || groups.any(|group| group.pending.count_of(None) > 0)
+    }
+
+    fn insert(&mut self, id: Id, fields: Vec<Bytes>) {
+        self.entries.put((id, fields));
     }
 
     fn fields_of(&self, id: Id) -> Option<Vec<Bytes>> {

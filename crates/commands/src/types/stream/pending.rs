@@ -6,17 +6,23 @@
 //! ```text
 //! few          how many | id | place of the consumer | delivered ms | deliveries ...
 //! many         2^64 - 1 | root of the tree by id | root of that by consumer        roots are parts
+//!              2^64 - 2 | the same | root of the tree by time
 //! by id        id | delivered ms | deliveries | consumer
 //! by consumer  a part: consumer | id 16
+//! by time      a part: rank 8 | id 16
 //! ```
 //!
-//! **Invariant**: where there are two trees, they hold the same ids with the same consumers.
+//! An entry that `XNACK` has released has no consumer. Among few, its place is the number of
+//! consumers; in pages, its name is empty and its time has the highest bit set. A list gets the
+//! tree by time when `XNACK` or `XREADGROUP CLAIM` first needs it. Both need feature level 8.
+//!
+//! **Invariant**: all trees of a list hold the same ids, with the same consumers and times.
 
 use std::cmp::Ordering;
-use std::ops::Range;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 
+use super::index::Indexed;
 use super::{Id, NUMBERS_BYTES};
 use crate::btree::pages::{Location, Opened, PageWriter};
 use crate::btree::{Entry, Tree};
@@ -27,13 +33,59 @@ use crate::part::{
 /// Replaces the count if the entries are in pages. No version reads it as a valid count.
 const MANY: u64 = u64::MAX;
 
+/// As [`MANY`], for a list that has the tree by time too.
+const MANY_BY_TIME: u64 = u64::MAX - 1;
+
+/// A bit that no time has.
+const HIGH: u64 = 1 << 63;
+
+/// The prefix of released entries in the tree by consumer. No name is encoded with a padded length.
+const NO_CONSUMER: [u8; 2] = [0x80, 0];
+
+/// The largest delivery count, which `XNACK FATAL` sets.
+pub(super) const DELIVERIES_MAX: u64 = i64::MAX as u64;
+
 /// An entry that was delivered and not acknowledged.
 #[derive(Clone, Debug)]
 pub(super) struct Pending {
     pub(super) id: Id,
-    pub(super) consumer: Bytes,
+    /// `None` if it was released.
+    pub(super) consumer: Option<Bytes>,
+    /// If it was released, its position in the order of releases instead.
     pub(super) delivered_ms: u64,
     pub(super) deliveries: u64,
+}
+
+impl Pending {
+    /// The time of its last delivery as replies show it: 0 if it was released.
+    pub(super) fn shown_ms(&self) -> u64 {
+        self.consumer.as_ref().map_or(0, |_| self.delivered_ms)
+    }
+
+    /// The name of its consumer as replies show it: empty if it was released.
+    pub(super) fn shown_consumer(&self) -> Bytes {
+        self.consumer.clone().unwrap_or_default()
+    }
+
+    /// Whether it was released, or has been idle for at least this long.
+    pub(super) fn is_idle_for(&self, idle_ms: u64, now_ms: u64) -> bool {
+        self.consumer.is_none() || now_ms.saturating_sub(self.delivered_ms) >= idle_ms
+    }
+
+    /// Counts another delivery.
+    pub(super) fn count_delivery(&mut self) {
+        self.deliveries += u64::from(self.deliveries < DELIVERIES_MAX);
+    }
+
+    fn by_consumer(&self) -> Indexed<false> {
+        Indexed::new(&prefix_of(self.consumer.as_deref()), self.id)
+    }
+
+    /// Released entries sort first.
+    fn by_time(&self) -> Indexed<false> {
+        let rank = self.delivered_ms | self.consumer.as_ref().map_or(0, |_| HIGH);
+        Indexed::new(&rank.to_be_bytes(), self.id)
+    }
 }
 
 impl Entry for Pending {
@@ -41,17 +93,20 @@ impl Entry for Pending {
 
     fn put(&self, out: &mut BytesMut) {
         self.id.put(out);
-        put_number(out, self.delivered_ms);
+        let released = if self.consumer.is_none() { HIGH } else { 0 };
+        put_number(out, self.delivered_ms | released);
         put_number(out, self.deliveries);
-        put_part(out, &self.consumer);
+        put_part(out, self.consumer.as_deref().unwrap_or_default());
     }
 
     fn take(bytes: &mut Bytes) -> Option<Pending> {
+        let (id, time, deliveries) = (Id::take(bytes)?, take_number(bytes)?, take_number(bytes)?);
+        let consumer = Some(take_part(bytes)?).filter(|name| !name.is_empty() || time < HIGH);
         Some(Pending {
-            id: Id::take(bytes)?,
-            delivered_ms: take_number(bytes)?,
-            deliveries: take_number(bytes)?,
-            consumer: take_part(bytes)?,
+            id,
+            delivered_ms: time & !HIGH,
+            consumer,
+            deliveries,
         })
     }
 
@@ -69,7 +124,7 @@ impl Entry for Pending {
     }
 
     fn bytes(&self) -> usize {
-        NUMBERS_BYTES + part_bytes(self.consumer.len())
+        NUMBERS_BYTES + part_bytes(self.consumer.as_ref().map_or(0, Bytes::len))
     }
 
     fn sort_key(&self) -> Bytes {
@@ -85,59 +140,28 @@ impl Entry for Pending {
     }
 }
 
-/// An index entry: a consumer and the ID of one of its pending entries.
-#[derive(Clone, Debug)]
-struct Owned(Bytes);
-
-impl Owned {
-    fn new(consumer: &[u8], id: Id) -> Owned {
-        let mut sort_key = BytesMut::with_capacity(part_bytes(consumer.len()) + size_of::<Id>());
-        put_part(&mut sort_key, consumer);
-        sort_key.put_u64(id.ms);
-        sort_key.put_u64(id.seq);
-        Owned(sort_key.freeze())
+/// The prefix of a consumer's entries in the tree by consumer.
+fn prefix_of(consumer: Option<&[u8]>) -> BytesMut {
+    let mut prefix = BytesMut::new();
+    match consumer {
+        Some(name) => put_part(&mut prefix, name),
+        None => prefix.extend_from_slice(&NO_CONSUMER),
     }
-
-    fn id(&self) -> Option<Id> {
-        let mut rest = &self.0[..];
-        read_part(&mut rest)?;
-        let (ms, seq) = (rest.try_get_u64().ok()?, rest.try_get_u64().ok()?);
-        Some(Id { ms, seq })
-    }
+    prefix
 }
 
-impl Entry for Owned {
-    const IS_SCATTERED: bool = false;
-
-    fn put(&self, out: &mut BytesMut) {
-        put_part(out, &self.0);
+/// Replaces an entry of an index, if the list has that index.
+fn reindex(
+    index: &mut Option<Tree<Indexed<false>>>,
+    entry_of: fn(&Pending) -> Indexed<false>,
+    (before, after): (Option<&Pending>, Option<&Pending>),
+) {
+    let Some(index) = index else { return };
+    let (before, after) = (before.map(entry_of), after.map(entry_of));
+    if before.as_ref().map(|it| &it.0) != after.as_ref().map(|it| &it.0) {
+        before.map(|before| index.take_out(&before.0));
+        after.map(|after| index.put(after));
     }
-
-    fn take(bytes: &mut Bytes) -> Option<Owned> {
-        take_part(bytes).map(Owned)
-    }
-
-    fn measure(bytes: &[u8]) -> Option<(usize, usize)> {
-        <Bytes as Entry>::measure(bytes)
-    }
-
-    fn bytes(&self) -> usize {
-        Entry::bytes(&self.0)
-    }
-
-    fn sort_key(&self) -> Bytes {
-        self.0.clone()
-    }
-
-    fn cmp_written(mut bytes: &[u8], sort_key: &[u8]) -> Option<Ordering> {
-        Some(read_part(&mut bytes)?.cmp(sort_key))
-    }
-}
-
-/// The range of a consumer's index entries, starting at an ID.
-fn places_of(index: &Tree<Owned>, consumer: &[u8], first: Id) -> Range<usize> {
-    let behind_last = [&Owned::new(consumer, Id::MAX).0[..], &[0]].concat();
-    index.count_before(&Owned::new(consumer, first).0)..index.count_before(&behind_last)
 }
 
 /// The pending entries of one group.
@@ -145,7 +169,9 @@ fn places_of(index: &Tree<Owned>, consumer: &[u8], first: Id) -> Range<usize> {
 pub(super) struct PendingList {
     by_id: Tree<Pending>,
     /// The index, which exists only if the entries are in pages.
-    by_consumer: Option<Tree<Owned>>,
+    by_consumer: Option<Tree<Indexed<false>>>,
+    /// It is stored only if the entries are in pages.
+    by_time: Option<Tree<Indexed<false>>>,
 }
 
 impl PendingList {
@@ -153,7 +179,7 @@ impl PendingList {
     pub(super) fn of(entries: impl IntoIterator<Item = Pending>) -> PendingList {
         PendingList {
             by_id: Tree::of(entries),
-            by_consumer: None,
+            ..PendingList::default()
         }
     }
 
@@ -167,36 +193,77 @@ impl PendingList {
 
     /// Adds an entry, or replaces the one with its ID.
     pub(super) fn put(&mut self, pending: Pending) {
-        let (id, consumer) = (pending.id, pending.consumer.clone());
-        let before = self.by_id.put(pending).map(|before| before.consumer);
-        if let Some(index) = &mut self.by_consumer
-            && before.as_ref() != Some(&consumer)
-        {
-            if let Some(before) = before {
-                index.take_out(&Owned::new(&before, id).0);
-            }
-            index.put(Owned::new(&consumer, id));
-        }
+        let before = self.by_id.put(pending.clone());
+        self.reindex((before.as_ref(), Some(&pending)));
     }
 
     /// Returns whether the entry existed.
     pub(super) fn remove(&mut self, id: Id) -> bool {
         let removed = self.by_id.take_out(&id.sort_key());
-        if let (Some(removed), Some(index)) = (&removed, &mut self.by_consumer) {
-            index.take_out(&Owned::new(&removed.consumer, id).0);
-        }
+        self.reindex((removed.as_ref(), None));
         removed.is_some()
+    }
+
+    fn reindex(&mut self, change: (Option<&Pending>, Option<&Pending>)) {
+        reindex(&mut self.by_consumer, Pending::by_consumer, change);
+        reindex(&mut self.by_time, Pending::by_time, change);
+    }
+
+    /// The tree by time, which is built if the list does not have it.
+    fn by_time(&mut self) -> &Tree<Indexed<false>> {
+        let build = || Tree::sorted(self.by_id.iter().map(Pending::by_time));
+        self.by_time.get_or_insert_with(build)
+    }
+
+    /// Adds or replaces an entry as the last of the released ones.
+    pub(super) fn release(&mut self, id: Id, deliveries: u64) {
+        let index = self.by_time();
+        let last = index.count_before(&HIGH.to_be_bytes()).checked_sub(1);
+        let last = last.and_then(|place| index.get(place)?.0.first_chunk().copied());
+        self.put(Pending {
+            id,
+            consumer: None,
+            delivered_ms: last.map_or(0, |rank| u64::from_be_bytes(rank) + 1) & !HIGH,
+            deliveries,
+        });
+    }
+
+    /// The ids of the released entries in the order of their release, then those of the entries
+    /// that were delivered up to this time, oldest first.
+    pub(super) fn delivered_by(&mut self, at_ms: u64) -> impl Iterator<Item = Id> {
+        let index = self.by_time();
+        let end = index.count_before(&((at_ms | HIGH).saturating_add(1)).to_be_bytes());
+        index.range(0..end).filter_map(|(_, entry)| entry.id())
+    }
+
+    /// The released entries, by ID.
+    pub(super) fn released(&self) -> Vec<Pending> {
+        let Some(index) = &self.by_consumer else {
+            let released = self.by_id.iter().filter(|one| one.consumer.is_none());
+            return released.cloned().collect();
+        };
+        let entries = index.range(index.places_of(&NO_CONSUMER, Id::ZERO));
+        let entries = entries.filter_map(|(_, entry)| self.get(entry.id()?));
+        entries.collect()
+    }
+
+    /// Whether a page was missing, so that the running command's result will be discarded.
+    pub(super) fn is_short_of_pages(&self) -> bool {
+        self.by_id.is_short_of_pages()
     }
 
     /// Removes a consumer's entries and returns their number.
     pub(super) fn remove_all_of(&mut self, consumer: &[u8]) -> usize {
         let before = self.len();
         let Some(index) = &mut self.by_consumer else {
-            let others = self.by_id.iter().filter(|one| one.consumer != consumer);
+            let others = self
+                .by_id
+                .iter()
+                .filter(|one| one.consumer.as_deref() != Some(consumer));
             *self = PendingList::of(others.cloned());
             return before - self.len();
         };
-        let places = places_of(index, consumer, Id::ZERO);
+        let places = index.places_of(&prefix_of(Some(consumer)), Id::ZERO);
         if 2 * places.len() >= before {
             // At most half of the entries stay, so rebuild the list from them.
             let others = index
@@ -210,7 +277,12 @@ impl PendingList {
                 .range(places.clone())
                 .filter_map(|(_, owned)| owned.id())
             {
-                self.by_id.take_out(&id.sort_key());
+                let removed = self.by_id.take_out(&id.sort_key());
+                reindex(
+                    &mut self.by_time,
+                    Pending::by_time,
+                    (removed.as_ref(), None),
+                );
             }
             index.cut(places.clone());
         }
@@ -222,11 +294,12 @@ impl PendingList {
         Some((self.by_id.first()?.id, self.by_id.last()?.id))
     }
 
-    /// The number of a consumer's entries.
-    pub(super) fn count_of(&self, consumer: &[u8]) -> usize {
+    /// The number of a consumer's entries, or of the released ones.
+    pub(super) fn count_of(&self, consumer: Option<&[u8]>) -> usize {
+        let is_own = |one: &&Pending| one.consumer.as_deref() == consumer;
         match &self.by_consumer {
-            Some(index) => places_of(index, consumer, Id::ZERO).len(),
-            None => self.since(Id::ZERO, Some(consumer)).count(),
+            Some(index) => index.places_of(&prefix_of(consumer), Id::ZERO).len(),
+            None => self.by_id.iter().filter(is_own).count(),
         }
     }
 
@@ -237,13 +310,13 @@ impl PendingList {
         consumer: Option<&'a [u8]>,
     ) -> Box<dyn Iterator<Item = Pending> + 'a> {
         if let (Some(consumer), Some(index)) = (consumer, &self.by_consumer) {
-            let owned = index.range(places_of(index, consumer, first));
+            let owned = index.range(index.places_of(&prefix_of(Some(consumer)), first));
             // A run with a missing page is discarded. Skipping such entries would make a caller
             // that wants ten scan them all.
             return Box::new(owned.filter_map(|(_, owned)| owned.id()).map(|id| {
                 self.get(id).unwrap_or(Pending {
                     id,
-                    consumer: Bytes::new(),
+                    consumer: Some(Bytes::new()),
                     delivered_ms: 0,
                     deliveries: 0,
                 })
@@ -252,7 +325,7 @@ impl PendingList {
         let places = self.by_id.count_before(&first.sort_key())..self.len();
         let all = self.by_id.range(places).map(|(_, one)| one);
         Box::new(
-            all.filter(move |one| consumer.is_none_or(|it| one.consumer == it))
+            all.filter(move |one| consumer.is_none() || one.consumer.as_deref() == consumer)
                 .cloned(),
         )
     }
@@ -260,45 +333,49 @@ impl PendingList {
     /// Copies all entries, so that a clone shares no pages with its original.
     pub(super) fn detach(&mut self) {
         self.by_id.detach();
-        self.by_consumer = None;
+        (self.by_consumer, self.by_time) = (None, None);
     }
 
-    /// The locations of its trees: two, or none.
+    /// The locations of its trees: none, two or three.
     pub(super) fn locations(&self) -> impl Iterator<Item = &Location> {
-        let of_index = self.by_consumer.iter().filter_map(Tree::location);
-        self.by_id.location().into_iter().chain(of_index)
+        let indexes = self.by_consumer.iter().chain(&self.by_time);
+        let of_indexes = indexes.filter_map(Tree::location);
+        self.by_id.location().into_iter().chain(of_indexes)
     }
 
-    /// Prepares the list for storage, in pages if it is long.
-    pub(super) fn pack(&mut self, writer: &mut PageWriter<'_>) {
+    /// Prepares the list for storage, in pages if it is long. It may have this many trees, at least
+    /// two.
+    pub(super) fn pack(&mut self, writer: &mut PageWriter<'_>, trees_max: usize) {
         if self.by_id.pack(writer) {
-            self.by_consumer = None;
+            (self.by_consumer, self.by_time) = (None, None);
             return;
         }
-        let index = self.by_consumer.get_or_insert_with(|| {
-            let all = self
-                .by_id
-                .iter()
-                .map(|one| Owned::new(&one.consumer, one.id));
-            let mut all: Vec<Owned> = all.collect();
-            all.sort_unstable_by(|one, other| one.0.cmp(&other.0));
-            Tree::of(all)
-        });
-        index.pack_in_pages(writer);
+        let build = || Tree::sorted(self.by_id.iter().map(Pending::by_consumer));
+        self.by_consumer
+            .get_or_insert_with(build)
+            .pack_in_pages(writer);
+        self.by_time.take_if(|_| trees_max < 3);
+        if let Some(index) = &mut self.by_time {
+            index.pack_in_pages(writer);
+        }
     }
 
     /// `consumers`: those of its group, sorted.
     pub(super) fn write(&self, consumers: &[Bytes], out: &mut BytesMut) {
         if let Some(index) = &self.by_consumer {
-            put_number(out, MANY);
+            put_number(out, self.by_time.as_ref().map_or(MANY, |_| MANY_BY_TIME));
             self.by_id.put_root_as_part(out);
-            return index.put_root_as_part(out);
+            let indexes = std::iter::once(index).chain(&self.by_time);
+            return indexes.for_each(|index| index.put_root_as_part(out));
         }
         put_number(out, self.len() as u64);
         for pending in self.by_id.iter() {
-            let place = consumers.binary_search(&pending.consumer);
+            let place = match &pending.consumer {
+                Some(name) => consumers.binary_search(name).unwrap_or_default(),
+                None => consumers.len(),
+            };
             pending.id.put(out);
-            put_number(out, place.unwrap_or_default() as u64);
+            put_number(out, place as u64);
             put_number(out, pending.delivered_ms);
             put_number(out, pending.deliveries);
         }
@@ -309,18 +386,23 @@ impl PendingList {
     pub(super) fn read(consumers: &[Bytes], opened: &mut Opened) -> Option<PendingList> {
         let bytes = &mut opened.bytes;
         let count = take_number(bytes)?;
-        if count == MANY {
+        if count >= MANY_BY_TIME {
             return Some(PendingList {
                 by_id: Tree::take_root_as_part(opened)?,
                 by_consumer: Some(Tree::take_root_as_part(opened)?),
+                by_time: match count {
+                    MANY_BY_TIME => Some(Tree::take_root_as_part(opened)?),
+                    _ => None,
+                },
             });
         }
         let entries = (0..count).map(|_| {
             Some(Pending {
                 id: Id::take(bytes)?,
-                consumer: consumers
-                    .get(usize::try_from(take_number(bytes)?).ok()?)?
-                    .clone(),
+                consumer: match usize::try_from(take_number(bytes)?).ok()? {
+                    place if place == consumers.len() => None,
+                    place => Some(consumers.get(place)?.clone()),
+                },
                 delivered_ms: take_number(bytes)?,
                 deliveries: take_number(bytes)?,
             })

@@ -1,5 +1,7 @@
 //! Strings as bitmaps. Bit 0 is the most significant bit of the first byte.
 
+use bytes::Bytes;
+
 use super::bitfield::{read, write};
 use super::{Range, Text, padded};
 use crate::args::SYNTAX_ERROR;
@@ -35,10 +37,6 @@ fn getbit(call: &mut Call<'_>) -> Outcome {
 }
 
 fn bitcount(call: &mut Call<'_>) -> Outcome {
-    // Unlike `BITPOS`, it does not accept a start without an end.
-    if call.len() == 3 {
-        return Err(SYNTAX_ERROR.into());
-    }
     let span = Span::parse(call, 2)?;
     let bytes = call.string(1)?.unwrap_or_default().bytes;
     let range = span.range.within(span.length_of(&bytes));
@@ -64,40 +62,102 @@ fn bitpos(call: &mut Call<'_>) -> Outcome {
     Ok(found.map_or(Reply::Integer(-1), Reply::length))
 }
 
-fn bitop(call: &mut Call<'_>) -> Outcome {
-    let combine: fn(&mut [u8], &[u8]) = if call.is(1, "AND") {
-        |result, other| {
+/// An operation of `BITOP`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Operation {
+    And,
+    Or,
+    Xor,
+    Not,
+    /// The bits of the first source that no other has.
+    Diff,
+    /// The bits of the other sources that the first does not have.
+    Diff1,
+    /// The bits of the first source that another has too.
+    AndOr,
+    /// The bits that exactly one source has.
+    One,
+}
+
+impl Operation {
+    fn of(words: &[Bytes]) -> Option<(&'static str, Operation)> {
+        use Operation::{And, AndOr, Diff, Diff1, Not, One, Or, Xor};
+        let names = ["AND", "OR", "XOR", "NOT", "DIFF", "DIFF1", "ANDOR", "ONE"];
+        let all = [And, Or, Xor, Not, Diff, Diff1, AndOr, One];
+        names
+            .into_iter()
+            .zip(all)
+            .find(|(name, _)| words.is(1, name))
+    }
+
+    /// Whether it compares the first source with the union of the others.
+    fn needs_two(self) -> bool {
+        matches!(self, Operation::Diff | Operation::Diff1 | Operation::AndOr)
+    }
+
+    /// Shorter sources are extended with zeros to `length`.
+    fn apply(self, first: &[u8], others: &[Bytes], length: usize) -> Vec<u8> {
+        fn merge(result: &mut [u8], other: &[u8], combine: impl Fn(u8, u8) -> u8) {
             let (common, rest) = result.split_at_mut(other.len());
-            common.iter_mut().zip(other).for_each(|(a, b)| *a &= b);
-            rest.fill(0);
+            common
+                .iter_mut()
+                .zip(other)
+                .for_each(|(a, b)| *a = combine(*a, *b));
+            // For most operations zeros change nothing.
+            if (combine(0, 0), combine(0xff, 0)) != (0, 0xff) {
+                rest.iter_mut().for_each(|a| *a = combine(*a, 0));
+            }
         }
-    } else if call.is(1, "OR") {
-        |result, other| result.iter_mut().zip(other).for_each(|(a, b)| *a |= b)
-    } else if call.is(1, "XOR") {
-        |result, other| result.iter_mut().zip(other).for_each(|(a, b)| *a ^= b)
-    } else if !call.is(1, "NOT") {
-        return Err(SYNTAX_ERROR.into());
-    } else if call.len() != 4 {
+        let mut result = padded(if self.needs_two() { &[] } else { first }, length);
+        let mut repeated = vec![0; if self == Operation::One { length } else { 0 }];
+        for other in others {
+            let both = result.iter().zip(other).map(|(a, b)| a & b);
+            repeated.iter_mut().zip(both).for_each(|(a, b)| *a |= b);
+            match self {
+                Operation::And => merge(&mut result, other, |a, b| a & b),
+                Operation::Xor => merge(&mut result, other, |a, b| a ^ b),
+                _ => merge(&mut result, other, |a, b| a | b),
+            }
+        }
+        match self {
+            Operation::And | Operation::Or | Operation::Xor => {}
+            Operation::Not => merge(&mut result, &[], |a, _| !a),
+            Operation::Diff => merge(&mut result, first, |others, first| first & !others),
+            Operation::Diff1 => merge(&mut result, first, |others, first| others & !first),
+            Operation::AndOr => merge(&mut result, first, |others, first| others & first),
+            Operation::One => merge(&mut result, &repeated, |any, repeated| any & !repeated),
+        }
+        result
+    }
+}
+
+fn new_operation(words: &[Bytes]) -> Option<&'static str> {
+    let (name, operation) = Operation::of(words)?;
+    (operation.needs_two() || operation == Operation::One).then_some(name)
+}
+
+fn start_without_end(words: &[Bytes]) -> Option<&'static str> {
+    (words.len() == 3).then_some("without an end")
+}
+
+fn bitop(call: &mut Call<'_>) -> Outcome {
+    let (name, operation) = Operation::of(call.words).ok_or(SYNTAX_ERROR)?;
+    if operation == Operation::Not && call.len() != 4 {
         return Err("ERR BITOP NOT must be called with a single source key.".into());
-    } else {
-        |_, _| {}
-    };
+    }
+    if operation.needs_two() && call.len() < 5 {
+        let why = format!("ERR BITOP {name} must be called with at least two source keys.");
+        return Err(why.into());
+    }
     let sources = call.strings(3)?.into_iter();
     let sources: Vec<_> = sources.map(|it| it.unwrap_or_default().bytes).collect();
-    // Shorter sources are extended with zeros.
     let length = sources.iter().map(|bytes| bytes.len()).max().unwrap_or(0);
     if length == 0 {
         call.delete(2);
         return count_of(0);
     }
     call.db.check_length(length)?;
-    let mut result = padded(&sources[0], length);
-    if call.is(1, "NOT") {
-        result.iter_mut().for_each(|byte| *byte = !*byte);
-    }
-    for other in &sources[1..] {
-        combine(&mut result, other);
-    }
+    let result = operation.apply(&sources[0], &sources[1..], length);
     call.store(2, Text::default().with(result), "set");
     count_of(length)
 }
@@ -190,8 +250,9 @@ fn position(bytes: &[u8], bit: bool, (first, last): (usize, usize)) -> Option<us
 pub(crate) const COMMANDS: &[Spec] = commands! { Bitmap:
     "SETBIT" 4 [WRITE DENYOOM] key(RW) => setbit, "Sets or clears a bit";
     "GETBIT" 3 [READONLY FAST] key(R) => getbit, "Returns a bit";
-    "BITCOUNT" -2 [READONLY] key(R) => bitcount, "Counts the bits that are set";
+    "BITCOUNT" -2 [READONLY] key(R) => bitcount, "Counts the bits that are set",
+        new_option: Some(start_without_end);
     "BITPOS" -3 [READONLY] key(R) => bitpos, "Finds the first set or clear bit";
     "BITOP" -4 [WRITE DENYOOM] range(2, -1, 1, W, R) => bitop,
-        "Stores a bitwise operation on values";
+        "Stores a bitwise operation on values", new_option: Some(new_operation);
 };

@@ -48,7 +48,7 @@ fn incrbyfloat(call: &mut Call<'_>) -> Outcome {
     Ok(reply)
 }
 
-fn number_text(call: &mut Call<'_>) -> Result<Text, Refusal> {
+pub(super) fn number_text(call: &mut Call<'_>) -> Result<Text, Refusal> {
     Ok(call.string(1)?.unwrap_or_else(|| Text::default().with("0")))
 }
 

@@ -1,4 +1,4 @@
-//! Cardinality estimates: `PFADD`, `PFCOUNT` and `PFMERGE`.
+//! Cardinality estimates: `PFADD`, `PFCOUNT`, `PFMERGE` and `PFDEBUG`.
 
 use std::f64::consts::LN_2;
 
@@ -47,6 +47,35 @@ fn pfmerge(call: &mut Call<'_>) -> Outcome {
     sketch::merge(&mut new, &sources)?;
     store(call, old, new)?;
     Ok(Reply::Ok)
+}
+
+fn pfdebug(call: &mut Call<'_>) -> Outcome {
+    let mut text = call
+        .string(2)?
+        .ok_or("ERR The specified key does not exist")?;
+    sketch::check(&text.bytes)?;
+    let is_sparse = sketch::is_sparse(&text.bytes);
+    if is_sparse && (call.is(1, "GETREG") || call.is(1, "TODENSE")) {
+        text = text.with(sketch::to_dense(&text.bytes)?);
+        call.check_string_length(text.bytes.len())?;
+        call.store(2, text.clone(), "pfadd");
+    }
+    match &call.word(1).to_ascii_uppercase()[..] {
+        b"GETREG" => {
+            let registers = sketch::registers(&text.bytes);
+            Ok(Reply::Array(
+                registers.map(|it| Reply::Integer(it.into())).collect(),
+            ))
+        }
+        b"TODENSE" => flag(is_sparse),
+        b"ENCODING" => Ok(Reply::Status(if is_sparse { "sparse" } else { "dense" })),
+        b"DECODE" if is_sparse => sketch::describe_runs(&text.bytes).map(Reply::string),
+        b"DECODE" => Err("ERR HLL encoding is not sparse".into()),
+        _ => {
+            let name = String::from_utf8_lossy(call.word(1));
+            Err(format!("ERR Unknown PFDEBUG subcommand '{name}'").into())
+        }
+    }
 }
 
 /// A copy of a sketch to change; an empty sketch for an absent key.
@@ -153,4 +182,6 @@ pub(crate) const COMMANDS: &[Spec] = commands! { HyperLogLog:
     "PFADD" -2 [WRITE DENYOOM FAST] key(W) => pfadd, "Adds elements to a HyperLogLog";
     "PFCOUNT" -2 [READONLY] all(R, R) => pfcount, "Estimates the number of distinct elements";
     "PFMERGE" -2 [WRITE DENYOOM] all(RW, R) => pfmerge, "Merges HyperLogLogs";
+    "PFDEBUG" 3 [WRITE DENYOOM ADMIN] second(RW) => pfdebug,
+        "Shows or converts the encoding of a HyperLogLog", level: FeatureLevel::REDIS_7_4;
 };

@@ -11,6 +11,7 @@
 
 pub(crate) mod bitfield;
 pub(crate) mod bits;
+pub(crate) mod bounded;
 mod conditions;
 pub(crate) mod counter;
 pub(crate) mod delete;

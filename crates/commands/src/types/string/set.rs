@@ -35,6 +35,41 @@ fn getset(call: &mut Call<'_>) -> Outcome {
     set.run(call)
 }
 
+fn msetex(call: &mut Call<'_>) -> Outcome {
+    let count = call.count(1).ok();
+    let count = count.filter(|count| (1..=i32::MAX as usize).contains(count));
+    let end = 2 + 2 * count.ok_or("ERR invalid numkeys value")?;
+    if end > call.len() {
+        return Err("ERR wrong number of key-value pairs".into());
+    }
+    let (mut set, mut index) = (Set::plain(call.word(3)), end);
+    while index < call.len() {
+        index += set.take_option(call.words, index).ok_or(SYNTAX_ERROR)?;
+    }
+    if set.reads_value() {
+        return Err(SYNTAX_ERROR.into());
+    }
+    let expires_at_ms = set.expires_at_ms(call.words, call.db.now_ms())?;
+    let keys = (2..end).step_by(2);
+    for key in keys.clone() {
+        call.check_string_length(call.arg(key + 1).len())?;
+    }
+    if let Some(condition) = set.condition {
+        let must_exist = matches!(condition, Condition::Present);
+        let mut keys = keys.clone();
+        if keys.any(|key| call.db.value(call.word(key)).is_some() != must_exist) {
+            return flag(false);
+        }
+    }
+    for key in keys {
+        match set.keeps_ttl {
+            true => keep_ttl(call, key, call.word(key + 1))?,
+            false => overwrite(call, key, call.word(key + 1), expires_at_ms)?,
+        }
+    }
+    flag(true)
+}
+
 fn parse(words: &[Bytes]) -> Result<Set<'_>, Refusal> {
     let mut set = Set::plain(words.get(2).ok_or_else(|| words.wrong_number())?);
     let mut index = 3;
@@ -146,20 +181,9 @@ impl<'a> Set<'a> {
         let expires_at_ms = self.expires_at_ms(call.words, call.db.now_ms())?;
         let holds = self.condition.map_or(Ok(true), |it| it.holds(call))?;
         if holds && self.keeps_ttl {
-            let current = call.db.value(call.word(1));
-            let expires_at_ms = current.and_then(|value| value.expires_at_ms);
-            call.check_string_length(self.value.len())?;
-            let bytes = self.value.clone();
-            call.store(
-                1,
-                Text {
-                    bytes,
-                    expires_at_ms,
-                },
-                "set",
-            );
+            keep_ttl(call, 1, self.value)?;
         } else if holds {
-            overwrite(call, self.value, expires_at_ms)?;
+            overwrite(call, 1, self.value, expires_at_ms)?;
         }
         Ok(match holds {
             true if !self.returns_old => Reply::Ok,
@@ -168,28 +192,38 @@ impl<'a> Set<'a> {
     }
 }
 
-/// Replaces the value and the expiry time of the first key. A time in the past deletes the key.
+/// Replaces the value of the key in argument `key`, but not its expiry time.
+fn keep_ttl(call: &mut Call<'_>, key: usize, value: &Bytes) -> Result<(), Refusal> {
+    call.check_string_length(value.len())?;
+    let current = call.db.value(call.word(key));
+    let text = Text {
+        bytes: value.clone(),
+        expires_at_ms: current.and_then(|value| value.expires_at_ms),
+    };
+    call.store(key, text, "set");
+    Ok(())
+}
+
+/// Replaces the value and the expiry time of the key in argument `key`. A time in the past deletes
+/// the key.
 pub(super) fn overwrite(
     call: &mut Call<'_>,
+    key: usize,
     value: &Bytes,
     expires_at_ms: Option<u64>,
 ) -> Result<(), Refusal> {
     call.check_string_length(value.len())?;
     if expires_at_ms.is_some_and(|at_ms| at_ms <= call.db.now_ms()) {
-        call.delete(1);
+        call.delete(key);
         return Ok(());
     }
-    let bytes = value.clone();
-    call.store(
-        1,
-        Text {
-            bytes,
-            expires_at_ms,
-        },
-        "set",
-    );
+    let text = Text {
+        bytes: value.clone(),
+        expires_at_ms,
+    };
+    call.store(key, text, "set");
     if expires_at_ms.is_some() {
-        call.notify(call.word(1), Change::Generic, "expire");
+        call.notify(call.word(key), Change::Generic, "expire");
     }
     Ok(())
 }
@@ -203,4 +237,6 @@ pub(crate) const COMMANDS: &[Spec] = commands! { String:
         handler: Handler::Set, set: Some(parse_psetex);
     "SETNX" 3 [WRITE DENYOOM FAST] key(W) => setnx, "Sets a key if it does not exist";
     "GETSET" 3 [WRITE DENYOOM FAST] key(RW) => getset, "Sets a key and returns its old value";
+    "MSETEX" -4 [WRITE DENYOOM] PAIRS => msetex, "Sets keys with a common condition and expiry",
+        level: FeatureLevel::REDIS_7_4;
 };

@@ -131,6 +131,28 @@ pub(super) fn histogram(sketch: &[u8]) -> Result<[u32; 64], Refusal> {
     Ok(histogram)
 }
 
+/// Whether it has the sparse encoding.
+pub(super) fn is_sparse(sketch: &[u8]) -> bool {
+    sketch[ENCODING_AT] == SPARSE
+}
+
+/// The runs of a sparse sketch, as `PFDEBUG DECODE` shows them.
+pub(super) fn describe_runs(sketch: &[u8]) -> Result<String, Refusal> {
+    let texts = runs(&sketch[HEADER_BYTES..]).map(|run| {
+        run.map(|(_, run)| match (run.value, run.bytes) {
+            (0, 1) => format!("z:{}", run.length),
+            (0, _) => format!("Z:{}", run.length),
+            (value, _) => format!("v:{value},{}", run.length),
+        })
+    });
+    Ok(texts.collect::<Result<Vec<_>, _>>()?.join(" "))
+}
+
+/// The registers of a dense sketch.
+pub(super) fn registers(sketch: &[u8]) -> impl Iterator<Item = u8> {
+    (0..REGISTERS).map(|index| register(&sketch[HEADER_BYTES..], index))
+}
+
 /// Registers in a row with one value.
 #[derive(Clone, Copy)]
 struct Run {
@@ -234,7 +256,8 @@ fn join(sketch: &mut Vec<u8>, mut at: usize) {
     }
 }
 
-fn to_dense(sketch: &[u8]) -> Result<Vec<u8>, Refusal> {
+/// The dense form of a sparse sketch.
+pub(super) fn to_dense(sketch: &[u8]) -> Result<Vec<u8>, Refusal> {
     let mut dense = sketch[..HEADER_BYTES].to_vec();
     dense[ENCODING_AT] = DENSE;
     dense.resize(DENSE_BYTES, 0);

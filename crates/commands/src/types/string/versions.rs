@@ -29,7 +29,7 @@ fn put(call: &mut Call<'_>) -> Outcome {
     let at_ms = options
         .deadline
         .map(|it| it.expires_at_ms(call.words, now_ms));
-    overwrite(call, call.word(2), at_ms.transpose()?)?;
+    overwrite(call, 1, call.word(2), at_ms.transpose()?)?;
     Ok(Reply::Ok)
 }
 

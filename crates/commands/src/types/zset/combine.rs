@@ -23,17 +23,19 @@ enum Operation {
 }
 
 /// How scores are combined.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Aggregate {
     Sum,
     Least,
     Greatest,
+    /// The sum of the weights of the sets that have the member.
+    Count,
 }
 
 impl Aggregate {
     fn of(self, one: f64, other: f64) -> f64 {
         match self {
-            Aggregate::Sum => {
+            Aggregate::Sum | Aggregate::Count => {
                 let sum = one + other;
                 // As in Redis, `inf + -inf` is zero.
                 if sum.is_nan() { 0.0 } else { sum }
@@ -98,6 +100,8 @@ fn combined(
                 Aggregate::Least
             } else if call.is(index + 1, "MAX") {
                 Aggregate::Greatest
+            } else if call.is(index + 1, "COUNT") {
+                Aggregate::Count
             } else {
                 return Err(SYNTAX_ERROR.into());
             };
@@ -118,7 +122,10 @@ fn combined(
     }
     for (place, (set, weight)) in sets.into_iter().enumerate() {
         for (member, score) in set {
-            let product = score * weight;
+            let product = match aggregate {
+                Aggregate::Count => weight,
+                _ => score * weight,
+            };
             let is_first_or_union = place == 0 || operation == Operation::Union;
             let score = if product.is_nan() && is_first_or_union {
                 0.0
@@ -155,6 +162,13 @@ fn intersection(sets: Vec<Vec<(Bytes, f64)>>, limit: usize) -> SortedSet {
             .map(|(member, _)| (0.0, member))
             .collect(),
     )
+}
+
+fn aggregate_count(words: &[Bytes]) -> Option<&'static str> {
+    let last_key = crate::lookup(words)?.keys.of(words).last()?;
+    let mut options = last_key + 1..words.len();
+    let is_used = options.any(|at| words.is(at, "AGGREGATE") && words.is(at + 1, "COUNT"));
+    is_used.then_some("AGGREGATE COUNT")
 }
 
 fn show(call: &mut Call<'_>, operation: Operation) -> Outcome {
@@ -200,12 +214,15 @@ fn zintercard(call: &mut Call<'_>) -> Outcome {
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { SortedSet:
-    "ZUNION" -3 [READONLY] counted(1, R) => zunion, "Returns the union of sorted sets";
-    "ZINTER" -3 [READONLY] counted(1, R) => zinter, "Returns the intersection of sorted sets";
+    "ZUNION" -3 [READONLY] counted(1, R) => zunion, "Returns the union of sorted sets",
+        new_option: Some(aggregate_count);
+    "ZINTER" -3 [READONLY] counted(1, R) => zinter, "Returns the intersection of sorted sets",
+        new_option: Some(aggregate_count);
     "ZDIFF" -3 [READONLY] counted(1, R) => zdiff, "Returns the difference of sorted sets";
-    "ZUNIONSTORE" -4 [WRITE DENYOOM] INTO_COUNTED => zunionstore, "Stores the union of sorted sets";
+    "ZUNIONSTORE" -4 [WRITE DENYOOM] INTO_COUNTED => zunionstore, "Stores the union of sorted sets",
+        new_option: Some(aggregate_count);
     "ZINTERSTORE" -4 [WRITE DENYOOM] INTO_COUNTED => zinterstore,
-        "Stores the intersection of sorted sets";
+        "Stores the intersection of sorted sets", new_option: Some(aggregate_count);
     "ZDIFFSTORE" -4 [WRITE DENYOOM] INTO_COUNTED => zdiffstore,
         "Stores the difference of sorted sets";
     "ZINTERCARD" -3 [READONLY] counted(1, R) => zintercard,

@@ -681,14 +681,29 @@ fn zrandmember(call: &mut Call<'_>) -> Outcome {
     })
 }
 
+/// The words of a `ZSCAN` other than its option `NOSCORES`.
+fn without_noscores(words: &[Bytes]) -> Vec<Bytes> {
+    let options = crate::options::ZSCAN.options(words);
+    let mut dropped = options.filter(|at| words.is(*at, "NOSCORES")).peekable();
+    let kept = (0..words.len()).filter(|at| dropped.next_if_eq(at).is_none());
+    kept.map(|at| words[at].clone()).collect()
+}
+
+fn noscores(words: &[Bytes]) -> Option<&'static str> {
+    (without_noscores(words).len() < words.len()).then_some("NOSCORES")
+}
+
 fn zscan(call: &mut Call<'_>) -> Outcome {
+    let words = without_noscores(call.words);
+    let has_scores = words.len() == call.len();
+    let call = &mut Call::new(call.db, call.spec, &words);
     let scan = Scan::parse(call)?;
     let set = call.see::<SortedSet>(1)?;
     let (found, next) = set.map_or_else(Default::default, |set| scan.of_scored(set));
     // Scores are strings here, in RESP 3 too.
     let both = found.into_iter().flat_map(|(score, member)| {
-        let text = double_text(score);
-        [member, Bytes::from(text)]
+        let text = has_scores.then(|| Bytes::from(double_text(score)));
+        std::iter::once(member).chain(text)
     });
     Scan::reply(both, next)
 }
@@ -748,5 +763,6 @@ pub(crate) const COMMANDS: &[Spec] = commands! { SortedSet:
     "BZMPOP" -5 [WRITE BLOCKING] counted(2, RW) => bzmpop,
         "Pops members from the first non-empty sorted set, or blocks";
     "ZRANDMEMBER" -2 [READONLY] key(R) => zrandmember, "Returns random members";
-    "ZSCAN" -3 [READONLY] key(R) => zscan, "Iterates over the members";
+    "ZSCAN" -3 [READONLY] key(R) => zscan, "Iterates over the members",
+        new_option: Some(noscores);
 };

@@ -7,11 +7,16 @@
 
 use mlua::{Error, Lua, LuaString, Table, Value};
 
-use super::{DEPTH_MAX, VALUE_STEPS};
+use super::{DEPTH_MAX, IS_ARRAY, Settings, VALUE_STEPS};
 use crate::lua::failure::{failure, stopped};
 use crate::lua::meter::Meter;
 
-pub(super) fn decode(lua: &Lua, meter: &Meter, text: &[u8]) -> mlua::Result<Value> {
+pub(super) fn decode(
+    lua: &Lua,
+    meter: &Meter,
+    settings: Settings,
+    text: &[u8],
+) -> mlua::Result<Value> {
     if let [0, _, ..] | [_, 0, ..] = text {
         let why = "JSON parser does not support UTF-16 or UTF-32";
         return Err(failure(lua, why));
@@ -19,6 +24,7 @@ pub(super) fn decode(lua: &Lua, meter: &Meter, text: &[u8]) -> mlua::Result<Valu
     let mut decoder = Decoder {
         lua,
         meter,
+        settings,
         // Redis reads the text as a C string.
         text: &text[..memchr::memchr(0, text).unwrap_or(text.len())],
         at: 0,
@@ -68,6 +74,7 @@ enum Open {
 struct Decoder<'a> {
     lua: &'a Lua,
     meter: &'a Meter,
+    settings: Settings,
     text: &'a [u8],
     /// Offset of the next byte to read.
     at: usize,
@@ -85,18 +92,23 @@ impl Decoder<'_> {
     /// Reads one value. It does not recurse, so nesting needs no room on the thread's stack.
     fn value(&mut self) -> mlua::Result<Value> {
         let mut open = Vec::new();
+        let depth_max = self.settings.decode_depth.min(DEPTH_MAX);
         let mut token = self.token()?;
         loop {
             let mut value = match token {
                 Token::Scalar(value) => value,
-                Token::Mark(b'[' | b'{') if open.len() == DEPTH_MAX => {
-                    let (depth, place) = (DEPTH_MAX + 1, self.at);
+                Token::Mark(b'[' | b'{') if open.len() == depth_max => {
+                    let (depth, place) = (depth_max + 1, self.at);
                     let why = "Found too many nested data structures";
                     let why = format!("{why} ({depth}) at character {place}");
                     return Err(failure(self.lua, &why));
                 }
                 Token::Mark(mark @ (b'[' | b'{')) => {
                     let table = self.lua.create_table()?;
+                    if mark == b'[' && self.settings.marks_arrays {
+                        table
+                            .set_metatable(Some(self.lua.create_table_from([(IS_ARRAY, true)])?))?;
+                    }
                     match (mark, self.token()?) {
                         (b'[', Token::Mark(b']')) | (b'{', Token::Mark(b'}')) => {
                             Value::Table(table)
@@ -174,6 +186,10 @@ impl Decoder<'_> {
             [b't', b'r', b'u', b'e', ..] => (Token::Scalar(Value::Boolean(true)), 4),
             [b'f', b'a', b'l', b's', b'e', ..] => (Token::Scalar(Value::Boolean(false)), 5),
             [b'n', b'u', b'l', b'l', ..] => (Token::Scalar(Value::NULL), 4),
+            _ if !self.settings.decodes_invalid && !is_json_number(rest) => match rest {
+                [b'-' | b'0'..=b'9', ..] => (Token::Invalid("invalid number"), 0),
+                _ => (Token::Invalid("invalid token"), 0),
+            },
             [b'-' | b'+' | b'0'..=b'9', ..] => self.number(rest)?,
             _ if begins(rest, "inf") || begins(rest, "nan") => self.number(rest)?,
             _ => (Token::Invalid("invalid token"), 0),
@@ -229,6 +245,14 @@ impl Decoder<'_> {
             Some(number) => (Token::Scalar(Value::Number(number)), digits.len()),
             None => (Token::Invalid("invalid number"), 0),
         })
+    }
+}
+
+/// Whether `text` begins like a decimal number without a leading zero or `+`.
+fn is_json_number(text: &[u8]) -> bool {
+    match text.strip_prefix(b"-").unwrap_or(text) {
+        [b'0', b'0'..=b'9' | b'x' | b'X', ..] => false,
+        digits => digits.first().is_some_and(u8::is_ascii_digit),
     }
 }
 

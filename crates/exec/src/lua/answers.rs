@@ -1,0 +1,329 @@
+//! What a script learns from its client's node: `INFO`, `PUBSUB`, `DBSIZE`, `KEYS` and the like.
+//!
+//! A script may run on another node than its client's, and more than once. So it asks nobody while
+//! it runs. A run that needs an answer ends with an error that contains the question. The front-end
+//! answers it as it would answer the client, and sends the script again with all answers so far.
+//!
+//! **Invariants**
+//!
+//! 1. A run that has a question writes and publishes nothing, and the script cannot catch that.
+//! 2. An answer describes a moment between the client's call and the run that takes effect. Lists
+//!    and counts of keys include the script's own changes.
+//! 3. The same question gets the same answer, so the runs of a script converge.
+//! 4. Without replies, [`Answers::words`] are those that nodes below feature level 8 understand.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mds_commands::{Handler, Refusal, Reply, Spec, WorkingSet, integer};
+
+use super::listings::{Listings, Unanswered};
+use crate::words::{number, number_of};
+
+/// The word before the replies that a script is given.
+const ANSWERED: &str = "mds.answered";
+
+/// The start of the error of a run with questions. Spaces separate the questions and commas their
+/// words, whose bytes are hexadecimal.
+const WANTED: &str = "MDS.UNANSWERED";
+
+/// The size limit of the questions of one run.
+const QUESTIONS_BYTES_MAX: usize = 256 * 1024;
+
+/// The deepest nesting of a reply.
+const DEPTH_MAX: usize = 16;
+
+/// The most keys that `RANDOMKEY` chooses from.
+pub const SAMPLE_KEYS: usize = 512;
+
+const NOT_NAMED: &str = "ERR a script can call this command only if its text names it, as in \
+    redis.call('info')";
+
+/// The words of a command. Those of `PUBLISH` and `SPUBLISH` lack the message.
+pub type Question = Vec<Bytes>;
+
+/// What a front-end has found out for a script.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Answers {
+    /// The keys for `KEYS` and `SCAN`.
+    pub listings: Listings,
+    /// The replies to other commands. That to `RANDOMKEY` is a shuffled sample of keys.
+    pub replies: BTreeMap<Question, Reply>,
+    /// A message to a channel that has no reply yet raises a question. Otherwise it counts 0
+    /// subscribers.
+    pub counts_subscribers: bool,
+}
+
+impl Answers {
+    /// The questions of a run, if this reply is such an error.
+    pub fn wanted_by(reply: &Reply) -> Option<Vec<Question>> {
+        let Reply::Error(why) = reply else {
+            return None;
+        };
+        let word = |hex: &str| {
+            let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
+            (0..hex.len()).step_by(2).map(byte).collect()
+        };
+        let questions = why.strip_prefix(WANTED)?.split_whitespace();
+        let questions = questions.map(|question| question.split(',').map(word).collect());
+        questions.collect()
+    }
+
+    /// Its form on the wire, which precedes that of the script.
+    pub(crate) fn words(&self) -> Vec<Bytes> {
+        let mut words = self.listings.words();
+        if self.counts_subscribers || !self.replies.is_empty() {
+            words.push(Bytes::from_static(ANSWERED.as_bytes()));
+            words.push(number(self.counts_subscribers.into()));
+            words.push(number(self.replies.len() as u64));
+            for (question, reply) in &self.replies {
+                words.push(number(question.len() as u64));
+                words.extend_from_slice(question);
+                put_reply(reply, &mut words);
+            }
+        }
+        words
+    }
+
+    /// Parses that form, and returns the words after it too.
+    pub(crate) fn parse(words: &[Bytes]) -> Option<(Answers, &[Bytes])> {
+        let (listings, mut rest) = Listings::parse(words)?;
+        let mut answers = Answers {
+            listings,
+            ..Answers::default()
+        };
+        if let Some(([sign, counts, count], others)) = rest.split_first_chunk()
+            && sign == ANSWERED
+        {
+            (answers.counts_subscribers, rest) = (number_of(counts)? > 0, others);
+            for _ in 0..number_of(count)? {
+                let length = number_of(rest.split_off_first()?)?.try_into().ok()?;
+                let question = rest.split_off(..length)?.to_vec();
+                answers.replies.insert(question, take_reply(&mut rest, 0)?);
+            }
+        }
+        Some((answers, rest))
+    }
+}
+
+/// Writes a reply as the character of its RESP type and a word, followed by its elements.
+fn put_reply(reply: &Reply, words: &mut Vec<Bytes>) {
+    let count = |count: usize| number(count as u64);
+    let (sign, word) = match reply {
+        Reply::Ok => ("+", "OK".into()),
+        Reply::Status(text) => ("+", (*text).into()),
+        Reply::Line(text) => ("+", text.clone()),
+        Reply::Nil | Reply::NilArray => ("_", Bytes::new()),
+        Reply::Integer(number) => (":", number.to_string().into()),
+        Reply::Boolean(is_true) => (":", number((*is_true).into())),
+        Reply::Bulk(text) | Reply::BigNumber(text) => ("$", text.clone()),
+        Reply::Double(text) => (",", text.clone()),
+        Reply::Verbatim(_, text) => ("=", text.clone()),
+        Reply::Error(why) => ("-", why.to_string().into()),
+        Reply::Array(items) | Reply::Push(items) => ("*", count(items.len())),
+        Reply::Set(items) => ("~", count(items.len())),
+        Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::ByKey(pairs) => ("%", count(pairs.len())),
+    };
+    words.extend([sign.into(), word]);
+    match reply {
+        Reply::Array(items) | Reply::Push(items) | Reply::Set(items) => {
+            items.iter().for_each(|item| put_reply(item, words));
+        }
+        Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::ByKey(pairs) => {
+            let items = pairs.iter().flat_map(|(name, value)| [name, value]);
+            items.for_each(|item| put_reply(item, words));
+        }
+        _ => {}
+    }
+}
+
+fn take_reply(words: &mut &[Bytes], depth: usize) -> Option<Reply> {
+    let (sign, word) = (words.split_off_first()?, words.split_off_first()?.clone());
+    let count = || number_of(&word).filter(|_| depth < DEPTH_MAX);
+    let mut item = || take_reply(words, depth + 1);
+    Some(match &sign[..] {
+        b"+" => Reply::Line(word),
+        b"_" => Reply::Nil,
+        b":" => Reply::Integer(integer(&word)?),
+        b"$" => Reply::Bulk(word),
+        b"," => Reply::Double(word),
+        b"=" => Reply::verbatim(word),
+        b"-" => Reply::Error(String::from_utf8_lossy(&word).into_owned().into()),
+        b"*" => Reply::Array((0..count()?).map(|_| item()).collect::<Option<_>>()?),
+        b"~" => Reply::Set((0..count()?).map(|_| item()).collect::<Option<_>>()?),
+        b"%" => {
+            let pairs = (0..count()?).map(|_| item().zip(item()));
+            Reply::Map(pairs.collect::<Option<_>>()?)
+        }
+        _ => return None,
+    })
+}
+
+/// The questions of one run.
+#[derive(Default)]
+pub(crate) struct Inquiry {
+    /// `None` if no front-end would answer any.
+    answers: Option<Arc<Answers>>,
+    wanted: BTreeSet<Question>,
+    wanted_bytes: usize,
+    /// The error for a pattern whose keys are not listed.
+    unlisted: Option<String>,
+    /// The position in the sample of the next `RANDOMKEY`.
+    drawn: usize,
+}
+
+/// The run has to end, because it needs an answer.
+pub(crate) struct Interrupted;
+
+type Answered = Result<Result<Reply, Refusal>, Interrupted>;
+
+impl Inquiry {
+    pub(crate) fn new(answers: Option<Arc<Answers>>) -> Inquiry {
+        Inquiry {
+            answers,
+            ..Inquiry::default()
+        }
+    }
+
+    /// The error with which the run ends, if it has questions.
+    pub(crate) fn into_error(self) -> Option<String> {
+        if self.unlisted.is_some() || self.wanted.is_empty() {
+            return self.unlisted;
+        }
+        let hex = |word: &Bytes| word.iter().map(|byte| format!("{byte:02x}")).collect();
+        let text = |words: &Question| words.iter().map(hex).collect::<Vec<String>>().join(",");
+        let questions: Vec<String> = self.wanted.iter().map(text).collect();
+        Some(format!("{WANTED} {}", questions.join(" ")))
+    }
+
+    /// Notes a question, unless that would exceed [`QUESTIONS_BYTES_MAX`].
+    fn want(&mut self, question: Question) -> bool {
+        let bytes: usize = question.iter().map(|word| word.len() + 1).sum();
+        let fits = self.wanted_bytes + bytes <= QUESTIONS_BYTES_MAX;
+        if fits && self.wanted.insert(question) {
+            self.wanted_bytes += bytes;
+        }
+        fits
+    }
+
+    /// An upper bound of the steps that an answer about keys costs.
+    pub(crate) fn steps(&self, db: &WorkingSet) -> usize {
+        self.answers.as_ref().map_or(0, |it| it.listings.steps(db))
+    }
+
+    /// The subscribers of a channel. The run goes on without the answer, so that one repetition
+    /// serves all of its channels.
+    pub(crate) fn subscribers(&mut self, spec: &Spec, channel: &Bytes) -> Reply {
+        let Some(answers) = &self.answers else {
+            return Reply::Integer(0);
+        };
+        let question = vec![spec.name.into(), channel.clone()];
+        let reply = answers.replies.get(&question).cloned();
+        if reply.is_none() && answers.counts_subscribers {
+            self.want(question);
+        }
+        reply.unwrap_or(Reply::Integer(0))
+    }
+
+    /// Answers `KEYS` or `SCAN`.
+    pub(crate) fn list(&mut self, words: &[Bytes], db: &mut WorkingSet) -> Answered {
+        let Some(answers) = &self.answers else {
+            return Ok(Err(db.over_limit(super::listings::NO_LISTINGS)));
+        };
+        match answers.listings.answer(words, db) {
+            Ok(reply) => Ok(Ok(reply)),
+            Err(Unanswered::Refused(why)) => Ok(Err(why)),
+            Err(Unanswered::Unlisted(why)) => {
+                self.unlisted = Some(why);
+                Err(Interrupted)
+            }
+        }
+    }
+
+    /// Answers a command that [is a question](Spec::is_question).
+    pub(crate) fn ask(&mut self, spec: &Spec, words: &[Bytes], db: &mut WorkingSet) -> Answered {
+        let Some(answers) = self.answers.clone() else {
+            return Ok(Err(db.over_limit(NOT_NAMED)));
+        };
+        let Some(reply) = answers.replies.get(words) else {
+            return match self.want(words.to_vec()) {
+                true => Err(Interrupted),
+                false => Ok(Err(db.over_limit(format!(
+                    "ERR the arguments of {} in a script exceed {QUESTIONS_BYTES_MAX} bytes",
+                    spec.name
+                )))),
+            };
+        };
+        Ok(match (spec.handler, reply) {
+            // The commands after it would use the wrong database.
+            (Handler::Select, Reply::Error(why)) => Err(db.over_limit(why.clone())),
+            (_, Reply::Error(why)) => Err(why.clone()),
+            (Handler::DbSize, Reply::Integer(keys)) => {
+                Ok(Reply::Integer(keys.saturating_add(db.keys_gained()).max(0)))
+            }
+            (Handler::RandomKey, Reply::Array(sample)) => return self.draw(sample, db),
+            _ => Ok(reply.clone()),
+        })
+    }
+
+    /// The next key of the sample that the script has not deleted. No random number is used here,
+    /// because each repetition of the script has to need the same keys.
+    fn draw(&mut self, sample: &[Reply], db: &mut WorkingSet) -> Answered {
+        for _ in sample {
+            let drawn = &sample[self.drawn % sample.len()];
+            self.drawn += 1;
+            if matches!(drawn, Reply::Bulk(key) if !db.is_known_absent(key)) {
+                return Ok(Ok(drawn.clone()));
+            }
+        }
+        if sample.len() < SAMPLE_KEYS {
+            let created = db.keys().find(|key| db.is_there(key)).cloned();
+            return Ok(Ok(created.map_or(Reply::Nil, Reply::Bulk)));
+        }
+        let all = self.list(&["KEYS".into(), "*".into()], db)?;
+        Ok(all.map(|all| match all {
+            Reply::Array(keys) => keys.into_iter().next().unwrap_or(Reply::Nil),
+            other => other,
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answers_survive_the_wire_and_no_prefix_of_them_panics() {
+        let nested = Reply::Map(vec![(Reply::text("a"), Reply::Set(vec![Reply::Nil]))]);
+        let replies = [
+            Reply::Array(vec![Reply::Integer(-1), Reply::double(0.5), nested]),
+            Reply::verbatim("a:1\r\n".into()),
+            Reply::Error("ERR no".into()),
+            Reply::line(b"OK"),
+        ];
+        let question = |index| vec!["INFO".into(), Bytes::new(), number(index)];
+        let answers = Answers {
+            replies: (0..).map(question).zip(replies).collect(),
+            counts_subscribers: true,
+            ..Answers::default()
+        };
+        let words = answers.words();
+        assert_eq!(Answers::parse(&words), Some((answers.clone(), &[][..])));
+        for length in 0..words.len() {
+            assert!(Answers::parse(&words[..length]).is_none_or(|(it, _)| it != answers));
+        }
+        assert_eq!(Answers::default().words(), Listings::default().words());
+    }
+
+    #[test]
+    fn questions_survive_the_error_that_carries_them() {
+        let questions: [Question; 2] =
+            [vec!["A".into(), "".into(), " ,\n".into()], vec!["B".into()]];
+        let mut inquiry = Inquiry::default();
+        assert!(questions.iter().all(|it| inquiry.want(it.clone())));
+        assert!(!inquiry.want(vec![vec![0; QUESTIONS_BYTES_MAX].into()]));
+        let error = Reply::Error(inquiry.into_error().unwrap().into());
+        assert_eq!(Answers::wanted_by(&error), Some(questions.into()));
+    }
+}

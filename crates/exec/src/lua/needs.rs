@@ -1,0 +1,129 @@
+//! Finds out from a script's text whether it will need [answers](super::answers).
+//!
+//! Such a script is sent again after each question, so later commands of its pipeline have to wait
+//! for it. That must be known before it runs. Queues use words like `'wait'` and `'info'` as data,
+//! so a name counts only as the first argument of a call.
+
+use std::sync::LazyLock;
+
+use mds_commands::{Handler, Spec, all};
+
+/// The commands to look for. A text is searched for every call, and this is faster than a lookup.
+static COMMANDS: LazyLock<Vec<&Spec>> = LazyLock::new(|| {
+    use Handler::{Keys, Publish, Scan, Spublish};
+    let asks =
+        |it: &&Spec| it.is_question() || matches!(it.handler, Keys | Scan | Publish | Spublish);
+    all().iter().filter(asks).collect()
+});
+
+/// The longest name of a command that needs an answer.
+const NAME_BYTES_MAX: usize = "randomkey".len();
+
+/// What a script may ask.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Needs {
+    /// It names `KEYS` or `SCAN`.
+    pub listings: bool,
+    /// It calls a command that [is a question](mds_commands::Spec::is_question).
+    pub replies: bool,
+    /// It uses the result of `PUBLISH` or `SPUBLISH`.
+    pub subscribers: bool,
+}
+
+impl Needs {
+    pub(crate) fn of(text: &[u8]) -> Needs {
+        let mut needs = Needs::default();
+        for at in memchr::memchr2_iter(b'"', b'\'', text) {
+            let after = &text[at + 1..];
+            let mut near = after.iter().take(NAME_BYTES_MAX + 1);
+            let length = near.position(|byte| !byte.is_ascii_alphabetic());
+            let length = length.filter(|length| after[*length] == text[at]);
+            let named = |length: usize| {
+                let is_named =
+                    |it: &&&Spec| it.name.as_bytes().eq_ignore_ascii_case(&after[..length]);
+                COMMANDS.iter().find(is_named)
+            };
+            let Some(spec) = length.and_then(named) else {
+                continue;
+            };
+            let call = || before_call(&text[..at]);
+            match spec.handler {
+                Handler::Keys | Handler::Scan => needs.listings = true,
+                Handler::Publish | Handler::Spublish => {
+                    needs.subscribers |= call().is_some_and(expects_value);
+                }
+                _ => needs.replies |= call().is_some(),
+            }
+        }
+        needs
+    }
+
+    /// What either may ask.
+    #[must_use]
+    pub(crate) fn union(self, other: Needs) -> Needs {
+        Needs {
+            listings: self.listings || other.listings,
+            replies: self.replies || other.replies,
+            subscribers: self.subscribers || other.subscribers,
+        }
+    }
+}
+
+/// Splits off the name at the end of a text.
+fn split_name(text: &[u8]) -> (&[u8], &[u8]) {
+    let is_name = |byte: &u8| byte.is_ascii_alphanumeric() || b"_.".contains(byte);
+    let start = text.iter().rposition(|byte| !is_name(byte));
+    text.split_at(start.map_or(0, |at| at + 1))
+}
+
+/// The text before a call, if this one ends like `redis.call(`, `rcall(` or `pcall(redis.call,`.
+fn before_call(text: &[u8]) -> Option<&[u8]> {
+    let text = match text.trim_ascii_end() {
+        [before @ .., b'(' | b','] => before.trim_ascii_end(),
+        text => text,
+    };
+    let (before, name) = split_name(text);
+    let (_, end) = name.split_last_chunk::<4>()?;
+    end.eq_ignore_ascii_case(b"call").then_some(before)
+}
+
+/// Whether an expression follows this text, and not a statement.
+fn expects_value(text: &[u8]) -> bool {
+    let text = text.trim_ascii_end();
+    let keywords = [
+        "return", "if", "elseif", "while", "until", "and", "or", "not",
+    ];
+    let (_, word) = split_name(text);
+    text.last().is_some_and(|byte| b"=(,{[+*<>".contains(byte))
+        || text.ends_with(b"..")
+        || keywords.iter().any(|keyword| word == keyword.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_are_recognised_and_data_is_not() {
+        for (text, expected) in [
+            ("return redis.call('info', 'server')", "replies"),
+            ("rcall ( \"RANDOMKEY\" )", "replies"),
+            ("pcall(server.call, 'dbsize') redis.pcall'time'", "replies"),
+            ("local state = 'info' log('select', \"dbsize\") --'", ""),
+            ("redis.call('hset', KEYS[1], 'info', 1) rcall('wait')", ""),
+            ("local name = 'scan'", "listings"),
+            ("if x then redis.call('publish', 'c', 1) end", ""),
+            ("x = 1\nrcall('PUBLISH', 'c', 1)", ""),
+            ("return redis.call('publish', 'c', 1)", "subscribers"),
+            ("n = n + redis.call('spublish', 'c', 1)", "subscribers"),
+            ("if rcall('publish', 'c', 1) == 0 then end", "subscribers"),
+        ] {
+            let expected = Needs {
+                listings: expected == "listings",
+                replies: expected == "replies",
+                subscribers: expected == "subscribers",
+            };
+            assert_eq!(Needs::of(text.as_bytes()), expected, "{text}");
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! Scripts that ask for what is not at their keys: `KEYS`, `INFO`, `PUBSUB` and the like.
+//!
+//! A run that lacks an answer ends with its questions. They are answered here, and the script runs
+//! again with all [`Answers`] so far. Only its last run has any effect.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mds_commands::Reply;
+use mds_exec::{Answers, Listings, NO_LISTINGS, Needs, Program, Question};
+use mds_node::api::{Now, Op, Outcome, RequestError};
+use mds_types::FeatureLevel;
+
+use super::{Job, Walk, WalkKind, failed, unexpected};
+use crate::answer::Answer;
+use crate::commands::{check_one_slot, run_without_keys};
+use crate::space::Space;
+
+/// How often one script is run again. A pattern costs a walk through the database each time.
+const REPETITIONS_MAX: usize = 64;
+
+/// How often it is run again for subscriber counts. Its channels may differ from run to run.
+const COUNTS_MAX: usize = 4;
+
+/// What a nested job finds out.
+#[derive(Debug)]
+enum Subject {
+    Pattern(Bytes),
+    Question(Question),
+}
+
+/// A job that answers one question.
+#[derive(Debug)]
+struct Nested {
+    subject: Subject,
+    job: Job,
+    in_flight: usize,
+}
+
+/// One such script, or a transaction that contains some.
+#[derive(Debug)]
+pub(crate) struct Asking {
+    keys: Vec<Bytes>,
+    program: Program,
+    is_cluster: bool,
+    /// All nodes understand answers other than listings.
+    takes_replies: bool,
+    answers: Answers,
+    repetitions: usize,
+    /// The questions of the last run that are not planned yet.
+    open: Vec<Question>,
+    nested: Option<Nested>,
+    /// How many replicas have the result of a vote, at least.
+    replicas: u8,
+    answer: Answer,
+}
+
+impl Asking {
+    /// The job for a program with these keys, each named once, if it may ask and can be answered.
+    pub(crate) fn new(
+        keys: &[Bytes],
+        program: &Program,
+        is_cluster: bool,
+        level: FeatureLevel,
+        replicas: u8,
+    ) -> Option<Box<Asking>> {
+        let takes_replies = level >= FeatureLevel::REDIS_7_4;
+        // An older node does not abort a transaction for a listing.
+        let takes_listings =
+            takes_replies || level >= FeatureLevel::LISTINGS && program.script().is_some();
+        let Needs {
+            listings,
+            replies,
+            subscribers,
+        } = program.needs();
+        let asks =
+            listings && takes_listings && !is_cluster || (replies || subscribers) && takes_replies;
+        asks.then(|| {
+            Box::new(Asking {
+                keys: keys.to_vec(),
+                program: program.clone(),
+                is_cluster,
+                takes_replies,
+                answers: Answers {
+                    counts_subscribers: subscribers && takes_replies,
+                    ..Answers::default()
+                },
+                repetitions: 0,
+                open: Vec::new(),
+                nested: None,
+                replicas,
+                answer: Answer::Reply(Reply::Nil),
+            })
+        })
+    }
+
+    /// Where the keys of its requests are, for a client that sees these.
+    pub(super) fn space(&self, of_client: Space) -> Space {
+        let nested = self.nested.as_ref();
+        nested.map_or(of_client, |nested| nested.job.space(of_client))
+    }
+
+    /// Runs the program with the answers so far.
+    pub(super) fn start(&mut self, now: Now, wanted: &mut Vec<(u32, Op)>) {
+        let program = self.program.with_answers(&Arc::new(self.answers.clone()));
+        let mut keys = self.keys.clone();
+        if keys.is_empty() {
+            keys = match run_without_keys(now, &program) {
+                Ok(reply) => return self.on_ran(now, Answer::Reply(reply), wanted),
+                Err(keys) => keys,
+            };
+        }
+        match check_one_slot(&keys) {
+            Err(why) if self.is_cluster => self.refuse(why.to_owned()),
+            _ => wanted.push((0, Op::Update { keys, program })),
+        }
+    }
+
+    pub(super) fn on_done(
+        &mut self,
+        now: Now,
+        part: u32,
+        result: Result<Outcome, RequestError>,
+        wanted: &mut Vec<(u32, Op)>,
+    ) {
+        if let Some(nested) = &mut self.nested {
+            nested.job.on_done(now, part, result, wanted);
+            nested.in_flight = nested.in_flight + wanted.len() - 1;
+            return;
+        }
+        let answer = match result {
+            Ok(Outcome::Updated { reply, .. }) => Answer::Written(reply, self.replicas),
+            result => Answer::Written(failed(&result.err().unwrap_or_else(unexpected)), 0),
+        };
+        self.on_ran(now, answer, wanted);
+    }
+
+    fn on_ran(&mut self, now: Now, answer: Answer, wanted: &mut Vec<(u32, Op)>) {
+        let (pattern, questions) = match &answer {
+            Answer::Reply(reply) | Answer::Written(reply, _) => {
+                (Listings::wanted_by(reply), Answers::wanted_by(reply))
+            }
+            _ => (None, None),
+        };
+        self.repetitions += 1;
+        self.answers.counts_subscribers &= self.repetitions < COUNTS_MAX;
+        match (pattern, questions.filter(|it| !it.is_empty())) {
+            (None, None) => self.answer = answer,
+            _ if self.repetitions > REPETITIONS_MAX => self.refuse(format!(
+                "ERR a script can list keys by at most {REPETITIONS_MAX} patterns, including its \
+                different calls of INFO, PUBSUB and similar commands"
+            )),
+            (Some(_), _) if self.is_cluster => self.refuse(NO_LISTINGS.to_owned()),
+            (Some(pattern), _) => {
+                // A database has one partition.
+                let walk = Walk::new(WalkKind::Keys(pattern.clone()), 0, 1);
+                self.nest(now, Subject::Pattern(pattern), Job::Walk(walk), wanted);
+            }
+            (None, Some(questions)) if self.takes_replies => self.open = questions,
+            (None, Some(_)) => self.refuse(format!(
+                "ERR a command of this script needs feature level {}: finish the upgrade first",
+                FeatureLevel::REDIS_7_4
+            )),
+        }
+    }
+
+    fn refuse(&mut self, why: String) {
+        self.answer = Answer::Reply(Reply::Error(why.into()));
+    }
+
+    fn nest(&mut self, now: Now, subject: Subject, mut job: Job, wanted: &mut Vec<(u32, Op)>) {
+        job.start(now, wanted);
+        self.nested = Some(Nested {
+            subject,
+            job,
+            in_flight: wanted.len(),
+        });
+    }
+
+    /// Goes on until it waits for a request or has ended. `front` plans its questions.
+    pub(crate) fn advance(
+        &mut self,
+        now: Now,
+        front: &mut impl Informant,
+        wanted: &mut Vec<(u32, Op)>,
+    ) {
+        loop {
+            if let Some(mut nested) = self.nested.take_if(|it| it.in_flight == 0) {
+                front.end(&mut nested.job);
+                match (nested.subject, nested.job) {
+                    (Subject::Pattern(pattern), Job::Walk(walk)) => match walk.into_keys() {
+                        Ok(keys) => self.answers.listings.add(pattern, keys),
+                        Err(error) => return self.answer = Answer::Reply(error),
+                    },
+                    (Subject::Question(question), job) => match job.finish().answer {
+                        Answer::Reply(reply) => drop(self.answers.replies.insert(question, reply)),
+                        other => return self.answer = other,
+                    },
+                    (Subject::Pattern(_), _) => return,
+                }
+            } else if let Some(question) = self.open.pop_if(|_| self.nested.is_none()) {
+                match front.plan(&question) {
+                    Ok(reply) => drop(self.answers.replies.insert(question, reply)),
+                    Err(job) => self.nest(now, Subject::Question(question), *job, wanted),
+                }
+            } else {
+                return;
+            }
+            if self.open.is_empty() && self.nested.is_none() {
+                self.start(now, wanted);
+            }
+        }
+    }
+
+    pub(super) fn finish(self) -> Answer {
+        self.answer
+    }
+}
+
+/// The part of the front-end that answers questions.
+pub(crate) trait Informant {
+    /// The reply to a question, or the job that finds it.
+    fn plan(&mut self, question: &Question) -> Result<Reply, Box<Job>>;
+
+    /// Such a job has received all its responses.
+    fn end(&mut self, job: &mut Job);
+}
