@@ -21,6 +21,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::args::Args;
 use super::call::Call;
 use super::events::Teller;
+use super::headroom::OUT_OF_MEMORY;
 use super::space::{Growth, OUT_OF_SPACE};
 use super::value::{Data, Form, Value};
 use super::{Refusal, Spec, WRONG_TYPE, table};
@@ -236,6 +237,16 @@ impl WorkingSet {
         let cache = cache.clone();
         let lender = move |name: &PageName| cache.get(name);
         self.reader.set_lender(Box::new(lender), pages_max);
+    }
+
+    /// Stops commands that need more than the [free memory](PageCache::with_free_memory).
+    pub fn limit_memory(&mut self, cache: &PageCache) {
+        self.reader.limit_memory(cache);
+    }
+
+    /// Whether commands were stopped for lack of memory. All results are then invalid.
+    pub fn is_out_of_memory(&self) -> bool {
+        self.reader.is_out_of_memory()
     }
 
     /// The pages that commands tried to read, and that were neither placed nor lent.
@@ -482,13 +493,21 @@ impl WorkingSet {
         let function = spec.run.ok_or_else(|| unknown_command(words))?;
         let row = spec.check(words)?;
         row.check_level(self.level, || words)?;
-        if row.is_write(words) {
+        if self.is_out_of_memory() {
+            return Err(OUT_OF_MEMORY.into());
+        }
+        let is_write = row.is_write(words);
+        if is_write {
             self.begin_write(|| row.adds_data(words))?;
         }
         if row.adds_arguments() {
             self.check_arguments(words)?;
         }
         let outcome = function(&mut Call::new(self, spec, words));
+        if is_write {
+            let bytes = || self.steps_of(Some(spec), words) * BYTES_PER_STEP;
+            self.reader.spend(bytes);
+        }
         while let Some(index) = self.edited.pop() {
             let value = &mut self.cells[index].value;
             if value.as_ref().is_some_and(|value| value.data.is_empty()) {

@@ -64,6 +64,8 @@ pub struct Effects {
     pub pages_lent: usize,
     /// A page does not match the link to it.
     pub is_torn: bool,
+    /// The programs were stopped for lack of memory. Nothing else here is valid.
+    pub is_out_of_memory: bool,
     /// The writes contain [`Environment::tree_name`].
     pub names_trees: bool,
 }
@@ -86,6 +88,7 @@ impl<'a> Execution<'a> {
         db.set_trees(environment.tree_name, environment.sizes);
         db.set_level(environment.level);
         db.set_growth(environment.growth);
+        db.limit_memory(pages);
         db.tell(environment.events, database.unwrap_or(0));
         for (key, record) in keys.iter().zip(records) {
             db.place_or_bury(client_key(key), record.map(Found::of));
@@ -137,6 +140,7 @@ impl<'a> Execution<'a> {
             pages_wanted: db.pages_wanted().iter().map(stored_key).collect(),
             pages_lent: db.pages_lent(),
             is_torn: db.is_torn(),
+            is_out_of_memory: db.is_out_of_memory(),
             names_trees: db.names_trees(),
             writes: db.into_results().enumerate().filter_map(write).collect(),
         }

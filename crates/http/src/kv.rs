@@ -375,6 +375,10 @@ pub(super) async fn read_body<'a>(
             "too many bytes of values are being uploaded",
         )));
     };
+    // The pieces of the body are joined in a second buffer.
+    if !app.settings.memory.admits(2 * length.unwrap_or(0)) {
+        return Err(Box::new(reply::refused(&RequestError::OutOfMemory.into())));
+    }
     match tokio::time::timeout(limits::BODY_READ_TIMEOUT, to_bytes(body, limit)).await {
         Ok(Ok(value)) => Ok((value, permit)),
         // Only a chunked body can still turn out too large.

@@ -146,7 +146,7 @@ impl App {
         let inquiries = database.inquiries();
         let app = Arc::new(App {
             gate: Semaphore::new(settings.requests_max),
-            body_budget: Semaphore::new(limits::BODY_KIB_IN_FLIGHT_MAX as usize),
+            body_budget: Semaphore::new(settings.memory.budget().http_bodies / 1024),
             metrics: metrics::Metrics::new(Arc::clone(&database)),
             names: names::Names::of(&settings),
             watch: watch::Watch::new(look_every),

@@ -23,10 +23,6 @@ pub const BODY_READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a client may leave sent bytes unacknowledged. Then the kernel ends the connection.
 pub const SEND_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Request bodies in memory at a time, all clients together, in KiB. A body beyond it is answered
-/// 503: nothing was done.
-pub const BODY_KIB_IN_FLIGHT_MAX: u32 = 256 * 1024;
-
 /// A JSON request body, bytes. More is answered 400.
 pub const JSON_BYTES_MAX: usize = 64 * 1024;
 

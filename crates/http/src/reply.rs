@@ -70,6 +70,7 @@ pub(super) fn status_of(error: &AskError) -> StatusCode {
         RequestError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
         RequestError::Unavailable { .. }
         | RequestError::Overloaded(_)
+        | RequestError::OutOfMemory
         | RequestError::NotReady(_) => StatusCode::SERVICE_UNAVAILABLE,
         RequestError::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
         RequestError::Unknown { .. } | RequestError::Undecided | RequestError::TimedOut { .. } => {
@@ -84,7 +85,10 @@ pub(super) fn refused(error: &AskError) -> Response {
         error: error.to_string(),
         ..ErrorBody::default()
     };
-    let overloaded = matches!(error, AskError::Request(RequestError::Overloaded(_)));
+    let overloaded = matches!(
+        error,
+        AskError::Request(RequestError::Overloaded(_) | RequestError::OutOfMemory)
+    );
     if let AskError::Request(
         RequestError::Unavailable { needed, got, of }
         | RequestError::TimedOut { needed, got, of }

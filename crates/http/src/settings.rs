@@ -1,5 +1,6 @@
 //! What an administrator decides about this front-end.
 
+use mds_node::memory::Memory;
 use mds_node::shell::Protection;
 use mds_types::MemberInfo;
 use mds_types::limits::VALUE_BYTES_MAX;
@@ -22,6 +23,8 @@ pub struct Settings {
     pub value_bytes_max: usize,
     /// Data requests in progress at a time; more are refused.
     pub requests_max: usize,
+    /// The memory limit, which bounds the request bodies of all clients together.
+    pub memory: Memory,
     /// Whether clients of other machines need a password.
     pub protection: Protection,
     /// Whether a profile of processor time may be asked for.
@@ -41,6 +44,7 @@ impl Default for Settings {
             request_timeout_ms: 2_000,
             value_bytes_max: VALUE_BYTES_MAX,
             requests_max: 512,
+            memory: Memory::default(),
             protection: Protection::default(),
             is_profiling_allowed: false,
             simulator: Simulator::default(),

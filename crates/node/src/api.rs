@@ -321,6 +321,9 @@ pub enum RequestError {
     /// This node has too much to do; nothing was done. Retry after a pause.
     #[error("overloaded: {0}")]
     Overloaded(&'static str),
+    /// It does not fit below the node's memory limit now; nothing was done.
+    #[error("the request needs more memory than is free below memory_max")]
+    OutOfMemory,
     /// Too few replicas have the disk space for it; nothing was done.
     #[error("free disk space is below the reserve: delete data or enlarge the disks")]
     DiskFull,

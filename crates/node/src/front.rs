@@ -267,7 +267,8 @@ pub trait Frontend {
     /// Connections that have got output since the last call.
     fn take_dirty(&mut self) -> Vec<u64>;
 
-    /// Output for a client, in order. The shell owns what it took.
+    /// Output for a client, in order. The shell owns what it took. A long reply comes in pieces:
+    /// the next one is there when [`Frontend::set_backlog`] has reported an empty backlog.
     fn take_output(&mut self, conn: u64) -> Option<BytesMut>;
 
     /// Says how many bytes of a connection's output its client has not taken yet.

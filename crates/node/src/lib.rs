@@ -13,6 +13,7 @@
 //! - [`front`]: what a protocol for clients has to offer;
 //! - [`activity`]: hot keys, slow commands and clients;
 //! - [`inventory`]: keys and bytes by database, and the biggest keys;
+//! - [`memory`]: the memory limit, and what follows from it;
 //! - [`digest`]: what a replica holds, in a few numbers;
 //! - [`epoch_set`]: what a replica has of one epoch of a partition, to compare by eye;
 //! - [`shell`]: threads, sockets and files around it all.
@@ -25,6 +26,7 @@ pub mod epoch_set;
 pub mod front;
 pub mod handshake;
 pub mod inventory;
+pub mod memory;
 pub mod shell;
 pub mod store_io;
 pub mod sync_io;

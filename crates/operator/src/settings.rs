@@ -45,6 +45,7 @@ const SETTINGS: &[(&str, Kind)] = &[
     ("request_timeout_ms", Number(1..=600_000)),
     ("hedge_delay_max_ms", Number(1..=600_000)),
     ("value_bytes_max", Number(1..=VALUE_BYTES_MAX)),
+    ("memory_max", Number(256_000_000..=u64::MAX)),
     ("pending_requests_max", Number(1..=1 << 20)),
     ("pending_bytes_max", Number(1 << 20..=1 << 40)),
     ("resp_connections_max", Number(1..=1 << 20)),

@@ -42,6 +42,7 @@ pub(super) fn error_reply(error: &RequestError) -> Reply {
         RequestError::Unavailable { .. } => "QUORUM",
         RequestError::Overloaded(_) => "BUSY",
         RequestError::NotReady(_) => "LOADING",
+        RequestError::OutOfMemory => return crate::pressure::out_of_memory(),
         RequestError::DiskFull => return Reply::Error(mds_commands::OUT_OF_SPACE.into()),
         RequestError::Unknown { .. } | RequestError::Undecided => "UNKNOWN",
         RequestError::TimedOut { .. } => "TIMEOUT",

@@ -175,6 +175,8 @@ pub struct Parser {
     searched: usize,
     /// Whether the client has not logged in, and may say only little.
     pub(super) is_guarded: bool,
+    /// The command is dropped as it arrives.
+    is_discarding: bool,
 }
 
 impl Parser {
@@ -188,6 +190,9 @@ impl Parser {
         command: &mut Command,
     ) -> Result<bool, ProtocolError> {
         command.clear();
+        if self.is_discarding {
+            return self.skip(input);
+        }
         while self.missing == 0 {
             match input.first() {
                 None => return Ok(false),
@@ -230,6 +235,41 @@ impl Parser {
         std::mem::swap(&mut command.places, &mut self.places);
         self.at = 0;
         Ok(true)
+    }
+
+    /// Drops the incomplete array at the head of the input, with all of it that is still to come.
+    /// At its end, [`Parser::next`] gives an [empty](Command::is_empty) command.
+    pub(super) fn discard(&mut self, input: &mut BytesMut) {
+        if self.missing > 0 {
+            self.is_discarding = true;
+            self.places = Vec::new();
+            self.drop_parsed(input);
+            *input = BytesMut::from(&input[..]);
+        }
+    }
+
+    fn skip(&mut self, input: &mut BytesMut) -> Result<bool, ProtocolError> {
+        while self.missing > 0 {
+            let is_complete = self.argument(input)?;
+            self.drop_parsed(input);
+            if !is_complete {
+                return Ok(false);
+            }
+            self.missing -= 1;
+        }
+        self.is_discarding = false;
+        Ok(true)
+    }
+
+    /// Drops the complete arguments, and what has come of the next.
+    fn drop_parsed(&mut self, input: &mut BytesMut) {
+        input.advance(std::mem::take(&mut self.at));
+        self.places.clear();
+        if let Some(length) = &mut self.bulk {
+            let dropped = input.len().min(*length);
+            input.advance(dropped);
+            *length -= dropped;
+        }
     }
 
     /// Reads one argument of an array; false if it is not complete.

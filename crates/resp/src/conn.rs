@@ -17,7 +17,8 @@ use super::codec::{Command, Parser};
 use super::commands::{Queue, Watch};
 use super::epilogue::{Aside, Epilogue};
 use super::hazards::Hazards;
-use super::reply::{Protocol, encode};
+use super::output::Output;
+use super::reply::Protocol;
 use super::routing::Routing;
 use super::slab::Key;
 use super::space::Space;
@@ -33,6 +34,15 @@ pub const PIPELINE_MAX: usize = 1024;
 pub const OUTPUT_BYTES_PAUSE: usize = 1024 * 1024;
 /// What [`OUTPUT_BYTES_PAUSE`] is while clients together leave a lot untaken.
 pub const OUTPUT_BYTES_PAUSE_CROWDED: usize = 64 * 1024;
+
+/// The size of a connection's replies that is assumed until it has had some.
+const REPLY_BYTES_ASSUMED: usize = 1024 * 1024;
+
+/// An idle connection keeps room for no more replies.
+const SLOTS_KEPT: usize = 32;
+
+/// The approximate memory of a subscription or a watched key.
+const NAME_BYTES: usize = 256;
 
 /// What a client reads behind its last replies that has left too many of them unread.
 const TOO_MUCH_UNREAD: &str = "ERR too many replies are unread: read while you write, or send \
@@ -166,9 +176,13 @@ pub(super) struct Conn {
     /// Untaken bytes of this connection that are in the sum of all connections.
     pub(super) counted: usize,
     untaken_bytes_max: usize,
-    output: BytesMut,
+    output: Output,
+    /// The size of its recent replies. It rises at once and falls slowly.
+    pub(super) reply_bytes: usize,
+    /// When it last sent or took bytes, monotonic nanoseconds.
+    pub(super) progress_ns: u64,
     /// Pushes that follow the reply of the transaction or script in flight.
-    late_pushes: BytesMut,
+    late_pushes: Output,
     /// Since when its unread output is above the soft limit, monotonic nanoseconds.
     pub(super) above_soft_limit_ns: Option<u64>,
     slots: VecDeque<Slot>,
@@ -230,8 +244,10 @@ impl Conn {
             allowed: 0,
             counted: 0,
             untaken_bytes_max,
-            output: BytesMut::new(),
-            late_pushes: BytesMut::new(),
+            output: Output::default(),
+            reply_bytes: REPLY_BYTES_ASSUMED,
+            progress_ns: 0,
+            late_pushes: Output::default(),
             above_soft_limit_ns: None,
             slots: VecDeque::new(),
             first: 0,
@@ -409,6 +425,9 @@ impl Conn {
                 self.write(answer, (slot.protocol, slot.is_silent));
             }
         }
+        if self.slots.is_empty() && self.input.is_empty() {
+            self.slots.shrink_to(SLOTS_KEPT);
+        }
     }
 
     /// Answers in a protocol that was chosen meanwhile.
@@ -447,11 +466,15 @@ impl Conn {
             }
         }
         // What is pushed is no reply.
-        if !is_silent || matches!(reply, Reply::Push(_)) {
-            encode(&reply, protocol, &mut self.output);
+        // A refusal says nothing about the size of the replies.
+        if !matches!(reply, Reply::Error(_)) {
+            self.reply_bytes -= self.reply_bytes / 8;
         }
-        if !self.late_pushes.is_empty() {
-            self.output.unsplit(std::mem::take(&mut self.late_pushes));
+        if !is_silent || matches!(reply, Reply::Push(_)) {
+            self.reply_bytes = self.reply_bytes.max(self.output.put(reply, protocol));
+        }
+        if self.late_pushes.len() > 0 {
+            self.output.append(std::mem::take(&mut self.late_pushes));
         }
         if self.untaken_bytes() > self.untaken_bytes_max && !self.is_full_of_replies {
             // Replies of what was begun before there were so many.
@@ -490,23 +513,23 @@ impl Conn {
     }
 
     /// Says something that answers no command. As in Redis, what a transaction or a script causes
-    /// follows its reply.
-    pub(super) fn push(&mut self, said: &Reply) {
+    /// follows its reply. Returns the bytes that were copied.
+    pub(super) fn push(&mut self, said: &Reply) -> usize {
         let running = self.slots.front().and_then(|slot| slot.begun.row());
         let is_late = self.epilogue.is_some() || running.is_some_and(|row| row.has(Flags::SCRIPT));
-        self.push_when(said, is_late);
+        self.push_when(said, is_late)
     }
 
     /// Says something that answers no command, now or after the next reply.
-    pub(super) fn push_when(&mut self, said: &Reply, is_late: bool) {
+    pub(super) fn push_when(&mut self, said: &Reply, is_late: bool) -> usize {
         if self.ending || self.is_cut {
-            return;
+            return 0;
         }
         let output = match is_late {
             true => &mut self.late_pushes,
             false => &mut self.output,
         };
-        encode(said, self.protocol, output);
+        output.put_shared(said, self.protocol)
     }
 
     /// Whether it waits for a key or for the end of a pause.
@@ -534,8 +557,8 @@ impl Conn {
     }
 
     /// Whether as many commands are in flight as are allowed.
-    pub(super) fn is_full(&self) -> bool {
-        self.slots.len() >= PIPELINE_MAX
+    pub(super) fn is_full(&self, pipeline_max: usize) -> bool {
+        self.slots.len() >= pipeline_max
     }
 
     /// Whether so much output waits for the client that nothing further is started for it.
@@ -565,12 +588,14 @@ impl Conn {
 
     /// Whether no more should be read from this client now. A stalled command pauses only while
     /// what it waits for is running: else nothing but the shell's next word would start it.
-    pub(super) fn is_paused(&self, pause_bytes: usize) -> bool {
+    pub(super) fn is_paused(&self, pause_bytes: usize, pipeline_max: usize) -> bool {
         self.ending
             || self.is_held
             || self.is_waiting_for_errand
             || self.is_at_fence()
-            || self.is_full()
+            || self.is_full(PIPELINE_MAX)
+            // Otherwise it is read from, so that a blocked client is noticed when it leaves.
+            || self.is_full(pipeline_max) && self.has_more()
             || self.is_output_high(pause_bytes)
             || (self.stalled.is_some() && !self.hazards.allows_everything())
     }
@@ -615,11 +640,19 @@ impl Conn {
     }
 
     pub(super) fn has_output(&self) -> bool {
-        !self.output.is_empty()
+        self.output.len() > 0
     }
 
-    pub(super) fn take_output(&mut self) -> Option<BytesMut> {
-        (!self.output.is_empty()).then(|| self.output.split())
+    /// The next bytes for the socket. Of a long reply these are about `piece_bytes`.
+    pub(super) fn take_output(&mut self, piece_bytes: usize) -> Option<BytesMut> {
+        self.output.take(self.backlog == 0, piece_bytes)
+    }
+
+    /// The approximate memory that closing it would free.
+    pub(super) fn held_bytes(&self) -> usize {
+        let queued = self.queue.as_ref().map_or(0, |queue| queue.memory_bytes());
+        let names = self.listens_to.len() + self.watches.len();
+        self.input.len() + self.untaken_bytes() + queued + names * NAME_BYTES
     }
 
     /// Bytes held for this connection.

@@ -33,6 +33,7 @@ use mds_node::api::{
     FRONT_RESP, Now, Op, Outcome, Request, RequestError, RequestOptions, Submit, Tag,
 };
 use mds_node::front::{Caller, ChangeReport, Endpoint, Errand, ErrandDone, ErrandError, Frontend};
+use mds_node::memory::{LARGE_BYTES, Memory, Pressure};
 use mds_node::wire::{News, Publish};
 use mds_types::{NodeId, planted};
 
@@ -47,6 +48,7 @@ use super::errands::Running;
 use super::failover::SentinelSettings;
 use super::hazards::Access;
 use super::jobs::Job;
+use super::pressure::HARMLESS_BYTES;
 use super::running::RunningJob;
 use super::series::{Joinable, Series};
 use super::settings::ClientSettings;
@@ -152,6 +154,12 @@ impl RespFront {
         self
     }
 
+    /// Keeps the clients within a memory limit.
+    pub fn with_memory(mut self, memory: Memory) -> RespFront {
+        self.shared.memory = memory;
+        self
+    }
+
     /// Open connections.
     pub fn connection_count(&self) -> usize {
         self.conns.len()
@@ -208,6 +216,12 @@ impl RespFront {
             std::mem::swap(&mut conn.stalled_command, &mut self.command);
         }
         self.command.clear();
+        if let Some(conn) = self.conns.get_mut(key)
+            && conn.input.is_empty()
+        {
+            // It may be the end of a large buffer.
+            conn.input = BytesMut::new();
+        }
         self.mark_dirty(key);
         self.tend_caches();
         self.feed_monitors();
@@ -217,11 +231,12 @@ impl RespFront {
     /// What the next command of a connection wants done.
     pub(super) fn next_action(&mut self, now: Now, key: Key, core: &dyn Submit) -> Option<Action> {
         let conn = self.conns.get_mut(key)?;
+        self.shared.pressure = self.shared.memory.pressure();
         if conn.ending
             || conn.is_cut
             || conn.is_held
             || conn.is_waiting_for_errand
-            || conn.is_full()
+            || conn.is_full(self.shared.pipeline_max(conn))
             || conn.is_output_high(self.shared.pause_bytes())
         {
             return None;
@@ -291,7 +306,14 @@ impl RespFront {
                 };
                 Some(commands::plan(&mut call))
             }
-            Ok(false) => None,
+            Ok(false) => {
+                // Its buffer may have to be copied when it grows.
+                let bytes = conn.input.len();
+                if bytes > LARGE_BYTES && !self.shared.memory.admits(bytes) {
+                    conn.parser.discard(&mut conn.input);
+                }
+                None
+            }
             Err(error) => {
                 conn.end_with(Reply::Error(error.to_string().into()));
                 None
@@ -368,7 +390,7 @@ impl RespFront {
                 }
                 for said in all {
                     match is_queued {
-                        true => conn.push(&said),
+                        true => self.shared.push(conn, &said),
                         false => conn.answer_now(Answer::Reply(said)),
                     }
                 }
@@ -391,6 +413,7 @@ impl RespFront {
                     conn: key,
                     slot: conn.reserve_slot(),
                     in_flight: 0,
+                    collected_bytes: 0,
                     is_answered: false,
                     space: conn.space,
                     job: *job,
@@ -587,6 +610,10 @@ impl Frontend for RespFront {
             return;
         }
         self.shared.tally.input_bytes += input.len() as u64;
+        self.shared.memory.note(input.len());
+        if !input.is_empty() {
+            conn.progress_ns = now.mono_ns;
+        }
         conn.input.unsplit(input.split());
         self.advance(now, key, core);
     }
@@ -658,8 +685,10 @@ impl Frontend for RespFront {
                 };
                 let space = running.job.space(running.space);
                 let result = result.map(|outcome| space.outer(outcome));
+                let result = self.shared.admit_part(running, result);
                 let mut wanted = std::mem::take(&mut self.wanted);
                 running.job.on_done(now, part, result, &mut wanted);
+                self.shared.count_collected(running);
                 self.go_on(now, job, wanted, core);
                 self.resume(now, key, core);
             }
@@ -707,6 +736,7 @@ impl Frontend for RespFront {
         self.shared.latest_ns = now.mono_ns;
         self.fail_over(now, core);
         self.answer_late_censuses(now);
+        self.shed_clients(now);
         while let Some(&(until_ns, key)) = self.strangers.front()
             && until_ns <= now.mono_ns
         {
@@ -769,7 +799,12 @@ impl Frontend for RespFront {
     }
 
     fn take_output(&mut self, conn: u64) -> Option<BytesMut> {
-        let output = self.conns.get_mut(*self.by_id.get(&conn)?)?.take_output()?;
+        let conn = self.conns.get_mut(*self.by_id.get(&conn)?)?;
+        let output = conn.take_output(match self.shared.memory.pressure() {
+            Pressure::Low => usize::MAX,
+            Pressure::High | Pressure::Critical => HARMLESS_BYTES,
+        })?;
+        self.shared.memory.note(output.len());
         self.shared.tally.output_bytes += output.len() as u64;
         Some(output)
     }
@@ -780,6 +815,9 @@ impl Frontend for RespFront {
             .get(&conn)
             .and_then(|&key| self.conns.get_mut(key))
         {
+            if bytes == 0 || bytes < conn.backlog {
+                conn.progress_ns = self.shared.latest_ns;
+            }
             conn.set_backlog(bytes);
             let untaken = conn.untaken_bytes();
             self.shared.untaken_bytes += untaken;
@@ -790,7 +828,7 @@ impl Frontend for RespFront {
     fn is_paused(&self, conn: u64) -> bool {
         let pause_bytes = self.shared.pause_bytes();
         self.conn_of(conn)
-            .is_none_or(|conn| conn.is_paused(pause_bytes))
+            .is_none_or(|conn| conn.is_paused(pause_bytes, self.shared.pipeline_max(conn)))
     }
 
     fn is_untaken(&self, conn: u64) -> bool {

@@ -76,7 +76,7 @@ impl RespFront {
         for (id, said) in hearers {
             if let Some(&key) = self.by_id.get(&id) {
                 if let Some(conn) = self.conns.get_mut(key) {
-                    conn.push(&said);
+                    self.shared.push(conn, &said);
                 }
                 self.mark_dirty(key);
             }

@@ -101,7 +101,7 @@ impl RespFront {
             if let Some(&key) = self.by_id.get(&id)
                 && let Some(conn) = self.conns.get_mut(key)
             {
-                lines.iter().for_each(|line| conn.push(line));
+                lines.iter().for_each(|line| self.shared.push(conn, line));
                 self.mark_dirty(key);
             }
         }

@@ -109,7 +109,7 @@ fn put_bulk(out: &mut BytesMut, sign: u8, bytes: &[u8]) {
 }
 
 /// A sign, a number in decimal, and a line break. On every reply's path, so without formatting.
-fn put_number(out: &mut BytesMut, sign: u8, number: i64) {
+pub(super) fn put_number(out: &mut BytesMut, sign: u8, number: i64) {
     // A sign, a minus, 19 digits, two for the line break.
     let mut text = [0u8; 23];
     let mut at = text.len() - 2;

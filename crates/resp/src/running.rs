@@ -24,6 +24,8 @@ pub(super) struct RunningJob {
     pub(super) conn: Key,
     pub(super) slot: u64,
     pub(super) in_flight: usize,
+    /// Its part of the bytes that all jobs have collected.
+    pub(super) collected_bytes: usize,
     /// Its client has its answer already.
     pub(super) is_answered: bool,
     pub(super) job: Job,
@@ -42,6 +44,7 @@ impl RunningJob {
         Some(RunningJob {
             slot,
             job: *job,
+            collected_bytes: 0,
             following: std::mem::take(&mut self.following),
             ..*self
         })
@@ -183,6 +186,7 @@ impl RespFront {
         let Some(mut running) = self.jobs.remove(key) else {
             return;
         };
+        self.shared.collected_bytes -= running.collected_bytes;
         let waits = running.job.waits();
         keep_count(now, &mut self.shared, &mut running.job);
         let conn = self.conns.get_mut(running.conn);

@@ -38,6 +38,7 @@ impl From<Effective> for Settings {
             request_timeout_ms: config.request_timeout_ms,
             value_bytes_max: usize::try_from(config.value_bytes_max).unwrap_or(usize::MAX),
             requests_max: config.http_requests_max as usize,
+            memory: Default::default(),
             protection,
             is_profiling_allowed: config.profiling,
             simulator: crate::serve::simulator(config.simulator),

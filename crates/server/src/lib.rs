@@ -16,6 +16,7 @@ mod client;
 pub mod config;
 pub mod http;
 pub mod lab;
+mod memory;
 mod output;
 pub mod serve;
 

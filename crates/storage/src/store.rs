@@ -508,7 +508,10 @@ impl Store {
     /// whether it did.
     fn make_room(&mut self, bytes: usize) -> Result<bool, StoreError> {
         let segment = self.log.id();
-        if self.log.len() + bytes as u64 > self.segment_bytes_max() {
+        let length = self.log.len() + bytes as u64;
+        let overhead = self.shared.tables.read().active.overhead_bytes();
+        let is_table_full = length + overhead as u64 > self.shared.options.table_bytes_max as u64;
+        if length > self.segment_bytes_max() || is_table_full {
             self.freeze()?;
         } else if self.cut_pending {
             self.try_cut()?;

@@ -31,6 +31,10 @@ use crate::epoch_index::Leaves;
 use crate::ledger::{NeededRows, PartitionLedger};
 use crate::row::{IndexRow, Rank, sort_rows};
 
+/// The memory of a row besides its record: its entry, its place in the hash map, and the index row
+/// that a flush makes of it.
+const ROW_OVERHEAD_BYTES: usize = 256;
+
 /// No entry.
 const NONE: u32 = u32::MAX;
 
@@ -244,6 +248,11 @@ impl Table {
     /// Bytes of all records put in, replaced ones included, as their memory is shared.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The approximate memory that it takes besides its segment.
+    pub(crate) fn overhead_bytes(&self) -> usize {
+        (self.entries.len() + self.aside.len()) * ROW_OVERHEAD_BYTES
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Entry> {

@@ -90,6 +90,10 @@ impl<E: Entry> Entries<E> {
             bytes += entry_bytes;
             start = end;
         }
+        // With long entries, the unused slots would take more memory than the page.
+        if slots.len() < slots.capacity() / 4 {
+            slots.shrink_to_fit();
+        }
         Some(Entries { page, slots, bytes })
     }
 

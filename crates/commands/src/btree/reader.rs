@@ -17,6 +17,7 @@ use rustc_hash::{FxBuildHasher, FxHashMap};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::pages::{PageName, Sizes};
+use crate::headroom::{FreeMemory, Headroom};
 
 /// Read-ahead: a scan requests this many pages at once, plus twice the number it has.
 const AHEAD: usize = 4;
@@ -26,7 +27,10 @@ const ENTRY_BYTES: usize = 160;
 
 /// Recently written or read pages, shared by all threads.
 #[derive(Clone)]
-pub struct PageCache(Arc<Mutex<Cached>>);
+pub struct PageCache {
+    pages: Arc<Mutex<Cached>>,
+    free: Option<FreeMemory>,
+}
 
 /// The hasher has no seed, so eviction is deterministic. Clients cannot choose page names.
 type Cached = Cache<PageName, (u64, Bytes), ByLength, FxBuildHasher>;
@@ -46,7 +50,16 @@ impl PageCache {
         let pages = bytes_max / Sizes::default().page_bytes_max;
         let (hasher, lifecycle) = Default::default();
         let cache = Cache::with(pages, bytes_max as u64, ByLength, hasher, lifecycle);
-        PageCache(Arc::new(Mutex::new(cache)))
+        PageCache {
+            pages: Arc::new(Mutex::new(cache)),
+            free: None,
+        }
+    }
+
+    /// Limits the memory of the commands that run with this cache.
+    pub fn with_free_memory(mut self, free: FreeMemory) -> PageCache {
+        self.free = Some(free);
+        self
     }
 
     /// Stores a copy of a page, or removes a deleted page.
@@ -55,19 +68,19 @@ impl PageCache {
             return;
         };
         match page.map(|page| (xxh3_64(page), Bytes::copy_from_slice(page))) {
-            Some(page) => self.0.lock().insert(name, page),
-            None => drop(self.0.lock().remove(&name)),
+            Some(page) => self.pages.lock().insert(name, page),
+            None => drop(self.pages.lock().remove(&name)),
         }
     }
 
     pub(crate) fn get(&self, name: &PageName) -> Option<(u64, Bytes)> {
-        self.0.lock().get(name).cloned()
+        self.pages.lock().get(name).cloned()
     }
 }
 
 impl std::fmt::Debug for PageCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} pages", self.0.lock().len())
+        write!(f, "{} pages", self.pages.lock().len())
     }
 }
 
@@ -91,6 +104,7 @@ struct Pages {
     missing: BTreeSet<Bytes>,
     /// A page did not have the hash in its parent's link.
     is_torn: bool,
+    headroom: Headroom,
 }
 
 impl PageReader {
@@ -101,6 +115,22 @@ impl PageReader {
     pub(crate) fn set_lender(&self, lender: Lender, pages_max: usize) {
         let pages = &mut *self.0.borrow_mut();
         (pages.lender, pages.lent_max) = (Some(lender), pages_max);
+    }
+
+    pub(crate) fn limit_memory(&self, cache: &PageCache) {
+        self.0.borrow_mut().headroom.free.clone_from(&cache.free);
+    }
+
+    /// Notes that a command has written so many bytes, which are counted only under a limit.
+    pub(crate) fn spend(&self, bytes: impl FnOnce() -> usize) {
+        if self.0.borrow().headroom.free.is_some() {
+            let bytes = bytes();
+            self.0.borrow_mut().headroom.spend(bytes);
+        }
+    }
+
+    pub(crate) fn is_out_of_memory(&self) -> bool {
+        self.0.borrow().headroom.is_exhausted
     }
 
     pub(crate) fn lent(&self) -> usize {
@@ -115,6 +145,10 @@ impl PageReader {
             return Some(page.clone());
         }
         let page = match pages.there.get(&name[..]) {
+            _ if pages.headroom.is_exhausted => {
+                pages.missing.insert(Bytes::copy_from_slice(&name));
+                None
+            }
             Some(page) => {
                 let page = page.clone().map(|page| (xxh3_64(&page), page));
                 let page = page.filter(is_it);
@@ -132,6 +166,7 @@ impl PageReader {
                 lent
             }
         }?;
+        pages.headroom.spend(page.1.len());
         pages.opened.insert(name, page.clone());
         Some(page.1)
     }
@@ -140,6 +175,7 @@ impl PageReader {
     pub(crate) fn waits(&self) -> bool {
         let pages = self.0.borrow();
         pages.missing.len() >= AHEAD + 2 * (pages.there.len() + pages.lent)
+            || pages.headroom.is_exhausted && !pages.missing.is_empty()
     }
 
     pub(crate) fn missing(&self) -> Vec<Bytes> {

@@ -47,6 +47,8 @@ pub struct Allowance {
     pub(crate) memory_bytes: usize,
     /// Additional room for garbage that Lua has not collected yet.
     pub(crate) garbage_bytes: usize,
+    /// The memory limit of the node has reduced it.
+    is_reduced: bool,
     /// There is no greater one: a script that needs more has failed.
     pub(crate) is_last: bool,
 }
@@ -59,6 +61,7 @@ impl Allowance {
         ends_at: None,
         memory_bytes: 512 * 1024,
         garbage_bytes: 0,
+        is_reduced: false,
         is_last: false,
     };
 
@@ -79,6 +82,16 @@ impl Allowance {
             time,
             is_last: true,
             ..Allowance::MODEST
+        }
+    }
+
+    /// The same with at most this much memory, and as much again for garbage.
+    pub fn with_memory(self, bytes: usize) -> Allowance {
+        Allowance {
+            memory_bytes: self.memory_bytes.min(bytes),
+            garbage_bytes: self.garbage_bytes.min(bytes),
+            is_reduced: bytes < self.memory_bytes,
+            ..self
         }
     }
 }
@@ -224,6 +237,10 @@ impl Meter {
                 "ERR the script was stopped, and wrote nothing: it takes too many steps"
             }
             Reason::Time => "ERR the script was stopped, and wrote nothing: it takes too long",
+            Reason::Memory if self.allowance.get().is_reduced => {
+                "OOM the script was stopped, and wrote nothing: it takes more memory than \
+                 'memory_max' allows"
+            }
             Reason::Memory => {
                 "ERR the script was stopped, and wrote nothing: it takes too much memory"
             }

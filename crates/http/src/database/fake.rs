@@ -620,6 +620,7 @@ impl Database for FakeDatabase {
             store: Some(StoreStats::default()),
             logins_failed: 0,
             clients: 3,
+            memory: Default::default(),
         };
         let sync = SyncReport::default();
         let epochs = self.epochs(0);

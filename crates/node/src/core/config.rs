@@ -3,6 +3,9 @@
 use mds_commands::{Events, Sizes};
 use mds_types::limits::{CLOCK_SKEW_US_MAX, VALUE_BYTES_MAX};
 
+use crate::api::RequestError;
+use crate::memory::{Budget, Memory};
+
 /// Everything is scrubbed once a day.
 const SCRUB_INTERVAL_MS: u64 = 24 * 60 * 60 * 1_000;
 
@@ -40,12 +43,25 @@ pub struct CoreConfig {
     /// Commands on any keys outlive the node that they were handed to, as those on keys of a
     /// database do. That takes a further round trip.
     pub confirms_all_drafts: bool,
+    /// The memory limit.
+    pub memory: Memory,
 }
 
 impl CoreConfig {
     /// The time of a request: `timeout_ms` if its client has chosen one, else the default.
     pub(super) fn timeout_ns(&self, timeout_ms: Option<u32>) -> u64 {
         u64::from(timeout_ms.unwrap_or(self.request_timeout_ms).max(1)) * 1_000_000
+    }
+
+    /// The refusal of a request that would exceed `pending_bytes_max`. It names the memory limit if
+    /// that is what has set the bound.
+    pub(super) fn too_many_bytes(&self) -> RequestError {
+        let derived = self.memory.budget().pending;
+        if self.pending_bytes_max == derived && derived < Budget::default().pending {
+            self.memory.count_refusal();
+            return RequestError::OutOfMemory;
+        }
+        RequestError::Overloaded("too many bytes in flight")
     }
 }
 
@@ -56,7 +72,7 @@ impl Default for CoreConfig {
             hedge_us_min: 1_000,
             hedge_us_max: 50_000,
             pending_max: 64 * 1024,
-            pending_bytes_max: 256 * 1024 * 1024,
+            pending_bytes_max: Budget::default().pending,
             value_bytes_max: VALUE_BYTES_MAX,
             clock_skew_us_max: CLOCK_SKEW_US_MAX,
             collections: Sizes::default(),
@@ -65,6 +81,7 @@ impl Default for CoreConfig {
             scrub_rows_per_s: SCRUB_ROWS_PER_S,
             events: Events::NONE,
             confirms_all_drafts: false,
+            memory: Memory::default(),
         }
     }
 }
@@ -95,7 +112,7 @@ impl Default for GcConfig {
             scan_interval_ms: 600_000,
             scan_rows_per_s: 50_000,
             votes_max: 512,
-            index_bytes_max: 32 * 1024 * 1024,
+            index_bytes_max: Budget::default().gc_index,
         }
     }
 }

@@ -416,7 +416,7 @@ impl Core {
         match (reply_to, reply) {
             (ReplyTo::Me, reply) => self.local_replies.push_back((id, reply)),
             (ReplyTo::Link(link), reply) => {
-                let mut message = to_wire(id, reply);
+                let mut message = to_wire(id, self.reply_within_reserve(reply));
                 if let Some(moments) = self.traces.served(link, id, self.time.own_wall_us) {
                     match &mut message {
                         Message::PutReply(reply) => reply.moments = Some(moments),

@@ -96,8 +96,7 @@ impl Hinting {
 
 /// Keeps a write for a replica that missed it, if there is room.
 pub(super) fn keep_hint(store: &mut Outbox, stats: &mut CoreStats, node: NodeId, record: &Record) {
-    let bytes = record.encoded_len();
-    if store.hint_bytes_unanswered() + bytes > HINT_BACKLOG_BYTES_MAX {
+    if !store.has_room_for_hint(record.encoded_len()) {
         stats.hints_dropped += 1;
         return;
     }

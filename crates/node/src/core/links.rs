@@ -21,6 +21,7 @@ use mds_types::NodeId;
 
 use super::pulse::TICK_NS;
 use crate::api::Now;
+use crate::memory::Budget;
 use crate::wire::{self, GetReply, Message, Ping, Promise, ScanReply, Status};
 
 /// Names one connection for as long as it lives; never reused.
@@ -114,9 +115,18 @@ pub(crate) struct Links {
     /// Peers that could be asked once and cannot now, and since when.
     away_since_ns: BTreeMap<NodeId, u64>,
     pub(crate) replies_dropped: u64,
+    /// [`LINK_BACKLOG_BYTES_MAX`], or less under a memory limit.
+    backlog_bytes_max: usize,
 }
 
 impl Links {
+    pub(crate) fn new(budget: &Budget) -> Links {
+        Links {
+            backlog_bytes_max: budget.link,
+            ..Links::default()
+        }
+    }
+
     pub(crate) fn open(&mut self, now_ns: u64, peer: NodeId, direction: Direction) -> LinkId {
         self.next_id += 1;
         let id = LinkId(self.next_id);
@@ -233,7 +243,7 @@ impl Links {
         if link.is_unresponsive {
             return Err(SendRefusal::Down);
         }
-        if link.out.len() >= LINK_BACKLOG_BYTES_MAX {
+        if link.out.len() >= self.backlog_bytes_max {
             return Err(SendRefusal::Backlogged);
         }
         link.is_busy |= has_answer;
@@ -247,7 +257,7 @@ impl Links {
             self.replies_dropped += 1;
             return;
         };
-        if link.out.len() < LINK_BACKLOG_BYTES_MAX {
+        if link.out.len() < self.backlog_bytes_max {
             return Self::append(&mut self.dirty, id, link, message);
         }
         // Too much waits already. A short word still fits, and keeps the asker from taking a slow
@@ -270,7 +280,7 @@ impl Links {
             }),
             short => short.clone(),
         };
-        if link.out.len() < 2 * LINK_BACKLOG_BYTES_MAX {
+        if link.out.len() < self.backlog_bytes_max + LINK_BACKLOG_BYTES_MAX {
             Self::append(&mut self.dirty, id, link, &short);
         } else {
             self.replies_dropped += 1;
@@ -425,7 +435,7 @@ mod tests {
 
     #[test]
     fn a_peer_without_a_link_is_refused() {
-        let mut links = Links::default();
+        let mut links = Links::new(&Budget::default());
         assert_eq!(links.send(PEER, &pong()), Err(SendRefusal::Down));
         let accepted = links.open(0, PEER, Direction::Accepted);
         assert_eq!(
@@ -443,7 +453,7 @@ mod tests {
 
     #[test]
     fn an_old_link_that_closes_late_does_not_take_the_new_one_down() {
-        let mut links = Links::default();
+        let mut links = Links::new(&Budget::default());
         let old = links.open(0, PEER, Direction::Dialled);
         links.open(0, PEER, Direction::Dialled);
         assert_eq!(links.close(old), None);
@@ -452,7 +462,7 @@ mod tests {
 
     #[test]
     fn a_stopped_peer_is_found_by_pings_and_comes_back_when_heard() {
-        let mut links = Links::default();
+        let mut links = Links::new(&Budget::default());
         let id = links.open(0, PEER, Direction::Dialled);
         let mut now_ns = 0;
         let mut lost_at_ns = None;
@@ -475,7 +485,7 @@ mod tests {
     #[test]
     fn a_peer_has_time_for_what_was_sent_before_the_ping() {
         let lost_after_ns = |value_bytes: usize| {
-            let mut links = Links::default();
+            let mut links = Links::new(&Budget::default());
             let id = links.open(0, PEER, Direction::Dialled);
             let record = bytes::Bytes::from(vec![0; value_bytes]);
             let put = Message::Put(wire::Put {
@@ -503,7 +513,7 @@ mod tests {
 
     #[test]
     fn a_silent_peer_is_asked_again_now_and_then() {
-        let mut links = Links::default();
+        let mut links = Links::new(&Budget::default());
         let id = links.open(0, PEER, Direction::Dialled);
         let mut asked = 0;
         for now_ns in (0..10_000_000_000).step_by(TICK_NS as usize) {
@@ -520,7 +530,7 @@ mod tests {
 
     #[test]
     fn a_peer_that_takes_bytes_is_alive_and_a_silent_one_is_given_up() {
-        let mut links = Links::default();
+        let mut links = Links::new(&Budget::default());
         let id = links.open(0, PEER, Direction::Dialled);
         let mut now_ns = TICK_NS;
         links.tick(now_ns);
@@ -545,7 +555,7 @@ mod tests {
 
     #[test]
     fn our_own_sleep_is_not_held_against_the_peer() {
-        let mut links = Links::default();
+        let mut links = Links::new(&Budget::default());
         links.open(0, PEER, Direction::Dialled);
         links.tick(TICK_NS);
         let _ = links.send(PEER, &pong());
@@ -556,7 +566,7 @@ mod tests {
 
     #[test]
     fn a_backlog_is_bounded() {
-        let mut links = Links::default();
+        let mut links = Links::new(&Budget::default());
         let id = links.open(0, PEER, Direction::Dialled);
         links.output(id).unwrap().resize(LINK_BACKLOG_BYTES_MAX, 0);
         assert_eq!(links.send(PEER, &pong()), Err(SendRefusal::Backlogged));

@@ -29,6 +29,7 @@
 //! - [`pulse`]: how often all of that is looked after;
 //! - [`condition`], [`readiness`]: whether this node is ready, and why not;
 //! - [`space`]: what is refused while disks are below their reserve;
+//! - [`admission`]: which answers of replicas are refused for lack of memory;
 //! - [`slab`]: operations in flight;
 //! - [`timekeeping`]: this node's clock among the others'.
 //!
@@ -42,6 +43,7 @@
 //! 5. Given the same inputs, the core produces the same outputs: no clock, no randomness, no
 //!    iteration in hash order.
 
+mod admission;
 mod anti_entropy;
 mod condition;
 mod config;
@@ -176,7 +178,9 @@ impl Core {
         let clock = HlcClock::new(mark, config.clock_skew_us_max);
         let rings = RingMap::new(view.rings.clone());
         let time = Timekeeping::new(config.clock_skew_us_max, &rings, view.me);
-        let keyspace = Keyspace::new(config.events);
+        let memory = config.memory.clone();
+        let budget = memory.budget();
+        let keyspace = Keyspace::new(config.events, budget.expiry_keys);
         Core {
             config,
             rings,
@@ -184,7 +188,7 @@ impl Core {
             clock,
             time,
             stopped: None,
-            links: Links::default(),
+            links: Links::new(budget),
             pending: Slab::default(),
             pending_bytes: 0,
             deadlines: Deadlines::default(),
@@ -192,14 +196,14 @@ impl Core {
             local_requests: VecDeque::new(),
             keyspace,
             local_replies: VecDeque::new(),
-            turns: Turns::default(),
+            turns: Turns::new(budget),
             awaiting_mark: Vec::new(),
             request_ids: RequestIds::default(),
-            proposer: Proposer::default(),
+            proposer: Proposer::new(&memory),
             hinting: Hinting::default(),
             sync: AntiEntropy::default(),
             is_store_open: false,
-            store: Outbox::default(),
+            store: Outbox::new(budget),
             is_draining: false,
             done: Vec::new(),
             inquiries: Vec::new(),
@@ -638,6 +642,9 @@ impl Core {
 
     /// An answer of a replica to one of this node's operations.
     fn on_reply(&mut self, now: Now, from: NodeId, id: u64, reply: ReplicaReply) {
+        let Some(reply) = self.admit_reply(now, id, reply) else {
+            return;
+        };
         if paxos::is_proposer_id(id) {
             return self.with_proposer(now, |proposer, cx| proposer.on_reply(cx, from, id, reply));
         }

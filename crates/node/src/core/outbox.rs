@@ -11,13 +11,11 @@ use bytes::Bytes;
 use mds_storage::store::{Prepare, Purpose};
 use mds_types::{NodeId, Record, Version};
 
+use crate::memory::Budget;
 use crate::store_io::{EndedVote, LedgerOrder, ReadQuery, StoreBatch, StoreDone, Ticket};
 
 /// Merges handed to the store and not answered yet, at most; further ones are refused.
 pub const STORE_BACKLOG_MAX: usize = 64 * 1024;
-
-/// Bytes of records among them, at most.
-pub(crate) const STORE_BACKLOG_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// Work for the store, and its backlog.
 #[derive(Debug, Default)]
@@ -29,9 +27,24 @@ pub(super) struct Outbox {
     merges_unanswered: usize,
     merge_bytes_unanswered: usize,
     hint_bytes_unanswered: usize,
+    merge_bytes_max: usize,
+    hint_bytes_max: usize,
 }
 
 impl Outbox {
+    pub(super) fn new(budget: &Budget) -> Outbox {
+        Outbox {
+            merge_bytes_max: budget.store_queue,
+            hint_bytes_max: budget.hint_queue,
+            ..Outbox::default()
+        }
+    }
+
+    /// Whether a hint of this size may wait for the store. A single one always may.
+    pub(super) fn has_room_for_hint(&self, bytes: usize) -> bool {
+        self.hint_bytes_unanswered == 0 || self.hint_bytes_unanswered + bytes <= self.hint_bytes_max
+    }
+
     /// Has a record merged; the ticket says who hears what became of it.
     pub(super) fn merge(&mut self, ticket: Ticket, purpose: Purpose, record: Record) {
         self.merges_unanswered += 1;
@@ -100,7 +113,7 @@ impl Outbox {
     /// Whether the store has so much to do that further merges are refused.
     pub(super) fn is_full(&self) -> bool {
         self.merges_unanswered >= STORE_BACKLOG_MAX
-            || self.merge_bytes_unanswered >= STORE_BACKLOG_BYTES_MAX
+            || self.merge_bytes_unanswered >= self.merge_bytes_max
     }
 
     /// Merges that are not answered yet.

@@ -269,7 +269,7 @@ impl Core {
     }
 
     fn may_take(&mut self, now: Now, record: &Record) -> Result<(), Status> {
-        if self.store.is_full() {
+        if self.store.is_full() || !self.config.memory.admits_from_reserve(record.encoded_len()) {
             return Err(Status::Overloaded);
         }
         if record

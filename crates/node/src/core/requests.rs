@@ -211,7 +211,7 @@ impl Core {
         let refusal = if let Err(error) = self.coordinating() {
             Some(error)
         } else if bytes > self.config.pending_bytes_max {
-            Some(RequestError::Overloaded("too many bytes in flight"))
+            Some(self.config.too_many_bytes())
         } else if count >= self.config.pending_max {
             Some(RequestError::Overloaded("too many requests in flight"))
         } else {
@@ -336,7 +336,7 @@ impl Core {
                 | RequestError::DiskFull,
             ) => counts.refused += 1,
             Err(RequestError::Unavailable { .. }) => counts.unavailable += 1,
-            Err(RequestError::Overloaded(_)) => counts.overloaded += 1,
+            Err(RequestError::Overloaded(_) | RequestError::OutOfMemory) => counts.overloaded += 1,
             Err(RequestError::NotReady(_)) => counts.not_ready += 1,
             Err(
                 RequestError::Unknown { .. }

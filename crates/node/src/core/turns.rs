@@ -22,6 +22,7 @@ use std::collections::VecDeque;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::api::{Op, Request, Tag};
+use crate::memory::Budget;
 
 /// Values from so many bytes on are large.
 pub const LARGE_VALUE_BYTES: usize = 64 * 1024;
@@ -32,9 +33,8 @@ pub const TURN_WAIT_MS_MAX: u32 = 30_000;
 /// Large writes under way are to be answered in one part in so many of the time that a request has.
 const TIMEOUT_PARTS: u64 = 4;
 
-/// Bytes of large writes under way: at first, and at the most.
+/// Bytes of large writes under way at first. The [`Budget`] gives the maximum.
 const WINDOW_BYTES_START: usize = 8 * 1024 * 1024;
-const WINDOW_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// A replica that is behind the others may have so many times as much to do as they.
 const LAG_WINDOWS: usize = 2;
@@ -64,6 +64,7 @@ pub(super) struct Waiting {
 #[derive(Debug)]
 struct Window {
     bytes: usize,
+    bytes_max: usize,
     /// What was begun before says nothing about how it is since.
     changed_ns: u64,
 }
@@ -74,7 +75,7 @@ impl Window {
         if is_quick {
             // One value more for each window of them, and never more than twice as much.
             let more = (bytes as u64 * bytes as u64 / self.bytes.max(1) as u64) as usize;
-            self.bytes = (self.bytes + more.min(self.bytes)).min(WINDOW_BYTES_MAX);
+            self.bytes = (self.bytes + more.min(self.bytes)).min(self.bytes_max);
         } else if begun_ns >= self.changed_ns {
             self.bytes = (self.bytes / 2).max(LARGE_VALUE_BYTES);
             self.changed_ns = now_ns;
@@ -94,11 +95,12 @@ pub(super) struct Turns {
     waiting_keys: [u32; KEY_COUNTERS],
 }
 
-impl Default for Turns {
-    fn default() -> Turns {
+impl Turns {
+    pub(super) fn new(budget: &Budget) -> Turns {
         Turns {
             window: Window {
-                bytes: WINDOW_BYTES_START,
+                bytes: WINDOW_BYTES_START.min(budget.large_writes),
+                bytes_max: budget.large_writes,
                 changed_ns: 0,
             },
             begun_bytes: 0,
@@ -258,7 +260,7 @@ mod tests {
 
     #[test]
     fn large_writes_wait_and_small_ones_pass_unless_theirs_is_a_key_that_waits() {
-        let mut turns = Turns::default();
+        let mut turns = Turns::new(&Budget::default());
         for _ in 0..8 {
             assert!(!turns.must_wait(&put("a", MIB)));
             turns.begin(MIB);
@@ -281,7 +283,7 @@ mod tests {
 
     #[test]
     fn one_may_always_go_and_none_waits_for_ever() {
-        let mut turns = Turns::default();
+        let mut turns = Turns::new(&Budget::default());
         turns.window.bytes = LARGE_VALUE_BYTES;
         assert!(!turns.must_wait(&put("a", 16 * MIB)));
         turns.begin(16 * MIB);
@@ -305,7 +307,7 @@ mod tests {
             (40 * MIB, 10..=40),
             (4_000 * MIB, 60..=64),
         ] {
-            let mut turns = Turns::default();
+            let mut turns = Turns::new(&Budget::default());
             let (mut now_ns, mut under_way) = (0, VecDeque::new());
             let mut worst_ns = 0;
             for round in 0..3_000 {

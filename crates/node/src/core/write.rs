@@ -390,7 +390,7 @@ impl Core {
         check_quorum("w", needed, config.replicas)
             .map_err(|error| RequestError::BadRequest(error.to_string()))?;
         if self.pending_bytes + value_bytes > self.config.pending_bytes_max {
-            return Err(RequestError::Overloaded("too many bytes in flight"));
+            return Err(self.config.too_many_bytes());
         }
         if let Some(seen) = options.seen {
             self.observe_client(now, seen)?;

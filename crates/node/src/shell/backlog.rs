@@ -51,6 +51,8 @@ impl Backlog {
                 return;
             }
             let Some(next) = self.behind.pop_front() else {
+                // An idle client keeps no buffer.
+                *self = Backlog::default();
                 return;
             };
             self.bytes_behind -= next.len();

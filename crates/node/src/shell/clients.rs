@@ -32,6 +32,7 @@ use super::outlet::Outlet;
 use super::protection::PROTECTED;
 use crate::api::Submit as _;
 use crate::front::{Endpoint, Errand, Frontend};
+use crate::memory::Pressure;
 
 /// How often a client that has much to take is looked at.
 const TAKING_LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -56,6 +57,14 @@ const IDLE_LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// After a failed accept, so as not to spin.
 const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// Bytes read from a client at a time while memory is short. The rest waits in its socket.
+const READ_BYTES_UNDER_PRESSURE: usize = 2 * 1024;
+
+/// Under a memory limit, a client's socket buffers no more unsent bytes than this. The kernel would
+/// allow each of them megabytes, and charges them to the container.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 64 * 1024;
 
 /// A connection of a client.
 pub(super) struct Client {
@@ -158,11 +167,22 @@ impl DataLoop {
         let Client {
             outlet, backlog, ..
         } = client;
-        backlog.send(|piece| {
-            let again = self.clone();
-            outlet.write(piece, move || again.write_again(conn));
-        });
-        front.set_backlog(conn, backlog.len());
+        loop {
+            backlog.send(|piece| {
+                let again = self.clone();
+                outlet.write(piece, move || again.write_again(conn));
+            });
+            front.set_backlog(conn, backlog.len());
+            // A long reply is encoded only as fast as the socket takes it.
+            match backlog
+                .is_empty()
+                .then(|| front.take_output(conn))
+                .flatten()
+            {
+                Some(output) => backlog.push(output),
+                None => break,
+            }
+        }
         if front.must_close_now(conn) {
             *backlog = Backlog::default();
             outlet.end();
@@ -199,6 +219,10 @@ impl DataLoop {
                         .with_retries(3);
                     // Without it the connection works, and stays if the client's machine vanishes.
                     let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive);
+                }
+                #[cfg(target_os = "linux")]
+                if self.memory.is_limited() {
+                    let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
                 }
                 Outlet::for_client(stream, &self.tls)
             }
@@ -326,7 +350,11 @@ async fn errand_task(shared: Rc<DataLoop>, number: u64, errand: Errand) {
 async fn client_task(shared: Rc<DataLoop>, conn: u64, outlet: Rc<Outlet>) {
     let mut input = BytesMut::new();
     let mut taking = Taking::new(&outlet);
-    while outlet.read(&mut input).await {
+    let bytes_max = || match shared.memory.pressure() {
+        Pressure::Low => usize::MAX,
+        Pressure::High | Pressure::Critical => READ_BYTES_UNDER_PRESSURE,
+    };
+    while outlet.read_at_most(&mut input, bytes_max).await {
         if let Some(name) = outlet.take_subject() {
             shared.apply_users();
             shared.front.borrow_mut().on_certificate(conn, &name);

@@ -47,6 +47,7 @@ use crate::core::{
 };
 use crate::front::Frontend;
 use crate::handshake::HelloMaker;
+use crate::memory::Memory;
 use crate::store_io::StoreBatch;
 
 /// A stopping node waits this long for what is in flight; what is then unanswered is answered as
@@ -55,6 +56,9 @@ const DRAIN_MAX: Duration = Duration::from_millis(1_800);
 
 /// After that, clients have this long to take their last replies.
 const FAREWELL_MAX: Duration = Duration::from_millis(250);
+
+/// Other threads allocate too, so a turn measures the memory if that was not done for this long.
+const MEASURE_EVERY_NS: u64 = 2_000_000;
 
 /// What clients of a stopping node hear.
 const SHUTTING_DOWN: &str = "this node is shutting down";
@@ -87,6 +91,7 @@ pub(super) struct OpenStore {
 /// What the data thread is started with.
 pub(super) struct DataLoopParts {
     pub(super) core: Core,
+    pub(super) memory: Memory,
     pub(super) front: Box<dyn FnOnce() -> Box<dyn Frontend> + Send>,
     /// The store, once it is open: at the start, or when the cluster is born.
     pub(super) store: oneshot::Receiver<AttachedStore>,
@@ -146,6 +151,8 @@ pub(super) struct DataLoop {
     pub(super) pipelines: RefCell<BTreeMap<u64, Rc<Notify>>>,
     pub(super) links: RefCell<BTreeMap<LinkId, OpenLink>>,
     pub(super) calls: RefCell<BTreeMap<u64, oneshot::Sender<Result<Outcome, RequestError>>>>,
+    pub(super) memory: Memory,
+    measured_ns: Cell<u64>,
     next_number: Cell<u64>,
     answers: Arc<AnswerQueue>,
     is_flush_due: Cell<bool>,
@@ -180,17 +187,20 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
     parts.requests.join();
     mds_exec::limit_time(processor_time);
     let (run_done, runs_done) = mpsc::unbounded_channel();
+    let budget = *parts.memory.budget();
     let shared = Rc::new(DataLoop {
         core: RefCell::new(parts.core),
         front: RefCell::new((parts.front)()),
         store: RefCell::new(None),
-        scripts: RefCell::new(ScriptThreads::new(run_done)),
+        scripts: RefCell::new(ScriptThreads::new(budget.script_threads, run_done)),
         clients: RefCell::default(),
         pipelines: RefCell::default(),
         links: RefCell::default(),
         calls: RefCell::default(),
+        memory: parts.memory,
+        measured_ns: Cell::new(0),
         next_number: Cell::new(1),
-        answers: Arc::default(),
+        answers: Arc::new(AnswerQueue::new(budget.disk_reads)),
         is_flush_due: Cell::new(false),
         flush: Notify::new(),
         turned: Notify::new(),
@@ -320,6 +330,10 @@ impl DataLoop {
         self.apply_users();
         let mut core = self.core.borrow_mut();
         let now = clock::machine();
+        if now.mono_ns >= self.measured_ns.get() + MEASURE_EVERY_NS {
+            self.measured_ns.set(now.mono_ns);
+            self.memory.measure();
+        }
         clock::follow(core.now(now));
         let due = core.end_turn(now, &mut Outputs(self));
         self.requests.have_served(core.served());

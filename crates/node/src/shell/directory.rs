@@ -82,6 +82,7 @@ pub(super) fn open_directory(config: &NodeConfig) -> Result<Opened, NodeError> {
 pub(super) struct StoreOpener {
     pub(super) root: PathBuf,
     pub(super) engine: String,
+    pub(super) engine_cache_bytes: u64,
     pub(super) options: StoreOptions,
     pub(super) disk_reserve_bytes: u64,
     pub(super) hints: HintLimits,
@@ -105,8 +106,8 @@ impl StoreOpener {
             .parse::<EngineKind>()
             .map_err(|error| NodeError(error.to_string()))?;
         let options = EngineOptions {
+            cache_bytes: self.engine_cache_bytes,
             reserve,
-            ..EngineOptions::default()
         };
         let engine = engine::open_with(kind, &engine_path(&self.root), &options)
             .map_err(|error| NodeError::new(at("cannot open the engine in"), error))?;

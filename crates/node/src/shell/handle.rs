@@ -25,6 +25,7 @@ use crate::core::{Condition, CoreStats, SyncReport, Trouble};
 use crate::digest::{PartitionDigest, digest};
 use crate::epoch_set::{EpochSet, epoch_set};
 use crate::front::{Errand, ErrandDone, ErrandError};
+use crate::memory::{Memory, MemoryReport};
 
 /// The data thread judges its condition several times a second: silent for so long, it is stuck.
 /// Nanoseconds.
@@ -42,6 +43,7 @@ pub struct NodeHandle {
     pub(super) fatal: watch::Receiver<Option<String>>,
     pub(super) health: Arc<Mutex<Health>>,
     pub(super) reader: Arc<OnceLock<StoreReader>>,
+    pub(super) memory: Memory,
     pub(super) access: AccessDesk,
     pub(super) inquiries: Arc<Mutex<Option<Inquiries>>>,
     pub(super) activity: mpsc::Sender<ActivityCall>,
@@ -62,6 +64,8 @@ pub struct NodeStats {
     pub logins_failed: u64,
     /// Open connections of Redis clients.
     pub clients: usize,
+    /// The memory limit and its use.
+    pub memory: MemoryReport,
 }
 
 fn gone() -> RequestError {
@@ -182,7 +186,13 @@ impl NodeHandle {
             clients,
             store: self.reader.get().map(StoreReader::stats),
             logins_failed: self.access.logins_failed(),
+            memory: self.memory.report(),
         }
+    }
+
+    /// The memory limit and its gauge.
+    pub fn memory(&self) -> &Memory {
+        &self.memory
     }
 
     /// How this node is: whether it serves as it should, and what keeps it from that.

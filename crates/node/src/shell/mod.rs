@@ -216,9 +216,11 @@ impl Node {
         let (attach, attached) = oneshot::channel();
         let requests = Arc::new(RequestThreads::default());
         let usage = usage::UsageMeter::new(config.data_dir.clone(), requests.clone());
+        let memory = config.core.memory.clone();
         let opener = StoreOpener {
             root: config.data_dir.clone(),
             engine: config.engine,
+            engine_cache_bytes: memory.budget().engine_cache as u64,
             // Salts what clients' bytes go into, so that nobody can forge frames inside values.
             options: StoreOptions {
                 secret: (incarnation.0 >> 64) as u64,
@@ -241,6 +243,7 @@ impl Node {
         let core = Core::new(config.core, view.borrow().clone(), opened.mark);
         let data_parts = DataLoopParts {
             core,
+            memory: memory.clone(),
             front,
             store: attached,
             store_done,
@@ -289,6 +292,7 @@ impl Node {
             fatal,
             health,
             reader,
+            memory,
             access,
             inquiries: Arc::new(Mutex::new(Some(inquiries))),
             activity: activity_tx,

@@ -39,7 +39,8 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 const PLAIN_REFUSED: &[u8] = b"-ERR this port speaks TLS only\r\n";
 
 thread_local! {
-    /// What has come encrypted, for a moment.
+    /// What a socket has just delivered. With a buffer of this size for each connection, every idle
+    /// client and every short message would keep one.
     static RECEIVED: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
 }
 
@@ -223,7 +224,7 @@ impl Outlet {
         if self.written_bytes.get() > before {
             self.alive_ns.set(clock::now().mono_ns);
         }
-        if out.is_empty() && out.capacity() > KEPT_BYTES_MAX {
+        if out.is_empty() && out.try_reclaim(KEPT_BYTES_MAX + 1) {
             *out = BytesMut::new();
         }
     }
@@ -285,6 +286,19 @@ impl Outlet {
 
     /// Waits for bytes and appends them. False when the connection has ended or is to end.
     pub(super) async fn read(&self, input: &mut BytesMut) -> bool {
+        self.read_at_most(input, || READ_BYTES).await
+    }
+
+    /// As [`Outlet::read`]. `bytes_max` is asked when there is something to read.
+    pub(super) async fn read_at_most(
+        &self,
+        input: &mut BytesMut,
+        bytes_max: impl Fn() -> usize,
+    ) -> bool {
+        if input.is_empty() {
+            // It may be the end of a large buffer.
+            *input = BytesMut::new();
+        }
         loop {
             if self.is_ended.get() {
                 return false;
@@ -296,7 +310,7 @@ impl Outlet {
                 () = late_handshake(), if self.is_shaking_hands() => return false,
             }
             let before = input.len();
-            match self.take_in(input) {
+            match self.take_in(input, bytes_max().min(READ_BYTES)) {
                 Ok(0) => return false,
                 Ok(_) => {
                     self.alive_ns.set(clock::now().mono_ns);
@@ -321,18 +335,25 @@ impl Outlet {
     }
 
     /// Reads what there is. How many bytes the socket had.
-    fn take_in(&self, input: &mut BytesMut) -> std::io::Result<usize> {
+    fn take_in(&self, input: &mut BytesMut, bytes_max: usize) -> std::io::Result<usize> {
         let mut speech = self.speech.borrow_mut();
         if let Speech::Encrypted(session) = &mut *speech {
             return RECEIVED.with_borrow_mut(|received| {
-                let length = self.stream.try_read(received)?;
+                let length = self.stream.try_read(&mut received[..bytes_max])?;
                 self.decrypt(session, &received[..length], input)?;
                 Ok(length)
             });
         }
-        input.reserve(READ_BYTES);
         let before = input.len();
-        let length = self.stream.try_read_buf(input)?;
+        let length = match before < input.capacity() && input.capacity() > READ_BYTES {
+            // There is room for the rest of a large message.
+            true => self.stream.try_read_buf(input)?,
+            false => RECEIVED.with_borrow_mut(|received| {
+                let length = self.stream.try_read(&mut received[..bytes_max])?;
+                input.extend_from_slice(&received[..length]);
+                Ok::<usize, std::io::Error>(length)
+            })?,
+        };
         let Speech::Open(tls) = &*speech else {
             return Ok(length);
         };

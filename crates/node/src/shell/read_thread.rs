@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use mds_storage::pace::{Pace, Unpaced};
 use mds_storage::store::{StoreError, StoreReader};
-use parking_lot::Mutex;
+use mds_types::Record;
+use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
 
 use super::courtesy::{Courtesy, RequestThreads};
@@ -32,20 +33,57 @@ const WALK_PATIENCE: Duration = Duration::from_secs(1);
 pub(super) type Question = (Ticket, ReadQuery);
 
 /// Answers on their way back to the data loop. `None`: the read failed.
-#[derive(Default)]
 pub(super) struct AnswerQueue {
-    answers: Mutex<Vec<(Question, Option<ReadAnswer>)>>,
+    answers: Mutex<Answers>,
+    /// The threads pause while the queue holds more bytes of records than this.
+    bytes_max: usize,
+    taken: Condvar,
     pub(super) notify: Notify,
 }
 
+#[derive(Default)]
+struct Answers {
+    each: Vec<(Question, Option<ReadAnswer>)>,
+    bytes: usize,
+    /// The data thread takes no more answers.
+    is_closed: bool,
+}
+
 impl AnswerQueue {
+    pub(super) fn new(bytes_max: usize) -> AnswerQueue {
+        AnswerQueue {
+            answers: Mutex::default(),
+            bytes_max,
+            taken: Condvar::new(),
+            notify: Notify::new(),
+        }
+    }
+
     fn push(&self, question: Question, answer: Option<ReadAnswer>) {
-        self.answers.lock().push((question, answer));
+        let records = match &answer {
+            Some(ReadAnswer::Record { record, .. }) => record.as_slice(),
+            Some(ReadAnswer::Page { records, .. }) => records,
+            _ => &[],
+        };
+        let mut answers = self.answers.lock();
+        answers.bytes += records.iter().map(Record::encoded_len).sum::<usize>();
+        answers.each.push((question, answer));
         self.notify.notify_one();
+        while answers.bytes > self.bytes_max && !answers.is_closed {
+            self.taken.wait(&mut answers);
+        }
     }
 
     fn take(&self) -> Vec<(Question, Option<ReadAnswer>)> {
-        std::mem::take(&mut *self.answers.lock())
+        let mut answers = self.answers.lock();
+        answers.bytes = 0;
+        self.taken.notify_all();
+        std::mem::take(&mut answers.each)
+    }
+
+    fn close(&self) {
+        self.answers.lock().is_closed = true;
+        self.taken.notify_all();
     }
 }
 
@@ -151,6 +189,7 @@ impl ReadThreads {
     /// Ends the threads and waits for them: for the read that each has in hand, at most.
     pub(super) fn stop(self) {
         self.is_stopping.store(true, Ordering::Relaxed);
+        self.answers.close();
         for Lane {
             questions, thread, ..
         } in [self.keys, self.scans, self.counts, self.walks]
@@ -219,7 +258,12 @@ mod tests {
         let disk = Arc::new(FaultyDisk::new(1));
         let engine = Arc::new(MemoryEngine::new());
         let store = Store::open(disk, engine, StoreOptions::default()).unwrap();
-        let threads = ReadThreads::spawn(&store.reader(), Arc::default(), Arc::default()).unwrap();
+        let threads = ReadThreads::spawn(
+            &store.reader(),
+            Arc::new(AnswerQueue::new(0)),
+            Arc::default(),
+        )
+        .unwrap();
         (threads, store)
     }
 

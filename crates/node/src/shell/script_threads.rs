@@ -14,9 +14,6 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::clock;
 use crate::core::{LongRun, LongRunDone};
 
-/// So many scripts that never end leave no room for one that would.
-const THREADS: usize = 4;
-
 /// Lua's parser, `pcall` and coroutines go 200 levels deep.
 const STACK_BYTES: usize = 8 * 1024 * 1024;
 
@@ -25,28 +22,36 @@ const SLICE_NS: u64 = 200_000;
 
 /// See the module's chapter. They end when this is gone.
 pub(super) struct ScriptThreads {
+    /// So many scripts that never end leave no room for one that would.
+    threads: usize,
     runs: Option<Sender<LongRun>>,
     done: UnboundedSender<LongRunDone>,
 }
 
 impl ScriptThreads {
-    pub(super) fn new(done: UnboundedSender<LongRunDone>) -> ScriptThreads {
-        ScriptThreads { runs: None, done }
+    pub(super) fn new(threads: usize, done: UnboundedSender<LongRunDone>) -> ScriptThreads {
+        ScriptThreads {
+            threads,
+            runs: None,
+            done,
+        }
     }
 
     /// Hands a run over. Where there is no thread for it, its vote ends at its deadline.
     pub(super) fn run(&mut self, run: LongRun) {
-        let runs = self.runs.get_or_insert_with(|| spawn(&self.done));
+        let runs = self
+            .runs
+            .get_or_insert_with(|| spawn(self.threads, &self.done));
         if runs.send(run).is_err() {
             self.runs = None;
         }
     }
 }
 
-fn spawn(done: &UnboundedSender<LongRunDone>) -> Sender<LongRun> {
+fn spawn(threads: usize, done: &UnboundedSender<LongRunDone>) -> Sender<LongRun> {
     let (runs, waiting) = channel();
     let waiting = Arc::new(Mutex::new(waiting));
-    for _ in 0..THREADS {
+    for _ in 0..threads {
         let (waiting, done) = (waiting.clone(), done.clone());
         let thread = std::thread::Builder::new().name("mds-script".to_owned());
         if let Err(error) = thread

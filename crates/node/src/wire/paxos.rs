@@ -354,6 +354,9 @@ pub struct ForwardReply {
     /// With `Overloaded`: too few replicas have the disk space for it.
     #[prost(bool, tag = "9")]
     pub is_disk_full: bool,
+    /// With `Overloaded`: it does not fit below the node's memory limit.
+    #[prost(bool, tag = "10")]
+    pub is_out_of_memory: bool,
 }
 
 impl ForwardReply {

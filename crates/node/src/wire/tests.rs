@@ -486,6 +486,7 @@ fn one_of_each() -> Vec<Message> {
             got: 5,
             of: 6,
             is_disk_full: false,
+            is_out_of_memory: false,
         }),
         Message::RepairReports(RepairReports {
             topology: 1,

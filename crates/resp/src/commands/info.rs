@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 
 use mds_cluster::Standing;
 use mds_commands::{Args, Reply};
+use mds_node::memory::MemoryReport;
 use mds_types::NodeId;
 
 use super::{Action, Call, Planned, REDIS_VERSION, cluster, connection, persistence, reply};
@@ -143,6 +144,16 @@ fn memory(call: &Call<'_>) -> String {
             let _ = write!(text, "{name}:{bytes}\n{name}_human:{}\n", human(bytes));
         }
     }
+    let MemoryReport {
+        limit_bytes,
+        refusals,
+        ..
+    } = call.shared.memory.report();
+    let _ = write!(
+        text,
+        "memory_max:{limit_bytes}\nmemory_max_human:{}\nmemory_refusals:{refusals}\n",
+        human(limit_bytes)
+    );
     let (bound, policy) = super::config::maxmemory(call);
     let clients = call.shared.untaken_bytes;
     let _ = write!(

@@ -45,11 +45,13 @@ use bytes::Bytes;
 use mds_access::Users;
 use mds_cluster::ClusterView;
 use mds_commands::{
-    Args, Flags, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, Spec, all, find_public, wrong_number,
+    Args, Flags, NOT_AN_INTEGER, OUT_OF_MEMORY, Reply, SYNTAX_ERROR, Spec, all, find_public,
+    wrong_number,
 };
 use mds_node::activity::HotKeySampler;
 use mds_node::api::{Change, Now, Op, Submit};
 use mds_node::front::KEEPALIVE;
+use mds_node::memory::{Memory, Pressure};
 use mds_node::wire::News;
 use mds_types::NodeId;
 use mds_types::TopologyVersion;
@@ -72,6 +74,7 @@ use super::monitor::Monitors;
 use super::news::Audience;
 use super::output_limit::OutputLimits;
 use super::pause::Pause;
+use super::pressure::HARMLESS_BYTES;
 use super::refusals::{Refusal, Refusals};
 use super::routing::Map;
 use super::settings::ClientSettings;
@@ -136,6 +139,14 @@ pub(super) struct Shared {
     tuning: Tuning,
     /// Bytes of replies that clients have not taken.
     pub(super) untaken_bytes: usize,
+    pub(super) memory: Memory,
+    /// That of `memory`. It changes only between commands, so that a connection is paused for as
+    /// long as its next command is not started.
+    pub(super) pressure: Pressure,
+    /// Bytes that all jobs have collected for their replies.
+    pub(super) collected_bytes: usize,
+    /// When clients were last closed for lack of memory, monotonic nanoseconds.
+    pub(super) shed_ns: u64,
     pub(super) random: SplitMix64,
     /// Who may do what.
     pub(super) users: Arc<Users>,
@@ -206,6 +217,10 @@ impl Shared {
             policies: BTreeMap::new(),
             settings,
             untaken_bytes: 0,
+            memory: Memory::default(),
+            pressure: Pressure::Low,
+            collected_bytes: 0,
+            shed_ns: 0,
             tuning: Tuning::default(),
             random: SplitMix64::new(seed),
             users: Arc::default(),
@@ -248,14 +263,24 @@ impl Shared {
     /// Bytes of replies that clients may leave untaken yet.
     pub(super) fn room_for_replies(&self) -> usize {
         let max = self.settings.untaken_bytes_max;
-        max.saturating_sub(self.untaken_bytes)
+        // The commands in progress need room too.
+        let free = self
+            .memory
+            .room()
+            .saturating_sub(match self.memory.is_limited() {
+                true => 2 * self.memory.budget().pipeline,
+                false => 0,
+            });
+        max.saturating_sub(self.untaken_bytes).min(free)
     }
 
     /// Bytes of replies that may wait for one client before it is paused.
     pub(super) fn pause_bytes(&self) -> usize {
-        match self.room_for_replies() < self.settings.untaken_bytes_max / 2 {
-            true => OUTPUT_BYTES_PAUSE_CROWDED,
-            false => OUTPUT_BYTES_PAUSE,
+        let is_crowded = self.untaken_bytes > self.settings.untaken_bytes_max / 2;
+        match self.pressure {
+            Pressure::Low if !is_crowded => OUTPUT_BYTES_PAUSE,
+            Pressure::Low | Pressure::High => OUTPUT_BYTES_PAUSE_CROWDED,
+            Pressure::Critical => HARMLESS_BYTES,
         }
     }
 }
@@ -419,6 +444,8 @@ pub(super) fn replan(call: &mut Call<'_>, action: Action) -> Action {
 fn plan_alone(call: &mut Call<'_>) -> Action {
     call.conn.begun = Begun::default();
     let planned = match find_public(call.arg(0)) {
+        // The parser has discarded it.
+        _ if call.command.is_empty() => Err(OUT_OF_MEMORY.into()),
         Some(spec) => plan_known(call, spec),
         None => Err(unknown_command(call)),
     };
@@ -441,6 +468,13 @@ fn plan_known(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
     if let Some(why) = refusal.or_else(|| is_known().err()) {
         call.shared.tally.reject(begun);
         return Err(why);
+    }
+    if !call
+        .shared
+        .admits(call.conn, call.command, !spec.has(Flags::IMMEDIATE))
+    {
+        call.shared.tally.reject(begun);
+        return Err(OUT_OF_MEMORY.into());
     }
     // A deferred command is counted when it runs.
     if call.conn.queue.is_none() || !spec.has(Flags::DEFERRED) {

@@ -163,8 +163,8 @@ pub(super) fn memory(call: &mut Call<'_>) -> Planned {
             reply(Reply::Map(fields.collect()))
         }
         b"DOCTOR" => reply(Reply::verbatim(Bytes::from_static(
-            b"Data is stored on disk. The cache in memory is limited by \
-                `cache_bytes_max`.\n",
+            b"Data is stored on disk. Caches and buffers in memory are limited by \
+                `memory_max`.\n",
         ))),
         b"PURGE" => ok(),
         b"MALLOC-STATS" => reply(Reply::text("Stats not supported for the current allocator")),

@@ -28,6 +28,9 @@ use crate::space::Space;
 /// Bytes of the commands of one transaction, at most.
 const QUEUED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// The approximate memory of a queued command besides its words.
+const QUEUED_OVERHEAD_BYTES: usize = 256;
+
 const DISCARDED: &str = "EXECABORT Transaction discarded because of previous errors.";
 
 const QUEUED: Reply = Reply::Status("QUEUED");
@@ -78,6 +81,11 @@ impl Queue {
     /// The database of the next command, if a queued `SELECT` has chosen one.
     pub(crate) fn selected(&self) -> Option<Space> {
         self.selected
+    }
+
+    /// The approximate memory that it takes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.bytes + self.len() * QUEUED_OVERHEAD_BYTES
     }
 
     /// The words of those of its commands that only read.
@@ -320,8 +328,9 @@ pub(crate) fn enqueue_function(
 pub(super) fn break_off(conn: &mut Conn) {
     if let Some(queue) = &mut conn.queue {
         queue.is_broken = true;
-        queue.commands.clear();
+        (queue.commands, queue.bytes) = (Vec::new(), 0);
         queue.scripts.clear();
+        queue.keys.clear();
     }
 }
 

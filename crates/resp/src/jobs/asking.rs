@@ -212,6 +212,11 @@ impl Asking {
         }
     }
 
+    pub(super) fn collected_bytes(&self) -> usize {
+        let nested = self.nested.as_ref();
+        nested.map_or(0, |nested| nested.job.collected_bytes())
+    }
+
     pub(super) fn finish(self) -> Answer {
         self.answer
     }

@@ -40,6 +40,8 @@ pub(crate) struct Gather {
     /// Keys that are begun and not done.
     running: u32,
     values: Vec<Reply>,
+    /// The size of the values.
+    pub(super) bytes: usize,
     watched: Vec<(Bytes, Watched)>,
     count: i64,
     acked_min: Option<u8>,
@@ -59,6 +61,7 @@ impl Gather {
             next: 0,
             running: 0,
             values,
+            bytes: 0,
             watched: Vec::new(),
             count: 0,
             acked_min: None,
@@ -143,6 +146,7 @@ impl Gather {
                 // For `MGET` what is no string is not there.
                 let value = value.filter(|_| collection.is_none());
                 if let (Some(value), Some(place)) = (value, self.values.get_mut(part as usize)) {
+                    self.bytes += value.len();
                     *place = Reply::Bulk(value);
                 }
             }
@@ -177,6 +181,7 @@ impl Gather {
                     .is_none_or(|(earliest, _)| part < *earliest)
                 {
                     self.error = Some((part, error));
+                    (self.values, self.bytes) = (Vec::new(), 0);
                 }
             }
         }

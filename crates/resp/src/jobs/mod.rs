@@ -125,6 +125,17 @@ impl Job {
         }
     }
 
+    /// The bytes that it has collected for its reply.
+    pub(super) fn collected_bytes(&self) -> usize {
+        match self {
+            Job::Gather(gather) => gather.bytes,
+            Job::Snapshot(snapshot) => snapshot.bytes,
+            Job::Walk(walk) => walk.bytes,
+            Job::Asking(asking) => asking.collected_bytes(),
+            _ => 0,
+        }
+    }
+
     /// Whether its client waits for others.
     pub(super) fn waits(&self) -> bool {
         matches!(self, Job::Blocked(_))

@@ -153,7 +153,9 @@ impl Scan {
         let wanted = records
             .into_iter()
             .filter(|one| matches(one) && is_of_type(one));
-        let keys: Vec<Reply> = wanted.map(|record| Reply::Bulk(record.key)).collect();
+        // Copies, because a key shares its memory with its value.
+        let copy = |record: Record| Reply::Bulk(Bytes::copy_from_slice(&record.key));
+        let keys: Vec<Reply> = wanted.map(copy).collect();
         self.keys.extend(keys);
         match next {
             Some(key) => self.from = ScanFrom::Key(Some(key)),

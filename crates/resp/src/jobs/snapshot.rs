@@ -23,6 +23,7 @@ use super::gather::GATHER_IN_FLIGHT_MAX;
 use super::{failed, unexpected};
 use crate::action::body_of;
 use crate::answer::Answer;
+use crate::pressure::out_of_memory;
 
 /// The values that one command reads are no longer than this together.
 pub const COMBINED_BYTES_MAX: usize = 128 * 1024 * 1024;
@@ -52,7 +53,7 @@ pub(crate) struct Snapshot {
     next: usize,
     running: usize,
     /// Of what this round has read.
-    bytes: usize,
+    pub(super) bytes: usize,
     now: Now,
     is_voted: bool,
     is_answered_from_read: bool,
@@ -138,11 +139,15 @@ impl Snapshot {
             }
             if let Some(pages) = &self.pages {
                 db.lend_from(FEW_PAGES, pages);
+                db.limit_memory(pages);
             }
             let mut allowance = Allowance::BRIEF;
             let Some(said) = self.program.run_within(&mut db, &mut allowance) else {
                 return self.vote(wanted);
             };
+            if db.is_out_of_memory() {
+                return self.fail(out_of_memory());
+            }
             db.settle();
             let missing = db.missing();
             if missing.is_empty() && !db.is_torn() {
@@ -181,6 +186,12 @@ impl Snapshot {
         self.want_more(wanted);
     }
 
+    /// Ends with the first error, and frees what was read.
+    fn fail(&mut self, error: Reply) {
+        self.answer.get_or_insert(error);
+        (self.found, self.bytes) = (Vec::new(), 0);
+    }
+
     fn keep_pages(&self) {
         let read = self.keys.iter().zip(&self.found).skip(self.named);
         let Some(cache) = self.pages.as_ref().filter(|_| read.len() <= FEW_PAGES) else {
@@ -207,6 +218,7 @@ impl Snapshot {
     ) {
         self.running -= 1;
         match result {
+            _ if self.answer.is_some() => return,
             Ok(Outcome::Updated { reply, .. }) if self.is_voted => {
                 self.answer = Some(reply);
                 return;
@@ -225,9 +237,7 @@ impl Snapshot {
                         "ERR the values of these keys are longer than {COMBINED_BYTES_MAX} bytes \
                         together"
                     );
-                    self.answer = Some(Reply::Error(text.into()));
-                    self.found.fill(None);
-                    return;
+                    return self.fail(Reply::Error(text.into()));
                 }
                 self.found[part] = value.map(|value| Found {
                     body: body_of(collection, value),
@@ -237,7 +247,7 @@ impl Snapshot {
             }
             result => {
                 let error = result.err().unwrap_or_else(unexpected);
-                self.answer.get_or_insert_with(|| failed(&error));
+                self.fail(failed(&error));
             }
         }
         self.want_more(wanted);

@@ -55,6 +55,8 @@ pub(crate) struct Walk {
     end: u32,
     lanes: Vec<Lane>,
     keys: Vec<Bytes>,
+    /// The approximate memory of the keys and their reply.
+    pub(super) bytes: usize,
     count: u64,
     error: Option<Reply>,
 }
@@ -68,6 +70,7 @@ impl Walk {
             end,
             lanes: Vec::new(),
             keys: Vec::new(),
+            bytes: 0,
             count: 0,
             error: None,
         }
@@ -163,7 +166,7 @@ impl Walk {
                 WalkKind::Size => {}
                 WalkKind::Keys(pattern) => {
                     if glob::matches(pattern, &record.key) {
-                        self.keys.push(record.key);
+                        self.collect(&record.key);
                     }
                 }
                 WalkKind::Sample(most, seed) => {
@@ -176,14 +179,19 @@ impl Walk {
                 }
                 WalkKind::Delete | WalkKind::DeleteDatabases => {
                     self.lanes[part as usize].deletions += 1;
-                    wanted.push((part, Op::Delete { key: record.key }));
+                    wanted.push((
+                        part,
+                        Op::Delete {
+                            key: Bytes::copy_from_slice(&record.key),
+                        },
+                    ));
                 }
                 WalkKind::CountInSlot(slot) => {
                     self.count += u64::from(slot_of(&record.key) == *slot);
                 }
                 WalkKind::KeysInSlot(slot, most) => {
                     if slot_of(&record.key) == *slot && self.keys.len() < *most {
-                        self.keys.push(record.key);
+                        self.collect(&record.key);
                     }
                 }
             }
@@ -192,6 +200,12 @@ impl Walk {
             let text = format!("ERR more than {KEYS_MAX} keys match: use SCAN");
             self.error.get_or_insert(Reply::Error(text.into()));
         }
+    }
+
+    /// Keeps a copy of a key, which shares its memory with its value.
+    fn collect(&mut self, key: &[u8]) {
+        self.bytes += key.len() + size_of::<Bytes>() + size_of::<Reply>();
+        self.keys.push(Bytes::copy_from_slice(key));
     }
 
     /// The keys that it has collected, or its error.

@@ -6,6 +6,7 @@ mod batches;
 mod blocked;
 mod failover;
 mod fake;
+mod memory;
 mod pipelines;
 #[cfg(feature = "mutations")]
 mod planted;
@@ -139,7 +140,9 @@ impl Client {
     }
 
     fn output(&mut self) -> Vec<u8> {
-        self.front.take_output(CONN).unwrap_or_default().to_vec()
+        std::iter::from_fn(|| self.front.take_output(CONN))
+            .collect::<Vec<_>>()
+            .concat()
     }
 
     /// Sends, lets everything be answered, and returns what came out.

@@ -15,7 +15,7 @@ use crate::codec::{Command, Parser};
 use crate::conn::{OUTPUT_BYTES_PAUSE, PIPELINE_MAX};
 use crate::jobs::GATHER_IN_FLIGHT_MAX;
 
-fn encode(words: &[&[u8]]) -> Vec<u8> {
+pub(super) fn encode(words: &[&[u8]]) -> Vec<u8> {
     let mut out = format!("*{}\r\n", words.len()).into_bytes();
     for word in words {
         out.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());

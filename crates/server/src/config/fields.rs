@@ -251,6 +251,12 @@ config_fields! {
     value_bytes_max: u64 = VALUE_BYTES_MAX as u64, in 1..=VALUE_BYTES_MAX as u64, "bytes",
         "The maximum size of a value, at most 16 MiB.",
         "If nodes have different limits, a write may succeed on one node and fail on another.";
+    memory_max: u64 = 0, "bytes",
+        "The memory limit of the process, at least 256 MB. It sizes all caches and buffers, and \
+         requests that do not fit are refused. It does not limit the data, which is on disk. 0: \
+         the limit of the container or systemd unit, if there is one.",
+        "Too low: large requests are refused with `OOM`. Above the container's limit: the kernel \
+         may kill the node.";
     pending_requests_max: u32 = 65_536, in 1..=1 << 20, "requests",
         "The maximum number of requests that the node coordinates at once. It rejects further \
          requests as overload.",

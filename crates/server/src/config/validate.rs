@@ -21,6 +21,9 @@ impl NodeConfig {
         self.check_addresses(&mut problems);
         self.check_numbers(&mut problems);
         self.check_secrecy(&mut problems);
+        if self.memory_max > 0 {
+            problems.extend(crate::memory::too_small("memory_max", self.memory_max));
+        }
         if self.engine == EngineKind::Leveldb && !cfg!(feature = "engine-leveldb") {
             problems.push(
                 "engine is `leveldb`, but this binary was built without it: build it with \

@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 
 use ureq::http::{Method, StatusCode};
 
+use mds_node::memory::LIMIT_BYTES_MIN;
+
 use super::layout::{LabDir, OWN_FIELDS, Settings};
 use super::process::{self, Process};
 use super::state::{Asked, State, node_arguments, write_whole};
@@ -52,7 +54,11 @@ pub(super) fn spawn(dir: &LabDir, settings: &Settings, node: u32) -> Result<(), 
     settings.addrs(node).check_free(node)?;
     std::fs::create_dir_all(dir.node(node))
         .map_err(|error| cannot("create its directory", error))?;
-    let config = settings.node_config(dir, node)?;
+    let mut config = settings.node_config(dir, node)?;
+    if let Some(limit) = crate::memory::container_limit() {
+        // All nodes are in one container.
+        config.memory_max = (limit / u64::from(settings.nodes)).max(LIMIT_BYTES_MIN);
+    }
     write_whole(&dir.config(node), config.to_toml().as_bytes())
         .map_err(|error| cannot("write its configuration", error))?;
     let program = std::env::current_exe()

@@ -45,6 +45,7 @@ use self::rejoin::Rejoin;
 use crate::config::{Effective, NodeConfig, OnRemoved, OnStop};
 use crate::database::RunningNode;
 use crate::http::{self, App};
+use crate::memory;
 use crate::resp::{ClientSettings, RespFront, SentinelSettings};
 
 /// How often a running node is asked whether one of its threads has ended, which nothing else would
@@ -82,9 +83,17 @@ const EXIT_FAILED: u8 = 3;
 ///
 /// # Errors
 /// [`ServeError`], when there is no log to say it in.
-pub fn main(effective: Effective) -> Result<ExitCode, ServeError> {
+pub fn main(mut effective: Effective) -> Result<ExitCode, ServeError> {
     log::open(&effective.config)?;
-    let (ended, code) = match secrecy::misconfiguration(&effective.config) {
+    let container = memory::container_limit();
+    let unfit = memory::fit(&mut effective, container).err().map(ServeError);
+    if let Some(limit) = container.filter(|limit| *limit < effective.config.memory_max) {
+        tracing::warn!(
+            limit,
+            "memory_max is above the memory limit of the container: the kernel may kill this node"
+        );
+    }
+    let (ended, code) = match unfit.or_else(|| secrecy::misconfiguration(&effective.config)) {
         Some(error) => (Err(error), EXIT_MISCONFIGURED),
         None => (live(effective), EXIT_FAILED),
     };
@@ -131,6 +140,7 @@ fn run(effective: Effective, roams: bool) -> Result<Ended, ServeError> {
         data_dir = %config.data_dir.display(),
         engine = %config.engine,
         fsync = %config.fsync,
+        memory_max = config.memory_max,
         "starting"
     );
     if let Some(doubt) = config.doubt() {
@@ -167,7 +177,13 @@ fn run(effective: Effective, roams: bool) -> Result<Ended, ServeError> {
     let database = Arc::new(RunningNode::new(handle.clone()));
     let openness = secrecy::warn_of_openness(config.clone(), handle.clone());
     let level = level::tell(config.clone(), handle.clone());
-    let router = http::router(App::new(database, effective));
+    let router = http::router(App::new(
+        database,
+        http::Settings {
+            memory: handle.memory().clone(),
+            ..effective.into()
+        },
+    ));
     let ended = runtime.block_on(async {
         let listener = tokio::net::TcpListener::from_std(listener)
             .map_err(|error| ServeError::new("cannot serve HTTP", error))?;
@@ -254,13 +270,14 @@ fn start(
         clients_max: settings.clients_max,
         ..settings::of_clients(config)
     };
+    let memory = settings.core.memory.clone();
     let sentinel = SentinelSettings {
         address: config.single_addr().unwrap_or_default(),
         names: config.sentinel_names.clone(),
     };
     let front = move || {
         let front = RespFront::with_settings(seed, of_clients).with_gauge(usage::now);
-        Box::new(front.with_sentinel(sentinel)) as Box<dyn Frontend>
+        Box::new(front.with_memory(memory).with_sentinel(sentinel)) as Box<dyn Frontend>
     };
     let front = Box::new(front);
     Node::start(settings, front).map_err(|error| ServeError(error.to_string()))

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mds_cluster::control::ControlConfig;
 use mds_cluster::{GossipTiming, RaftTiming, RingMode};
-use mds_node::core::CoreConfig;
+use mds_node::core::{CoreConfig, GcConfig};
 use mds_node::shell;
 use mds_storage::hints::HintLimits;
 use mds_storage::store::{FsyncPolicy as StoreFsync, StoreOptions};
@@ -21,6 +21,8 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> shell::NodeConfig {
     let value_bytes_max = size(config.value_bytes_max);
     let hedge_us_max = u64::from(config.hedge_delay_max_ms) * 1_000;
     let core = CoreConfig::default();
+    let memory = crate::memory::of(config);
+    let budget = *memory.budget();
     shell::NodeConfig {
         data_dir: config.data_dir.clone(),
         engine: config.engine.to_string(),
@@ -31,6 +33,9 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> shell::NodeConfig {
                 FsyncPolicy::Os => StoreFsync::Os,
             },
             cache_bytes_max: size(config.cache_bytes_max),
+            table_bytes_max: budget.memtable,
+            promised_bytes_max: budget.promised,
+            index_bytes_max: budget.epoch_index,
             value_bytes_max,
             ..StoreOptions::default()
         },
@@ -48,7 +53,11 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> shell::NodeConfig {
             pending_bytes_max: size(config.pending_bytes_max),
             value_bytes_max,
             collections: core.collections,
-            gc: core.gc,
+            gc: GcConfig {
+                index_bytes_max: budget.gc_index,
+                ..core.gc
+            },
+            memory,
             clock_skew_us_max: config.max_clock_skew_ms * 1_000,
             scrub_interval_ms: config.scrub_interval_ms,
             scrub_rows_per_s: config.scrub_rows_per_s,

@@ -536,6 +536,7 @@ fn heard(result: Result<Outcome, RequestError>) -> Heard {
         Err(
             RequestError::Unavailable { .. }
             | RequestError::Overloaded(_)
+            | RequestError::OutOfMemory
             | RequestError::DiskFull
             | RequestError::NotReady(_),
         ) => Heard::Refused,

@@ -91,7 +91,7 @@ impl Process {
             let Some(connection) = sockets.get(&id).map(|socket| socket.connection) else {
                 continue;
             };
-            if let Some(output) = front.take_output(id) {
+            while let Some(output) = front.take_output(id) {
                 connection.reply(ClientInput::Bytes(id, output.freeze()), env);
             }
             front.set_backlog(id, 0);

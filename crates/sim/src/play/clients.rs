@@ -171,6 +171,7 @@ fn outcome_of(error: &RequestError) -> &'static str {
         RequestError::BadRequest(_)
         | RequestError::TooLarge { .. }
         | RequestError::Overloaded(_)
+        | RequestError::OutOfMemory
         | RequestError::DiskFull
         | RequestError::NotReady(_) => "refused",
     }

@@ -36,9 +36,11 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::planted;
 use mds_types::slot::partition_of;
-use mds_types::{Epoch, Hlc, Kind, PartitionId, Record, Version};
+use mds_types::{Body, Collection, Epoch, Hlc, Kind, PartitionId, Record, Version};
 
 use super::acceptor::intents::Intent;
 use super::shared::Shared;
@@ -71,7 +73,28 @@ pub(super) struct Accepted<'a> {
     /// The version that was current before.
     pub(super) replaced: Option<Version>,
     /// The record that was current before, if it is in a frozen table or in the engine.
-    pub(super) beneath: Option<Record>,
+    pub(super) beneath: Option<Beneath>,
+}
+
+/// A replaced record. A batch of short deletes may replace gigabytes, so it keeps only the values
+/// that name pages.
+pub(super) struct Beneath {
+    pub(super) record: Record,
+    /// Its encoded length with its value.
+    pub(super) bytes: usize,
+}
+
+impl Beneath {
+    fn of(mut record: Record) -> Beneath {
+        let bytes = record.encoded_len();
+        if let Body::Value(value) | Body::Collection(Collection::Page, value) = &mut record.body
+            && value.len() > KEY_BYTES_MAX
+        {
+            // The key shares the memory of the value.
+            (*value, record.key) = (Bytes::new(), Bytes::copy_from_slice(&record.key));
+        }
+        Beneath { record, bytes }
+    }
 }
 
 impl Accepted<'_> {
@@ -434,8 +457,8 @@ impl<'a> Arriving<'a, '_> {
                         .filter(|it| !matches!(it, Current::Unreadable(_)))
                         .map(Current::version),
                     beneath: match current {
-                        Some(Current::Older(entry)) => entry.record().ok(),
-                        Some(Current::Engine(record)) => Some(*record),
+                        Some(Current::Older(entry)) => entry.record().ok().map(Beneath::of),
+                        Some(Current::Engine(record)) => Some(Beneath::of(*record)),
                         Some(
                             Current::Active { .. } | Current::Batch(_) | Current::Unreadable(_),
                         )

@@ -65,6 +65,10 @@ pub struct StoreOptions {
     pub fsync: FsyncPolicy,
     /// See [`SEGMENT_BYTES_MAX`].
     pub segment_bytes_max: usize,
+    /// Bound on the memory of a table: its segment, and its index of the keys.
+    pub table_bytes_max: usize,
+    /// When the promises of one group hold more bytes of records, its other prepares are put off.
+    pub promised_bytes_max: usize,
     /// See [`LOG_RESERVE_BYTES`]; 0: nothing is reserved.
     pub log_reserve_bytes: usize,
     /// See [`FROZEN_TABLES_MAX`]; at least 1.
@@ -99,6 +103,8 @@ impl Default for StoreOptions {
             bucket_count: BUCKET_COUNT,
             fsync: FsyncPolicy::Always,
             segment_bytes_max: SEGMENT_BYTES_MAX,
+            table_bytes_max: usize::MAX,
+            promised_bytes_max: usize::MAX,
             log_reserve_bytes: LOG_RESERVE_BYTES,
             frozen_tables_max: FROZEN_TABLES_MAX,
             run_bytes_max: RUN_BYTES_MAX,
@@ -130,6 +136,7 @@ impl StoreOptions {
         self.partition_count = partition_count.next_power_of_two();
         self.bucket_count = self.bucket_count.max(1);
         self.segment_bytes_max = self.segment_bytes_max.min(SEGMENT_BYTES_CEILING);
+        self.segment_bytes_max = self.segment_bytes_max.min(self.table_bytes_max);
         self.frozen_tables_max = self.frozen_tables_max.max(1);
         self.wipe_keys_max = self.wipe_keys_max.max(1);
         self.search_rows_max = self.search_rows_max.max(1);

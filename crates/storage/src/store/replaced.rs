@@ -52,9 +52,9 @@ impl Replaced {
         active: &mut Table,
     ) {
         if let Some(old) = &accepted.beneath
-            && (old.kind(), accepted.record.kind()) == (Kind::Value, Kind::Tombstone)
+            && (old.record.kind(), accepted.record.kind()) == (Kind::Value, Kind::Tombstone)
         {
-            active.note_superseded(old.encoded_len() as u64);
+            active.note_superseded(old.bytes as u64);
         }
         let is_reported = |old: &Record| old.expires_at_ms.is_some() || old.collection().is_some();
         self.records.push(match entry {
@@ -62,6 +62,7 @@ impl Replaced {
             None => accepted
                 .beneath
                 .as_ref()
+                .map(|old| &old.record)
                 .filter(|old| is_reported(old))
                 .cloned(),
         });

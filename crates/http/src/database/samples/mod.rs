@@ -38,6 +38,12 @@ pub(super) fn node_samples(
         counter "logins_failed" = stats.logins_failed,
             "Logins that failed because of a wrong password or an unknown user.";
         gauge "redis_connections" = stats.clients as u64, "Open connections of Redis clients.";
+        gauge "memory_limit_bytes" = stats.memory.limit_bytes,
+            "The memory limit of the process; 0 if there is none.";
+        gauge "memory_used_bytes" = stats.memory.used_bytes,
+            "The memory that counts against the limit.";
+        counter "memory_refusals" = stats.memory.refusals,
+            "Requests refused and connections closed to stay below the memory limit.";
         counter "log_lines_dropped" = mds_log::dropped_lines(),
             "Log lines that could not be written.";
         counter "log_lines_suppressed" = mds_log::suppressed_lines(),

@@ -28,9 +28,6 @@ use crate::api::Now;
 use crate::core::rings::RingMap;
 use crate::wire::{Message, Telling};
 
-/// Keys whose expiry is remembered, at most. Those that expire last are forgotten.
-const EXPIRIES_MAX: usize = 256 * 1024;
-
 /// Keys that were found expired and wait for their rounds, at most. Others are found again.
 const FOUND_MAX: usize = 4 * 1024;
 
@@ -58,9 +55,18 @@ pub(in crate::core) struct KeyspaceEvents {
 struct Expiries {
     by_time: BTreeSet<(u64, Bytes)>,
     by_key: BTreeMap<Bytes, (Version, u64)>,
+    /// Beyond this many keys, those that expire last are left to garbage collection.
+    keys_max: usize,
 }
 
 impl Expiries {
+    fn new(keys_max: usize) -> Expiries {
+        Expiries {
+            keys_max,
+            ..Expiries::default()
+        }
+    }
+
     /// Notes a key's record, unless a newer one is known.
     fn note(&mut self, record: &Record, at_ms: Option<u64>) {
         if let Some((version, before_ms)) = self.by_key.get(&record.key) {
@@ -75,7 +81,7 @@ impl Expiries {
         let key = Bytes::copy_from_slice(&record.key);
         self.by_key.insert(key.clone(), (record.version, at_ms));
         self.by_time.insert((at_ms, key));
-        if self.by_time.len() > EXPIRIES_MAX
+        if self.by_time.len() > self.keys_max
             && let Some((_, last)) = self.by_time.pop_last()
         {
             self.by_key.remove(&last);
@@ -91,6 +97,13 @@ impl Expiries {
 }
 
 impl KeyspaceEvents {
+    pub(super) fn new(expiry_keys_max: usize) -> KeyspaceEvents {
+        KeyspaceEvents {
+            expiries: Expiries::new(expiry_keys_max),
+            ..KeyspaceEvents::default()
+        }
+    }
+
     pub(in crate::core) fn enabled(&self) -> Events {
         self.enabled
     }
@@ -101,7 +114,7 @@ impl KeyspaceEvents {
             self.found.clear();
         }
         if !self.tells_expiry() {
-            self.expiries = Expiries::default();
+            self.expiries = Expiries::new(self.expiries.keys_max);
         }
     }
 
@@ -181,6 +194,8 @@ impl KeyspaceEvents {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const EXPIRIES_MAX: usize = 100;
     use mds_types::{Body, Epoch, Hlc};
 
     fn record(key: usize, stamp: u64) -> Record {
@@ -198,7 +213,7 @@ mod tests {
 
     #[test]
     fn a_key_expires_as_its_latest_record_says() {
-        let mut expiries = Expiries::default();
+        let mut expiries = Expiries::new(EXPIRIES_MAX);
         expiries.note(&record(1, 5), Some(100));
         expiries.note(&record(1, 6), Some(200));
         expiries.note(&record(1, 4), Some(50));
@@ -214,7 +229,7 @@ mod tests {
 
     #[test]
     fn of_too_many_keys_those_that_expire_last_are_forgotten() {
-        let mut expiries = Expiries::default();
+        let mut expiries = Expiries::new(EXPIRIES_MAX);
         for key in 0..=EXPIRIES_MAX {
             expiries.note(&record(key, 1), Some((EXPIRIES_MAX - key) as u64));
         }

@@ -77,11 +77,11 @@ struct Cache {
 
 impl Cache {
     /// Takes the keys for one round out of the index; none if the database is within its limit.
-    fn choose(&mut self, bytes_max: u64) -> Vec<(Bytes, Version)> {
+    fn choose(&mut self, bytes_max: u64, keys_max: usize) -> Vec<(Bytes, Version)> {
         let (index, mut keys) = (&mut self.index, Vec::new());
         let bytes_before = index.bytes();
         while keys.len() < ROUND_KEYS_MAX
-            && (index.len() > KEYS_MAX || self.is_complete && index.bytes() > bytes_max)
+            && (index.len() > keys_max || self.is_complete && index.bytes() > bytes_max)
         {
             let room = match keys.is_empty() {
                 true => u64::MAX,
@@ -98,6 +98,11 @@ impl Evictor {
     /// The size of all these databases.
     pub(in crate::core) fn bytes(&self) -> u64 {
         self.caches.values().map(|cache| cache.index.bytes()).sum()
+    }
+
+    /// The most keys of one database. All of them share the memory budget equally.
+    fn keys_max(&self, cx: &Context<'_>) -> usize {
+        KEYS_MAX.min(cx.config.memory.budget().eviction_keys / self.caches.len().max(1))
     }
 
     fn index_of(&mut self, key: &[u8]) -> Option<&mut LruIndex> {
@@ -143,12 +148,13 @@ impl Evictor {
 
     /// Starts the next step of a scan, if one is due.
     fn scan(&mut self, cx: &mut Context<'_>, database: u8) {
+        let keys_max = self.keys_max(cx);
         let cache = self.caches.entry(database).or_default();
         if cache.after.is_none() && cache.next_scan_ns <= cx.now.mono_ns {
             cache.after = Some(before_keys(database));
             cache.next_scan_ns = cx.now.mono_ns + SCAN_INTERVAL_NS;
         }
-        if cache.after.is_none() || cache.read_id.is_some() || cache.index.len() > KEYS_MAX {
+        if cache.after.is_none() || cache.read_id.is_some() || cache.index.len() > keys_max {
             return;
         }
         self.last_read_id += 1;
@@ -193,6 +199,7 @@ impl Evictor {
     }
 
     fn evict(&mut self, cx: &mut Context<'_>, database: u8) {
+        let keys_max = self.keys_max(cx);
         let cache = self.caches.get_mut(&database);
         let (Some(cache), Some(bytes_max)) = (cache, cx.view.bounds.get(&database)) else {
             return;
@@ -200,7 +207,7 @@ impl Evictor {
         let is_exact = cache.index.expire(cx.now.wall_ms(), FORGOTTEN_MAX);
         let may_evict = is_exact && self.paused_until_ns <= cx.now.mono_ns && !cx.is_draining;
         while may_evict && cache.rounds < ROUNDS_MAX {
-            let mut chosen = cache.choose(*bytes_max);
+            let mut chosen = cache.choose(*bytes_max, keys_max);
             if chosen.is_empty() {
                 return;
             }

@@ -47,8 +47,11 @@ pub(super) struct Keyspace {
 }
 
 impl Keyspace {
-    pub(super) fn new(events: Events) -> Keyspace {
-        let mut keyspace = Keyspace::default();
+    pub(super) fn new(events: Events, expiry_keys_max: usize) -> Keyspace {
+        let mut keyspace = Keyspace {
+            events: KeyspaceEvents::new(expiry_keys_max),
+            ..Keyspace::default()
+        };
         keyspace.events.set(events, 0);
         keyspace
     }

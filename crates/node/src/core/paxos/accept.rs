@@ -12,9 +12,11 @@ use super::decide::{MULTI_KEY_BYTES_MAX, too_large};
 use super::evaluate::{Evaluation, Replies, is_page};
 use super::round::{Phase, Round};
 use super::{Attempt, Context, Output, Proposer};
+use crate::api::RequestError;
 use crate::core::exchange::{ReplicaReply, ReplicaRequest};
 use crate::core::hinting::keep_hint;
 use crate::core::write::{is_concurrent, unavailable};
+use crate::memory::LARGE_BYTES;
 use crate::wire::{BallotAction, Status};
 
 /// A result that is ready to be sent to the acceptors.
@@ -115,6 +117,10 @@ impl Proposer {
         let is_for_clients = round.attempts.is_empty() && !round.commands.is_empty();
         if is_for_clients && let Err(error) = cx.check_space(acceptors, || needs, false) {
             return self.give_up(cx, round, error);
+        }
+        let bytes = records.iter().map(Record::encoded_len).sum();
+        if is_for_clients && bytes > LARGE_BYTES && !cx.config.memory.admits(bytes) {
+            return self.give_up(cx, round, RequestError::OutOfMemory);
         }
         planted!(PublishedBeforeStored => for message in replies.messages.clone() {
             self.outputs.push(Output::Publish(message));

@@ -25,9 +25,6 @@ use super::round::Round;
 use super::submission::Queued;
 use super::{Context, Proposer};
 
-/// The size of each of the two generations: about 100,000 counters.
-const GENERATION_BYTES_MAX: usize = 24 * 1024 * 1024;
-
 /// The approximate size of an entry besides its key and value.
 const ENTRY_BYTES: usize = 150;
 
@@ -57,9 +54,18 @@ pub(super) struct RecentResults {
     /// The previous generation.
     old: HashMap<Bytes, Recent>,
     young_bytes: usize,
+    /// The size of each of the two generations.
+    generation_bytes_max: usize,
 }
 
 impl RecentResults {
+    pub(super) fn new(generation_bytes_max: usize) -> RecentResults {
+        RecentResults {
+            generation_bytes_max,
+            ..RecentResults::default()
+        }
+    }
+
     fn get(&self, key: &[u8]) -> Option<&Recent> {
         self.young.get(key).or_else(|| self.old.get(key))
     }
@@ -75,7 +81,11 @@ impl RecentResults {
 
     fn insert(&mut self, recent: Recent) {
         let bytes = ENTRY_BYTES + recent.record.encoded_len();
-        if self.young_bytes + bytes > GENERATION_BYTES_MAX {
+        if bytes > self.generation_bytes_max {
+            self.remove(&recent.record.key);
+            return;
+        }
+        if self.young_bytes + bytes > self.generation_bytes_max {
             self.old = std::mem::take(&mut self.young);
             self.young_bytes = 0;
         }
@@ -228,7 +238,8 @@ mod tests {
 
     #[test]
     fn the_latest_results_are_kept_within_a_limit_and_each_is_taken_once() {
-        let mut results = RecentResults::default();
+        const GENERATION_BYTES_MAX: usize = 4 << 20;
+        let mut results = RecentResults::new(GENERATION_BYTES_MAX);
         let ring = TopologyVersion(1);
         let count = 3 * GENERATION_BYTES_MAX / 1_000_000;
         for number in 0..count {

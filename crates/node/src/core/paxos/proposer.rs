@@ -17,9 +17,9 @@ use super::table::{Entry, Table};
 use super::{Context, Operation, Output};
 use crate::api::{Now, RequestError};
 use crate::core::exchange::ReplicaReply;
+use crate::memory::Memory;
 
 /// The Paxos proposer of a node.
-#[derive(Default)]
 pub(in crate::core) struct Proposer {
     pub(super) table: Table,
     pub(super) queue: Queue<Queued>,
@@ -33,6 +33,19 @@ pub(in crate::core) struct Proposer {
 }
 
 impl Proposer {
+    pub(in crate::core) fn new(memory: &Memory) -> Proposer {
+        Proposer {
+            table: Table::default(),
+            queue: Queue::default(),
+            recent: RecentResults::new(memory.budget().recent_results),
+            affinity: Affinity::default(),
+            contention: Contention::default(),
+            cleanup: Cleanup::default(),
+            evaluator: Evaluator::new(memory),
+            outputs: Vec::new(),
+        }
+    }
+
     /// Rounds and forwarded requests in flight.
     pub(in crate::core) fn len(&self) -> usize {
         self.table.len()

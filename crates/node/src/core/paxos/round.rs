@@ -139,7 +139,7 @@ impl Proposer {
     pub(super) fn enqueue(&mut self, cx: &mut Context<'_>, submission: Submission) {
         let bytes = submission.operation.bytes();
         if !cx.has_room_for(bytes) {
-            let error = RequestError::Overloaded("too many bytes in flight");
+            let error = cx.config.too_many_bytes();
             return self.complete(cx, &submission, Err(error));
         }
         if self.queue.waiting() >= WAITING_MAX {

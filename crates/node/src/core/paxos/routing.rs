@@ -83,7 +83,7 @@ impl Proposer {
         }
         let operation = Operation::Run(program.clone());
         if !cx.has_room_for(operation.bytes()) {
-            return Err(RequestError::Overloaded("too many bytes in flight"));
+            return Err(cx.config.too_many_bytes());
         }
         let submission = Submission::of_client(cx.now, tag, keys, operation, deadline_ns);
         match self.has_affinity(cx, &submission.keys, program) {
@@ -289,6 +289,7 @@ impl Proposer {
             }
             ForwardReply::UNKNOWN => Err(RequestError::Undecided),
             Status::Overloaded if reply.is_disk_full => Err(RequestError::DiskFull),
+            Status::Overloaded if reply.is_out_of_memory => Err(RequestError::OutOfMemory),
             Status::Overloaded => Err(RequestError::Overloaded(
                 "the node that runs the commands on this key is overloaded",
             )),
@@ -334,6 +335,10 @@ pub(in crate::core) fn reply_to_peer(links: &mut Links, link: LinkId, id: u64, r
             ..of_status(Status::NotServing)
         },
         Err(RequestError::Overloaded(_)) => of_status(Status::Overloaded),
+        Err(RequestError::OutOfMemory) => ForwardReply {
+            is_out_of_memory: true,
+            ..of_status(Status::Overloaded)
+        },
         Err(RequestError::DiskFull) => ForwardReply {
             is_disk_full: true,
             ..of_status(Status::Overloaded)

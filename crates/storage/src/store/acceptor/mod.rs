@@ -143,12 +143,19 @@ impl Store {
         let mut given: HashMap<Bytes, Promise> = HashMap::new();
         let mut intents = Intents::default();
         let mut answers = Vec::with_capacity(prepares.len());
+        let mut promised_bytes = 0;
         for prepare in prepares {
+            if promised_bytes > self.shared.options.promised_bytes_max {
+                answers.push(PrepareReply::NotNow);
+                continue;
+            }
             let answer = self
                 .shared
                 .readable(self.answer(prepare, &given, &intents))?;
             let answer = answer.unwrap_or(PrepareReply::NotNow);
-            if let PrepareReply::Promise { .. } = answer {
+            if let PrepareReply::Promise { held, .. } = &answer {
+                let records = held.iter().filter_map(|held| held.record.as_ref());
+                promised_bytes += records.map(Record::encoded_len).sum::<usize>();
                 let promise = Promise {
                     ballot: prepare.ballot,
                     epoch: prepare.epoch,
@@ -207,6 +214,7 @@ impl Store {
         let mut held = Vec::with_capacity(prepare.keys.len());
         let (mut others, mut seen) = (BTreeSet::new(), BTreeSet::new());
         let (mut top, mut is_refused, mut had_intent) = (Version::default(), false, false);
+        let mut held_bytes = 0;
         for key in &prepare.keys {
             let partition = partition_of(key, self.shared.options.partition_count);
             let entry = ledger.partition(partition);
@@ -234,6 +242,13 @@ impl Store {
             is_refused |=
                 newest >= Some(prepare.ballot) || promised > Some(prepare.ballot) || is_reserved;
             top = top.max(newest.max(promised).unwrap_or_default());
+            held_bytes += record
+                .as_ref()
+                .map_or(0, |record| record.encoded_len() + HELD_OVERHEAD_BYTES);
+            if held_bytes > HELD_BYTES_MAX {
+                // There will be no promise, so the other records need not stay in memory.
+                continue;
+            }
             held.push(Held {
                 base: newest.and_then(|newest| self.history.base_of(key, newest)),
                 horizon: self.history.horizon_of(key),
@@ -251,9 +266,7 @@ impl Store {
         if is_refused {
             return Ok(PrepareReply::Refused { top });
         }
-        let records = held.iter().filter_map(|held| held.record.as_ref());
-        let bytes = records.map(|record| record.encoded_len() + HELD_OVERHEAD_BYTES);
-        match bytes.sum::<usize>() > HELD_BYTES_MAX {
+        match held_bytes > HELD_BYTES_MAX {
             // Otherwise the keys would get an intent that no round can resolve.
             true => Ok(PrepareReply::TooLarge),
             false => Ok(PrepareReply::Promise { held, had_intent }),

@@ -15,6 +15,8 @@ mod dry_run;
 mod expiry;
 mod worker;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use mds_commands::database::client_key;
 use mds_commands::{Growth, PageCache, Stored, entries_added, is_in_pages};
@@ -28,6 +30,7 @@ use super::round::Round;
 use super::submission::{KEYS_MAX, Queued, too_many_keys};
 use super::{Context, Operation};
 use crate::api::RequestError;
+use crate::memory::Memory;
 
 pub(super) use dry_run::DryRun;
 pub(in crate::core) use expiry::is_evictable;
@@ -35,10 +38,6 @@ pub(super) use mds_commands::Reply;
 pub(super) use mds_commands::{Events, Published};
 pub(super) use mds_exec::{Maintenance, Program};
 pub use worker::{LongRun, LongRunDone};
-
-/// The size of the page cache: about 1.5 million fields of 40 bytes. Other pages are read from this
-/// node's replica.
-const PAGE_CACHE_BYTES_MAX: usize = 96 * 1024 * 1024;
 
 /// The most pages that one run reads from the cache, without its round including them.
 const LENT_PAGES_MAX: usize = 16 * 1024;
@@ -62,10 +61,18 @@ pub(in crate::core) struct Evaluator {
     pub long_runs: Vec<LongRun>,
 }
 
-impl Default for Evaluator {
-    fn default() -> Evaluator {
+impl Evaluator {
+    pub(super) fn new(memory: &Memory) -> Evaluator {
+        let mut pages = PageCache::new(memory.budget().page_cache);
+        if memory.is_limited() {
+            let memory = memory.clone();
+            pages = pages.with_free_memory(Arc::new(move || {
+                memory.measure();
+                memory.reserve()
+            }));
+        }
         Evaluator {
-            pages: PageCache::new(PAGE_CACHE_BYTES_MAX),
+            pages,
             long_runs: Vec::new(),
         }
     }
@@ -258,6 +265,9 @@ impl Ran {
     fn lacking(&self, round: &Round) -> Option<Decision> {
         let refuse = |why: &str| Some(Decision::Refuse(RequestError::BadRequest(why.to_owned())));
         let missing = &self.effects.missing;
+        if self.effects.is_out_of_memory {
+            return Some(Decision::Refuse(RequestError::OutOfMemory));
+        }
         if self.effects.is_torn {
             return refuse(DAMAGED);
         }
@@ -310,6 +320,9 @@ impl Evaluator {
         let Some(ran) = ran.or_else(|| self.run(cx, round, found, earlier)) else {
             return Decision::RunOnWorker;
         };
+        if ran.effects.is_out_of_memory {
+            cx.config.memory.count_refusal();
+        }
         match ran.lacking(round) {
             None => Decision::Accept(ran.into_evaluation(&round.keys, found)),
             Some(Decision::AddKeys(keys, _)) => {
@@ -332,7 +345,8 @@ impl Evaluator {
         }
         let ran = self.run(cx, round, &found, &[]);
         round.is_long = ran.is_none();
-        let ran = ran.filter(|ran| ran.effects.missing.is_empty())?;
+        let ran =
+            ran.filter(|ran| ran.effects.missing.is_empty() && !ran.effects.is_out_of_memory)?;
         Some(ran.into_evaluation(&round.keys, &found))
     }
 

@@ -21,12 +21,16 @@ use crate::api::MachineTime;
 use crate::core::exchange::ReplicaRequest;
 use crate::core::paxos::Proposer;
 use crate::core::paxos::round::Phase;
+use crate::memory::Memory;
 
 /// The most pages that a round reads at a time. The store's reader has to serve clients too.
 const PAGES_AT_ONCE_MAX: usize = 4_096;
 
 /// The most commands in one long run.
 const LONG_BATCH_MAX: usize = 16;
+
+/// A script gets this much memory under any pressure.
+const SCRIPT_BYTES_MIN: usize = 1024 * 1024;
 
 /// Commands that take too long for the data thread, with all of their inputs.
 pub struct LongRun {
@@ -38,6 +42,7 @@ pub struct LongRun {
     earlier: Vec<Earlier>,
     environment: Environment,
     pages: PageCache,
+    memory: Memory,
 }
 
 /// The result of a [`LongRun`], for [`Core::on_long_run`](crate::core::Core::on_long_run).
@@ -60,7 +65,18 @@ impl LongRun {
             lent_pages_max: LENT_PAGES_MAX,
         };
         let time = Duration::from_nanos(self.deadline_ns.saturating_sub(now.mono_ns) / 2);
-        let ran = run.within(Allowance::full(time), Allowance::MODEST);
+        // All threads may run a script, and each may have as much garbage as data.
+        self.memory.measure();
+        let budget = self.memory.budget();
+        let free = self.memory.reserve() / (2 * budget.script_threads);
+        let bytes = budget.script.min(free.max(SCRIPT_BYTES_MIN));
+        let [first, others] = [Allowance::full(time), Allowance::MODEST];
+        let mut ran = run.within(first.with_memory(bytes), others.with_memory(bytes));
+        // Only this thread can release what it has allocated, and it may now be idle for long.
+        if let Some(ran) = ran.as_mut().filter(|ran| ran.effects.is_out_of_memory) {
+            ran.effects.writes.clear();
+        }
+        self.memory.measure();
         LongRunDone { id: self.id, ran }
     }
 }
@@ -88,6 +104,7 @@ impl Evaluator {
             earlier: round.earlier(preparing),
             environment: environment_of(cx, round),
             pages: self.pages.clone(),
+            memory: cx.config.memory.clone(),
         });
         (round.is_long, round.awaited) = (true, 1);
     }

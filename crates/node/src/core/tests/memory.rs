@@ -1,0 +1,118 @@
+//! Nodes that are close to their memory limit.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use mds_commands::Reply;
+
+use super::scripts::eval;
+use super::votes::{replicas, transaction, voting};
+use super::*;
+use crate::memory::{Budget, Gauge, Memory};
+
+const MIB: u64 = 1024 * 1024;
+
+/// A gauge that rises with every measurement, as it does while a command allocates.
+struct Rising {
+    used: AtomicU64,
+    step: u64,
+}
+
+impl Gauge for Rising {
+    fn used_bytes(&self) -> u64 {
+        self.used.fetch_add(self.step, Relaxed)
+    }
+}
+
+impl Trio {
+    /// Gives these nodes a limit of 256 MiB, of which they use a part that rises by `step_mib`.
+    fn use_memory(&mut self, numbers: &[u64], used_mib: u64, step_mib: u64) {
+        for number in numbers {
+            let (used, step) = ((used_mib * MIB).into(), step_mib * MIB);
+            let gauge = Arc::new(Rising { used, step });
+            let memory = Memory::new(Budget::new(Some(256 * MIB)), gauge);
+            memory.measure();
+            let core = &mut self.node(*number).core;
+            core.proposer.evaluator = Proposer::new(&memory).evaluator;
+            core.config.pending_bytes_max = memory.budget().pending;
+            core.config.memory = memory;
+        }
+    }
+}
+
+#[test]
+fn a_large_read_is_refused_and_a_small_one_is_not() {
+    let (mut trio, large) = (voting(), "v".repeat(100_000));
+    trio.put(1, "large", &large).unwrap();
+    trio.use_memory(&[1], 250, 0);
+    trio.put(1, "small", "v").unwrap();
+    assert_eq!(trio.get(1, "small"), Ok(Some("v".into())));
+    assert_eq!(trio.get(1, "large"), Err(RequestError::OutOfMemory));
+    assert_eq!(trio.get(2, "large"), Ok(Some(large.clone())));
+    trio.use_memory(&[1], 100, 0);
+    assert_eq!(trio.get(1, "large"), Ok(Some(large)));
+}
+
+#[test]
+fn a_replica_without_memory_leaves_a_large_write_to_the_others_and_gets_it_later() {
+    let (mut trio, large) = (voting(), "v".repeat(100_000));
+    trio.use_memory(&[3], 250, 0);
+    trio.put(1, "k", &large).unwrap();
+    assert_eq!(trio.stored("k").iter().flatten().count(), 2);
+    trio.use_memory(&[3], 100, 0);
+    trio.pass_ms(2_000);
+    assert_eq!(trio.stored("k"), vec![Some(large); 3]);
+}
+
+#[test]
+fn a_short_command_with_a_large_result_is_refused_through_every_node() {
+    let mut trio = voting();
+    trio.use_memory(&[1, 2, 3], 200, 0);
+    for number in 1..=3 {
+        let refused = trio.command(number, "SETRANGE k 100000 x");
+        assert_eq!(refused, Err(RequestError::OutOfMemory));
+    }
+    assert_eq!(trio.command(1, "APPEND k x"), Ok(Reply::Integer(1)));
+}
+
+#[test]
+fn a_transaction_that_uses_up_the_memory_writes_nothing() {
+    let mut trio = voting();
+    trio.use_memory(&[1, 2, 3], 0, 20);
+    let commands = ["SETRANGE k 100000 x;DEL k"; 10].join(";") + ";SET k done";
+    let refused = trio.ask_for(1, transaction(&["k"], &commands));
+    assert_eq!(refused, Err(RequestError::OutOfMemory));
+    assert_eq!(trio.get(1, "k"), Ok(None));
+    trio.use_memory(&[1, 2, 3], 0, 0);
+    trio.ask_for(1, transaction(&["k"], &commands)).unwrap();
+    assert_eq!(trio.get(1, "k"), Ok(Some("done".into())));
+}
+
+#[test]
+fn a_script_gets_its_share_of_the_limit() {
+    const TAKES_40_MB: &str =
+        "local t = {} for i = 1, 40 do t[i] = string.rep('x', 1e6 + i) end return #t";
+    let mut trio = voting();
+    let run = |trio: &mut Trio| trio.ask_for(1, eval(TAKES_40_MB, &["k"])).unwrap();
+    assert_eq!(run(&mut trio), Reply::Integer(40));
+    trio.use_memory(&[1, 2, 3], 0, 0);
+    let reply = run(&mut trio);
+    let is_oom = |why: &str| why.starts_with("OOM") && why.contains("memory_max");
+    assert!(
+        matches!(&reply, Reply::Error(why) if is_oom(why)),
+        "{reply:?}"
+    );
+}
+
+#[test]
+fn a_derived_bound_on_pending_values_names_the_memory_limit() {
+    let mut trio = voting();
+    let [first, ..] = replicas(&mut trio, "k");
+    trio.use_memory(&[first], 0, 0);
+    let core = &mut trio.node(first).core;
+    core.pending_bytes = core.config.pending_bytes_max;
+    assert_eq!(trio.put(first, "k", "v"), Err(RequestError::OutOfMemory));
+    // As if it were set explicitly.
+    trio.node(first).core.config.pending_bytes_max -= 1;
+    let refused = trio.put(first, "k", "v");
+    assert!(matches!(refused, Err(RequestError::Overloaded(_))));
+}
