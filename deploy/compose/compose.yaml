@@ -9,6 +9,7 @@
 services:
   store:
     image: ${MYDATASTORE_IMAGE:-mydatastore:dev}
+    command: ["serve"]
     # `docker compose up -d --scale store=N`, or ./dev.sh scale N.
     scale: 5
     environment:

@@ -14,6 +14,7 @@
 # that it was started with.
 x-node: &node
   image: ${MYDATASTORE_IMAGE:-mydatastore:dev}
+  command: ["serve"]
   secrets: [store.crt, store.key, ca.crt, gossip.key]
   read_only: true
   cap_drop: [ALL]
@@ -83,7 +84,8 @@ services:
     secrets: [ca.crt, default.password, shop.password]
     command:
       [--password-file, /run/secrets/default.password, user, set, --new-password-file, /run/secrets/shop.password, shop,
-       "~shop:*", +@read, +@write, -@dangerous]
+       "~shop:*", +@read, +@write, +@connection, +@transaction, +@scripting, "+cluster|slots", "+cluster|shards",
+       "+cluster|nodes", -@dangerous]
     depends_on: {administrator: {condition: service_completed_successfully}}
 
 secrets:

@@ -25,7 +25,8 @@ ENV MYDATASTORE_DATA_DIR=/data \
     MYDATASTORE_PEER_LISTEN=0.0.0.0:9101 MYDATASTORE_PEER_ADVERTISE={host}:9101 \
     MYDATASTORE_PROTECTED_MODE=off
 VOLUME /data
-EXPOSE 7101 8101 9101 9101/udp
+EXPOSE 6379 7101 8101 9101 9101/udp
 HEALTHCHECK --interval=5s --timeout=3s --start-period=30s CMD ["/mydatastore", "healthcheck"]
 ENTRYPOINT ["/mydatastore"]
-CMD ["serve"]
+# With seeds, or on the volume of a cluster that `init` has created, `start` runs like `serve`: see docs/start.md.
+CMD ["start"]

@@ -10,13 +10,13 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::http::Request;
+use axum::http::{Request, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use mds_node::front::KEEPALIVE;
-use mds_tls::{Mode, Tls};
+use mds_tls::{Mode, Stream, Tls};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -139,10 +139,9 @@ async fn connection(
         .half_close(true)
         .max_headers(limits::HEADERS_MAX)
         .max_header_size(limits::HEAD_BYTES_MAX);
-    let may_be_plain = tls.clients != Mode::Required;
     let accepted = async {
         stream.readable().await?;
-        mds_tls::accept(stream, tls.for_clients(), may_be_plain).await
+        mds_tls::accept(stream, tls.for_clients(), true).await
     };
     let stream = match tokio::time::timeout(limits::FIRST_WORD_TIMEOUT, accepted).await {
         Ok(Ok(stream)) => stream,
@@ -153,6 +152,17 @@ async fn connection(
             return tracing::debug!(%peer, %error, "HTTP connect failed");
         }
         Err(_) => return,
+    };
+    let router = match stream {
+        Stream::Plain(_) if tls.clients == Mode::Required => {
+            http.keep_alive(false);
+            Router::new().fallback(async || {
+                let why = "this port speaks TLS only: use https://, or give `mydatastore` the CA \
+                    certificate with --ca FILE";
+                super::reply::error(StatusCode::UPGRADE_REQUIRED, why)
+            })
+        }
+        _ => router,
     };
     let who = Peer {
         addr: peer,

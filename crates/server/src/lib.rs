@@ -6,7 +6,7 @@
 //! machine. Commands and labs ask nodes by the same HTTP as everybody (`client`).
 //!
 //! The modules stand in a line too, and use only those before them: `output` and `config`, `http`,
-//! `client`, `lab` and `serve`, `cli`. Nothing here decides about data.
+//! `client`, `lab` and `serve`, `start`, `cli`. Nothing here decides about data.
 //!
 //! The front-ends and the load generator are crates of their own; what they offer is found here as
 //! well, so that a program needs one dependency only.
@@ -19,6 +19,7 @@ pub mod lab;
 mod memory;
 mod output;
 pub mod serve;
+mod start;
 
 pub use mds_http::database;
 pub use mds_resp as resp;

@@ -141,6 +141,12 @@ pub(crate) fn ago(moment_ms: u64) -> String {
     format!("{} ago", for_long(now_ms.saturating_sub(moment_ms)))
 }
 
+/// A key that sorts `node-2` before `node-10`.
+pub(crate) fn name_order(name: &str) -> (&str, usize, &str) {
+    let stem = name.trim_end_matches(|letter: char| letter.is_ascii_digit());
+    (stem, name.len(), name)
+}
+
 /// A span of time in words.
 pub(crate) fn for_long(span_ms: u64) -> String {
     match span_ms / 1_000 {
@@ -188,9 +194,21 @@ fn shown(text: &str, is_terminal: bool) -> Cow<'_, str> {
 
 /// Prints a table. Columns that a terminal has no room for are left out, the last ones first.
 pub(crate) fn fitted(heads: &[&str], rows: Vec<Vec<String>>) -> Result<(), Failure> {
-    let room = columns().map_or(usize::MAX, usize::from);
+    fitted_to(columns(), heads, rows)
+}
+
+/// Prints a table within this width, or with all its columns if there is none.
+pub(crate) fn fitted_to(
+    width: Option<u16>,
+    heads: &[&str],
+    rows: Vec<Vec<String>>,
+) -> Result<(), Failure> {
+    let room = width.map_or(usize::MAX, usize::from);
     let shown = columns_shown(heads, &rows, room);
     let mut table = table(&heads[..shown]);
+    if width.is_none() {
+        table.set_content_arrangement(ContentArrangement::Disabled);
+    }
     for mut row in rows {
         row.truncate(shown);
         table.add_row(row);
@@ -228,6 +246,13 @@ fn columns_shown(heads: &[&str], rows: &[Vec<String>], room: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn numbered_names_are_sorted_by_number() {
+        let mut names = ["node-10", "b", "node-2", "a1"];
+        names.sort_by_key(|name| name_order(name));
+        assert_eq!(names, ["a1", "b", "node-2", "node-10"]);
+    }
 
     #[test]
     fn columns_are_left_out_where_there_is_no_room() {

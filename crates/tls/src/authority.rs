@@ -31,6 +31,11 @@ const NAME: &str = "MyDataStore authority";
 /// Clocks may be so far apart when a certificate is new.
 const EARLIER: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// The bytes before the seed in an Ed25519 private key of PKCS#8 (RFC 8410).
+const ED25519_PKCS8_PREFIX: [u8; 16] = [
+    0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
+];
+
 /// Why there is no certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum SigningError {
@@ -79,15 +84,26 @@ impl Authority {
     /// If there is no randomness.
     pub fn new(term: Term) -> Result<(Authority, Signed), SigningError> {
         let key = KeyPair::generate()?;
-        let hash = digest(&SHA256, &key.subject_public_key_info());
-        let digits = hash.as_ref()[..8].iter().map(|byte| format!("{byte:02x}"));
-        let name = format!("{NAME} {}", digits.collect::<String>());
+        let name = name_of(&key);
         let signed = Signed {
             certificate: held(params(&name), term).self_signed(&key)?.pem(),
             key: key.serialize_pem(),
         };
         let issuer = Issuer::new(params(&name), key);
         Ok((Authority { issuer }, signed))
+    }
+
+    /// The CA whose Ed25519 key has this seed, and its certificate.
+    pub(crate) fn from_seed(
+        seed: [u8; 32],
+        term: Term,
+    ) -> Result<(Authority, CertificateDer<'static>), SigningError> {
+        let document = [&ED25519_PKCS8_PREFIX[..], &seed].concat();
+        let key = KeyPair::from_pkcs8_der_and_sign_algo(&document.into(), &rcgen::PKCS_ED25519)?;
+        let name = name_of(&key);
+        let certificate = held(params(&name), term).self_signed(&key)?;
+        let issuer = Issuer::new(params(&name), key);
+        Ok((Authority { issuer }, certificate.into()))
     }
 
     /// The one with this key, whose certificate is among these; both as PEM.
@@ -164,6 +180,12 @@ impl Authority {
             key: key.serialize_pem(),
         })
     }
+}
+
+fn name_of(key: &KeyPair) -> String {
+    let hash = digest(&SHA256, &key.subject_public_key_info());
+    let digits = hash.as_ref()[..8].iter().map(|byte| format!("{byte:02x}"));
+    format!("{NAME} {}", digits.collect::<String>())
 }
 
 fn params(name: &str) -> CertificateParams {

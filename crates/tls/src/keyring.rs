@@ -14,9 +14,9 @@ use std::time::Duration;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerifier as _};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::WebPkiClientVerifier;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, RootCertStore,
     ServerConfig, SignatureScheme,
@@ -89,14 +89,39 @@ struct Loaded {
     chain: Vec<CertificateDer<'static>>,
     roots: Option<Arc<RootCertStore>>,
     for_clients: Arc<ServerConfig>,
+    for_certified_clients: Option<Arc<ServerConfig>>,
     among_nodes: Option<AmongNodes>,
 }
 
 /// How nodes speak to each other.
 #[derive(Clone, Debug)]
-struct AmongNodes {
-    accepting: Arc<ServerConfig>,
-    dialling: Arc<ClientConfig>,
+pub struct AmongNodes {
+    /// For connections from other nodes.
+    pub accepting: Arc<ServerConfig>,
+    /// For connections to other nodes.
+    pub dialling: Arc<ClientConfig>,
+}
+
+impl AmongNodes {
+    pub(crate) fn new(
+        roots: Arc<RootCertStore>,
+        verifier: Arc<dyn ClientCertVerifier>,
+        chain: Vec<CertificateDer<'static>>,
+        key: PrivateKeyDer<'static>,
+    ) -> Result<AmongNodes, rustls::Error> {
+        let accepting = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()?
+            .with_client_cert_verifier(verifier)
+            .with_single_cert(chain.clone(), key.clone_key())?;
+        let dialling = ClientConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots)
+            .with_client_auth_cert(chain, key)?;
+        Ok(AmongNodes {
+            accepting: Arc::new(accepting),
+            dialling: Arc::new(dialling),
+        })
+    }
 }
 
 /// The certificate, key and authority in use. Connections that are open keep what they began with.
@@ -169,6 +194,11 @@ impl Keyring {
     /// How clients are served.
     pub fn for_clients(&self) -> Arc<ServerConfig> {
         self.loaded().for_clients.clone()
+    }
+
+    /// How clients are served if they must have a certificate; none without a CA.
+    pub fn for_certified_clients(&self) -> Option<Arc<ServerConfig>> {
+        self.loaded().for_certified_clients.clone()
     }
 
     /// How other nodes are let in; none without an authority.
@@ -305,22 +335,18 @@ fn load(files: &Files, bytes: Vec<Vec<u8>>, is_for_nodes: bool) -> Result<Loaded
     };
     let among_nodes = match &verifiers {
         Some((roots, _, nodes)) => {
-            let builder = ClientConfig::builder_with_provider(provider());
-            let builder = builder
-                .with_safe_default_protocol_versions()
-                .map_err(pair)?;
-            let builder = builder.with_root_certificates(roots.clone());
-            let config = builder.with_client_auth_cert(chain.clone(), key.clone_key());
-            Some(AmongNodes {
-                accepting: serving(Some(nodes.clone()))?,
-                dialling: Arc::new(config.map_err(pair)?),
-            })
+            let both =
+                AmongNodes::new(roots.clone(), nodes.clone(), chain.clone(), key.clone_key());
+            Some(both.map_err(pair)?)
         }
         None => None,
     };
     Ok(Loaded {
         roots: verifiers.as_ref().map(|(roots, ..)| roots.clone()),
-        for_clients: serving(verifiers.map(|(_, clients, _)| clients))?,
+        for_clients: serving(verifiers.as_ref().map(|(_, [any, _], _)| any.clone()))?,
+        for_certified_clients: verifiers
+            .map(|(_, [_, certified], _)| serving(Some(certified)))
+            .transpose()?,
         among_nodes,
         chain,
         bytes,
@@ -329,21 +355,27 @@ fn load(files: &Files, bytes: Vec<Vec<u8>>, is_for_nodes: bool) -> Result<Loaded
 
 type Verifiers = (
     Arc<RootCertStore>,
-    Arc<dyn ClientCertVerifier>,
+    [Arc<dyn ClientCertVerifier>; 2],
     Arc<dyn ClientCertVerifier>,
 );
 
-/// The authority, who looks at clients' certificates, and who at nodes'.
+/// The CA; the verifiers of optional and of required client certificates; the verifier of nodes.
 fn verifiers(path: &Path, pem: &[u8]) -> Result<Verifiers, TlsError> {
-    let wrong = |reason: String| TlsError::content(path, reason);
+    let wrong = |error: VerifierBuilderError| TlsError::content(path, error.to_string());
     let roots = Arc::new(pem::roots(path, pem)?);
     let builder = || WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
-    let clients = builder().allow_unauthenticated().build();
-    let clients = clients.map_err(|error| wrong(error.to_string()))?;
-    let nodes = builder()
-        .build()
-        .map_err(|error| wrong(error.to_string()))?;
-    Ok((roots, clients, Arc::new(NodeVerifier(nodes))))
+    let any = builder().allow_unauthenticated().build().map_err(wrong)?;
+    let certified = builder().build().map_err(wrong)?;
+    let nodes = node_verifier(&roots).map_err(wrong)?;
+    Ok((roots, [any, certified], nodes))
+}
+
+/// Accepts node certificates of these CAs.
+pub(crate) fn node_verifier(
+    roots: &Arc<RootCertStore>,
+) -> Result<Arc<dyn ClientCertVerifier>, VerifierBuilderError> {
+    let builder = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
+    Ok(Arc::new(NodeVerifier(builder.build()?)))
 }
 
 /// Lets in only those whose certificate is a node's.

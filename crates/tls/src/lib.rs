@@ -8,6 +8,7 @@
 //! - [`session`]: an encrypted connection without I/O, for whoever drives sockets in turns;
 //! - [`stream`]: the same for tasks, and a look at who speaks TLS at all;
 //! - [`seal`]: datagrams that only nodes of the cluster can write and read;
+//! - [`token`]: the join token, from which nodes derive their certificates and the gossip key;
 //! - [`subject`]: whom a client's certificate names.
 //!
 //! **Who is a node.** A certificate of the cluster's authority does not make a node: clients have
@@ -29,14 +30,16 @@ pub mod seal;
 pub mod session;
 pub mod stream;
 pub mod subject;
+pub mod token;
 
 pub use advice::explained;
 pub use client::client_config;
-pub use keyring::{Files, Keyring, NODE_NAME, TlsError};
+pub use keyring::{AmongNodes, Files, Keyring, NODE_NAME, TlsError};
 pub use mode::{Mode, Tls};
 pub use seal::{Seal, SealError};
 pub use session::Session;
 pub use stream::{Stream, accept, connect};
+pub use token::Token;
 
 /// Whether a connection that begins with this byte speaks TLS. No command, no request and no node's
 /// greeting begins so.

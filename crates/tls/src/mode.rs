@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rustls::{ClientConfig, ServerConfig};
 
-use crate::{Keyring, Seal};
+use crate::{AmongNodes, Keyring, Seal};
 
 /// Whether a connection is encrypted.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -23,6 +23,11 @@ pub enum Mode {
 pub struct Tls {
     /// Certificate, key and authority.
     pub keyring: Option<Arc<Keyring>>,
+    /// TLS with other nodes that is derived from a join token. The keyring then serves clients
+    /// only.
+    pub by_token: Option<AmongNodes>,
+    /// Whether a client that uses TLS must have a certificate.
+    pub requires_client_certificate: bool,
     /// For gossip.
     pub seal: Option<Arc<Seal>>,
     /// With clients.
@@ -35,19 +40,27 @@ impl Tls {
     /// How clients are served that speak TLS; none: they are not understood.
     pub fn for_clients(&self) -> Option<Arc<ServerConfig>> {
         let keyring = self.keyring.as_ref();
-        let keyring = keyring.filter(|_| self.clients != Mode::Off);
-        keyring.map(|keyring| keyring.for_clients())
+        let keyring = keyring.filter(|_| self.clients != Mode::Off)?;
+        let certified = keyring.for_certified_clients();
+        let certified = certified.filter(|_| self.requires_client_certificate);
+        Some(certified.unwrap_or_else(|| keyring.for_clients()))
     }
 
     /// How other nodes are let in that speak TLS; none: they are not understood.
     pub fn for_nodes(&self) -> Option<Arc<ServerConfig>> {
-        self.keyring.as_ref()?.for_nodes()
+        match &self.by_token {
+            Some(by_token) => Some(by_token.accepting.clone()),
+            None => self.keyring.as_ref()?.for_nodes(),
+        }
     }
 
     /// How other nodes are dialled; none: plainly.
     pub fn to_nodes(&self) -> Option<Arc<ClientConfig>> {
-        let keyring = self.keyring.as_ref();
-        keyring.filter(|_| self.nodes != Mode::Off)?.to_nodes()
+        match &self.by_token {
+            _ if self.nodes == Mode::Off => None,
+            Some(by_token) => Some(by_token.dialling.clone()),
+            None => self.keyring.as_ref()?.to_nodes(),
+        }
     }
 
     /// What leaves this node as a datagram.

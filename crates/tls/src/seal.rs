@@ -65,7 +65,8 @@ pub enum SealError {
 /// Seals and opens datagrams.
 #[derive(Debug)]
 pub struct Seal {
-    path: PathBuf,
+    /// None if the keys are derived from a join token.
+    path: Option<PathBuf>,
     /// Random, for this start alone.
     salt: [u8; SALT_BYTES],
     sealed: AtomicU64,
@@ -78,13 +79,18 @@ impl Seal {
     /// # Errors
     /// Names the file, and what is wrong with it.
     pub fn open(path: PathBuf, salt: [u8; SALT_BYTES]) -> Result<Seal, SealError> {
-        let keys = Arc::new(read(&path)?);
-        Ok(Seal {
-            path,
+        let seal = Seal::with_keys(read(&path)?, salt);
+        let path = Some(path);
+        Ok(Seal { path, ..seal })
+    }
+
+    pub(crate) fn with_keys(keys: Vec<[u8; KEY_BYTES]>, salt: [u8; SALT_BYTES]) -> Seal {
+        Seal {
+            path: None,
             salt,
             sealed: AtomicU64::new(0),
-            keys: RwLock::new(keys),
-        })
+            keys: RwLock::new(Arc::new(keys)),
+        }
     }
 
     /// Reads the file again. Whether the keys have changed.
@@ -92,7 +98,10 @@ impl Seal {
     /// # Errors
     /// What is wrong with it now; the old keys stay in use.
     pub fn refresh(&self) -> Result<bool, SealError> {
-        let keys = read(&self.path)?;
+        let Some(path) = &self.path else {
+            return Ok(false);
+        };
+        let keys = read(path)?;
         let mut known = self.keys.write().unwrap_or_else(PoisonError::into_inner);
         let has_changed = **known != keys;
         *known = Arc::new(keys);
@@ -222,7 +231,7 @@ mod tests {
         let talk =
             |from: &Seal, to: &Seal| to.unseal(&from.seal(b"hello")).as_deref() == Some(b"hello");
         let change = |seal: &Seal, keys: &[&str]| {
-            std::fs::write(&seal.path, keys.join("\n")).unwrap();
+            std::fs::write(seal.path.as_ref().unwrap(), keys.join("\n")).unwrap();
             assert!(seal.refresh().unwrap());
             assert!(talk(&one, &other) && talk(&other, &one));
         };
@@ -234,7 +243,7 @@ mod tests {
         change(&one, &[&new]);
         change(&other, &[&new]);
         assert!(!talk(&node("stranger", &[&old], 3), &one));
-        std::fs::write(&one.path, "abc").unwrap();
+        std::fs::write(one.path.as_ref().unwrap(), "abc").unwrap();
         let error = one.refresh().unwrap_err().to_string();
         assert!(
             error.ends_with("one: line 1 is not a key of 64 hexadecimal digits"),

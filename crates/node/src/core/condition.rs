@@ -147,6 +147,15 @@ impl Trouble {
             _ => true,
         }
     }
+
+    /// Whether it is a step of every start or stop. The log tells those in its own words.
+    fn is_routine(&self) -> bool {
+        use Trouble::{BehindItsWord, Joining, NoRing, Starting, Stopping, StoreClosed, Unborn};
+        matches!(
+            self,
+            Starting | Unborn | Joining | StoreClosed | NoRing | BehindItsWord | Stopping
+        )
+    }
 }
 
 impl fmt::Display for Trouble {
@@ -267,16 +276,22 @@ impl Condition {
             troubles.any(|trouble| trouble.kind() == kind)
         };
         let begun = self.troubles.iter();
+        let begun = begun.filter(|trouble| !trouble.is_routine());
         let begun = begun.filter(|trouble| !has(before, trouble.kind()));
         let mut news: Vec<(String, bool)> =
             begun.map(|trouble| (trouble.to_string(), true)).collect();
+        let is_routine = self.troubles.iter().all(Trouble::is_routine);
         let over = before.troubles.iter();
+        let over = over.filter(|trouble| !trouble.is_routine());
         let over = over.filter(|trouble| !has(self, trouble.kind()));
         news.extend(over.map(|trouble| (format!("resolved: {trouble}"), false)));
         if self.is_ready() != before.is_ready() {
             news.push(match self.is_ready() {
                 true => ("ready: this node serves requests".to_owned(), false),
-                false => ("not ready: send requests to other nodes".to_owned(), true),
+                false => (
+                    "not ready: send requests to other nodes".to_owned(),
+                    !is_routine,
+                ),
             });
         }
         news

@@ -90,7 +90,9 @@ impl AccessDesk {
                 let name = text(&name)?.to_owned();
                 let words = words.iter().map(|word| text(word).map(str::to_owned));
                 let words = words.collect::<Result<Vec<_>, _>>()?;
+                let rules = without_passwords(&words);
                 self.change(&name, Some(words)).await?;
+                tracing::info!(target: "mds_audit", name, rules, "user changed");
                 Ok(ErrandDone::Changed)
             }
             Errand::SetBound {
@@ -277,6 +279,17 @@ impl AccessDesk {
     }
 }
 
+/// ACL rules for the log. Of a password or its hash only the leading sign is kept.
+fn without_passwords(words: &[String]) -> String {
+    let shown = words
+        .iter()
+        .map(|word| match word.starts_with(['>', '<', '#', '!']) {
+            true => format!("{}***", &word[..1]),
+            false => word.clone(),
+        });
+    shown.collect::<Vec<_>>().join(" ")
+}
+
 fn refused(why: &str) -> ErrandError {
     ErrandError::Refused(why.to_owned())
 }
@@ -308,6 +321,12 @@ mod tests {
     fn with_password(password: &str) -> Arc<ClusterView> {
         let secret = Secret::quick(&sha256_hex(password.as_bytes()), [1; 16]);
         view(Some(&format!("on #{secret}")))
+    }
+
+    #[test]
+    fn the_audit_log_has_rules_but_no_passwords() {
+        let words = ["on", ">a b", "<c", "#12", "!34", "~k*"].map(str::to_owned);
+        assert_eq!(without_passwords(&words), "on >*** <*** #*** !*** ~k*");
     }
 
     #[tokio::test]

@@ -98,6 +98,7 @@ pub(super) struct DataLoopParts {
     pub(super) store_done: Arc<DoneQueue>,
     pub(super) clients: Vec<ClientPort>,
     pub(super) clients_max: usize,
+    pub(super) may_open: watch::Receiver<bool>,
     pub(super) calls: mpsc::Receiver<Call>,
     pub(super) pipelines: mpsc::Receiver<PipelineCall>,
     pub(super) peers: mpsc::Receiver<AcceptedPeer>,
@@ -227,8 +228,10 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
     essential.spawn_local(read_task(shared.clone()));
     essential.spawn_local(script_task(shared.clone(), runs_done));
     for port in parts.clients {
-        essential.spawn_local(door_task(shared.clone(), port, parts.clients_max));
+        let may_open = parts.may_open.clone();
+        essential.spawn_local(door_task(shared.clone(), port, parts.clients_max, may_open));
     }
+    drop(parts.may_open);
     shared.spawn(leave_task(shared.clone(), parts.leaving));
     shared.spawn(attach_task(shared.clone(), parts.store));
     shared.spawn(call_task(shared.clone(), parts.calls));

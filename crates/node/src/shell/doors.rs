@@ -75,6 +75,18 @@ pub(super) enum Listener {
 }
 
 impl ClientPort {
+    /// Takes a further address of the single Redis. `[::]` is for IPv6 alone here, so that it can
+    /// stand beside `0.0.0.0`.
+    pub(super) fn bind_extra(addr: SocketAddr) -> Result<ClientPort, NodeError> {
+        let what = format!("cannot listen on {addr} (single_listen_extra)");
+        let socket = bind(addr, addr.is_ipv6()).map_err(|error| NodeError::new(what, error))?;
+        Ok(ClientPort {
+            socket: Bound::Tcp(socket),
+            addr: addr.to_string(),
+            service: Service::Single,
+        })
+    }
+
     /// Takes `host:port`.
     pub(super) fn bind(service: Service, addr: &str) -> Result<ClientPort, NodeError> {
         let setting = service.setting();
@@ -83,7 +95,7 @@ impl ClientPort {
         let mut last = std::io::Error::other("the host name does not resolve to an address");
         let found = addr.to_socket_addrs();
         for candidate in found.map_err(|error| NodeError::new(what(), error))? {
-            match bind(candidate) {
+            match bind(candidate, false) {
                 Ok(socket) => {
                     let addr = addr.to_owned();
                     return Ok(ClientPort {
@@ -119,11 +131,14 @@ impl ClientPort {
     }
 }
 
-fn bind(addr: SocketAddr) -> std::io::Result<TcpSocket> {
+fn bind(addr: SocketAddr, is_only_v6: bool) -> std::io::Result<TcpSocket> {
     let socket = match addr {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
+    if is_only_v6 {
+        socket2::SockRef::from(&socket).set_only_v6(true)?;
+    }
     // Connections of the start before may linger.
     socket.set_reuseaddr(true)?;
     socket.bind(addr)?;
@@ -139,9 +154,17 @@ fn lets_in(condition: &Condition, closed_for: Duration) -> bool {
 
 /// Opens the port in its time, and lets clients in until the doors close. Returns only when that is
 /// not possible.
-pub(super) async fn door_task(shared: Rc<DataLoop>, port: ClientPort, clients_max: usize) {
-    let since = tokio::time::Instant::now();
+pub(super) async fn door_task(
+    shared: Rc<DataLoop>,
+    port: ClientPort,
+    clients_max: usize,
+    mut may_open: tokio::sync::watch::Receiver<bool>,
+) {
     let wait = async {
+        if may_open.wait_for(|may| *may).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+        let since = tokio::time::Instant::now();
         loop {
             let condition = shared.core.borrow().condition(clock::machine());
             if lets_in(&condition, since.elapsed()) {
@@ -157,6 +180,7 @@ pub(super) async fn door_task(shared: Rc<DataLoop>, port: ClientPort, clients_ma
     let (addr, service) = (port.addr.clone(), port.service);
     match port.open() {
         Ok(listener) => {
+            drop(may_open);
             tracing::info!(resp = %addr, "accepting client connections");
             tokio::select! {
                 () = clients::accept_task(shared.clone(), (listener, service), clients_max) => {}

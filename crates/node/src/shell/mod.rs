@@ -108,6 +108,10 @@ pub struct NodeConfig {
     pub unix_socket: Option<(PathBuf, u32)>,
     /// `host:port` to listen on for peers: TCP for data and Raft, UDP for gossip.
     pub peer_listen: String,
+    /// Further addresses of the single Redis.
+    pub single_listen_extra: Vec<std::net::SocketAddr>,
+    /// The client ports stay closed while this is false. Each drops its copy when it listens.
+    pub may_open: watch::Receiver<bool>,
     /// Client connections at most.
     pub clients_max: usize,
     /// Whether the data directory is one of several in a volume, which nodes take in turn whatever
@@ -168,6 +172,9 @@ impl Node {
             clients.push(ClientPort::bind_unix(path, *mode)?);
         }
         let peer = bind_tcp("peer", &config.peer_listen)?;
+        for addr in &config.single_listen_extra {
+            clients.push(ClientPort::bind_extra(*addr)?);
+        }
         let gossip = UdpSocket::bind(&config.peer_listen).map_err(|error| {
             NodeError::new(
                 format!("cannot listen for gossip on UDP {}", config.peer_listen),
@@ -249,6 +256,7 @@ impl Node {
             store_done,
             clients,
             clients_max: config.clients_max,
+            may_open: config.may_open,
             calls,
             pipelines,
             peers,

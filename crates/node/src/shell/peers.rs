@@ -169,10 +169,11 @@ async fn dial_task(shared: Rc<DataLoop>, node: NodeId) {
         let view = shared.view.borrow().clone();
         match transport::dial(&view, &shared.hello, node, &shared.tls).await {
             Ok((stream, input)) => {
-                tracing::info!(peer = %node, "connected to a peer");
+                let name = shared.view.borrow().info(node).map(|it| it.name.clone());
+                tracing::info!(peer = %node, name, "connected to a peer");
                 backoff.reset();
                 serve_link(&shared, node, None, stream.into_parts(), input).await;
-                tracing::info!(peer = %node, "connection to a peer closed");
+                tracing::info!(peer = %node, name, "connection to a peer closed");
             }
             Err(error) => backoff.note(node, &error),
         }

@@ -83,7 +83,8 @@ fn asked_in(space: Space, words: &[Bytes]) -> Option<Asked> {
 pub(super) fn audit(call: &Call<'_>, what: &str) {
     let user = call.conn.user.as_ref().map_or("", |user| &user.name);
     let from = &call.conn.peer;
-    tracing::info!(target: "mds_audit", user, from, what, "administration by RESP");
+    let database = call.conn.space.database();
+    tracing::info!(target: "mds_audit", user, from, database, what, "administration by RESP");
 }
 
 pub(super) fn auth(call: &mut Call<'_>) -> Planned {

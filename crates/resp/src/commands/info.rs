@@ -85,12 +85,13 @@ fn server(call: &Call<'_>) -> String {
     format!(
         "redis_version:{REDIS_VERSION}\nmydatastore_version:{}\nredis_git_sha1:00000000\n\
          redis_git_dirty:0\nredis_mode:{mode}\nos:{}\narch_bits:{}\n\
-         run_id:{}\ntcp_port:{port}\nserver_time_usec:{}\n\
+         run_id:{}\ntcp_port:{port}\nhttp_port:{}\nserver_time_usec:{}\n\
          uptime_in_seconds:{uptime_s}\nuptime_in_days:{}\n",
         env!("CARGO_PKG_VERSION"),
         std::env::consts::OS,
         usize::BITS,
         cluster::long_id(call.view.me),
+        cluster::host_and_port(&call.view.my_info.http_addr).1,
         call.now.wall_us,
         uptime_s / 86_400,
     )

@@ -104,6 +104,7 @@ fn member(index: u64) -> (NodeId, MemberInfo) {
     let info = MemberInfo {
         name: format!("node-{index}"),
         resp_addr: format!("127.0.0.1:710{index}"),
+        http_addr: format!("127.0.0.1:810{index}"),
         zone: format!("zone-{index}"),
         weight: 100,
         ..MemberInfo::default()

@@ -15,6 +15,7 @@ use mds_node::shell;
 use mds_types::limits::VALUE_BYTES_MAX;
 
 use crate::client;
+use crate::config::units;
 use crate::output::{self, Failure};
 
 pub(super) const LONG_ABOUT: &str = "\
@@ -111,7 +112,7 @@ pub(super) struct BenchArgs {
         long,
         default_value_t = 16,
         value_name = "BYTES",
-        value_parser = clap::value_parser!(u64).range(1..=KEY_BYTES_MAX)
+        value_parser = units::within::<u64>(units::bytes, 1, KEY_BYTES_MAX)
     )]
     key_bytes: u64,
     /// Key prefix; may contain letters, digits and :_.-
@@ -149,10 +150,10 @@ pub(super) struct BenchArgs {
     #[arg(long, default_value_t = 1, value_name = "COUNT")]
     threads: usize,
     /// Warm-up time, which is excluded from the results
-    #[arg(long, default_value_t = 2.0, value_name = "SECONDS")]
+    #[arg(long, default_value_t = 2.0, value_name = "SECONDS", value_parser = units::seconds)]
     warmup: f64,
     /// Duration of the measurement [default: 10]
-    #[arg(long, value_name = "SECONDS", conflicts_with = "requests")]
+    #[arg(long, value_name = "SECONDS", value_parser = units::seconds, conflicts_with = "requests")]
     seconds: Option<f64>,
     /// Measure this many operations instead of a fixed duration
     #[arg(
@@ -180,7 +181,7 @@ pub(super) struct BenchArgs {
         long,
         default_value_t = 10_000,
         value_name = "MS",
-        value_parser = clap::value_parser!(u64).range(1..=3_600_000)
+        value_parser = units::within::<u64>(units::milliseconds, 1, 3_600_000)
     )]
     timeout_ms: u64,
     /// Reconnect attempts, at most a second apart, before a connection is abandoned
@@ -216,8 +217,9 @@ impl FromStr for ByteRange {
     fn from_str(text: &str) -> Result<ByteRange, String> {
         let (min, max) = text.split_once('-').unwrap_or((text, text));
         let bytes = |text: &str| {
-            text.parse::<usize>()
+            units::bytes(text)
                 .ok()
+                .and_then(|bytes| usize::try_from(bytes).ok())
                 .filter(|bytes| *bytes <= VALUE_BYTES_MAX)
         };
         match (bytes(min), bytes(max)) {
@@ -270,7 +272,7 @@ fn exit_code(report: &Report) -> Result<ExitCode, Failure> {
 impl BenchArgs {
     fn plan(&self) -> Result<Plan, Failure> {
         self.check_ranges().map_err(Failure::usage)?;
-        self.login.choose(&client::environment)?;
+        self.login.choose_for(&self.target.join(","))?;
         let login = client::Login::chosen();
         let (protocol, targets) = targets(&self.target, &login).map_err(Failure::usage)?;
         let (name, workload) = match self.read_share {
@@ -382,7 +384,16 @@ fn targets(texts: &[String], login: &client::Login) -> Result<(Protocol, Vec<Tar
         Protocol::Resp => "redis",
     };
     let targets = texts.iter().map(|text| {
-        let name = login.bare(text, scheme)?.to_owned();
+        let name = match client::RedisUrl::parse(text)? {
+            Some(url) if url.database.is_some_and(|database| database > 0) => {
+                return Err("--target: the benchmark uses database 0 only".to_owned());
+            }
+            Some(url) => {
+                let scheme = if url.is_tls { "rediss" } else { "redis" };
+                login.bare(&format!("{scheme}://{}", url.address), "redis")?
+            }
+            None => login.bare(text, scheme)?,
+        };
         let addr = name
             .to_socket_addrs()
             .ok()
@@ -390,7 +401,7 @@ fn targets(texts: &[String], login: &client::Login) -> Result<(Protocol, Vec<Tar
         match addr {
             Some(addr) => Ok(Target { name, addr }),
             None => Err(format!(
-                "--target: `{text}` is not an address: expected HOST:PORT or http://HOST:PORT"
+                "--target: `{name}` is not an address: expected HOST:PORT or http://HOST:PORT"
             )),
         }
     });

@@ -146,7 +146,7 @@ fn authority_in(dir: &Path) -> Result<Authority, Failure> {
     opened.map_err(|error| Failure::usage(format!("{}: {error}", dir.display())))
 }
 
-/// Writes files that only their owner may read, and replaces none.
+/// Writes files, and replaces none. Only its owner may read a key; certificates are public.
 fn write_all(files: Vec<(PathBuf, String)>) -> Result<Vec<PathBuf>, Failure> {
     if let Some((path, _)) = files.iter().find(|(path, _)| path.exists()) {
         return Err(Failure::usage(format!(
@@ -156,11 +156,12 @@ fn write_all(files: Vec<(PathBuf, String)>) -> Result<Vec<PathBuf>, Failure> {
     }
     let mut written = Vec::with_capacity(files.len());
     for (path, text) in files {
+        let is_public = path.extension().is_some_and(|extension| extension == "crt");
         let mut options = OpenOptions::new();
         let mut file = options
             .write(true)
             .create_new(true)
-            .mode(0o600)
+            .mode(if is_public { 0o644 } else { 0o600 })
             .open(&path)?;
         file.write_all(text.as_bytes())?;
         written.push(path);

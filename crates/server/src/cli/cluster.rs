@@ -10,6 +10,7 @@ use ureq::http::Method;
 
 use super::NodeArgs;
 use crate::client::{Call, Client, Tried, try_init};
+use crate::config::units;
 use crate::database::PartitionDigest;
 use crate::http::bodies::{ConfigBody, DigestBody, InitBody, MembersBody, RingBody, StatusBody};
 use crate::output::{self, Failure, good_or_bad};
@@ -46,7 +47,7 @@ pub(super) struct InitArgs {
     #[arg(long)]
     if_unborn: bool,
     /// Keep retrying for this many seconds while nodes are missing
-    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 0, value_parser = units::whole_seconds)]
     wait_s: u64,
     #[command(flatten)]
     node: NodeArgs,
@@ -175,7 +176,9 @@ pub(super) fn ring(args: &RingArgs) -> Result<ExitCode, Failure> {
         "zone",
         "id",
     ];
-    let rows = ring.members.iter().map(|member| {
+    let mut members = Vec::from_iter(&ring.members);
+    members.sort_by_key(|member| output::name_order(&member.name));
+    let rows = members.into_iter().map(|member| {
         vec![
             member.name.clone(),
             member.partitions.to_string(),

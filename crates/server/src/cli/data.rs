@@ -15,6 +15,7 @@ use ureq::http::{Method, StatusCode};
 use super::NodeArgs;
 use super::keyspace::{KeyspaceArgs, TRY_DATABASE_0};
 use crate::client::{Call, Client, ClientError, Reply};
+use crate::config::units;
 use crate::http::bodies::{PageBody, RecordBody, ReplicasBody, WrittenBody};
 use crate::http::{percent_decode, percent_encode};
 use crate::output::{self, Failure};
@@ -31,7 +32,7 @@ pub(super) struct GetArgs {
     #[arg(long, value_name = "R")]
     r: Option<u8>,
     /// Time to wait for replicas, in milliseconds
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = units::timeout_ms)]
     timeout_ms: Option<u32>,
     #[command(flatten)]
     keyspace: KeyspaceArgs,
@@ -97,7 +98,7 @@ struct WriteArgs {
     #[arg(long, value_name = "W")]
     w: Option<u8>,
     /// Time to wait for replicas, in milliseconds
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = units::timeout_ms)]
     timeout_ms: Option<u32>,
     /// Retry a write whose outcome is unknown, using the token that it printed; the retry is
     /// idempotent
@@ -347,18 +348,7 @@ fn ttl_ms(ttl: &str) -> Result<u64, Failure> {
 
 /// `500ms`, `30s`, `15m`, `2h`, `7d`. Zero is no time to live.
 fn duration_ms(text: &str) -> Option<u64> {
-    let split = text.find(|letter: char| !letter.is_ascii_digit())?;
-    let (number, unit) = text.split_at(split);
-    let unit_ms = match unit {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return None,
-    };
-    let ms = number.parse::<u64>().ok()?.checked_mul(unit_ms)?;
-    (ms > 0).then_some(ms)
+    units::with_units(text).filter(|ms| *ms > 0)
 }
 
 pub(super) fn scan(args: &ScanArgs) -> Result<ExitCode, Failure> {
@@ -492,6 +482,7 @@ mod tests {
     fn times_have_units() {
         assert_eq!(duration_ms("500ms"), Some(500));
         assert_eq!(duration_ms("30s"), Some(30_000));
+        assert_eq!(duration_ms("1.5s"), Some(1_500));
         assert_eq!(duration_ms("7d"), Some(604_800_000));
         for text in [
             "",
@@ -499,7 +490,7 @@ mod tests {
             "s",
             "0s",
             "-1s",
-            "1.5s",
+            "0.5ms",
             "5w",
             "99999999999999999999s",
             "1s1",

@@ -10,6 +10,7 @@ use super::NodeArgs;
 use super::data::{key_path_under, text, with_patience, write_answer};
 use super::keyspace::KeyspaceArgs;
 use crate::client::{Call, ClientError};
+use crate::config::units;
 use crate::http::percent_encode;
 use crate::output::{self, Failure};
 
@@ -27,7 +28,7 @@ pub(super) struct IncrArgs {
     )]
     by: String,
     /// Time to wait for replicas, in milliseconds
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = units::timeout_ms)]
     timeout_ms: Option<u32>,
     #[command(flatten)]
     keyspace: KeyspaceArgs,

@@ -1,7 +1,10 @@
 //! `--db`: which keys a command names.
 
-use clap::Args;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, FromArgMatches};
 use mds_http::Keyspace;
+
+use crate::client::{Login, LoginArgs, RedisUrl};
 
 /// Names the database for all commands of a shell.
 pub(super) const DB_VARIABLE: &str = "MYDATASTORE_DB";
@@ -23,4 +26,24 @@ impl KeyspaceArgs {
     pub(super) fn parameter(self) -> (&'static str, Option<String>) {
         ("db", self.db.map(|db| db.to_string()))
     }
+}
+
+/// The value for `--db` that a Redis URL in `--node` implies, if a command has that option and it
+/// was not given. A node that cannot be asked is reported by the command itself.
+pub(super) fn of_url(command: &ArgMatches) -> Option<String> {
+    let node = command.try_get_one::<String>("node").ok()??;
+    let url = RedisUrl::first_in(node).ok()??;
+    match (command.value_source("db"), url.database) {
+        (Some(ValueSource::CommandLine), _) | (Some(ValueSource::EnvVariable), None) => {
+            return None;
+        }
+        _ => {}
+    }
+    let login = LoginArgs::from_arg_matches(command).ok()?;
+    login.choose_for(node).ok()?;
+    let server = url.ask(&Login::chosen());
+    Some(match server.is_ok_and(|server| server.is_cluster_port) {
+        true => "cluster".to_owned(),
+        false => url.database.unwrap_or(0).to_string(),
+    })
 }

@@ -51,10 +51,9 @@ this command.";
 
 const EXAMPLES: &str = "\
 Start here:
-  mydatastore lab                      start three nodes on this machine; leave it running
-  mydatastore put greeting hello       in a second terminal: write a key
-  mydatastore get greeting             read it through any node
-  mydatastore status                   show the members and the cluster's health
+  mydatastore start                    serve redis://127.0.0.1:6379; leave it running
+  mydatastore status                   in a second terminal: show the cluster's health
+  mydatastore lab                      or start three nodes on this machine, to try failures
   mydatastore lab kill-node 2          kill a node; the other two still form a quorum
 
 Exit codes: 0 success, 1 not found or condition failed, 2 usage error, 3 unavailable, 4 write \
@@ -78,7 +77,11 @@ pub struct Cli {
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    /// Run a node until SIGTERM or Ctrl-C
+    /// Run a durable Redis on port 6379, alone or joined with others
+    Start(Box<crate::start::StartArgs>),
+    /// Print the token with which new nodes join the cluster of `start`
+    Token(crate::start::TokenArgs),
+    /// Run a node of a cluster that you form with `init`, until SIGTERM or Ctrl-C
     #[command(after_help = "\
 Examples:
   mydatastore serve                                use the default ports and ./data
@@ -106,7 +109,7 @@ queries the node's HTTP address and needs neither a shell nor curl.")]
     /// Run a local test cluster of real processes, and inject failures
     Lab(LabArgs),
     /// Show the cluster's health and its members
-    Status(NodeArgs),
+    Status(status::StatusArgs),
     /// Show the ring: members, their share of the data, and replica sets
     Ring(cluster::RingArgs),
     /// Read a key and write its raw value to standard output
@@ -381,7 +384,7 @@ the user `default`, which has all permissions and initially no password.
 
 Examples:
   mydatastore user set --new-password admin '~*' '&*' +@all
-  mydatastore user set --new-password-file pw.txt shop '~shop:*' +@read +@write
+  mydatastore user set --new-password-file pw.txt report '%R~shop:*' +@read +@connection
   mydatastore user set default off
   mydatastore --user admin user list")]
     User(user::UserArgs),
@@ -414,10 +417,11 @@ Examples:
 /// Which node to talk to, and how to print.
 #[derive(Args, Clone, Debug)]
 struct NodeArgs {
-    /// HTTP address of a node, or a comma-separated list to try in order
+    /// HTTP address or redis:// URL of a node, or a comma-separated list to try in order
     #[arg(
         long,
         env = "MYDATASTORE_NODE",
+        hide_env_values = true,
         default_value = "127.0.0.1:8101",
         value_name = "HOST:PORT"
     )]
@@ -431,8 +435,7 @@ struct NodeArgs {
 
 impl NodeArgs {
     fn client(&self) -> Result<Client, Failure> {
-        self.login.choose(&environment)?;
-        Client::new(&self.node).map_err(Failure::usage)
+        self.login.connect(&self.node)
     }
 }
 
@@ -455,6 +458,11 @@ pub fn main() -> ExitCode {
 
 fn run(command: Command) -> Result<ExitCode, Failure> {
     match command {
+        Command::Start(args) => {
+            settings::note_mistyped_variables();
+            crate::start::main(&args, settings::check_effect)
+        }
+        Command::Token(args) => crate::start::token(&args),
         Command::Serve(flags) => {
             let effective = settings::load(&flags)?;
             if environment(PASSWORD_VARIABLE).is_some() {

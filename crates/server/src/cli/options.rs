@@ -20,15 +20,31 @@ const PASSWORD_OPTIONS: [&str; 4] = ["user", "password-file", "password", "requi
 /// Options by which users try to give a node a certificate.
 const TLS_OPTIONS: [&str; 3] = ["ca", "cert", "cert-key"];
 
-/// Parses a command line, which begins with the program's name.
+/// Parses a command line, which begins with the program's name. If a command names keys and its
+/// node is a Redis URL, that node is asked which keys the URL stands for.
 ///
 /// # Errors
 /// What is wrong with it; also help and version, as clap has them.
 pub(super) fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
     let root = Cli::command();
-    let (path, words) = behind_the_name(&root, words);
+    let (path, mut words) = behind_the_name(&root, words);
+    if let [_, command] = path[..]
+        && command.get_name() == "start"
+    {
+        words = crate::start::wrap_directives(command, words);
+    }
+    if let [_, command] = path[..]
+        && command
+            .get_arguments()
+            .any(|option| option.get_id() == "db")
+        && let Ok(matches) = command.clone().try_get_matches_from(&words[1..])
+        && let Some(database) = super::keyspace::of_url(&matches)
+    {
+        words.insert(path.len(), format!("--db={database}").into());
+    }
     Cli::try_parse_from(words).map_err(|error| {
         let message = refused_option(&error).and_then(|option| advice(&path, &option));
+        let message = message.or_else(|| advice_for_word(&path, &error));
         message.map_or(error, |message| {
             clap::Error::raw(ErrorKind::UnknownArgument, format!("{message}\n"))
         })
@@ -70,6 +86,23 @@ fn behind_the_name(root: &Command, words: Vec<OsString>) -> (Vec<&Command>, Vec<
     (path, line)
 }
 
+/// What to do instead of a word that a user of Redis types.
+fn advice_for_word(path: &[&Command], error: &clap::Error) -> Option<String> {
+    let word = error.get(ContextKind::InvalidSubcommand);
+    let word = word.or(error.get(ContextKind::InvalidArg))?.to_string();
+    let advice = match (path.last()?.get_name(), word.as_str()) {
+        ("mydatastore", "version") => "Run `mydatastore --version`.",
+        ("mydatastore", "export" | "backup" | "import") => {
+            "There is no such command: see \"Backup and restore\" in docs/operations.md."
+        }
+        ("mydatastore" | "serve", _) if word.ends_with(".conf") => {
+            "To use a configuration file of Redis, run `mydatastore start FILE`."
+        }
+        _ => return None,
+    };
+    Some(format!("unexpected argument '{word}'. {advice}"))
+}
+
 /// The name of the long option that an error is about, if it is refused as unknown.
 fn refused_option(error: &clap::Error) -> Option<String> {
     let word = error.get(ContextKind::InvalidArg)?.to_string();
@@ -90,13 +123,19 @@ fn advice(path: &[&Command], option: &str) -> Option<String> {
     let command = name(path);
     let sets_up_nodes = matches!(
         command.as_str(),
-        "mydatastore serve" | "mydatastore config" | "mydatastore lab"
+        "mydatastore start" | "mydatastore serve" | "mydatastore config" | "mydatastore lab"
     );
     let instead = match path.iter().position(declares) {
         _ if sets_up_nodes && PASSWORD_OPTIONS.contains(&option) => {
             "Passwords are stored in the cluster, not in a node's configuration. To require one, \
-             start the cluster and run `mydatastore user set --new-password default`"
+             use `mydatastore start --password-file FILE`, or start the cluster and run \
+             `mydatastore user set --new-password default`"
                 .to_owned()
+        }
+        None if matches!(command.as_str(), "mydatastore" | "mydatastore serve")
+            && crate::start::is_directive(option) =>
+        {
+            "It is an option of Redis, which `mydatastore start` accepts".to_owned()
         }
         _ if sets_up_nodes && TLS_OPTIONS.contains(&option) => {
             "It is a client option. For TLS on a node, use --tls-cert-file, --tls-key-file, \

@@ -8,7 +8,8 @@ use clap::Args;
 use mds_http::profile::SECONDS_MAX;
 use ureq::http::Method;
 
-use crate::client::{Call, Client, LoginArgs, environment};
+use crate::client::{Call, LoginArgs};
+use crate::config::units;
 use crate::output::{self, Failure};
 
 /// The node looks names up after the last sample: so much longer than the profile it may take.
@@ -21,7 +22,7 @@ pub(super) struct ProfileArgs {
     #[arg(
         long,
         default_value_t = 10,
-        value_parser = clap::value_parser!(u32).range(1..=i64::from(SECONDS_MAX))
+        value_parser = units::within::<u32>(units::whole_seconds, 1, SECONDS_MAX.into())
     )]
     seconds: u32,
     /// Output file, or `-` for standard output
@@ -30,10 +31,11 @@ pub(super) struct ProfileArgs {
     /// Write collapsed stacks as text instead of a flame graph
     #[arg(long)]
     collapsed: bool,
-    /// HTTP address of the node
+    /// HTTP address or redis:// URL of the node
     #[arg(
         long,
         env = "MYDATASTORE_NODE",
+        hide_env_values = true,
         default_value = "127.0.0.1:8101",
         value_name = "HOST:PORT"
     )]
@@ -49,8 +51,7 @@ pub(super) fn profile(args: &ProfileArgs) -> Result<ExitCode, Failure> {
         args.seconds
     );
     let patience = Duration::from_secs(args.seconds.into()) + GRACE;
-    args.login.choose(&environment)?;
-    let client = Client::new(&args.node).map_err(Failure::usage)?;
+    let client = args.login.connect(&args.node)?;
     let reply = client.call(&Call::new(Method::GET, &path).timeout(patience))?;
     if !reply.status.is_success() {
         return Err(reply.failure());

@@ -18,6 +18,7 @@ use super::NodeArgs;
 use super::data::{with_patience, write_answer};
 use super::keyspace::DB_VARIABLE;
 use crate::client::Call;
+use crate::config::units;
 use crate::output::{self, Failure};
 
 /// Arguments of `redis`.
@@ -31,6 +32,7 @@ pub(super) struct RedisArgs {
     db: Keyspace,
     /// Time to wait for the reply, in milliseconds; it also ends a blocking command
     #[arg(long, value_name = "MS", default_value_t = COMMANDS_TIMEOUT_MS)]
+    #[arg(value_parser = units::timeout_ms)]
     timeout_ms: u32,
     #[command(flatten)]
     node: NodeArgs,

@@ -13,12 +13,16 @@ use crate::output::{self, Failure};
 /// Terminals as wide as this have room for all columns beside each other.
 const WIDE_COLUMNS: u16 = 140;
 
+/// The width of the table in a pipe or a file.
+const PIPED_COLUMNS: u16 = 100;
+
 /// Variables that a node's environment may have for the commands that are run beside it.
-const CLIENT_VARIABLES: [&str; 4] = [
+const CLIENT_VARIABLES: [&str; 5] = [
     AUTHORITY_VARIABLE,
     DB_VARIABLE,
     PASSWORD_VARIABLE,
     USER_VARIABLE,
+    crate::start::TOKEN_VARIABLE,
 ];
 
 /// Arguments of `config`.
@@ -36,14 +40,25 @@ pub(super) struct ConfigArgs {
 
 /// The configuration of a node started here and now with these flags.
 pub(super) fn load(flags: &ConfigFlags) -> Result<Effective, Failure> {
+    note_mistyped_variables();
+    let env = |name: &str| std::env::var(name).ok();
+    let effective =
+        Effective::load(flags, &env).map_err(|error| Failure::usage(error.to_string()))?;
+    check_effect(&effective, flags)?;
+    Ok(effective)
+}
+
+/// Names each variable that resembles a setting but is none.
+pub(super) fn note_mistyped_variables() {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     let names = names.filter(|name| !CLIENT_VARIABLES.contains(&name.as_str()));
     for doubt in names.filter_map(|name| config::mistyped(&name)) {
         output::note(doubt);
     }
-    let env = |name: &str| std::env::var(name).ok();
-    let effective =
-        Effective::load(flags, &env).map_err(|error| Failure::usage(error.to_string()))?;
+}
+
+/// Refuses a flag that has no effect, and notes any other such setting.
+pub(super) fn check_effect(effective: &Effective, flags: &ConfigFlags) -> Result<(), Failure> {
     for (name, needed) in effective.config.without_effect() {
         // Files and variables are often shared among nodes; a flag is meant for this one.
         if flags.values.contains_key(name) {
@@ -54,7 +69,7 @@ pub(super) fn load(flags: &ConfigFlags) -> Result<Effective, Failure> {
         }
         output::note(format!("{name} has no effect without {needed}"));
     }
-    Ok(effective)
+    Ok(())
 }
 
 pub(super) fn config(args: &ConfigArgs) -> Result<ExitCode, Failure> {
@@ -68,7 +83,7 @@ pub(super) fn config(args: &ConfigArgs) -> Result<ExitCode, Failure> {
         output::json(&fields)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let is_wide = output::columns().is_none_or(|columns| columns >= WIDE_COLUMNS);
+    let is_wide = output::columns().is_some_and(|columns| columns >= WIDE_COLUMNS);
     let heads = [
         "field",
         "value",
@@ -80,6 +95,10 @@ pub(super) fn config(args: &ConfigArgs) -> Result<ExitCode, Failure> {
         true => output::table(&heads),
         false => output::table(&[heads[0], "value (source), description and caution"]),
     };
+    if output::columns().is_none() {
+        table.set_content_arrangement(comfy_table::ContentArrangement::Dynamic);
+        table.set_width(PIPED_COLUMNS);
+    }
     for (field, origin) in fields.iter().zip(&effective.origins) {
         let origin = match origin {
             Origin::Default => origin.to_string(),

@@ -24,7 +24,17 @@ struct Document<'a> {
     health: Option<&'a Health>,
 }
 
-pub(super) fn status(args: &NodeArgs) -> Result<ExitCode, Failure> {
+/// Arguments of `status`.
+#[derive(clap::Args, Debug)]
+pub(super) struct StatusArgs {
+    /// Show all columns, even if the terminal is too narrow for them
+    #[arg(long, conflicts_with = "json")]
+    wide: bool,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+pub(super) fn status(StatusArgs { wide, node: args }: &StatusArgs) -> Result<ExitCode, Failure> {
     let client = args.client()?;
     let status: StatusBody = client.get("/v1/status")?;
     let health = health(&client, &status);
@@ -59,9 +69,11 @@ pub(super) fn status(args: &NodeArgs) -> Result<ExitCode, Failure> {
         "node", "alive", "stage", "raft", "restart", "http", "redis", "zone", "id", "weight",
         "starts",
     ];
-    let rows = status.members.iter();
+    let mut members = Vec::from_iter(&status.members);
+    members.sort_by_key(|member| output::name_order(&member.name));
+    let rows = members.into_iter();
     let rows = rows.map(|member| row(&status, health.as_ref(), member));
-    output::fitted(&heads, rows.collect())?;
+    output::fitted_to(output::columns().filter(|_| !wide), &heads, rows.collect())?;
     for finding in health.iter().flat_map(|health| &health.findings) {
         output::line(explained(finding))?;
     }

@@ -88,6 +88,7 @@ fn list(node: &NodeArgs) -> Result<ExitCode, Failure> {
 
 fn row(user: &UserBody) -> [String; 4] {
     let password = match user.passwords {
+        None if !user.is_on => "none".to_owned(),
         None => output::good_or_bad(false, "not required"),
         Some(0) => "not set".to_owned(),
         Some(1) => "yes".to_owned(),

@@ -13,6 +13,8 @@ use encoding_rs::UTF_8;
 use rustls::ClientConfig;
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig, TlsConfigBuilder};
 
+use super::{Client, RedisUrl, url};
+use crate::config::with_host;
 use crate::output::{self, Failure};
 
 /// The variable that a password may stand in.
@@ -26,6 +28,13 @@ pub(crate) const AUTHORITY_VARIABLE: &str = "MYDATASTORE_CA";
 
 /// The user that a password without a name belongs to, as in Redis.
 const DEFAULT_USER: &str = "default";
+
+/// Where Linux distributions keep the public CAs, which verify `rediss://` without `--ca`.
+const SYSTEM_AUTHORITIES: [&str; 3] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/cert.pem",
+];
 
 static LOGIN: OnceLock<Login> = OnceLock::new();
 
@@ -135,7 +144,7 @@ impl Login {
     /// An address without its scheme, which is `plain` or that with an `s`, as in `https://a:1`.
     /// Whether TLS is spoken says `--ca` alone: nothing goes out plainly because of how an address
     /// is written.
-    pub(crate) fn bare<'a>(&self, addr: &'a str, plain: &str) -> Result<&'a str, String> {
+    pub(crate) fn bare(&self, addr: &str, plain: &str) -> Result<String, String> {
         let scheme = addr
             .strip_prefix(plain)
             .and_then(|rest| rest.split_once("://"));
@@ -154,7 +163,7 @@ impl Login {
             (Some(("" | "s", bare)), _) => bare,
             _ => addr,
         };
-        Ok(bare.trim_end_matches('/'))
+        Ok(with_host(bare.trim_end_matches('/')))
     }
 }
 
@@ -190,6 +199,37 @@ impl LoginArgs {
             let _ = LOGIN.set(self.login(env)?);
         }
         Ok(())
+    }
+
+    /// Chooses the login for these addresses. What a Redis URL among them says overrides the
+    /// variables, and the options override both.
+    pub(crate) fn choose_for(&self, addresses: &str) -> Result<(), Failure> {
+        let Some(url) = RedisUrl::first_in(addresses).map_err(Failure::usage)? else {
+            return self.choose(&environment);
+        };
+        let system = || {
+            let mut files = SYSTEM_AUTHORITIES.iter().map(|file| (*file).to_owned());
+            files.find(|file| std::path::Path::new(file).exists())
+        };
+        self.choose(&|name| match name {
+            USER_VARIABLE if url.password.is_some() => url.user.clone(),
+            USER_VARIABLE => url.user.clone().or_else(|| environment(name)),
+            PASSWORD_VARIABLE => url.password.clone().or_else(|| environment(name)),
+            AUTHORITY_VARIABLE if url.is_tls => environment(name).or_else(system),
+            _ => environment(name),
+        })?;
+        match url.is_tls && Login::chosen().tls.is_none() {
+            true => Err(Failure::usage(
+                "rediss:// requires TLS: pass the CA certificate with --ca FILE",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// A client of these HTTP addresses or Redis URLs, logged in as the options say.
+    pub(crate) fn connect(&self, addresses: &str) -> Result<Client, Failure> {
+        self.choose_for(addresses)?;
+        Client::new(&url::http_addresses(addresses, &Login::chosen())?).map_err(Failure::usage)
     }
 
     /// Asks for the password if there is a user and nothing names one.
@@ -285,7 +325,15 @@ fn read(path: &PathBuf) -> Result<String, Failure> {
 /// The first line of a file, however it ends.
 pub(crate) fn first_line(path: &PathBuf) -> Result<String, Failure> {
     match read(path)?.lines().next() {
-        Some(line) if !line.is_empty() => Ok(line.to_owned()),
+        Some(line) if !line.is_empty() => {
+            if line.trim() != line {
+                output::note(format!(
+                    "the password in {} begins or ends with a space, which counts as part of it",
+                    path.display()
+                ));
+            }
+            Ok(line.to_owned())
+        }
         _ => Err(Failure::usage(format!(
             "{}: the first line must contain the password",
             path.display()

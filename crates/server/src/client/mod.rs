@@ -8,7 +8,9 @@ mod init;
 mod login;
 mod progress;
 mod ring;
+mod url;
 
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -24,6 +26,7 @@ pub(crate) use login::{
 };
 pub(crate) use progress::{Waiting, acknowledged, ask_blockers, missing};
 pub(crate) use ring::{change_ring, fate_in};
+pub(crate) use url::RedisUrl;
 
 /// How long to wait for a connection to be made.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -40,8 +43,8 @@ const ANSWER_BYTES_MAX: u64 = 256 * 1024 * 1024;
 pub enum ClientError {
     /// No node could be reached: nothing was done.
     #[error(
-        "cannot connect to {0}: check that the node is running (`mydatastore lab` starts a \
-         cluster)"
+        "cannot connect to {0}: check that the node is running (`mydatastore start` starts one, \
+         and `mydatastore lab` a cluster)"
     )]
     Unreachable(String),
     /// The request went out and no answer came back.
@@ -209,7 +212,7 @@ impl Client {
                     "`{addr}` is not a valid HTTP address: expected host:port"
                 ));
             }
-            list.push(bare.to_owned());
+            list.push(bare);
         }
         if list.is_empty() {
             return Err("no node address was given: use --node host:port".to_owned());
@@ -318,6 +321,16 @@ impl Client {
     }
 }
 
+/// Where a listener of this machine is reached: one on all addresses also by the loopback one.
+pub(crate) fn reachable(listen: SocketAddr) -> SocketAddr {
+    let ip = match listen {
+        SocketAddr::V4(v4) if v4.ip().is_unspecified() => Ipv4Addr::LOCALHOST.into(),
+        SocketAddr::V6(v6) if v6.ip().is_unspecified() => Ipv6Addr::LOCALHOST.into(),
+        other => other.ip(),
+    };
+    SocketAddr::new(ip, listen.port())
+}
+
 /// Whether something may have happened before a request failed.
 fn classify(addr: &str, error: ureq::Error) -> ClientError {
     use std::io::ErrorKind;
@@ -337,8 +350,9 @@ fn classify(addr: &str, error: ureq::Error) -> ClientError {
     match unsent {
         _ if matches!(error, ureq::Error::Protocol(_)) => ClientError::Strange {
             addr: addr.to_owned(),
-            reason: "it is not HTTP. Use the node's HTTP port, not its Redis or peer port"
-                .to_owned(),
+            reason:
+                "it is not HTTP. Use the node's HTTP port, or a redis:// URL for its Redis port"
+                    .to_owned(),
         },
         true => ClientError::Unreachable(addr.to_owned()),
         false => ClientError::NoAnswer {
@@ -385,6 +399,14 @@ mod tests {
         let list: Vec<String> = addrs.iter().map(SocketAddr::to_string).collect();
         let client = Client::new(&list.join(",")).unwrap();
         client.call(&Call::new(Method::PUT, "/v1/kv/a").body(b"v"))
+    }
+
+    #[test]
+    fn a_listener_on_all_addresses_is_asked_by_loopback() {
+        let asked = |listen: &str| reachable(listen.parse().unwrap()).to_string();
+        assert_eq!(asked("0.0.0.0:8101"), "127.0.0.1:8101");
+        assert_eq!(asked("[::]:8101"), "[::1]:8101");
+        assert_eq!(asked("10.0.0.1:8101"), "10.0.0.1:8101");
     }
 
     #[test]

@@ -8,9 +8,10 @@ use mds_node::api::Events;
 use mds_types::limits::{CLOCK_SKEW_US_MAX, VALUE_BYTES_MAX};
 use mds_types::{FeatureLevel, MemberInfo};
 
+use super::units;
 use super::value::{
     ConfigValue, EngineKind, FileMode, FsyncPolicy, LogFormat, OnRemoved, OnStop, ProtectedMode,
-    RingModeKind, TlsMode,
+    RingModeKind, TlsMode, with_host,
 };
 
 /// One field, as tools and people see it.
@@ -50,6 +51,20 @@ impl Field {
     /// The value in a configuration, as TOML.
     pub fn toml(&self, config: &NodeConfig) -> toml::Value {
         (self.toml)(config)
+    }
+
+    /// A value as the field's type reads it: without a unit, and with the host of each address.
+    pub(super) fn normalized(&self, text: &str) -> Result<String, String> {
+        match self.unit {
+            _ if text.is_empty() => Ok(String::new()),
+            "ms" => units::milliseconds(text).map(|ms| ms.to_string()),
+            "bytes" => units::bytes(text).map(|bytes| bytes.to_string()),
+            "host:port" | "host:port,..." => {
+                let addresses = text.split(',').map(|address| with_host(address.trim()));
+                Ok(addresses.collect::<Vec<_>>().join(","))
+            }
+            _ => Ok(text.to_owned()),
+        }
     }
 
     /// What is wrong with the number in a configuration, if it is out of the field's range.
@@ -163,6 +178,9 @@ config_fields! {
          commands on any keys, and Sentinel commands. Empty: disabled.",
         "The node does not start if the port is in use. 0.0.0.0 exposes it to the network: see \
          protected_mode and tls_clients.";
+    single_listen_extra: Vec<SocketAddr> = Vec::new(), "ip:port,...",
+        "Further listen addresses of the single-Redis port, such as an IPv6 address.",
+        "The node does not start if one of them is in use or does not exist on this machine.";
     unix_socket: Option<PathBuf> = None, "path",
         "A Unix socket that serves the same databases as the single-Redis port, without TLS. \
          Empty: disabled.",
@@ -222,9 +240,16 @@ config_fields! {
         "A file of gossip encryption keys, one per line, each of 64 hexadecimal digits. The first \
          key encrypts; all keys decrypt.",
         "If the keys do not match those of the other nodes, they consider this node dead.";
+    token_file: String = String::new(), "path",
+        "A file with the cluster's join token (`mydatastore token --new`). The certificates for \
+         TLS between nodes and the gossip key are then derived from it; tls_nodes turns them on.",
+        "Anyone who can read the file can join the cluster, and read and change all data.";
     tls_clients: TlsMode = TlsMode::Off, "off|optional|required",
         "TLS on the Redis and HTTP ports. `optional`: each client chooses.",
         "`required` refuses clients that do not use TLS.";
+    tls_client_cert_required: bool = false, "true|false",
+        "Whether a client that uses TLS must present a certificate from the CA in tls_ca_file.",
+        "With `true`, browsers and `mydatastore healthcheck` cannot use TLS without a certificate.";
     tls_nodes: TlsMode = TlsMode::Off, "off|optional|required",
         "TLS between nodes, and gossip encryption. With `off`, a node that has the TLS files \
          accepts encrypted traffic. With `optional`, it also sends encrypted traffic. With \

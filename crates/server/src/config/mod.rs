@@ -13,12 +13,15 @@
 mod fields;
 mod flags;
 mod sources;
+pub(crate) mod units;
 mod validate;
 mod value;
 
 pub use fields::{FIELDS, Field, NodeConfig};
 pub use flags::ConfigFlags;
 pub use sources::{ConfigError, Effective, Origin, mistyped};
+pub(crate) use sources::{read_text, unquoted};
+pub(crate) use value::with_host;
 pub use value::{
     ConfigValue, EngineKind, FileMode, FsyncPolicy, LogFormat, OnRemoved, OnStop, ProtectedMode,
     RingModeKind, TlsMode,

@@ -1,6 +1,7 @@
 //! Flag over environment over file over default, remembering which one it was.
 
 use std::fmt;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use encoding_rs::UTF_8;
@@ -11,8 +12,20 @@ use super::flags::ConfigFlags;
 /// Bytes of a configuration file, at most; a larger one is surely the wrong file.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Where a value came from.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// Keys of redis.conf that users try in the TOML file, and the settings that replace them.
+const REDIS_KEYS: [(&str, &str); 8] = [
+    ("port", "single_listen"),
+    ("bind", "single_listen"),
+    ("dir", "data_dir"),
+    ("unixsocket", "unix_socket"),
+    ("maxmemory", "memory_max"),
+    ("maxclients", "resp_connections_max"),
+    ("appendfsync", "fsync"),
+    ("loglevel", "log_level"),
+];
+
+/// Where a value came from. A later source overrides an earlier one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Origin {
     /// Nobody said otherwise.
     Default,
@@ -95,6 +108,16 @@ impl Effective {
         flags: &ConfigFlags,
         env: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Effective, ConfigError> {
+        let effective = Effective::unchecked(flags, env)?;
+        effective.config.validate().map_err(ConfigError::Invalid)?;
+        Ok(effective)
+    }
+
+    /// Reads the sources, but does not check the values against each other.
+    pub(crate) fn unchecked(
+        flags: &ConfigFlags,
+        env: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<Effective, ConfigError> {
         let file = flags
             .file
             .clone()
@@ -124,8 +147,31 @@ impl Effective {
                 effective.set(index, field, Origin::Flag, text, place)?;
             }
         }
-        effective.config.validate().map_err(ConfigError::Invalid)?;
         Ok(effective)
+    }
+
+    /// Where the value of a setting came from.
+    pub(crate) fn origin(&self, name: &str) -> Origin {
+        let index = FIELDS.iter().position(|field| field.name == name);
+        index.map_or(Origin::Default, |index| self.origins[index])
+    }
+
+    /// Sets a value, unless a source at least as strong has set it. Returns whether it did.
+    pub(crate) fn offer(
+        &mut self,
+        name: &str,
+        text: &str,
+        origin: Origin,
+    ) -> Result<bool, ConfigError> {
+        let Some(index) = FIELDS.iter().position(|field| field.name == name) else {
+            let problem = format!("there is no setting {name}");
+            return Err(ConfigError::Invalid(vec![problem]));
+        };
+        let wins = self.origins[index] == Origin::Default || origin > self.origins[index];
+        if wins {
+            self.set(index, &FIELDS[index], origin, text, name.to_owned())?;
+        }
+        Ok(wins)
     }
 
     fn set(
@@ -137,8 +183,9 @@ impl Effective {
         place: String,
     ) -> Result<(), ConfigError> {
         // Words may be written in capitals. Texts of people's own are taken as they are.
-        (field.set)(&mut self.config, text)
-            .or_else(|why| (field.set)(&mut self.config, &text.to_lowercase()).map_err(|_| why))
+        let mut set = |text: &str| (field.set)(&mut self.config, &field.normalized(text)?);
+        set(text)
+            .or_else(|why| set(&text.to_lowercase()).map_err(|_| why))
             .map_err(|message| ConfigError::Value { place, message })?;
         self.origins[index] = origin;
         Ok(())
@@ -171,27 +218,51 @@ fn config_toml(config: &NodeConfig, included: impl Fn(&Field) -> bool) -> String
     out
 }
 
-fn read_file(path: &Path) -> Result<toml::Table, ConfigError> {
-    let unreadable = |source| ConfigError::Read {
+/// The text of a configuration file, in any encoding that editors save.
+pub(crate) fn read_text(path: &Path) -> Result<String, ConfigError> {
+    let read = || {
+        let mut bytes = Vec::new();
+        let mut file = std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1);
+        match file.read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
+            true => Err(std::io::Error::other("it is larger than 1 MiB")),
+            false => text_of(&bytes),
+        }
+    };
+    read().map_err(|source| ConfigError::Read {
         path: path.to_owned(),
         source,
+    })
+}
+
+/// Why a text is not TOML. It quotes no line, which might contain a password of a redis.conf.
+fn syntax_problem(text: &str, error: &toml::de::Error) -> String {
+    let before = text.get(..error.span().map_or(0, |span| span.start));
+    let index = before.map_or(0, |before| before.matches('\n').count());
+    let line = text.lines().nth(index).unwrap_or_default();
+    let advice = if line.contains(['\u{a0}', '\u{2007}', '\u{202f}', '\u{200b}']) {
+        "The line contains a no-break or zero-width space: replace it with an ordinary space"
+    } else if line.contains(['“', '”', '„', '‘', '’']) {
+        "The line contains curly quotes: replace them with straight ones (\")"
+    } else if !line.contains('=') && line.split_whitespace().count() > 1 {
+        "If this is a redis.conf, run `mydatastore start FILE`"
+    } else {
+        "Write `name = 123` or `name = \"text\"`, with quotes around a size or a duration"
     };
-    if std::fs::metadata(path).map_err(unreadable)?.len() > FILE_BYTES_MAX {
-        return Err(unreadable(std::io::Error::other("it is larger than 1 MiB")));
-    }
-    let text = text_of(&std::fs::read(path).map_err(unreadable)?).map_err(unreadable)?;
-    let table: toml::Table =
-        text.parse()
-            .map_err(|error: toml::de::Error| ConfigError::Syntax {
-                path: path.to_owned(),
-                message: error.to_string(),
-            })?;
+    format!("line {}: {}. {advice}", index + 1, error.message().trim())
+}
+
+fn read_file(path: &Path) -> Result<toml::Table, ConfigError> {
+    let text = read_text(path)?;
+    let table: toml::Table = text.parse().map_err(|error| ConfigError::Syntax {
+        path: path.to_owned(),
+        message: syntax_problem(&text, &error),
+    })?;
     for key in table.keys() {
         if !FIELDS.iter().any(|field| field.name == key) {
             return Err(ConfigError::Unknown {
                 path: path.to_owned(),
                 field: key.clone(),
-                hint: similar(key),
+                hint: counterpart(key).unwrap_or_else(|| similar(key)),
             });
         }
     }
@@ -199,7 +270,7 @@ fn read_file(path: &Path) -> Result<toml::Table, ConfigError> {
 }
 
 /// A variable without the quotes around it: Docker's files of variables keep them, shells do not.
-fn unquoted(text: &str) -> &str {
+pub(crate) fn unquoted(text: &str) -> &str {
     let text = text.trim();
     let inner = ['"', '\'']
         .into_iter()
@@ -244,6 +315,17 @@ pub fn mistyped(variable: &str) -> Option<String> {
     is_mistyped.then(|| format!("{variable} is not a known setting{hint}"))
 }
 
+/// What replaces a key of redis.conf.
+fn counterpart(key: &str) -> Option<String> {
+    if matches!(key, "requirepass" | "password") {
+        return Some(
+            " (to require a password, use `mydatastore start --password-file`)".to_owned(),
+        );
+    }
+    let (_, name) = REDIS_KEYS.iter().find(|(redis, _)| *redis == key)?;
+    Some(format!(" (did you mean `{name}`?)"))
+}
+
 /// Names a field that the writer may have meant.
 fn similar(key: &str) -> String {
     let wanted = key.replace('-', "_").to_lowercase();
@@ -286,11 +368,6 @@ mod tests {
         Effective::load(&given, &env)
     }
 
-    fn origin(effective: &Effective, name: &str) -> Origin {
-        let index = FIELDS.iter().position(|field| field.name == name).unwrap();
-        effective.origins[index]
-    }
-
     #[test]
     fn flag_beats_env_beats_file_beats_default() {
         let file = "zone = \"file\"\nweight = 10\nname = \"file\"\n";
@@ -300,10 +377,10 @@ mod tests {
         assert_eq!(effective.config.weight, 20);
         assert_eq!(effective.config.name, "file");
         assert_eq!(effective.config.fsync.to_string(), "always");
-        assert_eq!(origin(&effective, "zone"), Origin::Flag);
-        assert_eq!(origin(&effective, "weight"), Origin::Env);
-        assert_eq!(origin(&effective, "name"), Origin::File);
-        assert_eq!(origin(&effective, "fsync"), Origin::Default);
+        assert_eq!(effective.origin("zone"), Origin::Flag);
+        assert_eq!(effective.origin("weight"), Origin::Env);
+        assert_eq!(effective.origin("name"), Origin::File);
+        assert_eq!(effective.origin("fsync"), Origin::Default);
     }
 
     #[test]
@@ -347,6 +424,44 @@ mod tests {
             ))
             .contains("cannot read the configuration file /no/such")
         );
+    }
+
+    #[test]
+    fn every_size_and_duration_takes_a_unit() {
+        for field in FIELDS {
+            let (text, value) = match field.unit {
+                "ms" => ("1.5s", "1500"),
+                "bytes" => ("2 MiB", "2097152"),
+                "ip:port" | "ip:port,..." | "host:port" | "host:port,..." => {
+                    (":6379", "127.0.0.1:6379")
+                }
+                _ => continue,
+            };
+            let mut flags = ConfigFlags::default();
+            flags.values.insert(field.name, text.to_owned());
+            let config = Effective::unchecked(&flags, &|_| None).unwrap().config;
+            assert_eq!(field.text(&config), value, "{}", field.name);
+        }
+        let file = "single_listen = 6379\nhttp_listen = \"LOCALHOST:80\"\nprotected_mode = false";
+        let config = load(Some(file), &[], &[]).unwrap().config;
+        assert_eq!(config.single_listen, "127.0.0.1:6379".parse().ok());
+        assert_eq!(config.http_listen.to_string(), "127.0.0.1:80");
+        assert_eq!(config.protected_mode.to_string(), "off");
+    }
+
+    #[test]
+    fn a_file_that_is_not_toml_is_explained() {
+        for (file, advice) in [
+            ("weight = 1\nname\u{a0}= \"a\"", "no-break"),
+            ("name = “a”", "curly quotes"),
+            ("# Redis\nrequirepass secret", "mydatastore start FILE"),
+            ("cache_bytes_max = 512MB", "with quotes"),
+            ("port = 6379", "`single_listen`"),
+            ("requirepass = \"secret\"", "start --password-file"),
+        ] {
+            let said = load(Some(file), &[], &[]).unwrap_err().to_string();
+            assert!(said.contains(advice) && !said.contains("secret"), "{said}");
+        }
     }
 
     /// As editors, PowerShell and Docker's files of variables write them.

@@ -1,11 +1,12 @@
 //! What has to hold between and within fields, beyond their types.
 
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 
 use mds_types::limits::MEMBER_TEXT_BYTES_MAX;
 
 use super::fields::{FIELDS, NodeConfig};
-use super::value::{EngineKind, OnStop, RingModeKind, TlsMode};
+use super::value::{EngineKind, OnRemoved, OnStop, RingModeKind, TlsMode};
 
 /// The shortest time after which a dead member may be removed by itself, milliseconds.
 const REMOVE_AFTER_MS_MIN: u64 = 10_000;
@@ -72,6 +73,10 @@ impl NodeConfig {
                 ("tls_ca_file", "tls_cert_file and tls_key_file"),
             ),
             (
+                self.tls_client_cert_required && self.tls_clients == TlsMode::Off,
+                ("tls_client_cert_required", "tls_clients"),
+            ),
+            (
                 self.scrub_rows_per_s != usual.scrub_rows_per_s && self.scrub_interval_ms == 0,
                 ("scrub_rows_per_s", "a scrub_interval_ms above 0"),
             ),
@@ -92,11 +97,26 @@ impl NodeConfig {
                 self.tls_clients
             ));
         }
+        if self.tls_client_cert_required && self.tls_ca_file.is_empty() {
+            problems.push("tls_client_cert_required requires tls_ca_file".to_owned());
+        }
         let has_all = has_pair && !self.tls_ca_file.is_empty() && !self.gossip_key_file.is_empty();
-        if !has_all && self.tls_nodes != TlsMode::Off {
+        let has_token = !self.token_file.is_empty();
+        if has_token && !self.gossip_key_file.is_empty() {
+            problems.push("gossip_key_file cannot be used with a join token".to_owned());
+        }
+        let is_token_in_data_dir = Path::new(&self.token_file).starts_with(&self.data_dir);
+        if is_token_in_data_dir && self.on_removed == OnRemoved::Rejoin {
+            problems.push(
+                "on_removed is `rejoin`, which would move the join token away with the data: use \
+                 `mydatastore serve` with a token_file outside data_dir"
+                    .to_owned(),
+            );
+        }
+        if !has_all && !has_token && self.tls_nodes != TlsMode::Off {
             problems.push(format!(
                 "tls_nodes is `{}`, which requires tls_cert_file, tls_key_file, tls_ca_file and \
-                 gossip_key_file (`mydatastore cert` creates them)",
+                 gossip_key_file (`mydatastore cert` creates them), or token_file",
                 self.tls_nodes
             ));
         }

@@ -60,8 +60,11 @@ number_value!(u32, u64);
 
 impl ConfigValue for bool {
     fn parse(text: &str) -> Result<Self, String> {
-        text.parse()
-            .map_err(|_| format!("`{text}` is neither true nor false"))
+        match text {
+            "true" | "yes" | "on" => Ok(true),
+            "false" | "no" | "off" => Ok(false),
+            _ => Err(format!("`{text}` is neither true nor false")),
+        }
     }
 
     fn text(&self) -> String {
@@ -85,13 +88,30 @@ impl ConfigValue for String {
 
 impl ConfigValue for SocketAddr {
     fn parse(text: &str) -> Result<Self, String> {
-        text.parse().map_err(|_| {
-            format!("`{text}` is not an address such as `127.0.0.1:7101` or `[::1]:7101`")
+        let whole = with_host(text);
+        let numeric = match whole.rsplit_once(':') {
+            Some(("localhost", port)) => format!("127.0.0.1:{port}"),
+            Some(("*", port)) => format!("0.0.0.0:{port}"),
+            _ => whole,
+        };
+        numeric.parse().map_err(|_| {
+            format!(
+                "`{text}` is not an address such as `6379`, `localhost:6379`, `0.0.0.0:6379` or \
+                 `[::1]:6379`"
+            )
         })
     }
 
     fn text(&self) -> String {
         self.to_string()
+    }
+}
+
+/// An address as `host:port`. `6379` and `:6379` stand for that port on the loopback address.
+pub(crate) fn with_host(text: &str) -> String {
+    match text.strip_prefix(':').unwrap_or(text).parse::<u16>() {
+        Ok(port) => format!("127.0.0.1:{port}"),
+        Err(_) => text.to_owned(),
     }
 }
 
@@ -164,26 +184,28 @@ impl ConfigValue for FileMode {
     }
 }
 
-impl ConfigValue for Vec<String> {
+impl<T: ConfigValue> ConfigValue for Vec<T> {
     fn parse(text: &str) -> Result<Self, String> {
         let items = text.split(',').map(str::trim);
-        Ok(items
+        items
             .filter(|item| !item.is_empty())
-            .map(str::to_owned)
-            .collect())
+            .map(T::parse)
+            .collect()
     }
 
     fn text(&self) -> String {
-        self.join(",")
+        self.iter().map(T::text).collect::<Vec<_>>().join(",")
     }
 
     fn toml(&self) -> toml::Value {
-        toml::Value::Array(self.iter().cloned().map(toml::Value::String).collect())
+        toml::Value::Array(self.iter().map(T::toml).collect())
     }
 }
 
 macro_rules! word_value {
-    ($(#[$doc:meta])* $name:ident { $($(#[$case_doc:meta])* $case:ident = $word:literal,)* }) => {
+    ($(#[$doc:meta])* $name:ident {
+        $($(#[$case_doc:meta])* $case:ident = $word:literal $(| $also:literal)*,)*
+    }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub enum $name {
@@ -201,7 +223,7 @@ macro_rules! word_value {
 
             fn from_str(text: &str) -> Result<Self, String> {
                 match text {
-                    $($word => Ok($name::$case),)*
+                    $($word $(| $also)* => Ok($name::$case),)*
                     _ => Err(format!(
                         "`{text}` is not one of {}",
                         [$(concat!("`", $word, "`")),*].join(", ")
@@ -268,7 +290,7 @@ word_value! {
     /// Whether connections are encrypted.
     TlsMode {
         /// They are not.
-        Off = "off",
+        Off = "off" | "no" | "false",
         /// They may be.
         Optional = "optional",
         /// They have to be.
@@ -282,9 +304,9 @@ word_value! {
         /// Unless the cluster was born before there were passwords.
         Auto = "auto",
         /// They do.
-        On = "on",
+        On = "on" | "yes" | "true",
         /// They do not.
-        Off = "off",
+        Off = "off" | "no" | "false",
     }
 }
 
@@ -330,7 +352,7 @@ impl FromStr for FsyncPolicy {
             "os" => Ok(FsyncPolicy::Os),
             _ => {
                 let ms = text.strip_prefix("interval:").ok_or_else(wrong)?;
-                match ms.parse() {
+                match super::units::milliseconds(ms) {
                     Ok(ms @ 1..=60_000) => Ok(FsyncPolicy::IntervalMs(ms)),
                     _ => Err(wrong()),
                 }

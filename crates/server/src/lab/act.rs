@@ -201,15 +201,17 @@ pub(super) fn status(dir: &Path) -> Result<(), Failure> {
         "{} nodes, {}, N={} R={} W={}, fsync {}",
         settings.nodes, settings.engine, settings.n, settings.r, settings.w, settings.fsync
     ))?;
-    let mut table = output::table(&[
+    let heads = [
         "node",
         "process",
         "state",
         "membership",
-        "redis",
+        "single Redis",
+        "Cluster port",
         "http",
         "peers",
-    ]);
+    ];
+    let mut rows = Vec::new();
     for node in 1..=settings.nodes {
         let process = state.process(&dir, node);
         let (pid, is, standing) = match &process {
@@ -224,17 +226,18 @@ pub(super) fn status(dir: &Path) -> Result<(), Failure> {
             None => (String::new(), was(&state, node), String::new()),
         };
         let addrs = settings.addrs(node);
-        table.add_row([
+        rows.push(vec![
             format!("node-{node}"),
             pid,
             output::good_or_bad(is == "running", is),
             standing,
+            addrs.single.to_string(),
             addrs.resp.to_string(),
             addrs.http.to_string(),
             addrs.peer.to_string(),
         ]);
     }
-    output::line(table)
+    output::fitted(&heads, rows)
 }
 
 /// How a node that does not run came to its end.

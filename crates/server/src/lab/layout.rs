@@ -36,6 +36,7 @@ pub(super) const OWN_FIELDS: &[&str] = &[
     "single_listen",
     "unix_socket",
     "http_listen",
+    "single_listen_extra",
     "peer_listen",
     "resp_advertise",
     "single_advertise",

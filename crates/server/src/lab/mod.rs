@@ -27,7 +27,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 
 use crate::client::{AUTHORITY_VARIABLE, LoginArgs, environment};
-use crate::config::{ConfigValue, TlsMode};
+use crate::config::{ConfigValue, TlsMode, units};
 use crate::output::Failure;
 
 const EXAMPLES: &str = "\
@@ -97,7 +97,7 @@ pub(crate) struct SettingArgs {
     #[arg(long, value_name = "PORTS")]
     port_offset: Option<u16>,
     /// Length of an epoch; can be changed at each start [default: 10000; outside the lab: 900000]
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = units::milliseconds)]
     epoch_interval_ms: Option<u64>,
     /// operator (ring changes are manual) or auto (waiting and wiped nodes join automatically); can
     /// be changed at each start [default: operator]
@@ -105,7 +105,7 @@ pub(crate) struct SettingArgs {
     ring_mode: Option<String>,
     /// With --ring-mode auto: remove a node permanently after it has been dead for this long; 0:
     /// never; can be changed at each start [default: 0]
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = units::milliseconds)]
     remove_after_ms: Option<u64>,
 }
 

@@ -351,6 +351,7 @@ fn how_to_talk(dir: &LabDir, settings: &Settings) -> String {
         .unwrap_or_else(|| "mydatastore".to_owned());
     format!(
         "
+The web page shows the cluster, its keys and experiments: http://{http}/
 Connect to any node. These are the ports of node 1; add 1 for each further node:
   redis-cli -p {resp} set greeting hello          a Redis client
   redis-cli -c -p {resp} get greeting             a Redis Cluster client

@@ -9,10 +9,13 @@ use mds_types::NodeId;
 
 use super::supervisor;
 
-/// Logs each change until the node ends.
-pub(super) async fn tell(mut handle: NodeHandle) {
+/// Logs each change until the node ends. `needs_init` says whether a node without a cluster waits
+/// for an administrator.
+pub(super) async fn tell(mut handle: NodeHandle, needs_init: bool) {
     let mut last = handle.view();
-    tell_standing(&last);
+    if needs_init || last.standing != Standing::Unborn {
+        tell_standing(&last);
+    }
     while handle.view_changed().await {
         let next = handle.view();
         for event in changes(&last, &next) {
@@ -29,7 +32,7 @@ fn tell_standing(view: &ClusterView) {
     supervisor::status(match &view.standing {
         Standing::Unborn => "waiting for initialization: run `mydatastore init`",
         Standing::Joining => "waiting for the cluster",
-        Standing::Waiting => "serving, but storing no data: run `mydatastore join`",
+        Standing::Waiting => "serving, but storing no data until it joins the ring",
         Standing::Active => "serving",
         standing if standing.goes_over() => {
             "restarting in the cluster created by `mydatastore reform`"

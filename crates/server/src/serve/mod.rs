@@ -18,6 +18,7 @@ mod secrecy;
 mod settings;
 mod simulator;
 mod slot;
+mod startup;
 mod supervisor;
 #[cfg(test)]
 mod tests;
@@ -37,9 +38,12 @@ use mds_storage::datadir;
 use mds_storage::open_files::{self, ClientShares};
 use mds_tls::Tls;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::watch;
 
-pub(crate) use self::secrecy::protection;
+pub(crate) use self::secrecy::{protection, read_tokens};
 pub(crate) use self::simulator::simulator;
+pub(crate) use self::slot::SLOT;
+pub(crate) use self::startup::{ClientGate, Startup};
 
 use self::rejoin::Rejoin;
 use crate::config::{Effective, NodeConfig, OnRemoved, OnStop};
@@ -83,7 +87,15 @@ const EXIT_FAILED: u8 = 3;
 ///
 /// # Errors
 /// [`ServeError`], when there is no log to say it in.
-pub fn main(mut effective: Effective) -> Result<ExitCode, ServeError> {
+pub fn main(effective: Effective) -> Result<ExitCode, ServeError> {
+    main_with(effective, None)
+}
+
+/// [`main`], with a task that prepares the node for its clients.
+pub(crate) fn main_with(
+    mut effective: Effective,
+    startup: Option<Startup>,
+) -> Result<ExitCode, ServeError> {
     log::open(&effective.config)?;
     let container = memory::container_limit();
     let unfit = memory::fit(&mut effective, container).err().map(ServeError);
@@ -95,7 +107,7 @@ pub fn main(mut effective: Effective) -> Result<ExitCode, ServeError> {
     }
     let (ended, code) = match unfit.or_else(|| secrecy::misconfiguration(&effective.config)) {
         Some(error) => (Err(error), EXIT_MISCONFIGURED),
-        None => (live(effective), EXIT_FAILED),
+        None => (live(effective, startup), EXIT_FAILED),
     };
     match ended {
         Ok(()) => Ok(ExitCode::SUCCESS),
@@ -109,14 +121,15 @@ pub fn main(mut effective: Effective) -> Result<ExitCode, ServeError> {
 
 /// Runs one node after the other in the same directory, or the same again, until one is told to
 /// stop.
-fn live(mut effective: Effective) -> Result<(), ServeError> {
+fn live(mut effective: Effective, mut startup: Option<Startup>) -> Result<(), ServeError> {
     let address = effective.config.member_info().peer_addr;
     let slot = slot::take(&effective.config.data_dir, &address);
     let slot = slot.map_err(|error| ServeError(error.to_string()))?;
     if let Some(slot) = &slot {
         effective.config.data_dir = slot.data_dir.clone();
     }
-    while let Ended::Removed | Ended::GoesOver = run(effective.clone(), slot.is_some())? {}
+    let roams = slot.is_some() || startup.as_ref().is_some_and(|startup| startup.is_alone);
+    while let Ended::Removed | Ended::GoesOver = run(effective.clone(), roams, startup.take())? {}
     Ok(())
 }
 
@@ -132,7 +145,7 @@ enum Ended {
 
 /// Runs a node until it is told to stop, cannot go on, or is to make room for another. Whether its
 /// directory `roams`: see [`shell::NodeConfig`].
-fn run(effective: Effective, roams: bool) -> Result<Ended, ServeError> {
+fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<Ended, ServeError> {
     let config = &effective.config;
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
@@ -157,7 +170,11 @@ fn run(effective: Effective, roams: bool) -> Result<Ended, ServeError> {
     let clients = share_open_files(config);
     let tls = secrecy::open(config)?;
     let listener = bind_http(config)?;
-    let node = start(config, roams, clients, tls.clone())?;
+    let is_held = startup
+        .as_ref()
+        .is_some_and(|startup| startup.holds_clients);
+    let (gate, mut may_open) = watch::channel(!is_held);
+    let node = start(config, roams, clients, tls.clone(), may_open.clone())?;
     if config.profiling {
         profile::keep_samples_in(&config.data_dir);
     }
@@ -168,7 +185,6 @@ fn run(effective: Effective, roams: bool) -> Result<Ended, ServeError> {
         peers = %config.peer_listen,
         "listening"
     );
-    supervisor::ready();
     let connections_max = clients.http as u32;
     let leaving = Leaving::of(config)?;
     let notice = Duration::from_millis(config.stop_notice_ms);
@@ -187,21 +203,31 @@ fn run(effective: Effective, roams: bool) -> Result<Ended, ServeError> {
     let ended = runtime.block_on(async {
         let listener = tokio::net::TcpListener::from_std(listener)
             .map_err(|error| ServeError::new("cannot serve HTTP", error))?;
-        let life = tokio::spawn(life::tell(handle.clone()));
+        let life = tokio::spawn(life::tell(handle.clone(), !is_held));
         let openness = tokio::spawn(openness);
         let level = tokio::spawn(level);
         let secrets = tokio::spawn(secrecy::follow(tls.clone()));
         let (close, closing) = tokio::sync::oneshot::channel::<()>();
         let until = async { drop(closing.await) };
-        let mut serving = pin!(http::server::serve_with(
-            listener,
-            router,
-            connections_max,
-            tls,
-            until
-        ));
+        let mut serving = pin!(async {
+            let mut until = pin!(until);
+            tokio::select! {
+                Ok(_) = may_open.wait_for(|may| *may) => {}
+                () = &mut until => return,
+            }
+            drop(may_open);
+            supervisor::ready();
+            http::server::serve_with(listener, router, connections_max, tls, until).await;
+        });
+        let startup = async {
+            if let Some(startup) = startup {
+                (startup.task)(handle.clone(), ClientGate(gate)).await?;
+            }
+            std::future::pending::<Result<(), String>>().await
+        };
         let end = tokio::select! {
             end = wait_for_end(signals, &node, &handle, (leaving, notice), rejoin) => end,
+            Err(reason) = startup => End::Failure(reason),
             () = &mut serving => return Err(ServeError("the HTTP server failed".to_owned())),
         };
         supervisor::stopping();
@@ -257,12 +283,14 @@ fn start(
     roams: bool,
     clients: ClientShares,
     tls: Tls,
+    may_open: watch::Receiver<bool>,
 ) -> Result<Node, ServeError> {
     let no_entropy = |error| ServeError::new("cannot read /dev/urandom", error);
     let settings = shell::NodeConfig {
         roams,
         clients_max: clients.resp as usize,
         tls,
+        may_open,
         ..settings::of(config, entropy().map_err(no_entropy)?)
     };
     let seed = entropy().map_err(no_entropy)?;

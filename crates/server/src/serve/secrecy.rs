@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mds_cluster::ClusterView;
 use mds_node::shell::{NodeHandle, Protection, random_bytes};
-use mds_tls::{Files, Keyring, Mode, Seal, Tls, TlsError};
+use mds_tls::{Files, Keyring, Mode, Seal, Tls, TlsError, Token, token};
 
 use super::ServeError;
 use crate::config::{NodeConfig, ProtectedMode, TlsMode};
@@ -17,6 +17,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// A certificate that expires sooner than this is warned of.
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 60 * 60);
+
+/// A new cluster gets protected mode and its password within this time, and is not warned of.
+const SETUP_TIME: Duration = Duration::from_secs(5);
 
 fn path(text: &str) -> Option<PathBuf> {
     (!text.is_empty()).then(|| PathBuf::from(text))
@@ -39,9 +42,9 @@ fn keyring(config: &NodeConfig) -> Result<Option<Keyring>, TlsError> {
             key,
             authority,
         };
-        match config.tls_nodes {
-            TlsMode::Off => Keyring::open(files),
-            TlsMode::Optional | TlsMode::Required => Keyring::open_for_nodes(files),
+        match config.tls_nodes != TlsMode::Off && config.token_file.is_empty() {
+            false => Keyring::open(files),
+            true => Keyring::open_for_nodes(files),
         }
     });
     keyring.transpose()
@@ -50,21 +53,41 @@ fn keyring(config: &NodeConfig) -> Result<Option<Keyring>, TlsError> {
 /// How the node speaks, as it is configured.
 pub(super) fn open(config: &NodeConfig) -> Result<Tls, ServeError> {
     let keyring = keyring(config).map_err(|error| ServeError::new("cannot set up TLS", error))?;
-    let seal = match path(&config.gossip_key_file) {
-        Some(path) => {
-            let salt = random_bytes()
-                .map_err(|error| ServeError::new("cannot read /dev/urandom", error))?;
-            let seal = Seal::open(path, salt);
-            Some(seal.map_err(|error| ServeError::new("cannot set up gossip encryption", error))?)
-        }
-        None => None,
-    };
+    let salt =
+        random_bytes().map_err(|error| ServeError::new("cannot read /dev/urandom", error))?;
+    let (mut by_token, mut seal) = (None, None);
+    if !config.token_file.is_empty() {
+        let tokens = read_tokens(&config.token_file)?;
+        let failed = |error| ServeError::new("cannot set up TLS", error);
+        // A joining node checks the address in the certificate.
+        let holder = config.member_info().peer_addr;
+        by_token = Some(token::node_tls(&tokens, &holder).map_err(failed)?);
+        seal = Some(token::gossip_seal(&tokens, salt).map_err(failed)?);
+    } else if let Some(path) = path(&config.gossip_key_file) {
+        let failed = |error| ServeError::new("cannot set up gossip encryption", error);
+        seal = Some(Seal::open(path, salt).map_err(failed)?);
+    }
     Ok(Tls {
         keyring: keyring.map(Arc::new),
+        by_token,
+        requires_client_certificate: config.tls_client_cert_required,
         seal: seal.map(Arc::new),
         clients: mode(config.tls_clients),
         nodes: mode(config.tls_nodes),
     })
+}
+
+/// The join tokens in the file of `token_file`.
+pub(crate) fn read_tokens(path: &str) -> Result<Vec<Token>, ServeError> {
+    // A token that was given in the place of a path must not reach the log.
+    let shown = if path.parse::<Token>().is_ok() {
+        "token_file"
+    } else {
+        path
+    };
+    let what = format!("cannot read the join token from {shown}");
+    let file = std::fs::read(path).map_err(|error| ServeError::new(&what, error))?;
+    Token::all_in(&file).map_err(|error| ServeError::new(&what, error))
 }
 
 fn mode(mode: TlsMode) -> Mode {
@@ -128,6 +151,12 @@ pub(super) async fn follow(tls: Tls) {
 pub(super) async fn warn_of_openness(config: NodeConfig, mut handle: NodeHandle) {
     let mut was_open = false;
     loop {
+        if openness(&config, &handle.view()).is_some() && !was_open {
+            let closed = async {
+                while openness(&config, &handle.view()).is_some() && handle.view_changed().await {}
+            };
+            let _ = tokio::time::timeout(SETUP_TIME, closed).await;
+        }
         let why = openness(&config, &handle.view());
         if let Some(why) = why.as_ref().filter(|_| !was_open) {
             tracing::warn!("{why}");

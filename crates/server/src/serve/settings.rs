@@ -87,6 +87,8 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> shell::NodeConfig {
         single_listen: config.single_listen.text(),
         unix_socket: (config.unix_socket.clone()).map(|path| (path, config.unix_socket_mode.0)),
         peer_listen: config.peer_listen.to_string(),
+        single_listen_extra: config.single_listen_extra.clone(),
+        may_open: tokio::sync::watch::channel(true).1,
         clients_max: config.resp_connections_max as usize,
         roams: false,
         moved_from: config.moved_from.clone(),

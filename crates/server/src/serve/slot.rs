@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use mds_storage::datadir;
 
 /// Stands for the number in `data_dir`.
-const SLOT: &str = "{slot}";
+pub(crate) const SLOT: &str = "{slot}";
 
 /// Processes that can share a volume; more have to have another one.
 const SLOTS_MAX: u32 = 1_024;

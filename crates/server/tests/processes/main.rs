@@ -29,5 +29,6 @@ mod scripts;
 mod scrub;
 mod secure;
 mod single;
+mod start;
 mod votes;
 mod watching;

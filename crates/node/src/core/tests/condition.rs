@@ -154,4 +154,8 @@ fn what_changes_is_told_once() {
     );
     let news = Condition::WELL.news_since(&troubles(&[Trouble::MarkNotDurable]));
     assert_eq!(news.last().unwrap().0, "ready: this node serves requests");
+    let (unborn, stopping) = (troubles(&[Trouble::Unborn]), troubles(&[Trouble::Stopping]));
+    assert_eq!(told(&Condition::WELL, &unborn), 1, "only that it is ready");
+    let news = stopping.news_since(&Condition::WELL);
+    assert!(matches!(news[..], [(_, false)]), "a stop is no warning");
 }

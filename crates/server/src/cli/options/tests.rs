@@ -4,6 +4,8 @@ const LOGIN: [&str; 5] = ["user", "password-file", "ca", "cert", "cert-key"];
 
 /// Every command: its name, the arguments that it needs, and the login options that it uses.
 const COMMANDS: &[(&str, &str, &[&str])] = &[
+    ("start", "", &["password-file"]),
+    ("token", "", &[]),
     ("serve", "", &[]),
     ("init", "", &LOGIN),
     ("healthcheck", "", &["ca"]),
@@ -134,6 +136,10 @@ fn a_refusal_says_what_to_do() {
             "lab --requirepass secret",
             "user set --new-password default",
         ),
+        ("serve --port 6379", "`mydatastore start` accepts"),
+        ("serve --dir x", "`mydatastore start` accepts"),
+        ("serve redis.conf", "mydatastore start FILE"),
+        ("version", "--version"),
         ("--cert f serve", "--tls-cert-file"),
         ("lab --nodes 5 kill-node 1", "`mydatastore lab` without a"),
         ("--user a user", "Usage: mydatastore user <COMMAND>"),

@@ -88,7 +88,7 @@ pub(crate) fn mydatastore(args: &[&str]) -> (i32, String) {
     (output.status.code().unwrap_or(-1), said)
 }
 
-fn program() -> Command {
+pub(crate) fn program() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_mydatastore"));
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("MYDATASTORE_")) {
         command.env_remove(name);

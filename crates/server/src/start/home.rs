@@ -1,0 +1,176 @@
+//! The files that `start` keeps in a data directory, so that a restart needs no token and no
+//! `--join`.
+//!
+//! **Invariants**
+//!
+//! 1. The token is durable before the node first uses the network, and only its owner can read it.
+//! 2. A node that was told to join has that on disk before its token. It never creates a cluster.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::net::IpAddr;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use mds_node::shell::random_bytes;
+use mds_storage::datadir::{self, DataDir, DirLock};
+use mds_storage::disk::RealDisk;
+use mds_tls::Token;
+use mds_types::IncarnationId;
+use serde::{Deserialize, Serialize};
+
+/// The join tokens, one per line.
+pub(super) const TOKEN_FILE: &str = "token";
+
+/// The [`Membership`], as JSON.
+const MEMBERSHIP_FILE: &str = "membership.json";
+
+/// The data directory inside a directory that has other files.
+const SUBDIRECTORY: &str = "mydatastore-data";
+
+/// What a node with peers remembers about its place in the cluster.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Membership {
+    /// The peer addresses that it has joined through. Empty on the first node.
+    pub(super) joined: Vec<String>,
+    /// Its last `--advertise`.
+    pub(super) advertise: Option<String>,
+    /// The IP address by which the other nodes know it.
+    pub(super) ip: Option<IpAddr>,
+}
+
+/// What a data directory contains.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Stored {
+    /// Whether the node belongs to a cluster.
+    pub(super) has_cluster: bool,
+    pub(super) tokens: Vec<Token>,
+    /// None if the node has never had peers.
+    pub(super) membership: Option<Membership>,
+}
+
+/// The data directory for `dir`. Redis' directory often has other files, such as dump.rdb, and a
+/// node needs one of its own.
+pub(super) fn data_dir_in(dir: &Path) -> PathBuf {
+    let names = fs::read_dir(dir).into_iter().flatten().flatten();
+    let names: Vec<_> = names.map(|entry| entry.file_name()).collect();
+    let has = |name: &str| names.iter().any(|found| found == name);
+    let is_a_nodes = has(datadir::IDENTITY) || has(datadir::LOCK) || has(datadir::RAFT_DIR);
+    let is_empty = names.iter().all(|name| name == "lost+found");
+    match is_a_nodes || is_empty {
+        true => dir.to_owned(),
+        false => dir.join(SUBDIRECTORY),
+    }
+}
+
+/// Reads a data directory, which need not exist.
+pub(super) fn read(dir: &Path, engine: &str) -> Result<Stored, String> {
+    if !datadir::is_inhabited(dir) {
+        return Ok(Stored::default());
+    }
+    let (_lock, opened) = open(dir, engine)?;
+    let membership = contents(dir, MEMBERSHIP_FILE)?.map(|bytes| serde_json::from_slice(&bytes));
+    Ok(Stored {
+        has_cluster: !opened.identity().cluster.is_none(),
+        tokens: tokens(dir)?,
+        membership: membership
+            .transpose()
+            .map_err(|error| failed(dir, MEMBERSHIP_FILE, error))?,
+    })
+}
+
+/// The tokens in a data directory; empty if it has no token file.
+pub(super) fn tokens(dir: &Path) -> Result<Vec<Token>, String> {
+    let tokens = contents(dir, TOKEN_FILE)?.map_or(Ok(Vec::new()), |file| Token::all_in(&file));
+    tokens.map_err(|error| failed(dir, TOKEN_FILE, error))
+}
+
+/// Creates the data directory if necessary, and stores the tokens in it.
+pub(super) fn store(
+    dir: &Path,
+    engine: &str,
+    tokens: &[Token],
+    membership: Option<&Membership>,
+) -> Result<(), String> {
+    let _opened = open(dir, engine)?;
+    if let Some(membership) = membership {
+        store_membership(dir, membership)?;
+    }
+    let lines: String = tokens.iter().map(|it| it.reveal() + "\n").collect();
+    replace(dir, TOKEN_FILE, lines.as_bytes())
+}
+
+/// The caller must hold the directory's lock.
+pub(super) fn store_membership(dir: &Path, membership: &Membership) -> Result<(), String> {
+    let json = serde_json::to_vec(membership);
+    let json = json.map_err(|error| failed(dir, MEMBERSHIP_FILE, error))?;
+    replace(dir, MEMBERSHIP_FILE, &json)
+}
+
+/// Locks the directory and gives it an identity, which must precede all other files.
+fn open(dir: &Path, engine: &str) -> Result<(DirLock, DataDir), String> {
+    let lock = DirLock::acquire(dir).map_err(|error| error.to_string())?;
+    let random = random_bytes().map_err(|error| error.to_string())?;
+    let disk = Arc::new(RealDisk::new(dir.to_owned()));
+    let opened = DataDir::open_or_create(disk, engine, IncarnationId(u128::from_le_bytes(random)));
+    let at = dir.display();
+    let opened = opened.map_err(|error| format!("cannot use the data directory {at}: {error}"))?;
+    Ok((lock, opened))
+}
+
+fn contents(dir: &Path, name: &str) -> Result<Option<Vec<u8>>, String> {
+    match fs::read(dir.join(name)) {
+        Ok(bytes) => Ok(Some(bytes)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(failed(dir, name, error)),
+    }
+}
+
+/// Replaces a file atomically. An unchanged file is not written, so a node starts on a full disk.
+fn replace(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), String> {
+    if contents(dir, name)?.as_deref() == Some(bytes) {
+        return Ok(());
+    }
+    let write = || {
+        let temporary = dir.join(format!("{name}.new"));
+        let mut options = File::options();
+        let options = options.write(true).create(true).truncate(true).mode(0o600);
+        let mut file = options.open(&temporary)?;
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        fs::rename(temporary, dir.join(name))?;
+        File::open(dir)?.sync_all()
+    };
+    write().map_err(|error| failed(dir, name, error))
+}
+
+fn failed(dir: &Path, name: &str, error: impl std::fmt::Display) -> String {
+    format!("{}: {error}", dir.join(name).display())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn the_token_is_private_and_stays_apart_from_the_files_of_redis() {
+        let redis = tempfile::tempdir().unwrap();
+        assert_eq!(data_dir_in(redis.path()), redis.path());
+        fs::write(redis.path().join("dump.rdb"), "").unwrap();
+        let dir = data_dir_in(redis.path());
+        assert_eq!(dir, redis.path().join("mydatastore-data"));
+        let (tokens, membership) = ([Token::new([1; 32])], Membership::default());
+        store(&dir, "fjall", &tokens, Some(&membership)).unwrap();
+        fs::remove_file(redis.path().join("dump.rdb")).unwrap();
+        assert_eq!(data_dir_in(redis.path()), dir);
+        assert_eq!(data_dir_in(&dir), dir);
+        let stored = read(&dir, "fjall").unwrap();
+        assert_eq!(stored.tokens, tokens);
+        assert_eq!(stored.membership, Some(membership));
+        let file = fs::metadata(dir.join(TOKEN_FILE)).unwrap();
+        assert_eq!(file.permissions().mode() & 0o777, 0o600);
+    }
+}

@@ -1,0 +1,268 @@
+//! `start`: a node that serves at once, takes the options of Redis, and grows to three copies.
+//!
+//! `start` computes the settings of an ordinary node and runs it through [`crate::serve`]. The
+//! requests that an administrator would send (`init`, `user set`, `join`, `quorums`) are sent by
+//! the node itself. [`mds_tls::token`] has the invariants of the join token.
+//!
+//! **Invariants**
+//!
+//! 1. A cluster is created only in a data directory that has none, by a node that was never told to
+//!    join one and has no seeds.
+//! 2. A wrong token, or a member that cannot be reached, is reported before anything is written.
+//! 3. A new node, and a node without peers, accepts no client before its password is in force.
+//! 4. No password is printed, and no token is logged. The token goes to standard output, unless a
+//!    service manager or a container runtime collects that as a log.
+//! 5. With seeds, or on the data directory of `serve`, `start` has the defaults of `serve` and
+//!    creates nothing. Existing deployments of the image and the package depend on this.
+
+mod addresses;
+mod args;
+mod banner;
+mod growth;
+mod home;
+mod ignored;
+mod interfaces;
+mod launch;
+mod probe;
+mod redis_conf;
+mod role;
+mod setup;
+mod translation;
+
+use std::io::IsTerminal;
+use std::path::Path;
+use std::process::ExitCode;
+
+use mds_node::shell::random_bytes;
+use mds_tls::Token;
+
+pub(crate) use self::args::{StartArgs, TOKEN_VARIABLE, TokenArgs, wrap_directives};
+pub(crate) use self::translation::is_directive;
+
+use self::addresses::{Listeners, Network, host_of};
+use self::home::{Membership, Stored};
+use self::launch::Launch;
+use self::role::{Request, Role};
+use crate::client::environment;
+use crate::config::{ConfigFlags, ConfigValue, Effective, NodeConfig, Origin, TlsMode, unquoted};
+use crate::output::{self, Failure};
+use crate::serve::{self, Startup};
+
+/// Checks complete settings, and reports those that have no effect.
+pub(crate) type Check = fn(&Effective, &ConfigFlags) -> Result<(), Failure>;
+
+/// Runs `start`.
+pub(crate) fn main(args: &StartArgs, check: Check) -> Result<ExitCode, Failure> {
+    let (flags, directives) = args.sources()?;
+    let effective = Effective::unchecked(&flags, &|name| std::env::var(name).ok());
+    let mut effective = effective.map_err(|error| Failure::usage(error.to_string()))?;
+    let directives = redis_conf::expand(directives).map_err(Failure::usage)?;
+    let translation = translation::translate(&directives, &mut effective);
+    let mut translation = translation.map_err(Failure::usage)?;
+    for line in &translation.report {
+        output::note(format!("Redis options: {line}"));
+    }
+    let request = request(args, &effective.config)?;
+    if !request.has_cluster_settings {
+        choose_data_dir(&mut effective.config);
+    }
+    let (dir, engine) = (
+        effective.config.data_dir.clone(),
+        effective.config.engine.text(),
+    );
+    let stored = home::read(&dir, &engine).map_err(Failure::unavailable)?;
+    let role = role::decide(&stored, &request);
+    let role = role.map_err(|why| Failure::usage(format!("{}: {why}", dir.display())))?;
+    let password = args::password(translation.password, &environment, role != Role::Serve)?;
+    if let Some((password, source)) = password {
+        if source != "requirepass" {
+            output::note(format!("using the password from {source}"));
+        }
+        translation.setup.password = Some(password);
+    }
+    let listeners = &translation.listeners;
+    let (tokens, membership) = match &role {
+        Role::Serve => (
+            Vec::new(),
+            configure_serve(args, listeners, &mut effective)?,
+        ),
+        Role::Create(tokens) | Role::Join(tokens, _) | Role::Resume(tokens) => {
+            let tokens = match tokens.is_empty() {
+                true => vec![Token::new(random_bytes()?)],
+                false => tokens.clone(),
+            };
+            let membership = configure(args, &role, &stored, listeners, &mut effective)?;
+            (tokens, Some(membership))
+        }
+    };
+    listeners.announce(&mut effective).map_err(Failure::usage)?;
+    let problems = |problems: Vec<String>| Failure::usage(problems.join("\n"));
+    effective.config.validate().map_err(problems)?;
+    check(&effective, &flags)?;
+    let has_peers = stored.membership.is_some() || matches!(role, Role::Join(..));
+    if role != Role::Serve {
+        let stored = home::store(
+            &dir,
+            &engine,
+            &tokens,
+            membership.as_ref().filter(|_| has_peers),
+        );
+        stored.map_err(Failure::unavailable)?;
+    }
+    let is_alone = role != Role::Serve && !has_peers;
+    let holds_clients = is_alone || matches!(role, Role::Join(..));
+    let launch = Launch {
+        role,
+        config: effective.config.clone(),
+        setup: translation.setup,
+        membership: membership.filter(|_| !has_peers),
+        shown_token: tokens.first().filter(|_| !is_logged()).map(Token::reveal),
+    };
+    let startup = Startup {
+        is_alone,
+        holds_clients,
+        task: Box::new(|handle, gate| Box::pin(launch.run(handle, gate))),
+    };
+    serve::main_with(effective, Some(startup)).map_err(|it| Failure::unavailable(it.to_string()))
+}
+
+/// Runs `token`.
+pub(crate) fn token(args: &TokenArgs) -> Result<ExitCode, Failure> {
+    let dir = home::data_dir_in(&args.dir);
+    let token = match args.new {
+        true => Some(Token::new(random_bytes()?)),
+        false => home::tokens(&dir)
+            .map_err(Failure::unavailable)?
+            .into_iter()
+            .next(),
+    };
+    let token = token.ok_or_else(|| {
+        Failure::not_found(format!(
+            "{} has no join token: give the --dir of a node that `mydatastore start` has created",
+            args.dir.display()
+        ))
+    })?;
+    output::line(token.reveal())?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Whether standard output is collected as a log, by systemd or by a container runtime.
+fn is_logged() -> bool {
+    let is_service = ["JOURNAL_STREAM", "NOTIFY_SOCKET"].map(environment);
+    let is_collected = is_service.iter().any(Option::is_some) || std::process::id() == 1;
+    is_collected && !std::io::stdout().is_terminal()
+}
+
+/// An option's value. Compose passes a variable that is not set as an empty one.
+fn given(value: &Option<String>) -> Option<&str> {
+    value.as_deref().map(unquoted).filter(|it| !it.is_empty())
+}
+
+fn request(args: &StartArgs, config: &NodeConfig) -> Result<Request, Failure> {
+    let tokens = match (given(&args.token), config.token_file.as_str()) {
+        (Some(text), _) => Token::all_in(text.replace(',', "\n").as_bytes())
+            .map_err(|error| Failure::usage(format!("--token: {error}")))?,
+        (None, "") => Vec::new(),
+        (None, path) => serve::read_tokens(path).map_err(|it| Failure::usage(it.to_string()))?,
+    };
+    let join = given(&args.join).map(probe::peer_addresses).transpose();
+    let shares_volume = config.data_dir.text().contains(serve::SLOT);
+    if shares_volume && given(&args.join).is_some() {
+        return Err(Failure::usage(
+            "--join needs a data directory without {slot}",
+        ));
+    }
+    Ok(Request {
+        join: join.map_err(Failure::usage)?.unwrap_or_default(),
+        tokens,
+        has_token_option: given(&args.token).is_some(),
+        has_cluster_settings: !config.seeds.is_empty()
+            || config.tls_nodes != TlsMode::Off
+            || shares_volume,
+    })
+}
+
+fn choose_data_dir(config: &mut NodeConfig) {
+    let files = ["dump.rdb", "appendonlydir", "appendonly.aof"];
+    let mut files = files.iter().map(|name| config.data_dir.join(name));
+    if let Some(file) = files.find(|path| Path::exists(path)) {
+        output::note(format!(
+            "{} is not loaded: a node does not read the data files of Redis",
+            file.display()
+        ));
+    }
+    config.data_dir = home::data_dir_in(&config.data_dir);
+}
+
+/// Completes the settings of a node that runs like `serve`, which has no membership to store.
+fn configure_serve(
+    args: &StartArgs,
+    listeners: &Listeners,
+    effective: &mut Effective,
+) -> Result<Option<Membership>, Failure> {
+    if given(&args.advertise).is_some() {
+        return Err(Failure::usage(
+            "--advertise does not apply to a cluster that is formed with seeds and `mydatastore \
+             init`: set peer_advertise, resp_advertise and http_advertise",
+        ));
+    }
+    output::note(
+        "running like `mydatastore serve`, because this node's cluster is formed with seeds and \
+         `mydatastore init`",
+    );
+    if listeners.is_given() {
+        let placed = listeners.place_single(effective, &interfaces::addresses());
+        placed.map_err(Failure::usage)?;
+    }
+    Ok(None)
+}
+
+/// Completes the settings of a node with a join token. A joining node contacts its cluster here.
+fn configure(
+    args: &StartArgs,
+    role: &Role,
+    stored: &Stored,
+    listeners: &Listeners,
+    effective: &mut Effective,
+) -> Result<Membership, Failure> {
+    let mut membership = stored.membership.clone().unwrap_or_default();
+    if let Some(host) = given(&args.advertise).map(|host| host.trim_matches(['[', ']'])) {
+        if !probe::is_host(host) {
+            return Err(Failure::usage(
+                "--advertise takes a host name or an IP address without a port. For a mapped \
+                 port, use --peer-advertise",
+            ));
+        }
+        membership.advertise = Some(host.to_owned());
+    }
+    if let Role::Join(tokens, members) = role {
+        membership.ip = Some(probe::reach(members, tokens)?);
+        membership.joined = members.clone();
+    } else if stored.membership.is_none() && !effective.config.seeds.is_empty() {
+        output::note(
+            "this node has created a cluster of its own, and seeds do not merge clusters. To join \
+             another one, start with an empty data directory",
+        );
+    }
+    let network = Network {
+        interfaces: interfaces::addresses(),
+        advertise: membership.advertise.clone(),
+        known: membership.ip,
+    };
+    let placed = listeners.place_single(effective, &network.interfaces);
+    let placed = placed.and_then(|()| listeners.place_others(effective, &network));
+    placed.map_err(Failure::usage)?;
+    let has_certificate = !effective.config.tls_cert_file.is_empty();
+    if has_certificate && effective.origin("tls_clients") == Origin::Default {
+        effective.config.tls_clients = TlsMode::Required;
+    }
+    let config = &mut effective.config;
+    config.seeds.extend(membership.joined.iter().cloned());
+    config.token_file = config.data_dir.join(home::TOKEN_FILE).text();
+    config.tls_nodes = TlsMode::Required;
+    membership.ip = host_of(&config.member_info().peer_addr)
+        .parse()
+        .ok()
+        .or(membership.ip);
+    Ok(membership)
+}

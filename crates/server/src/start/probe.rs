@@ -1,0 +1,167 @@
+//! Checks a token and a member's address before a joining node writes anything to disk.
+//!
+//! The common name of a node's certificate is its advertised peer address. A joining node learns it
+//! from the handshake, and checks that it can reach the member there too.
+
+use std::io::ErrorKind;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use mds_tls::{AmongNodes, Token};
+use tokio::net::TcpStream;
+
+use super::addresses::{host_of, host_port};
+use crate::config::{NodeConfig, with_host};
+use crate::output::{self, Failure};
+
+/// The time for one connection with its handshake.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long to retry while no member accepts connections, since all nodes may start together.
+const RETRY_FOR: Duration = Duration::from_secs(20);
+
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// The peer addresses in the value of `--join`.
+pub(super) fn peer_addresses(join: &str) -> Result<Vec<String>, String> {
+    let usual = NodeConfig::default().peer_listen.port();
+    let address = |text: &str| {
+        let text = with_host(text.trim());
+        let bare = text.trim_matches(['[', ']']);
+        let has_port = text.contains(':') && bare.parse::<IpAddr>().is_err();
+        let (host, port) = match text.rsplit_once(':').filter(|_| has_port) {
+            Some((_, port)) => (host_of(&text), port.parse().ok()),
+            None => (bare, Some(usual)),
+        };
+        // The value is not quoted: it may be a URL with a password, or a misplaced token.
+        let port = port.filter(|port| *port != 0 && is_host(host));
+        port.map(|port| host_port(host, port)).ok_or_else(|| {
+            format!("--join takes the host of a member, such as db1 or 10.0.0.1:{usual}")
+        })
+    };
+    join.split(',').map(address).collect()
+}
+
+/// Whether a text is an IP address or a DNS name.
+pub(super) fn is_host(text: &str) -> bool {
+    let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    let is_label = |label: &str| (1..64).contains(&label.len()) && label.bytes().all(is_letter);
+    match text.parse::<IpAddr>() {
+        Ok(ip) => !ip.is_unspecified(),
+        Err(_) => text.trim_end_matches('.').split('.').all(is_label),
+    }
+}
+
+/// Why a handshake has failed.
+enum Refusal {
+    Unreachable(String),
+    OtherToken,
+    NotAPeerPort,
+}
+
+/// Returns this machine's address on the route to the first member that answers.
+pub(super) fn reach(members: &[String], tokens: &[Token]) -> Result<IpAddr, Failure> {
+    let tls = mds_tls::token::node_tls(tokens, "joining node");
+    let tls = tls.map_err(|error| Failure::unavailable(error.to_string()))?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let until = Instant::now() + RETRY_FOR;
+    let mut last = String::new();
+    for (attempt, member) in members.iter().cycle().enumerate() {
+        match runtime.block_on(handshake(member, &tls)) {
+            Ok((_, advertised)) => {
+                return runtime.block_on(reach_advertised(member, &advertised, &tls));
+            }
+            Err(Refusal::OtherToken) => {
+                return Err(Failure::usage(format!(
+                    "the join token is not that of the cluster at {member}: run `mydatastore \
+                     token` on that machine to see the right one"
+                )));
+            }
+            Err(Refusal::NotAPeerPort) => {
+                return Err(Failure::usage(format!(
+                    "{member} is not the peer port of a node with a join token: use the address \
+                     that `mydatastore start` has printed, not the Redis or HTTP port"
+                )));
+            }
+            Err(Refusal::Unreachable(why)) => last = format!("cannot reach {member} ({why})"),
+        }
+        if attempt + 1 >= members.len() && Instant::now() >= until {
+            break;
+        }
+        if attempt == 0 {
+            output::note(format!("{last}; retrying for {} s", RETRY_FOR.as_secs()));
+        }
+        std::thread::sleep(RETRY_PAUSE);
+    }
+    Err(Failure::unavailable(format!(
+        "{last}. Check that the node is running, and that firewalls allow TCP and UDP on that \
+         port. If its `bind` is a loopback address, restart it with --advertise HOST"
+    )))
+}
+
+/// The address that other nodes use for a member must lead to the same member.
+async fn reach_advertised(
+    member: &str,
+    advertised: &str,
+    tls: &AmongNodes,
+) -> Result<IpAddr, Failure> {
+    match handshake(advertised, tls).await {
+        Ok((own, name)) if name == advertised => Ok(own),
+        _ => Err(Failure::unavailable(format!(
+            "the node at {member} advertises the address {advertised}, where this machine cannot \
+             reach it: restart that node with --advertise {}",
+            host_of(member)
+        ))),
+    }
+}
+
+/// This machine's address on the connection, and the other node's advertised address.
+async fn handshake(address: &str, tls: &AmongNodes) -> Result<(IpAddr, String), Refusal> {
+    let unreachable = |error: &dyn std::fmt::Display| Refusal::Unreachable(error.to_string());
+    let connected = tokio::time::timeout(ATTEMPT_TIMEOUT, TcpStream::connect(address)).await;
+    let socket = connected.map_err(|_| unreachable(&"timed out"))?;
+    let socket = socket.map_err(|error| unreachable(&error))?;
+    let own = socket.local_addr().map_err(|error| unreachable(&error))?;
+    let encrypted = mds_tls::connect(socket, tls.dialling.clone());
+    match tokio::time::timeout(ATTEMPT_TIMEOUT, encrypted).await {
+        Ok(Ok(stream)) => Ok((own.ip(), stream.subject().unwrap_or_default())),
+        Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => {
+            match error.to_string().contains("certificate") {
+                true => Err(Refusal::OtherToken),
+                false => Err(Refusal::NotAPeerPort),
+            }
+        }
+        // A proxy accepts connections before its node has started.
+        Ok(Err(_)) | Err(_) => Err(unreachable(
+            &"no TLS handshake: is it the peer port of a node with a join token?",
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_without_a_port_has_the_default_peer_port() {
+        let all = peer_addresses("db1, 10.0.0.1:9102,::1,[::1],[::1]:7,9103").unwrap();
+        assert_eq!(
+            all.join(" "),
+            "db1:9101 10.0.0.1:9102 [::1]:9101 [::1]:9101 [::1]:7 127.0.0.1:9103"
+        );
+        let token = Token::new([1; 32]).reveal();
+        for wrong in [
+            "",
+            "db1:",
+            "db1:0",
+            "0.0.0.0",
+            "redis://:secret@db1:6379",
+            &token,
+        ] {
+            let said = peer_addresses(wrong).unwrap_err();
+            assert!(said.starts_with("--join takes the host"), "{wrong}");
+        }
+    }
+}

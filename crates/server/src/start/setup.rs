@@ -1,0 +1,164 @@
+//! The options of `start` that are stored in the cluster: users, the password and eviction.
+//!
+//! **Invariants**
+//!
+//! 1. While a node is the only member, its options apply at every start, as in Redis.
+//! 2. In a larger cluster they only add what is missing, so a joining or restarted node never
+//!    changes a password and never makes a database evict keys.
+//! 3. An option that is left out changes nothing: a password stays until it is replaced.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mds_access::DEFAULT;
+use mds_cluster::ClusterView;
+use mds_node::front::{Errand, ErrandError};
+use mds_node::shell::NodeHandle;
+
+/// The databases of the single-Redis port.
+const DATABASES: u8 = 16;
+
+/// What the options ask of the cluster.
+#[derive(Clone, Default)]
+pub(super) struct ClusterSetup {
+    /// The password of the user `default`. An empty one removes the password.
+    pub(super) password: Option<String>,
+    /// The ACL rules of each user.
+    pub(super) users: BTreeMap<String, Vec<String>>,
+    /// Commands that these users and `default` may not run.
+    pub(super) denied_commands: BTreeSet<String>,
+    /// The size limit of every database. `Some(None)` removes the limits.
+    pub(super) database_bytes_max: Option<Option<u64>>,
+}
+
+impl ClusterSetup {
+    /// The users to change, each with its rules.
+    fn user_changes(&self, view: &ClusterView) -> BTreeMap<String, Vec<String>> {
+        let is_alone = view.members.len() == 1;
+        let mut changes = self.users.clone();
+        changes.retain(|name, _| is_alone || !view.access.users.contains_key(name));
+        for rules in changes.values_mut() {
+            rules.insert(0, "reset".to_owned());
+        }
+        let rule = match self.password.as_deref() {
+            Some("") if view.users.is_open() || self.users.contains_key(DEFAULT) => None,
+            Some("") => is_alone.then(|| "nopass".to_owned()),
+            Some(password) => (is_alone || view.users.is_open()).then(|| format!(">{password}")),
+            None => None,
+        };
+        if let Some(rule) = rule {
+            let rules = changes.entry(DEFAULT.to_owned()).or_default();
+            rules.extend(["resetpass".to_owned(), rule]);
+        }
+        if is_alone && !self.denied_commands.is_empty() {
+            changes.entry(DEFAULT.to_owned()).or_default();
+        }
+        for rules in changes.values_mut() {
+            rules.extend(self.denied_commands.iter().map(|name| format!("-{name}")));
+        }
+        changes
+    }
+
+    /// The databases whose size limit differs from the options.
+    fn differing_databases(&self, view: &ClusterView) -> Vec<(u8, Option<u64>)> {
+        let wanted = |database| Some((database, self.database_bytes_max?));
+        let all = (0..DATABASES).filter_map(wanted);
+        all.filter(|(database, limit)| view.bounds.get(database) != limit.as_ref())
+            .collect()
+    }
+
+    /// Applies the options through a node that serves.
+    pub(super) async fn apply(&self, handle: &NodeHandle) -> Result<(), String> {
+        let view = handle.view();
+        let changes = self.user_changes(&view);
+        for (name, rules) in &changes {
+            let errand = Errand::SetUser {
+                name: name.clone().into(),
+                words: rules.iter().cloned().map(Into::into).collect(),
+            };
+            let done = handle.run_errand(errand).await;
+            done.map_err(|error| format!("cannot set up the user {name}: {error}"))?;
+        }
+        if let Some(password) = self.password.clone().filter(|it| !it.is_empty())
+            && !changes.contains_key(DEFAULT)
+        {
+            let (name, password) = (DEFAULT.into(), password.into());
+            let login = handle.run_errand(Errand::LogIn { name, password }).await;
+            if matches!(login, Err(ErrandError::WrongPassword)) {
+                tracing::warn!(
+                    "the cluster keeps its password, which differs from the one given to this \
+                     node: change it with `mydatastore user set --new-password default`"
+                );
+            }
+        }
+        for (database, bytes_max) in self.differing_databases(&view) {
+            if view.members.len() > 1 {
+                tracing::warn!(
+                    "the cluster keeps the size limits of its databases, which differ from \
+                     maxmemory and maxmemory-policy: change them with `mydatastore database`"
+                );
+                break;
+            }
+            let errand = Errand::SetBound {
+                database,
+                bytes_max,
+            };
+            let done = handle.run_errand(errand).await;
+            done.map_err(|error| format!("cannot limit database {database}: {error}"))?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use mds_access::Users;
+    use mds_cluster::{MemberStage, MemberView};
+    use mds_types::{IncarnationId, MemberInfo, NodeId};
+
+    use super::*;
+
+    /// The rules that a cluster of so many members gets for `default`.
+    fn rules(setup: &ClusterSetup, members: u64, has_password: bool) -> Option<String> {
+        let mut view = ClusterView::unborn(NodeId(1), MemberInfo::default(), 1);
+        let member = MemberView {
+            incarnation: IncarnationId(1),
+            boot: 1,
+            boot_nonce: 1,
+            info: MemberInfo::default(),
+            stage: MemberStage::Active,
+        };
+        view.members = (0..members)
+            .map(|id| (NodeId(id), member.clone()))
+            .collect();
+        if has_password {
+            let users = &mut Arc::make_mut(&mut view.access).users;
+            users.insert(DEFAULT.to_owned(), "on ~* +@all".to_owned());
+            view.users = Arc::new(Users::new(&view.access.users));
+        }
+        Some(setup.user_changes(&view).get(DEFAULT)?.join(" "))
+    }
+
+    #[test]
+    fn only_a_node_without_peers_replaces_the_password() {
+        let with = |password: Option<&str>| ClusterSetup {
+            password: password.map(str::to_owned),
+            ..ClusterSetup::default()
+        };
+        let set = Some("resetpass >new".to_owned());
+        assert_eq!(rules(&with(Some("new")), 1, true), set);
+        assert_eq!(rules(&with(Some("new")), 3, false), set);
+        assert_eq!(rules(&with(Some("new")), 2, true), None);
+        assert_eq!(rules(&with(None), 1, true), None);
+        assert_eq!(rules(&with(Some("")), 3, true), None);
+        assert_eq!(rules(&with(Some("")), 1, true).unwrap(), "resetpass nopass");
+        let mut both = with(Some("new"));
+        both.users
+            .insert(DEFAULT.to_owned(), vec!["nopass".to_owned()]);
+        both.denied_commands.insert("flushall".to_owned());
+        let all = rules(&both, 1, false).unwrap();
+        assert_eq!(all, "reset nopass resetpass >new -flushall");
+        assert_eq!(rules(&both, 3, true), None);
+    }
+}

@@ -1,0 +1,192 @@
+//! `start`: one node with a password grows to three under writes, and survives the loss of one.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Child, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, channel};
+use std::time::Instant;
+
+use crate::cluster::client::Client;
+use crate::cluster::lab::{PATIENCE, mydatastore, program};
+
+/// The Redis port of node 0. The ports of labs are higher.
+const PORT: u16 = 12_379;
+const FIRST_PEER: &str = "127.0.0.1:15101";
+const PASSWORD: &str = "s3cret pass";
+
+/// A running `start`. Dropping it kills the process.
+struct Node {
+    child: Child,
+    lines: Receiver<String>,
+    log: std::path::PathBuf,
+}
+
+impl Node {
+    fn start(root: &Path, node: u16, arguments: &[&str]) -> Node {
+        let (port, log) = ((PORT + node).to_string(), root.join(format!("{node}.log")));
+        let mut child = program()
+            .current_dir(root)
+            .env_remove("REDIS_PASSWORD")
+            .env_remove("JOURNAL_STREAM")
+            .env_remove("NOTIFY_SOCKET")
+            .arg("start")
+            .args(arguments)
+            .args(["--port", &port, "--dir", &port, "--advertise", "127.0.0.1"])
+            .stdout(Stdio::piped())
+            .stderr(
+                File::options()
+                    .create(true)
+                    .append(true)
+                    .open(&log)
+                    .unwrap(),
+            )
+            .spawn()
+            .unwrap();
+        let out = BufReader::new(child.stdout.take().unwrap());
+        let (sender, lines) = channel();
+        std::thread::spawn(move || {
+            out.lines()
+                .map_while(Result::ok)
+                .try_for_each(|it| sender.send(it))
+        });
+        Node { child, lines, log }
+    }
+
+    /// Waits until the node prints a line with these words.
+    fn says(&self, words: &str) -> String {
+        let deadline = Instant::now() + 2 * PATIENCE;
+        let next = || {
+            self.lines
+                .recv_timeout(deadline.saturating_duration_since(Instant::now()))
+        };
+        let line = std::iter::from_fn(|| next().ok()).find(|line| line.contains(words));
+        line.unwrap_or_else(|| panic!("no `{words}`\n{}", self.logged()))
+    }
+
+    fn logged(&self) -> String {
+        fs::read_to_string(&self.log).unwrap()
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Stops the writer, also when the test fails.
+struct Stop<'a>(&'a AtomicBool);
+
+impl Drop for Stop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Checks that the node demands the password, and logs in.
+fn logged_in(node: u16) -> Client {
+    let mut client = Client::connect(PORT + node).unwrap();
+    assert!(client.call(&["GET", "a"]).unwrap().starts_with("-NOAUTH"));
+    assert_eq!(client.call(&["AUTH", PASSWORD]).unwrap(), "+OK");
+    client
+}
+
+/// Writes a key and a list element for each number. Returns the numbers that were acknowledged.
+fn write_until(stop: &AtomicBool) -> Vec<String> {
+    let (mut client, mut acknowledged) = (logged_in(0), Vec::new());
+    let numbers = (0u64..).take_while(|_| !stop.load(Ordering::Relaxed));
+    for number in numbers.map(|number| number.to_string()) {
+        let set = client.call(&["SET", &number, &number]);
+        match (set, client.call(&["RPUSH", "list", &number])) {
+            (Ok(set), Ok(length)) if set == "+OK" && length.starts_with(':') => {
+                acknowledged.push(number);
+            }
+            _ => client = logged_in(0),
+        }
+    }
+    acknowledged
+}
+
+/// Repeats a read while the cluster notices that a node is gone.
+fn read(client: &mut Client, words: &[&str]) -> String {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        match client.call(words) {
+            Ok(reply) if !reply.starts_with('-') => return reply,
+            Ok(error) => assert!(Instant::now() < deadline, "{error}"),
+            Err(_) => *client = logged_in(1),
+        }
+    }
+}
+
+#[test]
+fn one_node_grows_to_three_under_writes_and_loses_nothing_with_the_first() {
+    let temp = tempfile::tempdir().unwrap();
+    let root = temp.path();
+    let conf = format!("requirepass \"{PASSWORD}\"\r\nappendonly yes\r\n");
+    fs::write(root.join("redis.conf"), conf).unwrap();
+    let first = Node::start(root, 0, &["redis.conf"]);
+    let url = first.says("REDIS_URL=");
+    assert_eq!(
+        url.trim(),
+        format!("REDIS_URL=redis://:PASSWORD@127.0.0.1:{PORT}")
+    );
+    assert_eq!(logged_in(0).call(&["INCR", "before"]).unwrap(), ":1");
+    first.says("mydatastore token");
+    let dir = root.join(PORT.to_string());
+    let (_, token) = mydatastore(&["token", "--dir", dir.to_str().unwrap()]);
+
+    let (_, other) = mydatastore(&["token", "--new"]);
+    let mut stranger = Node::start(root, 3, &["--join", FIRST_PEER, "--token", &other]);
+    assert_eq!(stranger.child.wait().unwrap().code(), Some(2));
+    assert!(stranger.logged().contains("is not that of the cluster"));
+    assert!(!root.join((PORT + 3).to_string()).exists());
+
+    let stop = AtomicBool::new(false);
+    let (acknowledged, second, third) = std::thread::scope(|scope| {
+        let writer = scope.spawn(|| write_until(&stop));
+        let stopping = Stop(&stop);
+        let join = ["--join", FIRST_PEER, "--token", &token];
+        let second = Node::start(root, 1, &join);
+        second.says("until a third node joins");
+        assert_eq!(logged_in(1).call(&["GET", "before"]).unwrap(), "1");
+        let third = Node::start(root, 2, &[&join[..], &["--requirepass", "other"]].concat());
+        for node in [&first, &second, &third] {
+            node.says("3 nodes, 3 copies");
+        }
+        drop(stopping);
+        (writer.join().unwrap(), second, third)
+    });
+    for node in [&first, &second, &third] {
+        let log = node.logged();
+        assert!(!log.contains(&token) && !log.contains(PASSWORD), "{log}");
+    }
+
+    // A member restarts without a token, and then the first node is lost with its disk.
+    drop(third);
+    let third = Node::start(root, 2, &[]);
+    third.says("3 nodes, 3 copies");
+    drop(first);
+    let mut client = logged_in(1);
+    assert_eq!(read(&mut client, &["GET", "before"]), "1");
+    let list = read(&mut client, &["LRANGE", "list", "0", "-1"]);
+    let list: std::collections::BTreeSet<&str> = list.split(' ').collect();
+    assert!(!acknowledged.is_empty());
+    for number in &acknowledged {
+        assert_eq!(&read(&mut client, &["GET", number]), number);
+        assert!(list.contains(number.as_str()), "{number}");
+    }
+    assert_eq!(read(&mut client, &["SET", "after", "1"]), "+OK");
+    let url = format!(
+        "redis://:{}@localhost:{}",
+        PASSWORD.replace(' ', "%20"),
+        PORT + 2
+    );
+    let (code, status) = mydatastore(&["status", "--node", &url]);
+    assert!(code == 0 && status.contains("N=3 R=2 W=2"), "{status}");
+    let got = mydatastore(&["get", "after", "--node", &url]);
+    assert_eq!(got, (0, "1".to_owned()));
+}
