@@ -85,7 +85,7 @@ impl Allowance {
         }
     }
 
-    /// The same with at most this much memory, and as much again for garbage.
+    /// This allowance with at most this much memory, and as much again for garbage.
     pub fn with_memory(self, bytes: usize) -> Allowance {
         Allowance {
             memory_bytes: self.memory_bytes.min(bytes),
