@@ -35,16 +35,12 @@ pub(crate) fn too_small(what: &str, limit: u64) -> Option<String> {
     })
 }
 
-/// Fills in `memory_max`, and the defaults that depend on it.
-///
-/// # Errors
-/// If the limit of the container is too small to run in.
-pub(crate) fn fit(effective: &mut Effective, container: Option<u64>) -> Result<(), String> {
+/// Fills in `memory_max`, and the defaults that depend on it. A container below the minimum gets
+/// the smallest budget, because earlier releases run in such containers.
+pub(crate) fn fit(effective: &mut Effective, container: Option<u64>) {
     let Effective { config, origins } = effective;
     if let (0, Some(limit)) = (config.memory_max, container) {
-        let what = "the memory limit of this container or service, which memory_max defaults to,";
-        too_small(what, limit).map_or(Ok(()), Err)?;
-        config.memory_max = limit;
+        config.memory_max = limit.max(LIMIT_BYTES_MIN);
     }
     let budget = budget_of(config);
     let is_default = |name: &str| {
@@ -63,7 +59,6 @@ pub(crate) fn fit(effective: &mut Effective, container: Option<u64>) -> Result<(
     if is_default("http_connections_max") {
         config.http_connections_max = budget.http_connections as u32;
     }
-    Ok(())
 }
 
 fn budget_of(config: &NodeConfig) -> Budget {
@@ -92,7 +87,8 @@ mod tests {
         };
         let effective = Effective::load(&ConfigFlags::default(), &env);
         let mut effective = effective.map_err(|error| error.to_string())?;
-        fit(&mut effective, container).map(|()| effective.config)
+        fit(&mut effective, container);
+        Ok(effective.config)
     }
 
     #[test]
@@ -115,14 +111,12 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_is_too_small_is_refused_with_the_minimum() {
-        let limit = ("MYDATASTORE_MEMORY_MAX", "134217728");
-        for refusal in [fitted(&[], Some(128 * MIB)), fitted(&[limit], None)] {
-            let why = refusal.unwrap_err();
-            for part in ["memory_max", "128 MiB", "at least 256 MB"] {
-                assert!(why.contains(part), "{why}");
-            }
+    fn a_setting_below_the_minimum_is_refused_but_a_small_container_starts() {
+        let why = fitted(&[("MYDATASTORE_MEMORY_MAX", "134217728")], None).unwrap_err();
+        for part in ["memory_max", "128 MiB", "at least 256 MB"] {
+            assert!(why.contains(part), "{why}");
         }
-        assert!(fitted(&[], Some(256_000_000)).is_ok());
+        let config = fitted(&[], Some(128 * MIB)).unwrap();
+        assert_eq!(config.memory_max, LIMIT_BYTES_MIN);
     }
 }

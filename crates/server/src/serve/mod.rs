@@ -98,14 +98,15 @@ pub(crate) fn main_with(
 ) -> Result<ExitCode, ServeError> {
     log::open(&effective.config)?;
     let container = memory::container_limit();
-    let unfit = memory::fit(&mut effective, container).err().map(ServeError);
+    memory::fit(&mut effective, container);
     if let Some(limit) = container.filter(|limit| *limit < effective.config.memory_max) {
         tracing::warn!(
             limit,
-            "memory_max is above the memory limit of the container: the kernel may kill this node"
+            "memory_max, which is at least 256 MB, is above the memory limit of the container: \
+             the kernel may kill this node"
         );
     }
-    let (ended, code) = match unfit.or_else(|| secrecy::misconfiguration(&effective.config)) {
+    let (ended, code) = match secrecy::misconfiguration(&effective.config) {
         Some(error) => (Err(error), EXIT_MISCONFIGURED),
         None => (live(effective, startup), EXIT_FAILED),
     };
