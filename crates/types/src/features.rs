@@ -66,9 +66,6 @@ impl FeatureLevel {
     /// Hash fields that expire, and the other commands and options that came after Redis 7.2.
     pub const REDIS_7_4: FeatureLevel = FeatureLevel(8);
 
-    /// A token admits a node to the cluster.
-    pub const JOIN_TOKENS: FeatureLevel = FeatureLevel(8);
-
     /// Nodes tell each other their hot keys, slow commands and clients.
     pub const ACTIVITY_REPORTS: FeatureLevel = FeatureLevel(8);
 
