@@ -132,6 +132,7 @@ fn word(kind: &str, number: usize) -> Bytes {
         "number" => (scattered >> 40).to_string().into(),
         "degrees" => format!("10.{:06}", scattered >> 45).into(),
         "id" => format!("1000-{number}").into(),
+        "*" => "*".into(),
         _ => panic!("{kind} is no kind of word"),
     }
 }
@@ -205,7 +206,7 @@ fn bulk_commands_allocate_in_proportion_to_their_elements() {
         "XGROUP CREATE stream g 0; XREADGROUP GROUP g c STREAMS stream >; \
         EACH XNACK stream g FAIL IDS 1 {id}; XREADGROUP GROUP g d CLAIM 0 STREAMS stream >; \
         XTRIM stream MAXLEN 1 DELREF",
-        "EACH XADD new IDMP {number} {member} * field value",
+        "EACH XADD new IDMP producer {member * member number}",
         "SUNIONSTORE new set; SREM new {member}",
         "SUNIONSTORE new set; EACH SPOP new",
         "ZUNIONSTORE new 1 zset; ZADD new {degrees number}",

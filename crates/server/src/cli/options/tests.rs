@@ -46,6 +46,11 @@ const COMMANDS: &[(&str, &str, &[&str])] = &[
     ("verify", "1 1", &LOGIN),
     ("replicas", "k", &LOGIN),
     ("digest", "", &LOGIN),
+    ("hotkeys", "", &LOGIN),
+    ("bigkeys", "", &LOGIN),
+    ("slowlog", "", &LOGIN),
+    ("clients", "", &LOGIN),
+    ("disk", "", &LOGIN),
     ("profile", "", &LOGIN),
     #[cfg(feature = "simulator")]
     ("simulate", "", &[]),
