@@ -10,7 +10,7 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use mds_cluster::ClusterView;
-use mds_commands::type_name;
+use mds_commands::{bytes_in_pages, type_name};
 use mds_node::api::{Described, Holding, Op, Outcome, Survey};
 use mds_types::slot::partition_of;
 use mds_types::{NodeId, Record};
@@ -101,7 +101,8 @@ fn with_record(view: &ClusterView, body: ReplicaBody, record: &Record) -> Replic
         stamped_by: Some(name(view, record.version.node)),
         epoch: Some(record.epoch.0),
         expires_at_ms: record.expires_at_ms,
-        value_bytes: value.map(|_| collections::value_bytes(record)),
+        value_bytes: value.map(|value| value.len() as u64),
+        page_bytes: Some(bytes_in_pages(&record.body)).filter(|bytes| *bytes > 0),
         value: beginning.map(key::encode),
         kind: collection.map(|collection| type_name(Some(collection)).to_owned()),
         length: collections::length(record),

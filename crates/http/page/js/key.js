@@ -63,10 +63,10 @@ function value(replica) {
 }
 
 /** @param {Replica} replica @param {boolean} expired */
-const facts = ({ type, length, value_bytes, expires_at_ms: at }, expired) => [
+const facts = ({ type, length, value_bytes = 0, page_bytes = 0, expires_at_ms: at }, expired) => [
   h('span', { class: 'type' }, kindOf(type)),
   type && h('span', null, plural(length ?? 0, 'element')),
-  h('span', null, bytes(value_bytes ?? 0)),
+  h('span', null, bytes(value_bytes + page_bytes)),
   h(
     'span',
     null,
@@ -110,7 +110,10 @@ export function keyScreen(db, address) {
     size: () =>
       Math.max(
         1,
-        Math.min(PAGE, Math.floor((PAGE_BYTES * (latest?.length || 1)) / (latest?.value_bytes || 1))),
+        Math.min(
+          PAGE,
+          Math.floor((PAGE_BYTES * (latest?.length || 1)) / (latest?.page_bytes || latest?.value_bytes || 1)),
+        ),
       ),
     changed() {
       hasWritten = true

@@ -2,7 +2,7 @@
 
 import { list } from './dom.js'
 
-/** @typedef {{id: string, name: string, state: 'value' | 'tombstone' | 'absent' | 'away', version?: string, stamped_by?: string, epoch?: number, value_bytes?: number, value?: string, type?: string, length?: number, expires_at_ms?: number}} Replica */
+/** @typedef {{id: string, name: string, state: 'value' | 'tombstone' | 'absent' | 'away', version?: string, stamped_by?: string, epoch?: number, value_bytes?: number, page_bytes?: number, value?: string, type?: string, length?: number, expires_at_ms?: number}} Replica */
 /** @typedef {{partition: number, n: number, r: number, epoch: number, hints: {on: string, for: string}[], replicas: Replica[]}} Replicas */
 
 /** The newest version that any replica has. @param {Replica[]} replicas */

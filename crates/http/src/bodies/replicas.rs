@@ -40,9 +40,12 @@ pub struct ReplicaBody {
     /// Milliseconds since 1970. It may be past.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at_ms: Option<u64>,
-    /// Bytes of the value.
+    /// Bytes of the value. Of a long collection, only its root.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value_bytes: Option<u64>,
+    /// Bytes in the pages of a long collection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub page_bytes: Option<u64>,
     /// The value's beginning, percent-encoded. Not of collections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,

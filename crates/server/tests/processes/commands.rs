@@ -68,7 +68,8 @@ fn shows_the_size_of_long_collections(lab: &Lab) {
         let body: Value = serde_json::from_str(&lab.http(1, "GET", path, b"").1).unwrap();
         let found = body.pointer(pointer).unwrap();
         assert_eq!(found["length"], 2_000, "{body}");
-        let bytes = found["value_bytes"].as_u64().unwrap();
+        let in_pages = found["page_bytes"].as_u64().unwrap_or(0);
+        let bytes = found["value_bytes"].as_u64().unwrap() + in_pages;
         assert!((200_000..=usage).contains(&bytes), "{bytes} of {usage}");
     }
 }
