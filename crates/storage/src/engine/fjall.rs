@@ -31,6 +31,7 @@
 //! The version is pinned: the number of workers, compaction, level 0 and the version number go
 //! through fjall's undocumented public items.
 
+mod archives;
 mod compactor;
 mod companion;
 mod merge;
@@ -180,6 +181,7 @@ impl FjallEngine {
     pub fn open(path: &Path, options: &EngineOptions) -> Result<FjallEngine, EngineError> {
         remove_unfinished_creation(path)?;
         check_version(path)?;
+        archives::check_all(&path.join(KEYSPACES_DIRECTORY))?;
         let free_bytes = Arc::new(|path: &Path| Ok(Capacity::of(path)?.free_bytes));
         let companion = Companion::new(Arc::new(sync_directory), free_bytes, options.reserve);
         let (db, records) = unwound(|| open_database(path, options, &companion))?;

@@ -338,3 +338,24 @@ fn files_of_a_later_fjall_are_told_and_left_alone() {
     assert!(error.to_string().ends_with(NEWER), "{error}");
     assert_eq!(fs::read(marker).unwrap(), b"FJL\x04");
 }
+
+#[test]
+fn a_damaged_number_of_sections_is_an_error_that_names_the_file() {
+    let directory = tempfile::tempdir().unwrap();
+    drop(open(directory.path()).unwrap());
+    let tables = directory.path().join(KEYSPACES_DIRECTORY).join("0/tables");
+    let table = fs::read_dir(tables)
+        .unwrap()
+        .next()
+        .unwrap()
+        .unwrap()
+        .path();
+    let mut bytes = fs::read(&table).unwrap();
+    let contents = bytes.windows(4).rposition(|it| it == b"TOC!").unwrap();
+    bytes[contents + 7] = 0xff;
+    fs::write(&table, bytes).unwrap();
+    let Err(EngineError::Corrupt(why)) = open(directory.path()) else {
+        panic!("the damage was not reported");
+    };
+    assert!(why.contains(table.to_str().unwrap()), "{why}");
+}
