@@ -151,7 +151,8 @@ export function table(source, context) {
       const place = h('td', { colspan: columns.length + 1 })
       const below = h('tr', { class: 'below', hidden: true }, place)
       const toggled = (/** @type {boolean} */ isOpen) => (below.hidden = !isOpen)
-      const show = () => place.replaceChildren(...(toggled(Boolean(below.hidden)) || !details ? [] : [details()]))
+      const show = () =>
+        place.replaceChildren(...(toggled(Boolean(below.hidden)) || !details ? [] : [details()]))
       const line = h(
         'tr',
         null,
