@@ -102,7 +102,7 @@ fn with_record(view: &ClusterView, body: ReplicaBody, record: &Record) -> Replic
         epoch: Some(record.epoch.0),
         expires_at_ms: record.expires_at_ms,
         value_bytes: value.map(|value| value.len() as u64),
-        page_bytes: Some(bytes_in_pages(&record.body)).filter(|bytes| *bytes > 0),
+        page_bytes: Some(bytes_in_pages(&record.body) as u64).filter(|bytes| *bytes > 0),
         value: beginning.map(key::encode),
         kind: collection.map(|collection| type_name(Some(collection)).to_owned()),
         length: collections::length(record),
