@@ -69,8 +69,14 @@ impl FeatureLevel {
     /// Nodes tell each other their hot keys, slow commands and clients.
     pub const ACTIVITY_REPORTS: FeatureLevel = FeatureLevel(8);
 
+    /// A keyspace can be closed to clients while data is imported into it.
+    pub const LOADING: FeatureLevel = FeatureLevel(9);
+
+    /// Large strings are stored in pages, and small changes of collections write fewer bytes.
+    pub const PAGED_STRINGS: FeatureLevel = FeatureLevel(9);
+
     /// What this version knows.
-    pub const KNOWN: FeatureLevel = FeatureLevel(8);
+    pub const KNOWN: FeatureLevel = FeatureLevel(9);
 }
 
 impl fmt::Display for FeatureLevel {
