@@ -16,8 +16,8 @@
 //!
 //! **Invariants**
 //!
-//! 1. What [`HintStore::sync`] has covered survives a loss of power until it is delivered, expires
-//!    or is forgotten.
+//! 1. What [`HintStore::sync`] has covered survives a loss of power until it is delivered, expires,
+//!    is forgotten, or is superseded by a [newer hint](newest) of its key.
 //! 2. A hint may be delivered more than once (after a restart delivery begins again at the first
 //!    segment's start, and a removed file may come back after a loss of power): merging is
 //!    idempotent.
@@ -26,6 +26,7 @@
 //!
 //! Frames here are salted with the target's id, so a file under another target's name is not read.
 
+mod newest;
 mod segments;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -34,6 +35,7 @@ use std::sync::Arc;
 
 use mds_types::{NodeId, Record};
 
+use self::newest::Newest;
 use crate::datadir::HINTS_DIR;
 use crate::disk::{Disk, DiskFile};
 use crate::frame::FILE_HEADER_BYTES;
@@ -80,7 +82,7 @@ pub struct HintError {
 /// What became of appended hints.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Appended {
-    /// Hints that are in the log now, not yet synced.
+    /// Hints that were taken, and are not yet synced.
     pub stored: u64,
     /// Hints that there was no room for.
     pub dropped: u64,
@@ -104,6 +106,8 @@ pub struct HintToken {
     hints: u64,
     /// Hints up to this place that were too old to be handed out.
     expired: u64,
+    /// Hints up to this place that were skipped for newer ones.
+    superseded: u64,
 }
 
 impl HintToken {
@@ -113,6 +117,7 @@ impl HintToken {
         offset: 0,
         hints: 0,
         expired: 0,
+        superseded: 0,
     };
 }
 
@@ -121,7 +126,7 @@ impl HintToken {
 pub struct TargetHints {
     /// Who is absent.
     pub node: NodeId,
-    /// Hints that wait, expired ones included until they are come across.
+    /// Hints that wait, expired and superseded ones included until they are come across.
     pub count: u64,
     /// Bytes of its segment files.
     pub bytes: u64,
@@ -154,6 +159,8 @@ struct Segment {
     bytes: u64,
     /// Hints not yet delivered.
     count: u64,
+    /// Hints, delivered or not, for whose keys no newer ones are known.
+    unsuperseded: u64,
     /// When its first and last hint were made, milliseconds since 1970.
     oldest_ms: u64,
     newest_ms: u64,
@@ -173,6 +180,7 @@ struct Target {
     next_id: u64,
     /// Names in the target's directory that are not durable.
     is_directory_dirty: bool,
+    newest: Newest,
 }
 
 impl Target {
@@ -183,6 +191,7 @@ impl Target {
             offset: FILE_HEADER_BYTES as u64,
             next_id,
             is_directory_dirty: false,
+            newest: Newest::default(),
         }
     }
 
@@ -191,7 +200,8 @@ impl Target {
     }
 
     fn count(&self) -> u64 {
-        self.segments.iter().map(|segment| segment.count).sum()
+        let on_disk: u64 = self.segments.iter().map(|segment| segment.count).sum();
+        on_disk + self.newest.deferred_count()
     }
 }
 
@@ -252,19 +262,19 @@ impl HintStore {
         now_ms: u64,
     ) -> Result<Appended, HintError> {
         self.expire_front(target, now_ms);
-        let mut appended = Appended::default();
-        let mut rest = records;
-        while !rest.is_empty() {
-            let stored = self.append_to_segment(target, rest, now_ms)?;
-            if stored == 0 {
-                // No room for the first of them: on to the next, which may be shorter.
-                appended.dropped += 1;
-                rest = &rest[1..];
-            } else {
-                appended.stored += stored as u64;
-                rest = &rest[stored..];
+        let (room, mut first) = (self.room(target), Vec::new());
+        for record in records {
+            let known = self.targets.get_mut(&target).map(|it| &mut it.newest);
+            let newest = known.filter(|_| segments::frame_bytes(record) <= room);
+            match newest.map(|it| (it.defer(record, now_ms), it.is_full())) {
+                Some((true, true)) => self.append_deferred(target)?,
+                Some((true, false)) => {}
+                _ => first.push(record.clone()),
             }
         }
+        let dropped = self.append_to_segments(target, &first, now_ms)?;
+        let stored = records.len() as u64 - dropped;
+        let appended = Appended { stored, dropped };
         self.counters.stored += appended.stored;
         self.counters.dropped += appended.dropped;
         Ok(appended)
@@ -278,8 +288,9 @@ impl HintStore {
     pub fn sync(&mut self) -> Result<(), HintError> {
         let mut first_error = self.unreported.take().map_or(Ok(()), Err);
         let nodes: Vec<NodeId> = self.targets.keys().copied().collect();
-        for node in nodes {
-            first_error = first_error.and(self.sync_target(node));
+        for &node in &nodes {
+            let appended = self.append_deferred(node);
+            first_error = first_error.and(appended).and(self.sync_target(node));
         }
         if self.is_root_dirty {
             let synced = self
@@ -290,11 +301,19 @@ impl HintStore {
             let path = HINTS_DIR.to_owned();
             first_error = first_error.and(synced.map_err(|source| HintError { path, source }));
         }
+        // An earlier segment may have failed to sync when it was closed.
+        first_error = first_error.and(self.unreported.take().map_or(Ok(()), Err));
+        for node in nodes {
+            match (&first_error, self.targets.get_mut(&node)) {
+                (Err(_), Some(target)) => target.distrust_newest(),
+                _ => self.remove_superseded(node),
+            }
+        }
         first_error
     }
 
     /// The oldest hints of a target, at least one and then up to `max_bytes` of frames, which stay
-    /// where they are until [`HintStore::delivered`]. Expired ones are dropped on the way.
+    /// where they are until [`HintStore::delivered`]. Expired and superseded ones are skipped.
     ///
     /// # Errors
     /// If a file cannot be read; it is tried again by the next call.
@@ -305,6 +324,10 @@ impl HintStore {
         now_ms: u64,
     ) -> Result<HintBatch, HintError> {
         self.expire_front(target, now_ms);
+        // A disk that takes no more hints may still be read.
+        if let Err(error) = self.append_deferred(target) {
+            self.unreported.get_or_insert(error);
+        }
         loop {
             let Some((hints, mut token)) = self.read_front(target, max_bytes)? else {
                 return Ok(HintBatch {
@@ -313,9 +336,12 @@ impl HintStore {
                 });
             };
             let mut records = Vec::new();
+            let newest = self.targets.get(&target).map(|it| &it.newest);
             for hint in hints {
                 if self.is_expired(hint.created_at_ms, now_ms) {
                     token.expired += 1;
+                } else if newest.is_some_and(|it| it.supersedes(&hint.record)) {
+                    token.superseded += 1;
                 } else {
                     records.push(hint.record);
                 }
@@ -336,14 +362,14 @@ impl HintStore {
 
     /// What waits, for each target that has something waiting, by node.
     pub fn targets(&self) -> Vec<TargetHints> {
-        let waiting = self.targets.iter().filter_map(|(&node, target)| {
-            let front = target.segments.front()?;
-            Some(TargetHints {
+        let waiting = self.targets.iter().map(|(&node, target)| {
+            let front = target.segments.front();
+            TargetHints {
                 node,
                 count: target.count(),
                 bytes: target.bytes(),
-                oldest_ms: front.oldest_ms,
-            })
+                oldest_ms: front.map_or(target.newest.deferred_at_ms, |it| it.oldest_ms),
+            }
         });
         waiting.filter(|target| target.count > 0).collect()
     }
@@ -351,6 +377,9 @@ impl HintStore {
     /// Drops everything for a target, as when it has left the cluster.
     pub fn forget(&mut self, target: NodeId) {
         while self.remove_front(target) {}
+        if let Some(target) = self.targets.get_mut(&target) {
+            target.newest = Newest::default();
+        }
     }
 
     /// Drops segments whose every hint is too old, for all targets.

@@ -5,7 +5,8 @@ use mds_types::{NodeId, Record};
 
 use super::{StoreBatch, StoreDone, StoreIo};
 
-/// Unsynced hints may be this old, milliseconds: what a power loss can take of them.
+/// Unsynced hints may be this old, milliseconds: what a power loss can take of them. A key that is
+/// written all the time gets one hint in this time.
 pub const HINT_SYNC_EVERY_MS: u64 = 200;
 
 /// Bytes of hints read for one delivery, at most (but always one hint).

@@ -81,14 +81,35 @@ impl HintStore {
             salt: expected.salt,
             bytes: last.end() as u64,
             count: frames.len() as u64,
+            unsuperseded: frames.len() as u64,
             oldest_ms: times.clone().fold(first, u64::min),
             newest_ms: times.fold(first, u64::max),
         }))
     }
 
+    /// Appends the records that there is room for, and returns the number of the others.
+    pub(super) fn append_to_segments(
+        &mut self,
+        node: NodeId,
+        mut records: &[Record],
+        now_ms: u64,
+    ) -> Result<u64, HintError> {
+        let mut dropped = 0;
+        while !records.is_empty() {
+            let stored = self.append_to_segment(node, records, now_ms)?;
+            if let Some(target) = self.targets.get_mut(&node) {
+                target.index(&records[..stored]);
+            }
+            // If there is no room for the first, the next may be shorter.
+            dropped += u64::from(stored == 0);
+            records = &records[stored.max(1)..];
+        }
+        Ok(dropped)
+    }
+
     /// Appends as many of `records` as one segment and the limit take, in one write, and says how
     /// many. 0: there is no room for the first of them.
-    pub(super) fn append_to_segment(
+    fn append_to_segment(
         &mut self,
         node: NodeId,
         records: &[Record],
@@ -133,6 +154,7 @@ impl HintStore {
             segment.newest_ms = segment.newest_ms.max(now_ms);
             segment.bytes += frames.bytes().len() as u64;
             segment.count += count as u64;
+            segment.unsuperseded += count as u64;
         }
         if appended.is_err() || segment.count == 0 {
             // After a failure what came before stays; of what lies behind it nothing is known.
@@ -143,7 +165,7 @@ impl HintStore {
     }
 
     /// Bytes of frames that a target's hints may still grow by.
-    fn room(&mut self, node: NodeId) -> u64 {
+    pub(super) fn room(&mut self, node: NodeId) -> u64 {
         let header_bytes = match self.writable(node) {
             Some(_) => 0,
             None => FILE_HEADER_BYTES as u64,
@@ -185,6 +207,7 @@ impl HintStore {
             salt: header.salt,
             bytes: FILE_HEADER_BYTES as u64,
             count: 0,
+            unsuperseded: 0,
             oldest_ms: u64::MAX,
             newest_ms: 0,
         });
@@ -339,7 +362,7 @@ impl HintStore {
         target.offset = token.offset;
         let is_passed = front.count == 0 || target.offset >= front.bytes;
         self.counters.expired += token.expired;
-        self.counters.delivered += passed.saturating_sub(token.expired);
+        self.counters.delivered += passed.saturating_sub(token.expired + token.superseded);
         if is_passed {
             self.remove_front(node);
         }
@@ -370,13 +393,14 @@ impl HintStore {
         target.offset = FILE_HEADER_BYTES as u64;
         if target.segments.is_empty() {
             target.active = None;
+            target.newest.forget_index();
         }
         self.remove_file(node, front.id);
         true
     }
 
     /// Removes a segment's file. Not synced: if it comes back, its hints are delivered again.
-    fn remove_file(&mut self, node: NodeId, id: u64) {
+    pub(super) fn remove_file(&mut self, node: NodeId, id: u64) {
         let path = segment_path(node, id);
         if let Err(error) = self.disk.remove(&path)
             && error.kind() != io::ErrorKind::NotFound
@@ -394,7 +418,7 @@ fn failed(node: NodeId, source: io::Error) -> HintError {
 }
 
 /// Bytes of the frame of a hint.
-fn frame_bytes(record: &Record) -> u64 {
+pub(super) fn frame_bytes(record: &Record) -> u64 {
     (FRAME_HEADER_BYTES + 8 + record.encoded_len()) as u64
 }
 

@@ -539,3 +539,62 @@ proptest! {
         prop_assert!(drain(&mut store, B, 300, 0).is_empty());
     }
 }
+
+/// A version of the one key that is written all the time.
+fn hot(number: u64, value_bytes: usize) -> Record {
+    Record {
+        key: Bytes::from_static(b"hot"),
+        ..record(number, value_bytes)
+    }
+}
+
+/// Delivers everything to `A`, and returns the versions.
+fn versions_sent(store: &mut HintStore) -> Vec<u64> {
+    let mut versions = Vec::new();
+    while total(store, A).is_some() {
+        let batch = store.peek(A, 1 << 20, 0).unwrap();
+        versions.extend(batch.records.iter().map(|record| record.version.hlc.0));
+        store.delivered(A, batch.token);
+    }
+    versions
+}
+
+#[test]
+fn a_hot_key_writes_one_hint_for_each_sync_and_sends_only_the_newest() {
+    let mut store = open(&disk(1));
+    for number in 1..=1_000 {
+        store.append(A, &[hot(number, 1_000)], 0).unwrap();
+        if number % 300 == 0 {
+            store.append(A, &[record(number + 5_000, 10)], 0).unwrap();
+            store.sync().unwrap();
+        }
+    }
+    // Hints of different requests can arrive in any order.
+    store.append(A, &[hot(950, 1_000)], 0).unwrap();
+    assert!(total(&store, A).unwrap().bytes < 5_000);
+    assert_eq!(versions_sent(&mut store), [5_300, 5_600, 5_900, 1_000]);
+}
+
+#[test]
+fn superseded_hints_give_their_space_back_and_the_newest_survives_a_restart() {
+    let disk = disk(1);
+    let mut store = open(&disk);
+    store.append(A, &[record(0, 10)], 0).unwrap();
+    for number in 1..=30 {
+        store.append(A, &[hot(number, 1 << 20)], 0).unwrap();
+        store.sync().unwrap();
+        assert!(disk.files().len() <= 2, "{:?}", disk.files());
+    }
+    let sent = versions_sent(&mut open(&disk));
+    assert_eq!((sent.first(), sent.last()), (Some(&0), Some(&30)));
+}
+
+#[test]
+fn a_hint_that_is_deferred_during_a_delivery_still_waits_after_it() {
+    let mut store = open(&disk(1));
+    store.append(A, &[hot(1, 10)], 0).unwrap();
+    let batch = store.peek(A, 1_000, 0).unwrap();
+    store.append(A, &[hot(2, 10)], 0).unwrap();
+    store.delivered(A, batch.token);
+    assert_eq!(versions_sent(&mut store), [2]);
+}
