@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::part::{measure_part, part_bytes, put_part, read_part, take_part};
 use crate::btree::pages::{Location, Opened, PageWriter, paged, whole};
-use crate::btree::{Entry, Tree, cmp_numbered};
+use crate::btree::{Entry, Profile, Tree, cmp_numbered};
 
 /// Bits of a name's hash that are no part of a cursor: some clients keep it as a floating-point
 /// number.
@@ -40,6 +40,7 @@ impl Field {
 
 impl Entry for Field {
     const IS_SCATTERED: bool = true;
+    const PROFILE: Profile = Profile::Uneven;
 
     fn put(&self, out: &mut BytesMut) {
         put_part(out, &self.name);
@@ -160,7 +161,7 @@ impl Fields {
     /// Afterwards it is a tree exactly if it has pages.
     fn pack(&mut self, writer: &mut PageWriter<'_>) {
         if let Fields::Few(few, bytes) = self
-            && !writer.is_whole(few.len(), *bytes, false)
+            && !writer.is_whole(Field::PROFILE, (few.len(), *bytes), false)
         {
             self.make_tree();
         }

@@ -35,12 +35,23 @@ pub(crate) struct Headroom {
 impl Headroom {
     /// Notes that commands have decoded or written this much.
     pub(crate) fn spend(&mut self, bytes: usize) {
+        self.measure(bytes, 0);
+    }
+
+    /// Whether commands may allocate this much more.
+    pub(crate) fn reserve(&mut self, bytes: usize) -> bool {
+        self.measure(bytes, bytes);
+        !self.is_exhausted
+    }
+
+    fn measure(&mut self, bytes: usize, unallocated_bytes: usize) {
         let Some(free) = &self.free else { return };
         self.unmeasured_bytes += bytes;
         if self.unmeasured_bytes >= MEASURE_EVERY_BYTES {
             self.unmeasured_bytes = 0;
             let free = free();
-            self.is_exhausted |= free <= *self.floor.get_or_insert(free / 2);
+            let floor = *self.floor.get_or_insert(free / 2);
+            self.is_exhausted |= free.saturating_sub(unallocated_bytes) <= floor;
         }
     }
 }

@@ -73,7 +73,9 @@ pub use omitted::omitted;
 pub use options::Syntax;
 pub use reply::Reply;
 pub use server::Handler;
-pub use show::{Elements, bytes_in_pages, elements};
+pub use show::{
+    Elements, Pages, bytes_in_pages, elements, elements_in_pages, string_length, string_part,
+};
 pub use space::{Growth, OUT_OF_SPACE};
 pub use spec::{CATEGORIES, Categories, Channels, Flags, Group, Keys, Need, Places, Spec};
 pub use table::{all, find, find_public, lookup};

@@ -1,14 +1,20 @@
 //! What a collection holds, for people and programs that speak no Redis.
 
+use std::collections::HashMap;
+use std::ops::Range;
+
 use bytes::Bytes;
+use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{Body, Collection};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::value::{Data, Form};
-use crate::btree::pages::{Opened, PageReader, is_in_pages};
+use crate::btree::pages::{FEW, Opened, PageName, PageReader, Sizes, is_in_pages};
 use crate::types::hash::Hash;
 use crate::types::list::List;
 use crate::types::set::Set;
 use crate::types::stream::Stream;
+use crate::types::string::paged::PagedString;
 use crate::types::zset::SortedSet;
 
 /// The elements of a collection, in its order.
@@ -31,6 +37,77 @@ pub enum Elements {
 pub fn elements(collection: Collection, bytes: &Bytes, now_ms: u64) -> Option<Elements> {
     let opened = Opened::new(bytes.clone(), PageReader::default())?;
     let is_whole = opened.locations.is_empty();
+    elements_of(collection, opened, now_ms, is_whole)
+}
+
+/// Pages that a caller has read, by their names without the prefix of a database.
+pub type Pages = HashMap<Bytes, Bytes>;
+
+/// Decodes a record with `read`. The error has the names of the pages that are missing or do not
+/// match the record.
+fn with_pages<T>(
+    bytes: &Bytes,
+    pages: &Pages,
+    read: impl FnOnce(Opened) -> Option<T>,
+) -> Result<Option<T>, Vec<Bytes>> {
+    let (reader, pages) = (PageReader::default(), pages.clone());
+    let lender = move |name: &PageName| pages.get(&name[..]).map(|it| (xxh3_64(it), it.clone()));
+    reader.set_lender(Box::new(lender), usize::MAX);
+    let result = Opened::new(bytes.clone(), reader.clone()).and_then(read);
+    match reader.is_short() {
+        true => Err(reader.missing()),
+        false => Ok(result),
+    }
+}
+
+/// As [`elements`], but also lists a collection that has pages although one record could hold it.
+///
+/// # Errors
+/// The names of the pages that it needs.
+pub fn elements_in_pages(
+    collection: Collection,
+    bytes: &Bytes,
+    now_ms: u64,
+    pages: &Pages,
+) -> Result<Option<Elements>, Vec<Bytes>> {
+    let in_record = elements(collection, bytes, now_ms);
+    let mut data = Data::Closed(collection, bytes.clone());
+    let Some(Elements::Many(count)) = in_record else {
+        return Ok(in_record);
+    };
+    data.open(&PageReader::default(), 0);
+    let size = Stream::of(&data).map_or_else(|| data.bytes(), Stream::entry_bytes);
+    if size > Sizes::default().whole_bytes_max && (count > FEW || size > VALUE_BYTES_MAX) {
+        return Ok(in_record);
+    }
+    with_pages(bytes, pages, |it| elements_of(collection, it, now_ms, true))
+}
+
+/// The length of the paged string in a record. `None` if it is damaged.
+pub fn string_length(record: &Bytes) -> Option<usize> {
+    let opened = Opened::new(record.clone(), PageReader::default())?;
+    Some(PagedString::decode(opened)?.len())
+}
+
+/// A range within [`string_length`] of the paged string in a record.
+///
+/// # Errors
+/// The names of the pages that it needs.
+pub fn string_part(
+    record: &Bytes,
+    range: Range<usize>,
+    pages: &Pages,
+) -> Result<Bytes, Vec<Bytes>> {
+    let read = |opened| Some(PagedString::decode(opened)?.read(range));
+    with_pages(record, pages, read).map(Option::unwrap_or_default)
+}
+
+fn elements_of(
+    collection: Collection,
+    opened: Opened,
+    now_ms: u64,
+    is_whole: bool,
+) -> Option<Elements> {
     // Expired fields cannot be counted without the pages.
     let opened = opened.at(if is_whole { now_ms } else { 0 });
     let (count, elements) = match collection {
@@ -55,7 +132,7 @@ pub fn elements(collection: Collection, bytes: &Bytes, now_ms: u64) -> Option<El
             let stream = Stream::decode(opened)?;
             (stream.length(), Elements::Entries(stream.into_entries()))
         }
-        Collection::Page => return None,
+        Collection::String | Collection::Page => return None,
     };
     Some(if is_whole {
         elements
@@ -65,7 +142,7 @@ pub fn elements(collection: Collection, bytes: &Bytes, now_ms: u64) -> Option<El
 }
 
 /// About how many bytes lie in the pages of what a record holds; none unless it is a long
-/// collection.
+/// collection or a paged string.
 pub fn bytes_in_pages(body: &Body) -> usize {
     let (Body::Collection(collection, bytes), true) = (body, is_in_pages(body)) else {
         return 0;

@@ -1,6 +1,7 @@
 //! Commands against a small model of each type, and what holds for all of them.
 
 mod newer;
+mod write_cost;
 
 use bytes::Bytes;
 use mds_types::random::SplitMix64;
@@ -48,7 +49,11 @@ pub(crate) fn show(reply: &Reply) -> String {
 #[derive(Default)]
 pub(crate) struct Bench {
     pub(crate) keys: std::collections::BTreeMap<Bytes, Stored>,
-    sizes: Sizes,
+    pub(crate) sizes: Sizes,
+    /// The size limit of a value, if it is not [`BYTES_MAX`].
+    pub(crate) bytes_max: Option<usize>,
+    /// The bytes of all keys and values that were stored.
+    pub(crate) written_bytes: usize,
     /// If not all that this version knows is in force.
     pub(crate) level: Option<FeatureLevel>,
     /// The time since [`NOW_MS`].
@@ -92,7 +97,8 @@ impl Bench {
         };
         let (mut known, mut rounds): (Vec<Bytes>, _) = (Vec::new(), 0);
         loop {
-            let mut db = WorkingSet::new(NOW_MS + self.passed_ms, BYTES_MAX, 7);
+            let bytes_max = self.bytes_max.unwrap_or(BYTES_MAX);
+            let mut db = WorkingSet::new(NOW_MS + self.passed_ms, bytes_max, 7);
             db.set_trees(vote, self.sizes);
             db.set_level(self.level.unwrap_or(FeatureLevel::KNOWN));
             for key in &known {
@@ -132,6 +138,10 @@ impl Bench {
     }
 
     fn keep(&mut self, key: Bytes, stored: Option<Stored>) {
+        self.written_bytes += stored.as_ref().map_or(0, |stored| match &stored.body {
+            Body::Value(bytes) | Body::Collection(_, bytes) => key.len() + bytes.len(),
+            Body::Tombstone => key.len(),
+        });
         match stored {
             None => {}
             Some(stored) if stored.body == Body::Tombstone => drop(self.keys.remove(&key)),

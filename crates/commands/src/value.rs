@@ -1,5 +1,7 @@
 //! What is at a key.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
 use mds_types::{Body, Collection};
 
@@ -10,6 +12,7 @@ use crate::types::hash::times::{FieldTimes, key_expiry};
 use crate::types::list::List;
 use crate::types::set::Set;
 use crate::types::stream::Stream;
+use crate::types::string::paged::PagedString;
 use crate::types::zset::SortedSet;
 
 /// What a live key holds.
@@ -23,7 +26,9 @@ pub(crate) struct Value {
 #[derive(Clone, Debug)]
 pub(crate) enum Data {
     String(Bytes),
-    /// A collection into which no command has looked yet.
+    /// A string with pages. Commands that read it share it.
+    Paged(Rc<PagedString>),
+    /// A collection or a paged string into which no command has looked yet.
     Closed(Collection, Bytes),
     Hash(Hash),
     List(List),
@@ -65,10 +70,11 @@ macro_rules! in_data {
         })*
 
         impl Data {
-            /// What it is, if it is more than a string.
+            /// What it is, unless it is a plain string.
             pub(crate) fn collection(&self) -> Option<Collection> {
                 match self {
                     Data::String(_) => None,
+                    Data::Paged(_) => Some(Collection::String),
                     Data::Closed(collection, _) => Some(*collection),
                     $(Data::$form(_) => Some(Collection::$form),)*
                 }
@@ -80,6 +86,7 @@ macro_rules! in_data {
                     let opened = Opened::new(bytes.clone(), reader.clone())?.at(now_ms);
                     *self = match collection {
                         $(Collection::$form => $form::decode(opened)?.into(),)*
+                        Collection::String => Data::Paged(PagedString::decode(opened)?.into()),
                         Collection::Page => return None,
                     };
                 }
@@ -90,6 +97,9 @@ macro_rules! in_data {
             pub(crate) fn close(&mut self, writer: &mut PageWriter<'_>) {
                 *self = match self {
                     Data::String(_) | Data::Closed(..) => return,
+                    Data::Paged(string) => {
+                        Data::Closed(Collection::String, Rc::make_mut(string).encode(writer))
+                    }
                     $(Data::$form(form) => {
                         Data::Closed(Collection::$form, form.encode(writer))
                     })*
@@ -100,6 +110,7 @@ macro_rules! in_data {
             pub(crate) fn detach(&mut self) {
                 match self {
                     Data::String(_) | Data::Closed(..) => {}
+                    Data::Paged(string) => *string = string.detached().into(),
                     $(Data::$form(form) => form.detach(),)*
                 }
             }
@@ -107,7 +118,7 @@ macro_rules! in_data {
             /// Whether it is a collection without elements: no key holds such a one.
             pub(crate) fn is_empty(&self) -> bool {
                 match self {
-                    Data::String(_) | Data::Closed(..) => false,
+                    Data::String(_) | Data::Paged(_) | Data::Closed(..) => false,
                     $(Data::$form(form) => form.is_empty(),)*
                 }
             }
@@ -116,6 +127,7 @@ macro_rules! in_data {
             pub(crate) fn bytes(&self) -> usize {
                 match self {
                     Data::String(bytes) | Data::Closed(_, bytes) => bytes.len(),
+                    Data::Paged(string) => string.stored_bytes(),
                     $(Data::$form(form) => form.bytes(),)*
                 }
             }

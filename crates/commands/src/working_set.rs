@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use indexmap::IndexMap;
+use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Collection, FeatureLevel, Record, Version};
 use xxhash_rust::xxh3::xxh3_64;
@@ -29,6 +30,7 @@ use crate::Reply;
 use crate::btree::pages::{
     Opened, PageCache, PageName, PageReader, PageWriter, Sizes, is_page, paged_record,
 };
+use crate::types::string::paged::PagedString;
 
 /// The error for a collection that cannot be decoded.
 const DAMAGED: &str =
@@ -39,6 +41,9 @@ const RUN_STEPS: usize = 20;
 
 /// The bytes that cost one more step.
 const BYTES_PER_STEP: usize = 256;
+
+/// The commands whose work grows with a paged string, although their arguments do not.
+const READ_WHOLE_STRINGS: [&str; 4] = ["BITOP", "COPY", "DIGEST", "DUMP"];
 
 /// The stored state of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -122,6 +127,11 @@ pub struct WorkingSet {
     changes: u64,
     now_ms: u64,
     bytes_max: usize,
+    /// The total length of the arguments of writes.
+    argument_bytes: usize,
+    /// The bytes that the running command has copied out of paged strings, and their limit.
+    assembled_bytes: usize,
+    assembled_bytes_max: usize,
     /// See [`WorkingSet::over_limit`].
     exceeded_limit: RefCell<Option<Refusal>>,
     is_read_only: bool,
@@ -157,6 +167,9 @@ impl WorkingSet {
             changes: 0,
             now_ms,
             bytes_max,
+            argument_bytes: 0,
+            assembled_bytes: 0,
+            assembled_bytes_max: VALUE_BYTES_MAX,
             exceeded_limit: RefCell::new(None),
             is_read_only: false,
             growth: Growth::Allowed,
@@ -178,6 +191,12 @@ impl WorkingSet {
     /// Restricts stored values and replies to what nodes of this feature level understand.
     pub fn set_level(&mut self, level: FeatureLevel) {
         self.level = level;
+    }
+
+    /// Lets one command read this much of paged strings. The default is the size of one value,
+    /// because a reply may have to fit into a frame between two nodes.
+    pub fn set_assembled_bytes_max(&mut self, bytes: usize) {
+        self.assembled_bytes_max = bytes;
     }
 
     /// The cluster's feature level.
@@ -284,7 +303,8 @@ impl WorkingSet {
             value.data.close(&mut PageWriter {
                 key,
                 sizes: self.sizes,
-                pages_pending: self.level >= FeatureLevel::PENDING_PAGES,
+                level: self.level,
+                argument_bytes: self.argument_bytes,
                 bytes_max: self.bytes_max,
                 ballot: self.tree_name,
                 trees: &mut trees,
@@ -380,11 +400,12 @@ impl WorkingSet {
         self.cells.get(key).is_some_and(|cell| cell.value.is_some())
     }
 
-    /// The length of the string at a key; zero if there is none.
+    /// The memory of the string at a key; zero if there is none.
     pub fn string_bytes(&self, key: &[u8]) -> usize {
         let value = self.cells.get(key).and_then(|cell| cell.value.as_ref());
         match value.map(|value| &value.data) {
             Some(Data::String(bytes)) => bytes.len(),
+            Some(Data::Paged(string)) => string.held_bytes(),
             _ => 0,
         }
     }
@@ -499,7 +520,9 @@ impl WorkingSet {
         let is_write = row.is_write(words);
         if is_write {
             self.begin_write(|| row.adds_data(words))?;
+            self.argument_bytes += words.iter().map(Bytes::len).sum::<usize>();
         }
+        self.assembled_bytes = 0;
         if row.adds_arguments() {
             self.check_arguments(words)?;
         }
@@ -534,11 +557,17 @@ impl WorkingSet {
     pub fn steps_of(&self, spec: Option<&Spec>, words: &[Bytes]) -> usize {
         let row = spec.map(|spec| spec.resolve(words.arg(1)));
         let keys = row.into_iter().flat_map(|row| row.keys.of(words));
+        let reads_all = || row.is_some_and(|row| READ_WHOLE_STRINGS.contains(&row.name));
         let looked_at = keys.map(|index| {
             let cell = self.cells.get(&words[index]);
             match cell.and_then(|cell| cell.value.as_ref()) {
                 None => 0,
                 Some(value) => match &value.data {
+                    Data::Paged(string) if reads_all() => string.stored_bytes(),
+                    Data::Paged(_) => self.sizes.page_bytes_max,
+                    Data::Closed(Collection::String, bytes) if reads_all() => {
+                        crate::bytes_in_pages(&Body::Collection(Collection::String, bytes.clone()))
+                    }
                     Data::String(bytes) | Data::Closed(_, bytes) => bytes.len(),
                     // It is decoded already, except for most of its pages.
                     open => open.bytes().min(self.sizes.whole_bytes_max) / 16,
@@ -558,6 +587,32 @@ impl WorkingSet {
 
     pub(crate) fn bytes_max(&self) -> usize {
         self.bytes_max
+    }
+
+    pub(crate) fn sizes(&self) -> Sizes {
+        self.sizes
+    }
+
+    pub(crate) fn new_paged_string(&self) -> PagedString {
+        PagedString::new(self.sizes, self.reader.clone())
+    }
+
+    /// Whether so many pages are missing that a command should stop and wait for them.
+    pub(crate) fn waits_for_pages(&self) -> bool {
+        self.reader.waits() || self.is_out_of_memory()
+    }
+
+    /// Refuses a command that copies too much out of paged strings.
+    pub(crate) fn count_assembled(&mut self, bytes: usize) -> Result<(), Refusal> {
+        self.assembled_bytes += bytes;
+        match self.assembled_bytes > self.assembled_bytes_max {
+            true => Err(self.over_limit(format!(
+                "ERR the command would read more than {} bytes of long strings: read them in \
+                parts with GETRANGE",
+                self.assembled_bytes_max
+            ))),
+            false => Ok(()),
+        }
     }
 
     /// Lets a command that writes begin, or refuses it.
@@ -632,17 +687,22 @@ impl WorkingSet {
         self.cells[index].value.as_ref()
     }
 
-    /// The collection at a key, to be read.
-    pub(crate) fn see<F: Form>(&mut self, key: &Bytes) -> Result<Option<&F>, Refusal> {
+    /// Decodes the value at a key, which must have this type.
+    pub(crate) fn open(&mut self, key: &Bytes, kind: Collection) -> Result<Option<&Data>, Refusal> {
         let index = self.index_of(key);
         let Some(value) = &mut self.cells[index].value else {
             return Ok(None);
         };
-        if value.data.collection() != Some(F::COLLECTION) {
+        if value.data.collection() != Some(kind) {
             return Err(WRONG_TYPE.into());
         }
         value.data.open(&self.reader, self.now_ms).ok_or(DAMAGED)?;
-        Ok(F::of(&value.data))
+        Ok(Some(&value.data))
+    }
+
+    /// The collection at a key, to be read.
+    pub(crate) fn see<F: Form>(&mut self, key: &Bytes) -> Result<Option<&F>, Refusal> {
+        Ok(self.open(key, F::COLLECTION)?.and_then(F::of))
     }
 
     /// The collection at a key, to be changed; [`WorkingSet::changed`] says that it was.

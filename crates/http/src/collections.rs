@@ -4,17 +4,20 @@
 //! They are written through Redis' commands; here they can be looked at.
 
 use bytes::Bytes;
-use mds_commands::{Elements, bytes_in_pages, elements};
+use mds_commands::{Elements, bytes_in_pages, elements, string_length};
 use mds_node::shell;
-use mds_types::{Collection, Record};
+use mds_types::{Body, Collection, Record};
 use serde_json::{Map, Number, Value};
 
 fn text(bytes: &Bytes) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// The size of a value, including the pages of a long collection.
+/// The length of a string, or the size of a collection with its pages.
 pub(super) fn value_bytes(record: &Record) -> u64 {
+    if let Body::Collection(Collection::String, root) = &record.body {
+        return string_length(root).unwrap_or(0) as u64;
+    }
     (record.value().map_or(0, Bytes::len) + bytes_in_pages(&record.body)) as u64
 }
 
@@ -32,8 +35,8 @@ pub(super) fn length(record: &Record) -> Option<u64> {
 }
 
 /// The document. Bytes that are no text are shown as replacement characters.
-pub(super) fn document(collection: Collection, bytes: &Bytes) -> Value {
-    match elements(collection, bytes, shell::now().wall_ms()) {
+pub(super) fn document(elements: Option<Elements>) -> Value {
+    match elements {
         None => Value::Null,
         // Whoever wants them all takes them by Redis' commands, a part after the other.
         Some(Elements::Many(count)) => {

@@ -32,9 +32,10 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::bodies::WrittenBody;
 use super::conditions::{self, Wanted};
 use super::keyspace::Keyspace;
+use super::pages::{Reader, Shown};
 use super::query::Query;
 use super::reply::{self, Refusal, bad_request};
-use super::{App, AskError, Shared, collections, guarded, key, limits};
+use super::{App, AskError, Shared, guarded, key, limits};
 
 pub(super) const KEY_PATH: &str = "/v1/kv/";
 
@@ -56,45 +57,37 @@ pub(super) async fn get(State(app): Shared, request: Request) -> Response {
         Ok(asked) => asked,
         Err(refusal) => return *refusal,
     };
-    match app.ask(Op::Get { key }, options).await {
-        Ok(Outcome::Read {
-            version,
-            value,
-            expires_at_ms,
-            collection,
-        }) => {
-            let wanted = version.map(|version| conditions::judge(&parts.headers, version));
-            let mut response = match (value, wanted) {
-                (None, _) => reply::error(StatusCode::NOT_FOUND, "no such key"),
-                (Some(value), Some(Wanted::NotModified)) => not_modified(value, expires_at_ms),
-                (Some(_), Some(Wanted::Another)) => reply::error(
-                    StatusCode::PRECONDITION_FAILED,
-                    "the key's version does not match If-Match",
-                ),
-                (Some(value), _) => match collection {
-                    None => found(value, expires_at_ms),
-                    Some(collection) => {
-                        let document = collections::document(collection, &value);
-                        let mut response = reply::json(StatusCode::OK, &document);
-                        put_expiry(response.headers_mut(), expires_at_ms);
-                        let name = HeaderValue::from_static(type_name(Some(collection)));
-                        response.headers_mut().insert(&TYPE, name);
-                        response
-                    }
-                },
-            };
-            if parts.headers.contains_key(RANGE) {
-                let none = HeaderValue::from_static("none");
-                response.headers_mut().insert(ACCEPT_RANGES, none);
-            }
-            if let Some(version) = version {
-                put_version(response.headers_mut(), version);
+    let mut reader = Reader::new(&app, key, options);
+    let read = match reader.read(None).await {
+        Ok(read) => read,
+        Err(error) => return reply::refused(&error),
+    };
+    let wanted = read.version.map(|it| conditions::judge(&parts.headers, it));
+    let mut response = match (read.value, wanted) {
+        (None, _) => reply::error(StatusCode::NOT_FOUND, "no such key"),
+        (Some(_), Some(Wanted::Another)) => reply::error(
+            StatusCode::PRECONDITION_FAILED,
+            "the key's version does not match If-Match",
+        ),
+        (Some(value), wanted) => {
+            let mut response = found(value, reader);
+            put_expiry(response.headers_mut(), read.expires_at_ms);
+            // It has the head of the full answer, its length included. No body leaves with this
+            // status.
+            if matches!(wanted, Some(Wanted::NotModified)) {
+                *response.status_mut() = StatusCode::NOT_MODIFIED;
             }
             response
         }
-        Ok(_) => reply::wrong_outcome(),
-        Err(error) => reply::refused(&error),
+    };
+    if parts.headers.contains_key(RANGE) {
+        let none = HeaderValue::from_static("none");
+        response.headers_mut().insert(ACCEPT_RANGES, none);
     }
+    if let Some(version) = read.version {
+        put_version(response.headers_mut(), version);
+    }
+    response
 }
 
 pub(super) async fn put(State(app): Shared, request: Request) -> Response {
@@ -156,14 +149,23 @@ pub(super) async fn no_key() -> Response {
     )
 }
 
-fn found(value: Bytes, expires_at_ms: Option<u64>) -> Response {
-    let mut response = Response::new(Body::from(value));
-    let headers = response.headers_mut();
-    headers.insert(
-        CONTENT_TYPE,
-        HeaderValue::from_static("application/octet-stream"),
-    );
-    put_expiry(headers, expires_at_ms);
+fn found(value: Shown, reader: Reader) -> Response {
+    let mut response = match value {
+        Shown::String(bytes) => Response::new(Body::from(bytes)),
+        Shown::LongString(record, length) => {
+            let mut response = Response::new(reader.into_body(record, length));
+            response.headers_mut().insert(CONTENT_LENGTH, length.into());
+            response
+        }
+        Shown::Collection(collection, document) => {
+            let mut response = reply::json(StatusCode::OK, &document);
+            let name = HeaderValue::from_static(type_name(Some(collection)));
+            response.headers_mut().insert(&TYPE, name);
+            return response;
+        }
+    };
+    let bytes = HeaderValue::from_static("application/octet-stream");
+    response.headers_mut().insert(CONTENT_TYPE, bytes);
     response
 }
 
@@ -171,14 +173,6 @@ fn put_expiry(headers: &mut HeaderMap, expires_at_ms: Option<u64>) {
     if let Some(expires_at_ms) = expires_at_ms {
         headers.insert(&EXPIRES_AT_MS, HeaderValue::from(expires_at_ms));
     }
-}
-
-/// The head of the answer that the value would have been, its length included. No body leaves with
-/// this status.
-fn not_modified(value: Bytes, expires_at_ms: Option<u64>) -> Response {
-    let mut response = found(value, expires_at_ms);
-    *response.status_mut() = StatusCode::NOT_MODIFIED;
-    response
 }
 
 pub(super) fn written(outcome: Result<Outcome, AskError>) -> Response {

@@ -63,6 +63,7 @@ mod metrics;
 mod names;
 mod original;
 mod page;
+mod pages;
 pub mod profile;
 mod query;
 mod reform;

@@ -10,12 +10,13 @@ use axum::extract::{RawQuery, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
-use mds_node::api::{Op, Outcome, RequestError, RequestOptions};
+use mds_node::api::{Op, RequestError, RequestOptions};
 
 use super::bodies::OriginalBody;
 use super::kv::{IDEMPOTENCY_KEY, SEEN};
+use super::pages::Reader;
 use super::query::Query;
-use super::{App, AskError, Shared, collections, reply};
+use super::{App, AskError, Shared, reply};
 
 pub(super) async fn set(
     State(app): Shared,
@@ -59,22 +60,10 @@ pub(super) async fn get(State(app): Shared, RawQuery(query): RawQuery) -> Respon
         Ok(asked) => asked,
         Err(message) => return refused(&app, None, &AskError::Request(message)),
     };
-    match app
-        .ask(Op::Get { key: key.clone() }, RequestOptions::default())
-        .await
-    {
-        Ok(Outcome::Read {
-            value: Some(value),
-            collection,
-            ..
-        }) => match collection {
-            None => answered(&app, &key, &value),
-            Some(collection) => {
-                let document = collections::document(collection, &value).to_string();
-                answered(&app, &key, document.as_bytes())
-            }
-        },
-        Ok(_) => {
+    let mut reader = Reader::new(&app, key.clone(), RequestOptions::default());
+    match reader.read(None).await.map(|read| read.value) {
+        Ok(Some(value)) => answered(&app, &key, &value.into_bytes()),
+        Ok(None) => {
             let body = OriginalBody {
                 error: "key not found".to_owned(),
                 ..body(&app, Some(&key))

@@ -13,7 +13,7 @@ use mds_cluster::ClusterView;
 use mds_commands::{bytes_in_pages, type_name};
 use mds_node::api::{Described, Holding, Op, Outcome, Survey};
 use mds_types::slot::partition_of;
-use mds_types::{NodeId, Record};
+use mds_types::{Collection, NodeId, Record};
 use serde::Deserialize;
 
 use super::bodies::{HintsBody, ReplicaBody, ReplicasBody};
@@ -96,7 +96,7 @@ fn with_record(view: &ClusterView, body: ReplicaBody, record: &Record) -> Replic
     let collection = record.collection();
     let beginning = value.filter(|_| collection.is_none());
     let beginning = beginning.map(|value| &value[..value.len().min(VALUE_BYTES_MAX)]);
-    ReplicaBody {
+    let body = ReplicaBody {
         version: Some(record.version.to_string()),
         stamped_by: Some(name(view, record.version.node)),
         epoch: Some(record.epoch.0),
@@ -107,6 +107,15 @@ fn with_record(view: &ClusterView, body: ReplicaBody, record: &Record) -> Replic
         kind: collection.map(|collection| type_name(Some(collection)).to_owned()),
         length: collections::length(record),
         ..body
+    };
+    match collection {
+        Some(Collection::String) => ReplicaBody {
+            value_bytes: Some(collections::value_bytes(record)),
+            page_bytes: None,
+            kind: None,
+            ..body
+        },
+        _ => body,
     }
 }
 

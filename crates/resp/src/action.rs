@@ -11,7 +11,7 @@ use mds_types::{Body, Collection};
 use super::answer::{Answer, error_reply};
 use super::commands::{Listening, Queue, Which};
 use super::hazards::Access;
-use super::jobs::Job;
+use super::jobs::{Job, Snapshot};
 use super::reply::Protocol;
 use super::space::Space;
 
@@ -102,6 +102,36 @@ impl Then {
             self,
             Then::Value | Then::Type | Then::Command(_) | Then::Property(_)
         )
+    }
+
+    /// The job that takes over if the read has found a paged string, and the reply may need its
+    /// pages.
+    pub(super) fn job_for_pages(
+        &self,
+        key: &Bytes,
+        result: &Result<Outcome, RequestError>,
+    ) -> Option<Box<Job>> {
+        let Ok(Outcome::Read {
+            version,
+            value: Some(record),
+            expires_at_ms,
+            collection: Some(Collection::String),
+        }) = result
+        else {
+            return None;
+        };
+        let program = match self {
+            Then::Value => Program::builtin([Bytes::from_static(b"GET"), key.clone()]),
+            Then::Command(program) => Program::clone(program),
+            _ => return None,
+        };
+        let found = Found {
+            body: Body::Collection(Collection::String, record.clone()),
+            expires_at_ms: *expires_at_ms,
+            version: *version,
+        };
+        let snapshot = Snapshot::of_found(key.clone(), found, program);
+        Some(Box::new(Job::Snapshot(snapshot)))
     }
 
     /// `key`: what was asked about.

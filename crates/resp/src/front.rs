@@ -658,10 +658,16 @@ impl Frontend for RespFront {
                 let keys = std::slice::from_ref(&name);
                 let results = std::iter::repeat_n(result, sharing.len() + 1);
                 let commands = std::iter::once((slot, then)).chain(sharing);
+                let mut paged = VecDeque::new();
                 for ((slot, then), result) in commands.zip(results) {
+                    if let Some(job) = then.job_for_pages(&name, &result) {
+                        paged.push_back((slot, job));
+                        continue;
+                    }
                     let answer = then.answer(now, &name, result);
                     answer_later(conn, &mut self.shared, now, slot, (keys, false), answer);
                 }
+                self.read_pages(now, key, space, paged, core);
                 self.resume(now, key, core);
             }
             Pending::Series(series) => self.on_series_voted(now, series, result, core),

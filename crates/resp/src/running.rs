@@ -160,6 +160,39 @@ impl RespFront {
         self.wanted = wanted;
     }
 
+    /// Continues reads of one key that have found a paged string, one after the other.
+    pub(super) fn read_pages(
+        &mut self,
+        now: Now,
+        conn: Key,
+        space: Space,
+        mut following: VecDeque<(u64, Box<Job>)>,
+        core: &mut dyn Submit,
+    ) {
+        let Some((slot, mut job)) = following.pop_front() else {
+            return;
+        };
+        if let Job::Snapshot(snapshot) = &mut *job {
+            snapshot.pages = core.pages().cloned();
+        }
+        if let (Some(conn), Some((keys, access))) = (self.conns.get_mut(conn), job.keys()) {
+            conn.hazards.enter(keys, access);
+        }
+        let mut wanted = std::mem::take(&mut self.wanted);
+        job.start(now, &mut wanted);
+        let key = self.jobs.insert(RunningJob {
+            conn,
+            slot,
+            in_flight: 0,
+            collected_bytes: 0,
+            is_answered: false,
+            job: *job,
+            space,
+            following,
+        });
+        self.go_on(now, key, wanted, core);
+    }
+
     /// Whoever has waited for a count for long enough hears the one before.
     pub(super) fn answer_late_censuses(&mut self, now: Now) {
         for job in std::mem::take(&mut self.censuses) {

@@ -8,6 +8,9 @@ pub const KEY_BYTES_MAX: usize = 32 * 1024;
 /// Default bound on a value; a larger one is refused as too large. Configurable downwards.
 pub const VALUE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// Bound on a string that grows in pages, by `APPEND`, `SETRANGE` or `SETBIT`. It is that of Redis.
+pub const STRING_BYTES_MAX: usize = 512 * 1024 * 1024;
+
 /// Bound on the encoded form of one record: key, value and header.
 pub const RECORD_BYTES_MAX: usize = KEY_BYTES_MAX + VALUE_BYTES_MAX + 64;
 

@@ -139,6 +139,8 @@ pub enum Collection {
     Stream = 5,
     /// No collection, but a part of one that is too long for its own record. No client sees it.
     Page = 6,
+    /// A string with pages. Clients see a string. It needs feature level 9.
+    String = 7,
 }
 
 impl TryFrom<u8> for Collection {
@@ -152,6 +154,7 @@ impl TryFrom<u8> for Collection {
             4 => Ok(Collection::SortedSet),
             5 => Ok(Collection::Stream),
             6 => Ok(Collection::Page),
+            7 => Ok(Collection::String),
             other => Err(DecodeError::UnknownCollection(other)),
         }
     }
@@ -477,7 +480,7 @@ mod tests {
             key in prop::collection::vec(any::<u8>(), 1..64),
             value in prop::option::of(prop::collection::vec(any::<u8>(), 0..256)),
             hlc: u64, node: u64, epoch: u64, expires in prop::option::of(1u64..),
-            collection in 0u8..=5,
+            collection in 0u8..=7,
         ) {
             let body = |value| match Collection::try_from(collection) {
                 Ok(collection) => Body::Collection(collection, Bytes::from(value)),

@@ -60,10 +60,22 @@ const INNER_LINKS_MAX: usize = 256;
 /// The typical size of a link without its `from`.
 const LINK_BYTES: usize = 20;
 
+/// How a kind of collection is typically used, which decides when it gets pages.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Profile {
+    Usual,
+    /// It changes at its ends, and all the time, even while it is short.
+    Queue,
+    /// Small elements change beside large ones.
+    Uneven,
+}
+
 /// An element of a tree.
 pub(crate) trait Entry: Clone + std::fmt::Debug {
     /// Whether changes are spread over the whole tree, instead of occurring mostly at its ends.
     const IS_SCATTERED: bool;
+
+    const PROFILE: Profile = Profile::Usual;
 
     fn put(&self, out: &mut BytesMut);
 

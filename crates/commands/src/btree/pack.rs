@@ -7,12 +7,16 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Entry, Link, Node, Pages, Tree};
-use crate::btree::pages::{PageWriter, Sizes};
+use super::{Entry, Link, Node, Pages, Profile, Tree};
+use crate::btree::pages::PageWriter;
 
 /// An inner node takes at least this many links of any length. Otherwise a tree could grow without
 /// bound.
 const LINKS_MIN: usize = 4;
+
+/// A queue of up to this many leaves has narrow inner nodes, which keep its root short. A longer
+/// one has wide nodes, because trimming it reads all inner nodes that it cuts off.
+const NARROW_PAGES_MAX: usize = 512;
 
 /// The size limits of the parts of a tree.
 #[derive(Clone, Copy)]
@@ -34,8 +38,8 @@ struct Watermarks {
 }
 
 impl Shape {
-    fn of<E: Entry>(sizes: Sizes) -> Shape {
-        let (page, buffer) = (sizes.page_bytes_max, sizes.late_bytes_max);
+    fn of<E: Entry>(writer: &PageWriter<'_>, tree_bytes: usize) -> Shape {
+        let (page, buffer) = (writer.sizes.page_bytes_max, writer.sizes.late_bytes_max);
         let marks = |high_bytes, low_bytes| Watermarks {
             high_bytes,
             low_bytes,
@@ -47,6 +51,16 @@ impl Shape {
                 buffer: marks(2 * buffer, 3 * buffer / 2),
                 // Flush everything, because a write to any page costs the extra round trip.
                 root_buffer: marks(buffer, 0),
+            },
+            // The root is rewritten for each push and each pop, and a flush fills half a leaf.
+            false if E::PROFILE == Profile::Queue && writer.keeps_records_short() => Shape {
+                leaf_bytes_max: page,
+                inner_bytes_max: match tree_bytes <= NARROW_PAGES_MAX * page {
+                    true => page / 8,
+                    false => page,
+                },
+                buffer: marks(buffer / 8, buffer / 32),
+                root_buffer: marks(buffer / 4, buffer / 32),
             },
             false => Shape {
                 leaf_bytes_max: page,
@@ -69,8 +83,11 @@ impl<E: Entry> Tree<E> {
     /// Prepares the changes for storage. Returns whether the collection should be stored entirely
     /// in its record, in which case it gives up its pages.
     pub(crate) fn pack(&mut self, writer: &mut PageWriter<'_>) -> bool {
-        let (entries, bytes) = self.root.extent();
-        if writer.is_whole(entries, bytes, self.pages.location.is_some()) {
+        if writer.is_whole(
+            E::PROFILE,
+            self.root.extent(),
+            self.pages.location.is_some(),
+        ) {
             if self.pages.location.is_some() {
                 self.detach();
             }
@@ -82,6 +99,7 @@ impl<E: Entry> Tree<E> {
 
     /// Prepares the tree for storage in pages.
     pub(crate) fn pack_in_pages(&mut self, writer: &mut PageWriter<'_>) {
+        let shape = Shape::of::<E>(writer, self.bytes());
         let mut location = writer.location_of(self.pages.location.take());
         writer.free_all(&mut location, &std::mem::take(&mut self.pages.dropped));
         self.pages.location = Some(location);
@@ -89,9 +107,9 @@ impl<E: Entry> Tree<E> {
             Node::Inner(links) => links,
             leaf => vec![Link::of(Bytes::new(), leaf)],
         };
-        let shape = Shape::of::<E>(writer.sizes);
+        let root_buffer = (shape, shape.root_buffer);
         self.pages
-            .settle(&mut links, writer, shape.root_buffer, (true, true));
+            .settle(&mut links, writer, root_buffer, (true, true));
         // A root with a single child is replaced by that child.
         while let [link] = &mut links[..]
             && matches!(link.node(&self.pages), Node::Inner(_))
@@ -102,7 +120,7 @@ impl<E: Entry> Tree<E> {
                 _ => break,
             }
             self.pages
-                .settle(&mut links, writer, shape.root_buffer, (true, true));
+                .settle(&mut links, writer, root_buffer, (true, true));
         }
         loop {
             let root = Link::of(Bytes::new(), Node::Inner(links));
@@ -126,10 +144,9 @@ impl Pages {
         &mut self,
         links: &mut Vec<Link<E>>,
         writer: &mut PageWriter<'_>,
-        marks: Watermarks,
+        (shape, marks): (Shape, Watermarks),
         (is_first, is_last): (bool, bool),
     ) {
-        let shape = Shape::of::<E>(writer.sizes);
         self.flush(links, marks);
         if !links.iter().any(|link| link.is_changed) {
             return;
@@ -140,7 +157,7 @@ impl Pages {
             if link.is_changed
                 && let Some(Node::Inner(below)) = link.node.get_mut().map(|node| &mut **node)
             {
-                self.settle(below, writer, shape.buffer, edges);
+                self.settle(below, writer, (shape, shape.buffer), edges);
             }
         }
         let mut joined: Vec<Link<E>> = Vec::with_capacity(count);

@@ -26,9 +26,10 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mds_types::slot::{slot_of, tag_of_slot};
-use mds_types::{Body, Collection, Hlc, NodeId, Version, planted};
+use mds_types::{Body, Collection, FeatureLevel, Hlc, NodeId, Version, planted};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::Profile;
 pub(crate) use super::orphans::Dropped;
 pub use super::orphans::OrphanList;
 pub use super::reader::PageCache;
@@ -53,13 +54,25 @@ pub(crate) type PageName = [u8; PAGE_NAME_BYTES];
 /// The most trees that one collection has.
 pub(crate) const TREES_MAX: usize = u8::MAX as usize;
 
+/// The most bytes that one command moves into pages, if a record could hold them instead. A Paxos
+/// round on several keys writes little more.
+pub(crate) const MOVED_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// A value may always be rewritten if it is at most this many times as long as the arguments of the
+/// commands that change it.
+const REWRITE_FACTOR: usize = 4;
+
+/// A run that has written this many pages writes no more of them just to keep records short.
+const OPTIONAL_PAGES_MAX: usize = 256;
+
 /// The number of the page that names a tree's owner.
 const OWNER: u64 = 0;
 
 /// The sizes that decide when a collection is stored in pages, and how large these are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sizes {
-    /// A collection of up to this size is stored in its own record.
+    /// A value of up to this size is stored in its own record. For a list or a stream that gets
+    /// small changes, the limit is an eighth of it.
     pub whole_bytes_max: usize,
     /// The size of a page, unless a single element is longer.
     pub page_bytes_max: usize,
@@ -318,8 +331,10 @@ pub(crate) fn paged(locations: &[&Location]) -> BytesMut {
 pub(crate) struct PageWriter<'a> {
     pub(crate) key: &'a Bytes,
     pub(crate) sizes: Sizes,
-    /// Whether the pending entries of a stream's groups may be stored in pages.
-    pub(crate) pages_pending: bool,
+    /// The cluster's feature level.
+    pub(crate) level: FeatureLevel,
+    /// The total length of the arguments of the run's writes.
+    pub(crate) argument_bytes: usize,
     /// The longest value allowed.
     pub(crate) bytes_max: usize,
     /// The ballot that names new trees, and the number of trees named after it.
@@ -332,12 +347,31 @@ pub(crate) struct PageWriter<'a> {
 impl PageWriter<'_> {
     /// Whether a collection of this size belongs in its own record. The threshold is lower for one
     /// that has pages, so that it does not switch back and forth.
-    pub(crate) fn is_whole(&self, elements: usize, bytes: usize, has_pages: bool) -> bool {
-        let most = match has_pages {
-            true => self.sizes.whole_bytes_max / 4,
-            false => self.sizes.whole_bytes_max,
+    pub(crate) fn is_whole(
+        &self,
+        profile: Profile,
+        (elements, bytes): (usize, usize),
+        has_pages: bool,
+    ) -> bool {
+        let is_strict = match has_pages {
+            true => self.level >= FeatureLevel::PAGED_STRINGS,
+            false => self.keeps_records_short() && bytes > REWRITE_FACTOR * self.argument_bytes,
         };
-        bytes <= most || elements <= FEW && bytes <= self.bytes_max
+        let (mut most, mut few) = (self.sizes.whole_bytes_max, FEW);
+        match profile {
+            Profile::Queue if is_strict => most /= 8,
+            Profile::Uneven if is_strict && bytes <= MOVED_BYTES_MAX => few = 0,
+            _ => {}
+        }
+        if has_pages {
+            most /= 4;
+        }
+        bytes <= most || elements <= few && bytes <= self.bytes_max
+    }
+
+    /// Whether pages are written early, so that the next changes rewrite shorter records.
+    pub(crate) fn keeps_records_short(&self) -> bool {
+        self.level >= FeatureLevel::PAGED_STRINGS && self.written.len() < OPTIONAL_PAGES_MAX
     }
 
     /// The existing location of a tree or a new one. Writes the owner page if necessary.
@@ -373,5 +407,6 @@ impl PageWriter<'_> {
     }
 }
 
-/// Up to this many elements stay in their record at any length, because pages would gain nothing.
-const FEW: usize = 8;
+/// Up to this many elements of similar size stay in their record at any length, because pages would
+/// gain little.
+pub(crate) const FEW: usize = 8;

@@ -129,6 +129,11 @@ impl PageReader {
         }
     }
 
+    /// Whether there is memory for a buffer of this size. If not, commands are stopped.
+    pub(crate) fn reserve(&self, bytes: usize) -> bool {
+        self.0.borrow_mut().headroom.reserve(bytes)
+    }
+
     pub(crate) fn is_out_of_memory(&self) -> bool {
         self.0.borrow().headroom.is_exhausted
     }

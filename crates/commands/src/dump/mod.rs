@@ -28,7 +28,7 @@ use crate::types::set::Set;
 use crate::types::stream::dumped::Layout;
 use crate::types::stream::{Stream, dumped as stream};
 use crate::types::zset::SortedSet;
-use crate::value::{Data, Form, Value};
+use crate::value::{Form, Value};
 use crate::{Args, Change, Refusal, Reply, WorkingSet, double_text, parse_double};
 
 /// The version and the checksum.
@@ -96,11 +96,9 @@ fn dump(call: &mut Call<'_>) -> Outcome {
     };
     let (mut out, mut format) = (Writer::default(), FORMAT);
     match value.data.collection() {
-        None => {
+        None | Some(Collection::String) => {
             out.byte(form::STRING);
-            if let Data::String(bytes) = &value.data {
-                out.string(bytes);
-            }
+            out.string(&call.db.whole_string(call.word(1))?.unwrap_or_default());
         }
         Some(Collection::List) => {
             let list = call.see::<List>(1)?.cloned().unwrap_or_default();
@@ -285,9 +283,8 @@ impl Dumped {
     fn put(self, db: &mut WorkingSet, key: &Bytes) -> Result<(), Refusal> {
         match self {
             Dumped::String(bytes) => {
-                db.check_length(bytes.len())?;
                 let value = Value {
-                    data: Data::String(bytes),
+                    data: db.string_data(bytes)?,
                     expires_at_ms: None,
                 };
                 db.replace(key, Some(value));

@@ -126,7 +126,7 @@ fn type_of(call: &mut Call<'_>) -> Outcome {
 /// The reply of `TYPE`.
 pub fn type_name(collection: Option<Collection>) -> &'static str {
     match collection {
-        None => "string",
+        None | Some(Collection::String) => "string",
         Some(Collection::Hash) => "hash",
         Some(Collection::List) => "list",
         Some(Collection::Set) => "set",
@@ -207,11 +207,11 @@ fn copy(call: &mut Call<'_>) -> Outcome {
 }
 
 fn mget(call: &mut Call<'_>) -> Outcome {
-    let value = |key| match call.db.value(key).map(|value| &value.data) {
-        Some(Data::String(bytes)) => Reply::Bulk(bytes.clone()),
-        _ => Reply::Nil,
-    };
-    Ok(Reply::Array(call.words[1..].iter().map(value).collect()))
+    let mut values = Vec::with_capacity(call.len() - 1);
+    for key in call.rest(1) {
+        values.push(call.db.whole_string(key)?.map_or(Reply::Nil, Reply::Bulk));
+    }
+    Ok(Reply::Array(values))
 }
 
 fn set_all(call: &mut Call<'_>) {
@@ -282,6 +282,7 @@ impl WorkingSet {
                 packed(count, longest, "skiplist")
             }
             Some(Collection::Stream) => "stream",
+            Some(Collection::String) => "raw",
             Some(Collection::Page) => return None,
         })
     }

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::args::SYNTAX_ERROR;
 use crate::btree::pages::{Opened, PageWriter, paged, whole};
-use crate::btree::{Entry, Tree};
+use crate::btree::{Entry, Profile, Tree};
 use crate::call::{Call, Outcome, count_of, places_between};
 use crate::part::{measure_part, part_bytes, put_part, take_part};
 use crate::spec::{Spec, commands};
@@ -24,6 +24,7 @@ pub(crate) struct List {
 /// An element of a list.
 impl Entry for Bytes {
     const IS_SCATTERED: bool = false;
+    const PROFILE: Profile = Profile::Queue;
 
     fn put(&self, out: &mut BytesMut) {
         put_part(out, self);

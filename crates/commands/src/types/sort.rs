@@ -19,7 +19,6 @@ use crate::types::hash::Hash;
 use crate::types::list::List;
 use crate::types::set::Set;
 use crate::types::zset::SortedSet;
-use crate::value::Data;
 use crate::{Args, Change, Flags, Refusal, Reply, WRONG_TYPE, WorkingSet, lookup, parse_double};
 
 /// The most keys that one run requests. The caller enforces its own limit on the total.
@@ -67,10 +66,7 @@ impl<'a> Pattern<'a> {
         match self.field {
             // A key of another type has no such field.
             Some(field) => db.see::<Hash>(&key).ok()??.get(field),
-            None => match &db.value(&key)?.data {
-                Data::String(bytes) => Some(bytes.clone()),
-                _ => None,
-            },
+            None => db.whole_string(&key).ok()?,
         }
     }
 }
@@ -235,6 +231,8 @@ fn run(call: &mut Call<'_>, may_store: bool) -> Outcome {
         }
     });
     let replies: Vec<Option<Bytes>> = replies.collect();
+    // The patterns have skipped the strings that exceeded this limit.
+    call.db.count_assembled(0)?;
     let Some(target) = options.target else {
         let replies = replies.into_iter();
         let replies = replies.map(|value| value.map_or(Reply::Nil, Reply::Bulk));

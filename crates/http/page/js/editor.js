@@ -81,8 +81,10 @@ export function editor(key, context, collections) {
   async function edit() {
     try {
       const answer = await session.ask(path)
-      const value = new Uint8Array(await answer.arrayBuffer())
-      if (value.length > EDITED_BYTES_MAX)
+      const isLong = Number(answer.headers.get('content-length')) > EDITED_BYTES_MAX
+      if (isLong) await answer.body?.cancel()
+      const value = new Uint8Array(isLong ? [] : await answer.arrayBuffer())
+      if (isLong || value.length > EDITED_BYTES_MAX)
         said.textContent = 'This value is too long to edit here. Use `mydatastore put` or curl.'
       else write(value, answer.headers.get('x-mds-version') ?? '', answer.headers.get('x-mds-expires-at-ms'))
     } catch (error) {

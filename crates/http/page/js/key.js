@@ -59,8 +59,13 @@ const card = (replica, kind) =>
 /** @param {Replica} replica */
 function value(replica) {
   if (replica.type) return h('p', { class: 'state' }, `a ${kindOf(replica.type)} of length ${replica.length}`)
+  if (replica.value === undefined && replica.value_bytes)
+    return h('p', { class: 'state' }, `a string of ${bytes(replica.value_bytes)}`)
   return viewer(decode(replica.value ?? ''), replica.value_bytes)
 }
+
+/** The most bytes of a string that the screen loads. A bitmap can have 512 MiB. */
+const SHOWN_BYTES_MAX = 16 * 1024 * 1024
 
 /** @param {Replica} replica @param {boolean} expired */
 const facts = ({ type, length, value_bytes = 0, page_bytes = 0, expires_at_ms: at }, expired) => [
@@ -125,7 +130,18 @@ export function keyScreen(db, address) {
   /** The value as `/v1/kv` gives it: a string, or a short collection as JSON. */
   async function whole() {
     const answer = await session.ask(`/v1/kv/${key}?db=${db}${context.isPeeking() ? '&r=1' : ''}`)
-    return viewer(new Uint8Array(await answer.arrayBuffer()))
+    const size = Number(answer.headers.get('content-length'))
+    if (size <= SHOWN_BYTES_MAX || !answer.body) return viewer(new Uint8Array(await answer.arrayBuffer()))
+    const [reader, beginning] = [answer.body.getReader(), new Uint8Array(SHOWN_BYTES_MAX)]
+    let filled = 0
+    while (filled < SHOWN_BYTES_MAX) {
+      const piece = (await reader.read()).value?.subarray(0, SHOWN_BYTES_MAX - filled)
+      if (!piece) break
+      beginning.set(piece, filled)
+      filled += piece.length
+    }
+    await reader.cancel()
+    return viewer(beginning.subarray(0, filled), size)
   }
 
   /** @param {Replica} replica */

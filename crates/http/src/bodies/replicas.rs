@@ -46,7 +46,7 @@ pub struct ReplicaBody {
     /// Bytes in the pages of a long collection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page_bytes: Option<u64>,
-    /// The value's beginning, percent-encoded. Not of collections.
+    /// The value's beginning, percent-encoded. Not of collections or paged strings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
     /// What it is, if it is a collection: as Redis' `TYPE` says.

@@ -200,6 +200,13 @@ impl FakeDatabase {
         self.state.lock().unwrap().activity = Some(activity);
     }
 
+    /// Stores a record of any type.
+    pub(crate) fn store(&self, key: &Bytes, body: Body) {
+        let (op, options) = (Op::Get { key: key.clone() }, Default::default());
+        let request = Request { op, options };
+        self.state.lock().unwrap().write(&request, key, body, None);
+    }
+
     /// Sets the count of this node's records.
     pub(crate) fn set_count(&self, count: Count) {
         self.state.lock().unwrap().count = count;

@@ -29,6 +29,7 @@ use self::filter::Filter;
 use super::access::Asker;
 use super::bodies::{PageBody, RecordBody};
 use super::keyspace::Keyspace;
+use super::pages::{Reader, Shown};
 use super::query::Query;
 use super::reply::{self, Refusal, bad_request};
 use super::{App, Shared, collections, key, kv, limits};
@@ -58,11 +59,19 @@ async fn scan_asked(
         .map_err(bad_request)?
         .ok_or_else(|| bad_request("partition is missing; use /v1/list to list all partitions"))?;
     let after = query.bytes("after").map(Bytes::copy_from_slice);
-    let (records, next) = page
+    let (found, mut next) = page
         .ask(app, PartitionId(partition), after, page.limit)
         .await?;
+    let (mut records, mut paged_bytes) = (Vec::new(), 0);
+    for record in &found {
+        paged_bytes += page.add(app, record, &mut records).await?;
+        if paged_bytes >= limits::PAGE_BYTES_MAX {
+            next = Some(record.key.clone());
+            break;
+        }
+    }
     let body = PageBody {
-        records: records.iter().map(|record| page.body(record)).collect(),
+        records,
         next: next.map(|after| key::encode(&after)),
     };
     Ok(reply::json(StatusCode::OK, &body))
@@ -127,9 +136,13 @@ async fn list_asked(
             .is_some_and(|last| *last.key > *prefix && !last.key.starts_with(prefix));
         let mut passing = found.iter().filter(|record| filter.passes(record));
         let mut last = None;
-        for record in passing.by_ref().take(left as usize) {
-            bytes += record.encoded_len();
-            records.push(page.body(record));
+        let mut paged_bytes = 0;
+        while records.len() < page.limit as usize
+            && paged_bytes < limits::PAGE_BYTES_MAX
+            && let Some(record) = passing.next()
+        {
+            let added = page.add(app, record, &mut records).await?;
+            (bytes, paged_bytes) = (bytes + record.encoded_len() + added, paged_bytes + added);
             last = Some(record.key.clone());
         }
         match next {
@@ -234,8 +247,37 @@ impl PageOptions {
         }
     }
 
+    /// Adds a record to a reply, with its value if that is wanted. Returns by how much the value is
+    /// longer than the record.
+    async fn add(
+        &self,
+        app: &Arc<App>,
+        record: &Record,
+        reply: &mut Vec<RecordBody>,
+    ) -> Result<usize, Refusal> {
+        let (mut body, mut bytes) = (self.body(record), 0);
+        if self.values {
+            let mut reader = Reader::new(app, record.key.clone(), self.options.clone());
+            let read = reader.read(Some(record)).await;
+            let read = read.map_err(|error| Box::new(reply::refused(&error)))?;
+            // The key is read again if its pages have changed.
+            let (Some(version), Some(value)) = (read.version, read.value) else {
+                return Ok(0);
+            };
+            let kind = match &value {
+                Shown::Collection(collection, _) => Some(*collection),
+                Shown::String(_) | Shown::LongString(..) => None,
+            };
+            let value = value.into_bytes();
+            bytes = value.len().saturating_sub(record.encoded_len());
+            (body.kind, body.value) = (Some(type_name(kind).to_owned()), Some(key::encode(&value)));
+            (body.version, body.expires_at_ms) = (version.to_string(), read.expires_at_ms);
+        }
+        reply.push(body);
+        Ok(bytes)
+    }
+
     fn body(&self, record: &Record) -> RecordBody {
-        let value = record.value().map_or(&[][..], |value| value);
         let (database, name) = (database_of(&record.key), client_key(&record.key));
         let key = self.keyspace.map_or(&record.key, |_| &name);
         RecordBody {
@@ -246,14 +288,7 @@ impl PageOptions {
             length: collections::length(record),
             version: record.version.to_string(),
             value_bytes: collections::value_bytes(record),
-            value: self.values.then(|| match record.collection() {
-                None => key::encode(value),
-                Some(collection) => {
-                    let value = record.value().cloned().unwrap_or_default();
-                    let document = collections::document(collection, &value).to_string();
-                    key::encode(document.as_bytes())
-                }
-            }),
+            value: None,
             expires_at_ms: record.expires_at_ms,
         }
     }

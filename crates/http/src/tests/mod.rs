@@ -13,6 +13,7 @@ mod keyspaces;
 mod limits;
 mod metrics;
 mod page;
+mod pages;
 mod profile;
 mod replicas;
 mod simulate;

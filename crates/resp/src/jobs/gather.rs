@@ -5,6 +5,7 @@ use mds_node::api::{Now, Op, Outcome, RequestError};
 
 use mds_commands::Reply;
 use mds_exec::{Program, Watched};
+use mds_types::Collection;
 
 use super::{failed, unexpected};
 use crate::answer::Answer;
@@ -143,6 +144,12 @@ impl Gather {
                     value, collection, ..
                 }),
             ) => {
+                // A Paxos round reads the pages of a string.
+                if collection == Some(Collection::String) && self.error.is_none() {
+                    let keys = vec![self.keys[part as usize].clone()];
+                    let program = Program::builtin([Bytes::from_static(b"MGET"), keys[0].clone()]);
+                    return wanted.push((part, Op::Update { keys, program }));
+                }
                 // For `MGET` what is no string is not there.
                 let value = value.filter(|_| collection.is_none());
                 if let (Some(value), Some(place)) = (value, self.values.get_mut(part as usize)) {
@@ -150,6 +157,21 @@ impl Gather {
                     *place = Reply::Bulk(value);
                 }
             }
+            (GatherKind::Values, Ok(Outcome::Updated { reply, .. })) => match reply {
+                Reply::Array(values) => {
+                    if let ([Reply::Bulk(value)], Some(place)) =
+                        (&values[..], self.values.get_mut(part as usize))
+                    {
+                        self.bytes += value.len();
+                        *place = Reply::Bulk(value.clone());
+                    }
+                }
+                Reply::Error(why) => {
+                    let why = why.strip_prefix("ERR ").unwrap_or(&why);
+                    self.fail(part, RequestError::BadRequest(why.to_owned()));
+                }
+                _ => self.fail(part, unexpected()),
+            },
             (GatherKind::Watch, Ok(Outcome::Read { .. })) => {}
             (GatherKind::Exists, Ok(Outcome::Read { value, .. })) => {
                 self.count += i64::from(value.is_some());
@@ -173,20 +195,18 @@ impl Gather {
             (GatherKind::Delete | GatherKind::Write(_), Ok(Outcome::Written { acked, .. })) => {
                 self.acked_min = Some(self.acked_min.map_or(acked, |least| least.min(acked)));
             }
-            (_, result) => {
-                let error = result.err().unwrap_or_else(unexpected);
-                if self
-                    .error
-                    .as_ref()
-                    .is_none_or(|(earliest, _)| part < *earliest)
-                {
-                    self.error = Some((part, error));
-                    (self.values, self.bytes) = (Vec::new(), 0);
-                }
-            }
+            (_, result) => self.fail(part, result.err().unwrap_or_else(unexpected)),
         }
         self.running -= 1;
         self.want_more(wanted);
+    }
+
+    /// Keeps the error of the earliest part.
+    fn fail(&mut self, part: u32, error: RequestError) {
+        if self.error.as_ref().is_none_or(|(first, _)| part < *first) {
+            self.error = Some((part, error));
+            (self.values, self.bytes) = (Vec::new(), 0);
+        }
     }
 
     /// What is watched from now on.

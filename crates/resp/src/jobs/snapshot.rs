@@ -85,6 +85,16 @@ impl Snapshot {
         }
     }
 
+    /// A command on one key, whose record has been read.
+    pub(crate) fn of_found(key: Bytes, found: Found, program: Program) -> Snapshot {
+        Snapshot {
+            versions: vec![found.version],
+            found: vec![Some(found)],
+            next: 1,
+            ..Snapshot::new(vec![key], program)
+        }
+    }
+
     /// The keys that it names; none if it may read any.
     pub(super) fn keys(&self) -> Option<&[Bytes]> {
         (!self.program.finds_keys()).then(|| &self.keys[..self.said])
@@ -103,6 +113,7 @@ impl Snapshot {
     /// Begins with the record that the previous command on the same key was answered from, if any.
     pub(crate) fn follow(&mut self, previous: &Snapshot) {
         self.pages = previous.pages.clone();
+        self.next = 0;
         if previous.is_answered_from_read {
             self.found[0] = previous.found[0].clone();
             (self.versions[0], self.next) = (previous.versions[0], 1);
@@ -134,6 +145,7 @@ impl Snapshot {
         if is_one_moment {
             let seed = self.now.mono_ns;
             let mut db = WorkingSet::new(self.now.wall_ms(), VALUE_BYTES_MAX, seed);
+            db.set_assembled_bytes_max(COMBINED_BYTES_MAX);
             for (key, found) in self.keys.iter().zip(&self.found) {
                 db.place(key.clone(), found.clone());
             }

@@ -15,7 +15,7 @@ use std::ops::Range;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::btree::pages::{Location, Opened, PageWriter};
-use crate::btree::{Entry, Tree, cmp_numbered};
+use crate::btree::{Entry, Profile, Tree, cmp_numbered};
 use crate::fields::{self, Field};
 use crate::part::{measure_part, part_bytes, put_part, read_part, take_part};
 
@@ -38,6 +38,7 @@ fn sort_key_of(at_ms: u64, name: &[u8]) -> Bytes {
 
 impl Entry for Timed {
     const IS_SCATTERED: bool = true;
+    const PROFILE: Profile = Profile::Uneven;
 
     fn put(&self, out: &mut BytesMut) {
         out.put_u64(self.at_ms);

@@ -349,8 +349,9 @@ fn a_writer_purges_more_fields_than_it_adds() {
 }
 
 #[test]
-fn few_large_values_stay_in_one_record_if_they_fit() {
+fn below_level_9_few_large_values_stay_in_one_record_if_they_fit() {
     let mut bench = Bench::default();
+    bench.level = Some(mds_types::FeatureLevel::REDIS_7_4);
     let large = "x".repeat(400_000);
     for (command, trees) in [
         (format!("HSET h a {large} b {large}"), 0),

@@ -88,7 +88,7 @@ pub(crate) fn write(stream: &Stream, layout: Layout, now_ms: u64, out: &mut Writ
             out.length(pending.deliveries);
         }
         out.length(group.consumers.len() as u64);
-        for (name, consumer) in &group.consumers {
+        for (name, consumer) in group.consumers.iter() {
             out.string(name);
             out.bytes(&consumer.seen_ms.to_le_bytes());
             if layout >= Layout::WithTimes {
@@ -300,7 +300,7 @@ fn read_group(stream: &Stream, reader: &mut Reader, layout: Layout) -> Result<Gr
             list(reader, Some(&name), position)?;
         }
         let consumer = Consumer { seen_ms, active_ms };
-        if group.consumers.insert(name, consumer).is_some() {
+        if !group.consumers.set(name, consumer) {
             return Err(BAD_DATA.into());
         }
     }

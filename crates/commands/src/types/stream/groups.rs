@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::entries::{bound, id, new_read_option, read_reply, reading};
 use super::release::{claim_idle, with_history};
-use super::{Consumer, Group, Id, Pending, Stream, entry_reply};
+use super::{Group, Id, Pending, Stream, entry_reply};
 use crate::args::{NOT_AN_INTEGER, SYNTAX_ERROR};
 use crate::call::{Call, Outcome, count_of, flag};
 use crate::spec::{Spec, commands};
@@ -43,16 +43,9 @@ impl Group {
         let known = self.consumers.get(name);
         let must_store = known.is_none_or(|it| now_ms.saturating_sub(it.seen_ms) >= SEEN_GRAIN_MS);
         if must_store {
-            self.see(name, now_ms);
+            self.consumers.see(name, now_ms, false);
         }
         must_store
-    }
-
-    /// Creates the consumer if necessary, and updates its seen time.
-    pub(super) fn see(&mut self, name: &Bytes, now_ms: u64) -> &mut Consumer {
-        let consumer = self.consumers.entry(name.clone()).or_default();
-        consumer.seen_ms = now_ms;
-        consumer
     }
 }
 
@@ -152,17 +145,17 @@ fn xgroup(call: &mut Call<'_>) -> Outcome {
         "CREATECONSUMER" => {
             let stream = call.edit::<Stream>(2)?.ok_or(NEEDS_KEY)?;
             let group = stream.groups.get_mut(name);
-            let group = group.filter(|group| !group.consumers.contains_key(&consumer));
+            let group = group.filter(|group| !group.consumers.contains(&consumer));
             let Some(group) = group else {
                 return flag(false);
             };
-            group.see(&consumer, now_ms);
+            group.consumers.see(&consumer, now_ms, false);
             (Reply::Integer(1), NEW_CONSUMER)
         }
         _ => {
             let stream = call.edit::<Stream>(2)?.ok_or(NEEDS_KEY)?;
             let group = stream.groups.get_mut(name);
-            let group = group.filter(|group| group.consumers.contains_key(&consumer));
+            let group = group.filter(|group| group.consumers.contains(&consumer));
             let Some(group) = group else {
                 return flag(false);
             };
@@ -192,7 +185,7 @@ fn deliver(
     let Some(mut group) = stream.groups.remove(name) else {
         return Vec::new();
     };
-    group.see(consumer, now_ms).active_ms = Some(now_ms);
+    group.consumers.see(consumer, now_ms, true);
     let mut replies = Vec::with_capacity(entries.len());
     for (id, fields) in entries {
         group.read = match group.read {
@@ -228,7 +221,7 @@ fn deliver_again(
     let Some(mut group) = stream.groups.remove(name) else {
         return Vec::new();
     };
-    group.see(consumer, now_ms);
+    group.consumers.see(consumer, now_ms, false);
     let own = after
         .next()
         .into_iter()
@@ -290,7 +283,7 @@ fn xreadgroup(call: &mut Call<'_>) -> Outcome {
         let Some(its) = stream.groups.get_mut(group) else {
             continue;
         };
-        let is_new = !its.consumers.contains_key(consumer);
+        let is_new = !its.consumers.contains(consumer);
         let must_store = its.record_poll(consumer, now_ms);
         let (who, count) = ((group, consumer), reading.count);
         let replies = match (after, reading.idle_ms) {
@@ -378,8 +371,8 @@ fn xpending(call: &mut Call<'_>) -> Outcome {
         };
         let counts = group
             .consumers
-            .keys()
-            .map(|name| (name, group.pending.count_of(Some(name))));
+            .iter()
+            .map(|(name, _)| (name, group.pending.count_of(Some(name))));
         let counts = counts
             .filter(|(_, count)| *count > 0)
             .map(|(consumer, count)| {
@@ -526,7 +519,7 @@ fn xclaim(call: &mut Call<'_>) -> Outcome {
         if !known.as_ref().map_or(is_forced, is_due) {
             continue;
         }
-        group.see(&claim.consumer, now_ms).active_ms = Some(now_ms);
+        group.consumers.see(&claim.consumer, now_ms, true);
         let pending = known.unwrap_or_else(|| Pending {
             id,
             consumer: None,
@@ -602,7 +595,7 @@ fn xautoclaim(call: &mut Call<'_>) -> Outcome {
             continue;
         }
         group.pending.put(claim.take(pending));
-        group.see(&claim.consumer, now_ms).active_ms = Some(now_ms);
+        group.consumers.see(&claim.consumer, now_ms, true);
         replies.push(claim.reply(id, &fields));
         count -= 1;
     };

@@ -6,13 +6,13 @@
 //! entry     id | parts                 fields and values in turn; in pages too
 //! group     name | last id | read + 1  0: not known
 //!           | consumers | pending
-//! consumer  name | seen ms | active ms + 1
 //! ```
 //!
 //! Every list except that of the entries is preceded by its length. Numbers are varints, and an ID
-//! is two of them. A stream may be empty. [`pending`] and [`producers`] describe their own formats.
-//! The locations of the trees are stored in the reverse order of their roots.
+//! is two of them. A stream may be empty. [`consumers`], [`pending`] and [`producers`] describe
+//! their own formats. The locations of the trees are stored in the reverse order of their roots.
 
+mod consumers;
 pub(crate) mod deletion;
 pub(crate) mod dumped;
 pub(crate) mod entries;
@@ -27,13 +27,14 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-use mds_types::{Body, Collection};
+use mds_types::{Body, Collection, FeatureLevel};
 
+use self::consumers::{Consumer, Consumers};
 use self::pending::{Pending, PendingList};
 use self::producers::Producers;
 use crate::Reply;
-use crate::btree::pages::{Opened, PageReader, PageWriter, TREES_MAX, paged, whole};
-use crate::btree::{Entry, Tree, cmp_numbered};
+use crate::btree::pages::{Location, Opened, PageReader, PageWriter, TREES_MAX, paged, whole};
+use crate::btree::{Entry, Profile, Tree, cmp_numbered};
 use crate::part::{
     measure_part, number_at, part_bytes, put_number, put_part, read_number, take_number, take_part,
 };
@@ -146,6 +147,7 @@ type StreamEntry = (Id, Vec<Bytes>);
 
 impl Entry for StreamEntry {
     const IS_SCATTERED: bool = false;
+    const PROFILE: Profile = Profile::Queue;
 
     fn put(&self, out: &mut BytesMut) {
         self.0.put(out);
@@ -216,15 +218,8 @@ struct Group {
     last: Id,
     /// `entries-read`, if it is known.
     read: Option<u64>,
-    consumers: BTreeMap<Bytes, Consumer>,
+    consumers: Consumers,
     pending: PendingList,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct Consumer {
-    seen_ms: u64,
-    /// The time of its last delivery.
-    active_ms: Option<u64>,
 }
 
 fn entry_reply(id: Id, fields: &[Bytes]) -> Reply {
@@ -273,10 +268,7 @@ impl Form for Stream {
     fn encode(&mut self, writer: &mut PageWriter<'_>) -> Bytes {
         let is_whole = self.entries.pack(writer);
         self.pack_others(writer);
-        let of_groups = self
-            .groups
-            .values()
-            .flat_map(|group| group.pending.locations());
+        let of_groups = self.groups.values().flat_map(Group::locations);
         let of_producers = self.producers.iter().filter_map(|it| it.location());
         let others = of_producers.chain(of_groups);
         let mut locations: Vec<_> = others.chain(self.entries.location()).collect();
@@ -308,6 +300,7 @@ impl Form for Stream {
         self.entries.detach();
         self.producers.iter_mut().for_each(|it| it.detach());
         for group in self.groups.values_mut() {
+            group.consumers.detach();
             group.pending.detach();
         }
     }
@@ -318,9 +311,8 @@ impl Form for Stream {
 
     fn bytes(&self) -> usize {
         let of_group = |(name, group): (&Bytes, &Group)| {
-            let names = group.consumers.keys().map(|name| part_bytes(name.len()));
-            let numbers = 1 + group.consumers.len() + group.pending.len();
-            part_bytes(name.len()) + names.sum::<usize>() + numbers * NUMBERS_BYTES
+            let numbers = 1 + group.pending.len();
+            part_bytes(name.len()) + group.consumers.bytes() + numbers * NUMBERS_BYTES
         };
         let of_groups: usize = self.groups.iter().map(of_group).sum();
         let of_producers = self.producers.as_ref().map_or(0, |it| it.bytes());
@@ -332,35 +324,26 @@ impl Group {
     fn put(&self, out: &mut BytesMut) {
         self.last.put(out);
         put_number(out, self.read.map_or(0, |read| read.saturating_add(1)));
-        put_number(out, self.consumers.len() as u64);
-        for (name, consumer) in &self.consumers {
-            put_part(out, name);
-            put_number(out, consumer.seen_ms);
-            put_number(out, consumer.active_ms.map_or(0, |ms| ms.saturating_add(1)));
-        }
-        let names: Vec<Bytes> = self.consumers.keys().cloned().collect();
+        let names = self.consumers.write(|| self.pending.names_in_record(), out);
         self.pending.write(&names, out);
     }
 
     fn take(opened: &mut Opened) -> Option<Group> {
-        let bytes = &mut opened.bytes;
-        let mut group = Group {
-            last: Id::take(bytes)?,
-            read: take_number(bytes)?.checked_sub(1),
-            ..Group::default()
-        };
-        let mut names = Vec::new();
-        for _ in 0..take_number(bytes)? {
-            let name = take_part(bytes)?;
-            let consumer = Consumer {
-                seen_ms: take_number(bytes)?,
-                active_ms: take_number(bytes)?.checked_sub(1),
-            };
-            group.consumers.insert(name.clone(), consumer);
-            names.push(name);
-        }
-        group.pending = PendingList::read(&names, opened)?;
-        Some(group)
+        let last = Id::take(&mut opened.bytes)?;
+        let read = take_number(&mut opened.bytes)?.checked_sub(1);
+        let (consumers, names) = Consumers::read(opened)?;
+        Some(Group {
+            last,
+            read,
+            consumers,
+            pending: PendingList::read(&names, opened)?,
+        })
+    }
+
+    /// The locations of its trees, in the order of their roots.
+    fn locations(&self) -> impl Iterator<Item = &Location> {
+        let of_consumers = self.consumers.location().into_iter();
+        of_consumers.chain(self.pending.locations())
     }
 }
 
@@ -368,8 +351,7 @@ impl Stream {
     /// Producers and groups get pages only while the record has room for the locations of their
     /// trees.
     fn pack_others(&mut self, writer: &mut PageWriter<'_>) {
-        let lists = self.groups.values().map(|group| &group.pending);
-        let mut locations = 1 + lists.flat_map(PendingList::locations).count();
+        let mut locations = 1 + self.groups.values().flat_map(Group::locations).count();
         if let Some(producers) = &mut self.producers
             && (producers.location().is_some() || locations < TREES_MAX)
         {
@@ -379,9 +361,16 @@ impl Stream {
         for Group { pending, .. } in self.groups.values_mut() {
             let own = pending.locations().count();
             let room = TREES_MAX.saturating_sub(locations) + own;
-            if own > 0 || writer.pages_pending && room >= 2 {
+            if own > 0 || writer.level >= FeatureLevel::PENDING_PAGES && room >= 2 {
                 pending.pack(writer, room);
                 locations = locations - own + pending.locations().count();
+            }
+        }
+        for Group { consumers, .. } in self.groups.values_mut() {
+            let own = usize::from(consumers.location().is_some());
+            if own > 0 || writer.level >= FeatureLevel::PAGED_STRINGS && locations < TREES_MAX {
+                consumers.pack(writer);
+                locations = locations - own + usize::from(consumers.location().is_some());
             }
         }
     }
@@ -409,6 +398,11 @@ impl Stream {
 
     pub(crate) fn length(&self) -> usize {
         self.entries.len()
+    }
+
+    /// An upper bound of the bytes of its entries.
+    pub(crate) fn entry_bytes(&self) -> usize {
+        self.entries.bytes()
     }
 
     fn first(&self) -> Id {

@@ -19,6 +19,7 @@
 //! **Invariant**: all trees of a list hold the same ids, with the same consumers and times.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
 
@@ -360,7 +361,16 @@ impl PendingList {
         }
     }
 
-    /// `consumers`: those of its group, sorted.
+    /// The sorted names of the consumers whose entries are not in pages.
+    pub(super) fn names_in_record(&self) -> Vec<Bytes> {
+        if self.by_consumer.is_some() {
+            return Vec::new();
+        }
+        let names = self.by_id.iter().filter_map(|one| one.consumer.clone());
+        BTreeSet::from_iter(names).into_iter().collect()
+    }
+
+    /// `consumers`: sorted names, among them those of [`PendingList::names_in_record`].
     pub(super) fn write(&self, consumers: &[Bytes], out: &mut BytesMut) {
         if let Some(index) = &self.by_consumer {
             put_number(out, self.by_time.as_ref().map_or(MANY, |_| MANY_BY_TIME));

@@ -55,7 +55,7 @@ pub(super) fn claim_idle(
         (pending.consumer, pending.delivered_ms) = (Some(consumer.clone()), now_ms);
         pending.count_delivery();
         group.pending.put(pending);
-        group.see(consumer, now_ms).active_ms = Some(now_ms);
+        group.consumers.see(consumer, now_ms, true);
     }
     replies
 }

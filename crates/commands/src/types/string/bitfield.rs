@@ -1,5 +1,7 @@
 //! Strings as arrays of integers of any width: `BITFIELD`.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use super::bits::{INVALID_OFFSET, length_for, offset};
@@ -99,8 +101,7 @@ fn parse(words: &[Bytes]) -> Result<Vec<Operation>, Refusal> {
 
 /// Runs the subcommands in order, and stores their writes as one change.
 fn run(call: &mut Call<'_>, operations: &[Operation]) -> Outcome {
-    let text = call.string(1)?.unwrap_or_default();
-    let (old, is_read) = (&text.bytes[..], operations.iter().all(Operation::is_read));
+    let old = call.content(1)?.unwrap_or_default();
     let mut length = 0;
     for operation in operations {
         length_for(call, operation.offset)?;
@@ -109,19 +110,17 @@ fn run(call: &mut Call<'_>, operations: &[Operation]) -> Outcome {
             length = length.max(length_for(call, last)?);
         }
     }
-    // Redis extends the value even if an overflow then prevents the write.
-    let mut new = if is_read {
-        Vec::new()
-    } else {
-        padded(old, length)
-    };
-    let mut is_changed = new.len() > old.len();
+    let mut written = BTreeMap::<usize, [u8; 1]>::new();
     let mut replies = Vec::with_capacity(operations.len());
     for operation in operations {
-        let bytes = if is_read { old } else { &new };
-        let before = operation
-            .kind
-            .number(read(bytes, operation.offset, operation.kind.bits));
+        let (offset, bits) = (operation.offset % 8, operation.kind.bits);
+        let first = (operation.offset / 8) as usize;
+        let covered = first..first + (offset as usize + bits as usize).div_ceil(8);
+        let mut bytes = padded(&old.read(covered.clone()), covered.len());
+        for (index, [byte]) in written.range(covered.clone()) {
+            bytes[index - first] = *byte;
+        }
+        let before = operation.kind.number(read(&bytes, offset, bits));
         let after = match operation.action {
             Action::Get => Some(before),
             Action::Set(number) => operation
@@ -132,13 +131,8 @@ fn run(call: &mut Call<'_>, operations: &[Operation]) -> Outcome {
                 .fit(before + i128::from(change), operation.overflow),
         };
         if let Some(after) = after.filter(|after| *after != before) {
-            write(
-                &mut new,
-                operation.offset,
-                operation.kind.bits,
-                after as u64,
-            );
-            is_changed = true;
+            write(&mut bytes, offset, bits, after as u64);
+            written.extend(covered.zip(bytes.into_iter().map(|byte| [byte])));
         }
         let shown = after.map(|after| match operation.action {
             Action::Add(_) => after,
@@ -147,8 +141,9 @@ fn run(call: &mut Call<'_>, operations: &[Operation]) -> Outcome {
         let shown = shown.and_then(|number| i64::try_from(number).ok());
         replies.push(shown.map_or(Reply::Nil, Reply::Integer));
     }
-    if is_changed {
-        call.store(1, text.with(new), "setbit");
+    // Redis extends the value even if an overflow has prevented the write.
+    if length > old.len() || !written.is_empty() {
+        call.patch(old, length, &Vec::from_iter(written), "setbit");
     }
     Ok(Reply::Array(replies))
 }

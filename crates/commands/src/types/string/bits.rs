@@ -1,15 +1,25 @@
 //! Strings as bitmaps. Bit 0 is the most significant bit of the first byte.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
 
 use super::bitfield::{read, write};
+use super::content::Content;
 use super::{Range, Text, padded};
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome, count_of, flag};
 use crate::spec::{Spec, commands};
-use crate::{Args, Refusal, Reply, integer};
+use crate::value::{Data, Value};
+use crate::{Args, Change, Refusal, Reply, integer};
 
 pub(super) const INVALID_OFFSET: &str = "ERR bit offset is not an integer or out of range";
+
+/// `BITOP` combines paged strings in pieces of this size.
+const PIECE_BYTES: usize = 32 * 1024;
+
+/// The most bytes in the pages of a result of `BITOP`.
+const RESULT_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 fn setbit(call: &mut Call<'_>) -> Outcome {
     let offset = offset(call.arg(2))?;
@@ -18,29 +28,34 @@ fn setbit(call: &mut Call<'_>) -> Outcome {
         b"1" => 1,
         _ => return Err("ERR bit is not an integer or out of range".into()),
     };
-    let old = call.string(1)?.unwrap_or_default();
+    let old = call.content(1)?.unwrap_or_default();
     let length = length_for(call, offset)?;
-    let old_bit = read(&old.bytes, offset, 1);
-    if length > old.bytes.len() || old_bit != bit {
-        let mut new = padded(&old.bytes, length);
-        write(&mut new, offset, 1, bit);
-        call.store(1, old.with(new), "setbit");
+    let mut byte = [byte_at(&old, length - 1)];
+    let old_bit = read(&byte, offset % 8, 1);
+    if length > old.len() || old_bit != bit {
+        write(&mut byte, offset % 8, 1, bit);
+        call.patch(old, length, &[(length - 1, byte)], "setbit");
     }
     flag(old_bit == 1)
 }
 
 fn getbit(call: &mut Call<'_>) -> Outcome {
     let offset = offset(call.arg(2))?;
-    let bytes = call.string(1)?.unwrap_or_default().bytes;
-    length_for(call, offset)?;
-    flag(read(&bytes, offset, 1) == 1)
+    let content = call.content(1)?.unwrap_or_default();
+    let byte = byte_at(&content, length_for(call, offset)? - 1);
+    flag(read(&[byte], offset % 8, 1) == 1)
+}
+
+/// Bytes past the end are zero.
+fn byte_at(content: &Content, index: usize) -> u8 {
+    content.read(index..index + 1).first().copied().unwrap_or(0)
 }
 
 fn bitcount(call: &mut Call<'_>) -> Outcome {
     let span = Span::parse(call, 2)?;
-    let bytes = call.string(1)?.unwrap_or_default().bytes;
-    let range = span.range.within(span.length_of(&bytes));
-    let ones = range.map_or(0, |range| count(&bytes, span.bits(range)));
+    let content = call.content(1)?.unwrap_or_default();
+    let range = span.range.within(span.length_of(&content));
+    let ones = range.map_or(0, |range| content.count(span.bits(range)));
     Ok(Reply::Integer(ones))
 }
 
@@ -52,13 +67,13 @@ fn bitpos(call: &mut Call<'_>) -> Outcome {
     };
     let span = Span::parse(call, 3)?;
     // An absent key is an endless run of zeros.
-    let Some(Text { bytes, .. }) = call.string(1)? else {
+    let Some(content) = call.content(1)? else {
         return Ok(Reply::Integer(-i64::from(bit)));
     };
-    let range = span.range.clamped(span.length_of(&bytes));
+    let range = span.range.clamped(span.length_of(&content));
     // Zeros follow the value, but not a range with an explicit end.
-    let past_end = (!bit && !span.has_end).then_some(bytes.len() * 8);
-    let found = range.and_then(|range| position(&bytes, bit, span.bits(range)).or(past_end));
+    let past_end = (!bit && !span.has_end).then_some(content.len() * 8);
+    let found = range.and_then(|range| content.position(bit, span.bits(range)).or(past_end));
     Ok(found.map_or(Reply::Integer(-1), Reply::length))
 }
 
@@ -149,16 +164,45 @@ fn bitop(call: &mut Call<'_>) -> Outcome {
         let why = format!("ERR BITOP {name} must be called with at least two source keys.");
         return Err(why.into());
     }
-    let sources = call.strings(3)?.into_iter();
-    let sources: Vec<_> = sources.map(|it| it.unwrap_or_default().bytes).collect();
-    let length = sources.iter().map(|bytes| bytes.len()).max().unwrap_or(0);
+    let sources = (3..call.len()).map(|index| Ok(call.content(index)?.unwrap_or_default()));
+    let sources = sources.collect::<Result<Vec<_>, Refusal>>()?;
+    let length = sources.iter().map(Content::len).max().unwrap_or(0);
     if length == 0 {
         call.delete(2);
         return count_of(0);
     }
-    call.db.check_length(length)?;
-    let result = operation.apply(&sources[0], &sources[1..], length);
-    call.store(2, Text::default().with(result), "set");
+    let combine = |range: std::ops::Range<usize>| {
+        let pieces: Vec<_> = sources.iter().map(|it| it.read(range.clone())).collect();
+        operation.apply(&pieces[0], &pieces[1..], range.len())
+    };
+    if sources.iter().all(|it| matches!(it, Content::Plain(_))) {
+        call.db.check_length(length)?;
+        call.store(2, Text::default().with(combine(0..length)), "set");
+        return count_of(length);
+    }
+    let mut result = call.db.new_paged_string();
+    result.extend_to(length);
+    for start in (0..length).step_by(PIECE_BYTES) {
+        let end = length.min(start + PIECE_BYTES);
+        let has_ones =
+            |it: &Content| start < it.len() && it.count((8 * start, 8 * end.min(it.len()) - 1)) > 0;
+        if operation == Operation::Not || sources.iter().any(has_ones) {
+            result.write(start, &combine(start..end));
+        }
+        if result.held_bytes() > RESULT_BYTES_MAX {
+            let why = format!("ERR BITOP would write more than {RESULT_BYTES_MAX} bytes");
+            return Err(call.db.over_limit(why));
+        }
+        if call.db.waits_for_pages() {
+            break;
+        }
+    }
+    let value = Value {
+        data: Data::Paged(Rc::new(result)),
+        expires_at_ms: None,
+    };
+    call.db.replace(call.word(2), Some(value));
+    call.notify(call.word(2), Change::String, "set");
     count_of(length)
 }
 
@@ -193,8 +237,8 @@ impl Span {
     }
 
     /// The length of a value in the unit of the range.
-    fn length_of(&self, bytes: &[u8]) -> usize {
-        bytes.len() * if self.is_of_bits { 8 } else { 1 }
+    fn length_of(&self, content: &Content) -> usize {
+        content.len() * if self.is_of_bits { 8 } else { 1 }
     }
 
     /// Converts a first and a last index to bit offsets.
@@ -214,27 +258,33 @@ pub(super) fn offset(text: &[u8]) -> Result<u64, Refusal> {
 
 /// The length in bytes of a value that contains this bit, unless that exceeds the size limit.
 pub(super) fn length_for(call: &Call<'_>, offset: u64) -> Result<usize, Refusal> {
-    usize::try_from(offset / 8)
-        .ok()
-        .filter(|&byte| byte < call.db.bytes_max())
-        .map(|byte| byte + 1)
-        .ok_or_else(|| call.db.over_limit(INVALID_OFFSET))
+    let length = usize::try_from(offset / 8 + 1).unwrap_or(usize::MAX);
+    call.db.check_growth(length, INVALID_OFFSET)?;
+    Ok(length)
+}
+
+/// Counts all set bits.
+pub(super) fn ones_in(bytes: &[u8]) -> i64 {
+    let (words, rest) = bytes.as_chunks();
+    let words = words.iter().map(|word| u64::from_ne_bytes(*word));
+    let all = words.chain(rest.iter().map(|byte| u64::from(*byte)));
+    all.map(|word| i64::from(word.count_ones())).sum()
 }
 
 /// Counts the set bits in an inclusive range.
-fn count(bytes: &[u8], (first, last): (usize, usize)) -> i64 {
+pub(super) fn count(bytes: &[u8], (first, last): (usize, usize)) -> i64 {
     let part = bytes.get(first / 8..=last / 8).unwrap_or_default();
     let (Some(head), Some(tail)) = (part.first(), part.last()) else {
         return 0;
     };
-    let all: i64 = part.iter().map(|byte| i64::from(byte.count_ones())).sum();
+    let all = ones_in(part);
     let before = u32::from(*head) >> (8 - first % 8);
     let after = u32::from(*tail) & (0x7f >> (last % 8));
     all - i64::from(before.count_ones() + after.count_ones())
 }
 
 /// Finds the first bit with this value in an inclusive range.
-fn position(bytes: &[u8], bit: bool, (first, last): (usize, usize)) -> Option<usize> {
+pub(super) fn position(bytes: &[u8], bit: bool, (first, last): (usize, usize)) -> Option<usize> {
     let flip = if bit { 0 } else { 0xff };
     let part = bytes.get(first / 8..=last / 8)?;
     let mut candidates = part.iter().enumerate().map(|(index, byte)| {

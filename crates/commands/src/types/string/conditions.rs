@@ -54,7 +54,9 @@ impl<'a> Condition<'a> {
         Ok(match self {
             Condition::Absent => call.db.value(call.word(1)).is_none(),
             Condition::Present => call.db.value(call.word(1)).is_some(),
-            Condition::Equal(bytes) => call.string(1)?.is_some_and(|text| text.bytes == bytes),
+            Condition::Equal(bytes) => call
+                .content(1)?
+                .is_some_and(|it| it.len() == bytes.len() && it.read(0..it.len()) == bytes),
             Condition::Different(bytes) => !Condition::Equal(bytes).holds(call)?,
             Condition::DigestEqual(digest) => match call.string(1)? {
                 None => false,

@@ -6,6 +6,9 @@ use crate::call::{Call, Outcome};
 use crate::spec::{Spec, commands};
 use crate::{Args, LongDouble, Refusal, Reply, integer};
 
+/// No longer string is a number.
+const NUMBER_BYTES_MAX: usize = 8 * 1024;
+
 fn incr(call: &mut Call<'_>) -> Outcome {
     add(call, 1)
 }
@@ -49,6 +52,13 @@ fn incrbyfloat(call: &mut Call<'_>) -> Outcome {
 }
 
 pub(super) fn number_text(call: &mut Call<'_>) -> Result<Text, Refusal> {
+    // A paged string is not read only to find that it is no number.
+    if call
+        .content(1)?
+        .is_some_and(|it| it.len() > NUMBER_BYTES_MAX)
+    {
+        return Ok(Text::default());
+    }
     Ok(call.string(1)?.unwrap_or_else(|| Text::default().with("0")))
 }
 

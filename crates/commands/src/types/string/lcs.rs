@@ -33,7 +33,8 @@ fn lcs(call: &mut Call<'_>) -> Outcome {
     }
     let mut string = |index| match call.string(index) {
         Ok(text) => Ok(text.unwrap_or_default().bytes),
-        Err(_) => Err("ERR The specified keys must contain string values"),
+        Err(why) if why != crate::WRONG_TYPE => Err(why),
+        Err(_) => Err("ERR The specified keys must contain string values".into()),
     };
     let (first, second) = (string(1)?, string(2)?);
     let lengths = Lengths::of(&first, &second, call.db.bytes_max());

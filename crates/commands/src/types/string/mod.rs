@@ -13,10 +13,12 @@ pub(crate) mod bitfield;
 pub(crate) mod bits;
 pub(crate) mod bounded;
 mod conditions;
+mod content;
 pub(crate) mod counter;
 pub(crate) mod delete;
 pub(crate) mod hyperloglog;
 pub(crate) mod lcs;
+pub(crate) mod paged;
 pub(crate) mod set;
 mod sketch;
 pub(crate) mod text;
@@ -26,7 +28,7 @@ use bytes::Bytes;
 
 use crate::call::Call;
 use crate::value::{Data, Value};
-use crate::{Args, Change, Refusal, Reply, WRONG_TYPE};
+use crate::{Args, Change, Refusal, Reply};
 
 const TOO_LONG: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
 
@@ -53,18 +55,23 @@ fn reply_with(text: Option<Text>) -> Reply {
 }
 
 impl Call<'_> {
-    /// The string at the key in argument `index`.
+    /// The whole string at the key in argument `index`.
     fn string(&mut self, index: usize) -> Result<Option<Text>, Refusal> {
         let Some(value) = self.db.value(self.word(index)) else {
             return Ok(None);
         };
-        match &value.data {
-            Data::String(bytes) => Ok(Some(Text {
-                bytes: bytes.clone(),
-                expires_at_ms: value.expires_at_ms,
-            })),
-            _ => Err(WRONG_TYPE.into()),
-        }
+        let expires_at_ms = value.expires_at_ms;
+        let bytes = match &value.data {
+            Data::String(bytes) => bytes.clone(),
+            _ => {
+                let content = self.content(index)?.unwrap_or_default();
+                self.db.assemble(&content, 0..content.len())?
+            }
+        };
+        Ok(Some(Text {
+            bytes,
+            expires_at_ms,
+        }))
     }
 
     /// The strings at the keys in all arguments from `first` on.

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 
 use super::conditions::digest_of;
-use super::{Range, padded, reply_with};
+use super::content::Content;
+use super::{Range, TOO_LONG, reply_with};
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome, count_of};
 use crate::spec::{Spec, commands};
@@ -15,15 +16,15 @@ fn get(call: &mut Call<'_>) -> Outcome {
 }
 
 fn strlen(call: &mut Call<'_>) -> Outcome {
-    count_of(call.string(1)?.unwrap_or_default().bytes.len())
+    count_of(call.content(1)?.unwrap_or_default().len())
 }
 
 fn getrange(call: &mut Call<'_>) -> Outcome {
     let (first, last) = (call.integer(2)?, call.integer(3)?);
-    let bytes = call.string(1)?.unwrap_or_default().bytes;
-    let range = Range { first, last }.within(bytes.len());
-    let part = range.map_or_else(Bytes::new, |(first, last)| bytes.slice(first..=last));
-    Ok(Reply::Bulk(part))
+    let content = call.content(1)?.unwrap_or_default();
+    let range = Range { first, last }.within(content.len());
+    let range = range.map_or(0..0, |(first, last)| first..last + 1);
+    call.db.assemble(&content, range).map(Reply::Bulk)
 }
 
 fn digest(call: &mut Call<'_>) -> Outcome {
@@ -33,33 +34,35 @@ fn digest(call: &mut Call<'_>) -> Outcome {
 
 fn append(call: &mut Call<'_>) -> Outcome {
     let tail = call.word(2);
-    let old = match call.string(1)? {
-        Some(old) if tail.is_empty() => return count_of(old.bytes.len()),
+    let old = match call.content(1)? {
+        Some(old) if tail.is_empty() => return count_of(old.len()),
         // Appending an empty string to an absent key creates the key.
         old => old.unwrap_or_default(),
     };
-    let length = old.bytes.len().saturating_add(tail.len());
-    call.check_string_length(length)?;
-    let new = match old.bytes.is_empty() {
-        true => old.with(tail.clone()),
-        false => old.with([&old.bytes[..], tail].concat()),
-    };
-    call.store(1, new, "append");
-    count_of(length)
+    let offset = old.len();
+    write_at(call, old, (offset, tail), "append")
 }
 
 fn setrange(call: &mut Call<'_>) -> Outcome {
     let offset = usize::try_from(call.integer(2)?).map_err(|_| "ERR offset is out of range")?;
-    let (part, old) = (call.word(3), call.string(1)?.unwrap_or_default());
+    let (part, old) = (call.word(3), call.content(1)?.unwrap_or_default());
     if part.is_empty() {
-        return count_of(old.bytes.len());
+        return count_of(old.len());
     }
+    write_at(call, old, (offset, part), "setrange")
+}
+
+/// Overwrites a part of a string, and replies with the new length.
+fn write_at(
+    call: &mut Call<'_>,
+    old: Content,
+    (offset, part): (usize, &Bytes),
+    event: &'static str,
+) -> Outcome {
     let end = offset.saturating_add(part.len());
-    call.check_string_length(end)?;
-    let mut new = padded(&old.bytes, end);
-    new[offset..end].copy_from_slice(part);
-    let length = new.len();
-    call.store(1, old.with(new), "setrange");
+    call.db.check_growth(end, TOO_LONG)?;
+    let length = end.max(old.len());
+    call.patch(old, length, &[(offset, part)], event);
     count_of(length)
 }
 

@@ -10,7 +10,10 @@ use super::*;
 
 /// Three nodes that cut collections as soon as they have some elements.
 pub(super) fn with_small_pages() -> Trio {
-    let mut trio = voting();
+    cutting_early(voting())
+}
+
+fn cutting_early(mut trio: Trio) -> Trio {
     for number in 1..=3 {
         trio.node(number).core.config.collections = Sizes {
             whole_bytes_max: 200,
@@ -69,6 +72,28 @@ fn a_long_queue_is_served_through_any_node_and_swept_when_it_is_gone() {
     assert_eq!(trio.command(any(), "DEL {queue}new"), Ok(Reply::Integer(1)));
     trio.pass_ms(1_500);
     assert_eq!(pages(&mut trio), [0, 0, 0]);
+}
+
+#[test]
+fn a_blind_write_over_a_paged_string_leaves_no_pages() {
+    let put = Op::Put {
+        key: "log".into(),
+        value: "v".into(),
+        expires_at_ms: None,
+    };
+    for op in [put, Op::Delete { key: "log".into() }] {
+        let mut trio = cutting_early(Trio::knowing(mds_types::FeatureLevel::PAGED_STRINGS));
+        trio.pass_ms(200);
+        for number in 1..=30 {
+            let length = trio.command(number % 3 + 1, &format!("APPEND log {number:0300}"));
+            assert_eq!(length, Ok(Reply::Integer(300 * number as i64)));
+        }
+        trio.pass_ms(1_500);
+        assert!(pages(&mut trio).iter().all(|pages| *pages > 20));
+        trio.submit(2, op, RequestOptions::default());
+        trio.pass_ms(1_500);
+        assert_eq!(pages(&mut trio), [0, 0, 0]);
+    }
 }
 
 /// The vote before was not known to be decided everywhere, so that this one has to go on when
