@@ -48,6 +48,8 @@ pub struct ClusterView {
     pub access: Arc<Access>,
     /// Bytes that databases may hold, by their numbers: these are caches.
     pub bounds: BTreeMap<u8, u64>,
+    /// The keyspaces that are closed to clients while they are loaded.
+    pub load: Option<crate::state::Load>,
     /// The change of the ring, and whom it waits for.
     pub transition: TransitionView,
     /// Members, by Raft.
@@ -191,6 +193,7 @@ impl ClusterView {
             users: Arc::default(),
             access: Arc::default(),
             bounds: BTreeMap::new(),
+            load: None,
             transition: TransitionView::default(),
             members: BTreeMap::new(),
             peers: BTreeMap::new(),

@@ -21,6 +21,7 @@
 //! | `object.rs` | `OBJECT` and `MEMORY USAGE` |
 //! | `events.rs` | keyspace events |
 //! | `eviction.rs`, `expiry.rs` | deletions that nodes start themselves |
+//! | `marker.rs` | how far an import has come |
 //! | `btree/`, `fields.rs`, `part.rs` | long collections |
 //! | `dump/`, `rebuild.rs`, `show.rs` | `DUMP`, `RESTORE`, and values for the HTTP API |
 //!
@@ -40,6 +41,7 @@ mod expiry;
 mod fields;
 pub mod glob;
 mod headroom;
+mod marker;
 mod number;
 mod object;
 mod omitted;
@@ -62,11 +64,12 @@ use std::borrow::Cow;
 
 pub use args::{Args, NOT_AN_INTEGER, SYNTAX_ERROR, wrong_number};
 pub use btree::pages::{OrphanList, PageCache, Sizes, Sweep, TreeName, is_in_pages, is_page};
-pub use dump::{dump_of_libraries, libraries_of_dump};
+pub use dump::{dump_of_libraries, libraries_of_dump, rdb};
 pub use events::{Change, Events};
 pub use eviction::Eviction;
 pub use expiry::Expiry;
 pub use headroom::{FreeMemory, OUT_OF_MEMORY};
+pub use marker::{is_marker, marker_key};
 pub use number::{LongDouble, double_text, integer, parse_double};
 pub use object::Property;
 pub use omitted::omitted;

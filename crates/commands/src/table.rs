@@ -31,6 +31,7 @@ const TABLES: &[&[Spec]] = &[
     stream::groups::COMMANDS,
     stream::info::COMMANDS,
     stream::deletion::COMMANDS,
+    stream::load::COMMANDS,
     stream::release::COMMANDS,
     stream::producers::COMMANDS,
     geo::COMMANDS,

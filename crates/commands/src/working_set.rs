@@ -84,6 +84,8 @@ struct Cell {
     version: Option<Version>,
     /// When the value that was found expired, if it has.
     expired_at_ms: Option<u64>,
+    /// That value, for [`WorkingSet::without_expiry`].
+    expired: Option<Box<Found>>,
     /// The record that was found, if it is that of a paged collection, expired or not. Commands do
     /// not change this.
     paged: Option<Bytes>,
@@ -126,6 +128,8 @@ pub struct WorkingSet {
     /// Counts changes, which shows whether a command has made any.
     changes: u64,
     now_ms: u64,
+    /// See [`WorkingSet::expired_by_ms`].
+    expired_by_ms: u64,
     bytes_max: usize,
     /// The total length of the arguments of writes.
     argument_bytes: usize,
@@ -166,6 +170,7 @@ impl WorkingSet {
             messages: Vec::new(),
             changes: 0,
             now_ms,
+            expired_by_ms: now_ms,
             bytes_max,
             argument_bytes: 0,
             assembled_bytes: 0,
@@ -218,6 +223,7 @@ impl WorkingSet {
         let version = found.as_ref().and_then(|found| found.version);
         let expired = found.as_ref().filter(|found| !is_alive(found));
         let expired_at_ms = expired.and_then(|found| found.expires_at_ms);
+        let expired = expired.cloned().map(Box::new);
         let paged = found.as_ref().and_then(|found| paged_record(&found.body));
         let paged = paged.cloned();
         let found = found.filter(is_alive);
@@ -234,6 +240,7 @@ impl WorkingSet {
             value,
             version,
             expired_at_ms,
+            expired,
             paged,
             is_changed: false,
             is_purged: false,
@@ -281,6 +288,28 @@ impl WorkingSet {
     /// Milliseconds since 1970.
     pub fn now_ms(&self) -> u64 {
         self.now_ms
+    }
+
+    /// Keys and hash fields with an expiry up to this time are absent. It is the present time,
+    /// except within [`WorkingSet::without_expiry`].
+    pub fn expired_by_ms(&self) -> u64 {
+        self.expired_by_ms
+    }
+
+    /// Runs commands for which nothing has expired, and which emit no keyspace events. A replica
+    /// needs this: its source ran them earlier, and sends a deletion for each key that expires.
+    pub fn without_expiry<T>(&mut self, run: impl FnOnce(&mut WorkingSet) -> T) -> T {
+        for cell in self.cells.values_mut().filter(|cell| !cell.is_changed) {
+            if let Some(found) = cell.expired.take() {
+                cell.value = Value::of(found.body, found.expires_at_ms);
+                cell.expired_at_ms = None;
+            }
+        }
+        let teller = std::mem::take(&mut self.teller);
+        self.expired_by_ms = 0;
+        let result = run(self);
+        (self.teller, self.expired_by_ms) = (teller, self.now_ms);
+        result
     }
 
     /// Encodes the changed collections, which may reveal more missing pages. Call it after the last
@@ -696,7 +725,10 @@ impl WorkingSet {
         if value.data.collection() != Some(kind) {
             return Err(WRONG_TYPE.into());
         }
-        value.data.open(&self.reader, self.now_ms).ok_or(DAMAGED)?;
+        value
+            .data
+            .open(&self.reader, self.expired_by_ms)
+            .ok_or(DAMAGED)?;
         Ok(Some(&value.data))
     }
 
@@ -778,7 +810,10 @@ impl WorkingSet {
             return Ok(None);
         };
         if value.data.collection().is_some() {
-            value.data.open(&self.reader, self.now_ms).ok_or(DAMAGED)?;
+            value
+                .data
+                .open(&self.reader, self.expired_by_ms)
+                .ok_or(DAMAGED)?;
             value.data.detach();
         }
         Ok(Some(value))

@@ -9,15 +9,18 @@
 //! | `program.rs` | a parsed command, script or transaction, and its form on the wire |
 //! | `execution.rs` | programs and stored records in, replies and writes out |
 //! | `transaction.rs` | `MULTI` to `EXEC`, and batches of pipelined commands |
+//! | `load.rs` | the batches of an import, which take effect exactly once |
 //! | `lua/` | scripts and functions |
 
 mod execution;
+mod load;
 mod lua;
 mod program;
 mod transaction;
 mod words;
 
 pub use execution::{Effects, Environment, Execution};
+pub use load::{LoadBatch, Loaded};
 pub use lua::*;
 pub use program::{Maintenance, Program};
 pub use transaction::{COMMANDS_MAX, Transaction, Watched};

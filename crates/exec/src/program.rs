@@ -15,7 +15,7 @@ use mds_commands::{
     Eviction, Expiry, Flags, Growth, OrphanList, Reply, Spec, Sweep, WorkingSet, find,
 };
 
-use crate::{Allowance, Answers, Needs, Script, TIME_MAX, Transaction};
+use crate::{Allowance, Answers, LoadBatch, Needs, Script, TIME_MAX, Transaction};
 
 /// A command, a script or a transaction. Clones share the words and the parsed form.
 #[derive(Clone)]
@@ -29,6 +29,7 @@ enum Kind {
     Command(&'static Spec),
     Script(Arc<Script>),
     Transaction(Arc<Transaction>),
+    Load(Arc<LoadBatch>),
     Maintenance(Box<Maintenance>),
 }
 
@@ -59,6 +60,10 @@ impl Program {
     /// The words are malformed, or name a command that cannot run on keys.
     pub fn parse(words: impl Into<Arc<[Bytes]>>) -> Result<Program, String> {
         let words = words.into();
+        if let Some(batch) = LoadBatch::parse(&words) {
+            let kind = Kind::Load(Arc::new(batch?));
+            return Ok(Program { kind, words });
+        }
         match Transaction::parse(&words) {
             Some(transaction) => {
                 let kind = Kind::Transaction(Arc::new(transaction?));
@@ -116,6 +121,14 @@ impl Program {
         }
     }
 
+    /// Its batch, if it belongs to a load.
+    pub fn load(&self) -> Option<&LoadBatch> {
+        match &self.kind {
+            Kind::Load(batch) => Some(batch),
+            _ => None,
+        }
+    }
+
     /// Its task, if it is maintenance.
     pub fn maintenance(&self) -> Option<&Maintenance> {
         match &self.kind {
@@ -143,7 +156,7 @@ impl Program {
         match &self.kind {
             Kind::Command(spec) => spec.has(Flags::VERSIONED),
             Kind::Transaction(transaction) => transaction.is_watching(),
-            Kind::Script(_) | Kind::Maintenance(_) => false,
+            Kind::Script(_) | Kind::Load(_) | Kind::Maintenance(_) => false,
         }
     }
 
@@ -158,6 +171,7 @@ impl Program {
             Kind::Command(spec) => spec.has(Flags::KEY_PATTERNS),
             Kind::Script(script) => script.finds_keys(),
             Kind::Transaction(transaction) => transaction.finds_keys(),
+            Kind::Load(batch) => batch.commands.iter().any(Program::finds_keys),
             Kind::Maintenance(_) => false,
         }
     }
@@ -167,7 +181,7 @@ impl Program {
         match &self.kind {
             Kind::Script(script) => script.needs(),
             Kind::Transaction(transaction) => transaction.needs(),
-            Kind::Command(_) | Kind::Maintenance(_) => Needs::default(),
+            Kind::Command(_) | Kind::Load(_) | Kind::Maintenance(_) => Needs::default(),
         }
     }
 
@@ -188,7 +202,7 @@ impl Program {
         match &self.kind {
             Kind::Command(spec) => spec.adds_data(&self.words),
             Kind::Script(script) => script.growth_on_low_disk() == Growth::Refused,
-            Kind::Transaction(_) | Kind::Maintenance(_) => false,
+            Kind::Transaction(_) | Kind::Load(_) | Kind::Maintenance(_) => false,
         }
     }
 
@@ -204,6 +218,7 @@ impl Program {
             Kind::Command(spec) => db.run_spec(spec, &self.words).unwrap_or_else(Reply::Error),
             Kind::Script(script) => script.run_within(db, allowance)?,
             Kind::Transaction(transaction) => transaction.run_within(db, allowance)?,
+            Kind::Load(batch) => batch.run(db),
             Kind::Maintenance(task) => match &**task {
                 Maintenance::Sweep(sweep) => sweep.run(db).map_or(Reply::Nil, Reply::length),
                 Maintenance::OrphanList(list) => Reply::length(list.run(db)),

@@ -171,6 +171,9 @@ pub struct RequestOptions {
     /// A client's own name for this write, hashed: a retry through the *same* coordinator is the
     /// same write while the coordinator remembers it.
     pub request_id: Option<u128>,
+    /// The ID of the load that the request belongs to. Only such requests are served in the
+    /// keyspaces of that load, and nothing has expired for them there.
+    pub load: Option<u64>,
 }
 
 /// What a write is stamped with, once: the retry token. A retry carries all of it, because the same

@@ -167,6 +167,13 @@ pub enum RingRequest {
         /// What it may hold; none: all that is written.
         bytes_max: Option<u64>,
     },
+    /// Begin, change or end the load.
+    SetLoad {
+        /// Its present state.
+        was: Option<crate::state::Load>,
+        /// Its state from now on; none: it ends.
+        becomes: Option<crate::state::Load>,
+    },
 }
 
 /// The answer to an administrator.

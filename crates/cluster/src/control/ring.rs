@@ -292,6 +292,13 @@ fn command_for(
                 bytes_max,
             });
         }
+        RingRequest::SetLoad { was, becomes } => {
+            if state.level < FeatureLevel::LOADING {
+                return Err("some members do not support imports yet".to_owned());
+            }
+            let (was, becomes) = (was.clone(), becomes.clone());
+            return Ok(Command::SetLoad { was, becomes });
+        }
         RingRequest::SetUser { name, was, becomes } => {
             if state.level < FeatureLevel::USERS {
                 return Err(NO_USERS_YET.to_owned());

@@ -73,6 +73,7 @@ impl Shown {
             view.epoch = state.epoch;
             view.level = state.level;
             view.bounds = state.bounds.clone();
+            view.load = state.load.clone();
             view.access = kept(&self.view.access, Cow::Borrowed(&state.access));
             view.users = match Arc::ptr_eq(&view.access, &self.view.access) {
                 true => self.view.users.clone(),

@@ -95,7 +95,7 @@ pub(super) fn put(db: &mut WorkingSet, key: &Bytes, fields: Vec<Field>) -> Resul
     }
     let mut hash = Hash::default();
     for (name, value, at_ms) in fields {
-        if at_ms.is_none_or(|at_ms| at_ms > db.now_ms()) {
+        if at_ms.is_none_or(|at_ms| at_ms > db.expired_by_ms()) {
             hash.set(name, value, at_ms);
         }
     }

@@ -11,14 +11,15 @@ mod hash;
 mod libraries;
 pub(crate) mod packed;
 pub(crate) mod raw;
+pub mod rdb;
 
 use bytes::{Buf, Bytes};
-use crc::{CRC_64_REDIS, Crc, Table};
 use mds_types::Collection;
 use mds_types::limits::VALUE_BYTES_MAX;
 
 pub use self::libraries::{dump_of_libraries, libraries_of_dump};
 use self::raw::{BAD_DATA, Reader, TOO_LONG, Writer};
+use self::rdb::{CHECKSUM, form, module_type_name};
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome};
 use crate::spec::{Spec, commands};
@@ -47,48 +48,6 @@ const FORMAT_OF_FIELD_EXPIRY: u16 = 12;
 const FORMAT_OF_RELEASED: u16 = 14;
 /// Valkey 9 counts its versions from here. Its types above 21 differ from those of Redis.
 const FORMAT_OF_VALKEY: u16 = 80;
-
-const CHECKSUM: Crc<u64, Table<1>> = Crc::<u64, Table<1>>::new(&CRC_64_REDIS);
-
-/// The RDB value types. A `_PACKED` type is one string that holds all elements.
-mod form {
-    pub(super) const STRING: u8 = 0;
-    pub(super) const LIST: u8 = 1;
-    pub(super) const SET: u8 = 2;
-    /// With scores as text.
-    pub(super) const SORTED_SET_OF_TEXT: u8 = 3;
-    pub(super) const HASH: u8 = 4;
-    pub(super) const SORTED_SET: u8 = 5;
-    /// Of release candidates of Redis 4.
-    pub(super) const MODULE_UNTAGGED: u8 = 6;
-    pub(super) const MODULE: u8 = 7;
-    /// Of Redis before 2.6.
-    pub(super) const HASH_ZIPMAP: u8 = 9;
-    pub(super) const LIST_PACKED: u8 = 10;
-    pub(super) const SET_OF_NUMBERS: u8 = 11;
-    pub(super) const SORTED_SET_PACKED: u8 = 12;
-    pub(super) const HASH_PACKED: u8 = 13;
-    pub(super) const LIST_OF_PACKED: u8 = 14;
-    pub(super) const STREAM: u8 = 15;
-    /// From here on the container is a listpack instead of a ziplist.
-    pub(super) const HASH_LISTPACK: u8 = 16;
-    pub(super) const SORTED_SET_LISTPACK: u8 = 17;
-    pub(super) const LIST_OF_LISTPACK: u8 = 18;
-    pub(super) const STREAM_COUNTED: u8 = 19;
-    pub(super) const SET_LISTPACK: u8 = 20;
-    pub(super) const STREAM_WITH_TIMES: u8 = 21;
-    pub(super) const VALKEY_HASH_WITH_EXPIRY: u8 = 22;
-    /// These two are of release candidates of Redis 7.4.
-    pub(super) const HASH_WITH_TIMES: u8 = 22;
-    pub(super) const HASH_LISTPACK_WITH_TIMES: u8 = 23;
-    pub(super) const HASH_WITH_EXPIRY: u8 = 24;
-    pub(super) const HASH_LISTPACK_WITH_EXPIRY: u8 = 25;
-    pub(super) const STREAM_WITH_PRODUCERS: u8 = 26;
-    pub(super) const STREAM_WITH_RELEASED: u8 = 27;
-    pub(super) const ARRAY: u8 = 28;
-    /// Not a type: it precedes one if modules have attached data to the key.
-    pub(super) const KEY_METADATA: u8 = 243;
-}
 
 fn dump(call: &mut Call<'_>) -> Outcome {
     let Some(value) = call.db.value(call.word(1)) else {
@@ -145,6 +104,17 @@ fn dump(call: &mut Call<'_>) -> Outcome {
         Some(Collection::Page) => return Err(crate::WRONG_TYPE.into()),
     }
     Ok(Reply::Bulk(footed(out, format)))
+}
+
+/// The dump of a stream without its entries, which are read in ranges if they are many.
+fn stream_state(call: &mut Call<'_>) -> Outcome {
+    let (mut out, now_ms) = (Writer::default(), call.db.now_ms());
+    let Some(stream) = call.see::<Stream>(1)? else {
+        return Ok(Reply::Nil);
+    };
+    out.byte(form::STREAM_WITH_RELEASED);
+    stream::write_without_entries(stream, now_ms, &mut out);
+    Ok(Reply::Bulk(footed(out, FORMAT_OF_RELEASED)))
 }
 
 /// Appends the version and the checksum.
@@ -321,13 +291,6 @@ fn unknown_type(form: u8, format: u16) -> Refusal {
     unsupported(&format!("a value of type {form} of RDB version {format}"))
 }
 
-/// The name in the ID of a module's type: nine characters of six bits, before a version of ten.
-fn module_type_name(id: u64) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let character = |place: u32| char::from(ALPHABET[(id >> (10 + 6 * place) & 0x3f) as usize]);
-    (0..9).rev().map(character).collect()
-}
-
 fn score_word(score: f64) -> Result<Bytes, Refusal> {
     match score.is_nan() {
         true => Err(BAD_DATA.into()),
@@ -400,7 +363,7 @@ fn restore(call: &mut Call<'_>) -> Outcome {
     outcome?;
     if expires_at_ms.is_some() {
         let value = call.db.replace(key, None);
-        let is_alive = expires_at_ms > Some(now_ms);
+        let is_alive = expires_at_ms > Some(call.db.expired_by_ms());
         let value = value.filter(|_| is_alive).map(|value| Value {
             expires_at_ms,
             ..value
@@ -415,6 +378,8 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Generic:
     "DUMP" 2 [READONLY] key(R) => dump, "Serializes a value";
     "RESTORE" -4 [WRITE DENYOOM] key(W) => restore, "Creates a key from the output of DUMP",
         handler: Handler::Restore, categories: &[Acl::KEYSPACE, Acl::DANGEROUS];
+    "MDS.XSTATE" 2 [READONLY INTERNAL] key(R) => stream_state,
+        "Serializes a stream without its entries";
 };
 
 #[cfg(test)]

@@ -16,16 +16,18 @@ use crate::Refusal;
 
 const END: u8 = 0xff;
 
-/// The elements; numbers are written out.
-pub(crate) fn listpack(bytes: &Bytes) -> Result<Vec<Bytes>, Refusal> {
+/// The elements of a listpack. Numbers are written out.
+pub fn listpack(bytes: &Bytes) -> Result<Vec<Bytes>, Refusal> {
     read_listpack(bytes.clone()).ok_or(BAD_DATA.into())
 }
 
-pub(crate) fn ziplist(bytes: &Bytes) -> Result<Vec<Bytes>, Refusal> {
+/// The elements of a ziplist.
+pub fn ziplist(bytes: &Bytes) -> Result<Vec<Bytes>, Refusal> {
     read_ziplist(bytes.clone()).ok_or(BAD_DATA.into())
 }
 
-pub(crate) fn intset(bytes: &Bytes) -> Result<Vec<Bytes>, Refusal> {
+/// The numbers of an intset, written out.
+pub fn intset(bytes: &Bytes) -> Result<Vec<Bytes>, Refusal> {
     read_intset(bytes.clone()).ok_or(BAD_DATA.into())
 }
 

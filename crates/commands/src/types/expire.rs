@@ -97,7 +97,7 @@ fn expiry_in_unit(call: &mut Call<'_>, unit: Unit) -> Outcome {
 
 /// Sets the expiry time of the first key, which exists. A time in the past deletes the key.
 pub(super) fn expire_at(call: &mut Call<'_>, at_ms: u64) {
-    if at_ms <= call.db.now_ms() {
+    if at_ms <= call.db.expired_by_ms() {
         call.delete(1);
     } else {
         call.db.set_expiry(call.word(1), Some(at_ms));

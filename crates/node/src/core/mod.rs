@@ -53,6 +53,7 @@ mod exchange;
 mod hinting;
 mod keyspace;
 mod links;
+mod loading;
 mod outbox;
 mod paxos;
 mod pulse;

@@ -23,6 +23,7 @@ use mds_types::planted;
 use mds_types::{ClusterConfig, FeatureLevel, NodeId, Record, TopologyVersion, Version};
 
 use super::exchange::{Encoded, Reading, ReplicaRequest};
+use super::loading::{before_any_expiry, is_loading};
 use super::paxos::backoff_ns_max;
 use super::requests::OpKind;
 use super::requests::check_key;
@@ -482,7 +483,10 @@ impl Core {
                     {
                         return self.end_read(now, id, Err(error));
                     }
-                    let outcome = visible(newest, now);
+                    let outcome = match newest.is_some_and(|it| is_loading(&self.view, &it.key)) {
+                        true => visible(newest, before_any_expiry(now)),
+                        false => visible(newest, now),
+                    };
                     let is_dead = |record: &&Record| {
                         record.value().is_some() && record.visible_value(now.wall_ms()).is_none()
                     };

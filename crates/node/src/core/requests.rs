@@ -124,6 +124,9 @@ impl Submit for Core {
 
 impl Core {
     pub(super) fn resubmit(&mut self, now: Now, request: Request, tag: Tag, deadline_ns: u64) {
+        if let Some(error) = super::loading::refusal(&self.view, &request) {
+            return self.finish(now, now.mono_ns, &request.op, tag, Err(error));
+        }
         // A replica that is slow to acknowledge must not fill the table with writes that are long
         // answered.
         while (self.operations() > self.config.pending_max / 2

@@ -17,6 +17,7 @@ use mds_types::planted;
 use mds_types::{Census, ClusterConfig, Epoch, NodeId, PartitionId, Record, TopologyVersion};
 
 use super::exchange::{ReplicaPage, ReplicaRequest};
+use super::loading::{before_any_expiry, is_loading};
 use super::read::has_expiry;
 use super::replica::PAGE_RECORDS_MAX;
 use super::requests::OpKind;
@@ -40,6 +41,7 @@ pub(super) struct ScanOp {
     pub(super) ring: TopologyVersion,
     pages: Vec<ReplicaPage>,
     count: Census,
+    is_for_load: bool,
     started_ns: u64,
     deadline_ns: u64,
 }
@@ -70,7 +72,7 @@ impl Core {
             ));
         }
         let limit = limit.min(PAGE_RECORDS_MAX);
-        let asked = options.read_quorum;
+        let asked = (options.read_quorum, options.load.is_some());
         self.begin_pages(now, partition, after, limit, asked, tag, deadline_ns)
     }
 
@@ -84,7 +86,7 @@ impl Core {
     ) -> Result<(), RequestError> {
         self.coordinating()?;
         let after = Some(prefix);
-        self.begin_pages(now, partition, after, 0, Some(1), tag, deadline_ns)
+        self.begin_pages(now, partition, after, 0, (Some(1), false), tag, deadline_ns)
     }
 
     #[expect(clippy::too_many_arguments, reason = "the operation's fields")]
@@ -94,7 +96,7 @@ impl Core {
         partition: PartitionId,
         after: Option<Bytes>,
         limit: u32,
-        read_quorum: Option<u8>,
+        (read_quorum, is_for_load): (Option<u8>, bool),
         tag: Tag,
         deadline_ns: u64,
     ) -> Result<(), RequestError> {
@@ -125,6 +127,7 @@ impl Core {
             ring: self.rings.version(),
             pages: Vec::new(),
             count: Census::default(),
+            is_for_load,
             started_ns: now.mono_ns,
             deadline_ns,
         };
@@ -207,10 +210,15 @@ impl Core {
                     {
                         return self.end_scan(now, id, Err(error));
                     }
-                    let outcome = match op.limit {
+                    let (pages, limit) = (std::mem::take(&mut op.pages), op.limit as usize);
+                    let mut outcome = match limit {
                         0 => Outcome::Count(op.count),
-                        limit => merge_pages(std::mem::take(&mut op.pages), limit as usize, now),
+                        _ if op.is_for_load => merge_pages(pages, limit, before_any_expiry(now)),
+                        _ => merge_pages(pages, limit, now),
                     };
+                    if let (Outcome::Page { records, .. }, false) = (&mut outcome, op.is_for_load) {
+                        records.retain(|record| !is_loading(&self.view, &record.key));
+                    }
                     return self.end_scan(now, id, Ok(outcome));
                 }
                 Quorum::Impossible { .. } => {

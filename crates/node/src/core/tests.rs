@@ -8,6 +8,7 @@ mod damage;
 mod drafts;
 mod gc;
 mod homes;
+mod loading;
 mod memory;
 mod notices;
 mod pages;

@@ -9,6 +9,8 @@ use mds_types::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::Load;
+
 /// A data directory and what its node says of itself.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NewMember {
@@ -194,6 +196,13 @@ pub enum Command {
         /// What it may hold; none: all that is written.
         bytes_max: Option<u64>,
     },
+    /// Begins, changes or ends the load. Only once [`FeatureLevel::LOADING`] is in force.
+    SetLoad {
+        /// Its present state.
+        was: Option<Load>,
+        /// Its state from now on; none: it ends.
+        becomes: Option<Load>,
+    },
 }
 
 impl fmt::Display for Command {
@@ -233,6 +242,10 @@ impl fmt::Display for Command {
             } => match bytes_max {
                 Some(bytes) => write!(f, "limit database {database} to {bytes} bytes"),
                 None => write!(f, "remove the size limit of database {database}"),
+            },
+            Command::SetLoad { becomes, .. } => match becomes {
+                Some(load) => write!(f, "close keyspaces for load {:016x}", load.id),
+                None => write!(f, "end the load"),
             },
             // What is kept of passwords is for no log.
             Command::SetUser { name, becomes, .. } => match becomes {

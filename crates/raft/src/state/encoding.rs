@@ -31,6 +31,9 @@ pub(super) const STATE_FORMAT_5: u8 = 5;
 /// Format 5 with the bounds of databases behind it. Only where there are any.
 pub(super) const STATE_FORMAT_6: u8 = 6;
 
+/// Format 6 with the load behind it. Only while there is one.
+pub(super) const STATE_FORMAT_7: u8 = 7;
+
 /// What format 1 held.
 #[derive(Serialize, Deserialize)]
 pub(super) struct StateFormat1 {
@@ -58,6 +61,11 @@ impl ClusterState {
     /// # Errors
     /// Never for a state that `apply` built; the encoder's type says otherwise.
     pub fn encode(&self) -> Result<Vec<u8>, postcard::Error> {
+        if let Some(load) = &self.load {
+            let bytes = postcard::to_extend(self, vec![STATE_FORMAT_7])?;
+            let behind = (&self.past, self.level, &self.access, &self.bounds, load);
+            return postcard::to_extend(&behind, bytes);
+        }
         if !self.bounds.is_empty() {
             let bytes = postcard::to_extend(self, vec![STATE_FORMAT_6])?;
             let behind = (&self.past, self.level, &self.access, &self.bounds);
@@ -119,6 +127,18 @@ impl ClusterState {
                     level,
                     access,
                     bounds,
+                    ..state
+                })
+            }
+            Some((&STATE_FORMAT_7, rest)) => {
+                let (state, rest) = first(rest)?;
+                let (past, level, access, bounds, load) = whole(rest)?;
+                sound(ClusterState {
+                    past,
+                    level,
+                    access,
+                    bounds,
+                    load: Some(load),
                     ..state
                 })
             }

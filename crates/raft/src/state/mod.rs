@@ -22,6 +22,7 @@ mod access;
 mod change;
 mod command;
 mod encoding;
+mod load;
 mod member;
 mod past;
 #[cfg(test)]
@@ -44,6 +45,7 @@ pub use access::{Access, USER_BYTES_MAX, USER_CHANGED, USER_NAME_BYTES_MAX, USER
 pub use command::{Command, NewMember, Quorums, Response, RingChange};
 pub use encoding::StateDecodeError;
 pub use encoding::encoded;
+pub use load::{LOAD_CHANGED, LOAD_NOTE_BYTES_MAX, Load};
 pub use member::{MemberStage, MemberView};
 pub use past::{EPOCHS_SKIPPED, FORMER_MAX, Past};
 pub use transition::{
@@ -92,6 +94,9 @@ pub struct ClusterState {
     /// any.
     #[serde(skip)]
     pub bounds: BTreeMap<u8, u64>,
+    /// The keyspaces that are being loaded. Encoded behind the others, if there are any.
+    #[serde(skip)]
+    pub load: Option<Load>,
 }
 
 impl ClusterState {
@@ -144,6 +149,7 @@ impl ClusterState {
                 };
                 Response::Done
             }
+            Command::SetLoad { was, becomes } => self.set_load(was.as_ref(), becomes.as_ref()),
             Command::SetUser { name, was, becomes } => {
                 self.set_user(name, was.as_deref(), becomes.as_deref())
             }

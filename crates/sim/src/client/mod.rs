@@ -295,6 +295,7 @@ impl Clients {
             seen: client.seen.filter(|_| client.is_session),
             stamp: attempt.stamp.filter(|_| !is_read),
             request_id: (!is_read && !client.is_careless).then_some(attempt.operation as u128),
+            load: None,
         };
         let (node, number, tries) = (attempt.node, attempt.number, attempt.tries);
         env.line(|| {

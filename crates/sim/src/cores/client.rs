@@ -140,6 +140,7 @@ impl Clients {
             },
             stamp: operation.stamp,
             request_id: None,
+            load: None,
         };
         let floor = promises.floor(&operation.key, operation.read_quorum);
         let node = random.index(NODES);

@@ -82,7 +82,7 @@ fn expire_field(hash: &mut Hash, field: &Bytes, at_ms: u64, now_ms: u64) -> i64 
 
 /// Ends a command that has set the expiry of this many fields.
 fn finish_expiry(call: &mut Call<'_>, count: usize, at_ms: u64) -> Result<(), Refusal> {
-    let now_ms = call.db.now_ms();
+    let now_ms = call.db.expired_by_ms();
     if count == 0 {
         return Ok(());
     }
@@ -100,7 +100,7 @@ fn finish_expiry(call: &mut Call<'_>, count: usize, at_ms: u64) -> Result<(), Re
 
 fn expire_in_unit(call: &mut Call<'_>, unit: Unit) -> Outcome {
     call.see::<Hash>(1)?;
-    let (at_ms, now_ms) = (expiry_at(call, 2, unit)?, call.db.now_ms());
+    let (at_ms, now_ms) = (expiry_at(call, 2, unit)?, call.db.expired_by_ms());
     let [nx, xx, gt, lt] = ["NX", "XX", "GT", "LT"].map(|option| call.is(3, option));
     let not_a_count = "ERR Parameter `numFields` should be greater than 0";
     let fields = fields_at(call, 3 + usize::from(nx || xx || gt || lt), not_a_count)?;
@@ -296,7 +296,8 @@ impl<'a> Options<'a> {
 
 fn hgetex(call: &mut Call<'_>) -> Outcome {
     call.see::<Hash>(1)?;
-    let (Options { fields, expiry, .. }, now_ms) = (Options::parse(call, false)?, call.db.now_ms());
+    let (Options { fields, expiry, .. }, now_ms) =
+        (Options::parse(call, false)?, call.db.expired_by_ms());
     let (values, count) = get_and(call, fields, |hash, field| {
         if let Some(NewExpiry::At(at_ms)) = expiry {
             expire_field(hash, field, at_ms, now_ms);
@@ -311,7 +312,7 @@ fn hgetex(call: &mut Call<'_>) -> Outcome {
 }
 
 fn hsetex(call: &mut Call<'_>) -> Outcome {
-    let (options, now_ms) = (Options::parse(call, true)?, call.db.now_ms());
+    let (options, now_ms) = (Options::parse(call, true)?, call.db.expired_by_ms());
     let is_new = call.see::<Hash>(1)?.is_none();
     let hash = call.fill::<Hash>(1)?;
     let mut names = options.fields.iter().step_by(2);

@@ -71,6 +71,18 @@ pub(crate) fn write(stream: &Stream, layout: Layout, now_ms: u64, out: &mut Writ
         out.string(&node_of(first, node));
     }
     out.length(entries.len() as u64);
+    write_state(stream, layout, now_ms, out);
+}
+
+/// Writes a stream as [`Layout::WithReleased`], as if all its entries were deleted.
+pub(crate) fn write_without_entries(stream: &Stream, now_ms: u64, out: &mut Writer) {
+    // No nodes, and no entries.
+    out.bytes(&[0, 0]);
+    write_state(stream, Layout::WithReleased, now_ms, out);
+}
+
+/// Writes what follows the entries and their number.
+fn write_state(stream: &Stream, layout: Layout, now_ms: u64, out: &mut Writer) {
     for id in [stream.last, stream.first(), stream.greatest_deleted] {
         id.write(out);
     }
@@ -184,8 +196,17 @@ pub(crate) fn read(reader: &mut Reader, layout: Layout) -> Result<Stream, Refusa
     };
     for _ in 0..reader.length()? {
         let first = <[u8; 16]>::try_from(&*reader.string()?).map_err(|_| BAD_DATA)?;
-        let node = listpack(&reader.string()?)?;
-        read_node(&mut stream, Id::of_bytes(first), &node).ok_or(BAD_DATA)?;
+        for (id, fields) in entries_of_node(u128::from_be_bytes(first), &reader.string()?)? {
+            let id = Id::of_bytes(id.to_be_bytes());
+            if stream
+                .entries
+                .last()
+                .is_some_and(|(newest, _)| *newest >= id)
+            {
+                return Err(BAD_DATA.into());
+            }
+            stream.insert(id, fields);
+        }
     }
     let length = reader.length()?;
     stream.last = Id::read(reader)?;
@@ -215,8 +236,24 @@ pub(crate) fn read(reader: &mut Reader, layout: Layout) -> Result<Stream, Refusa
     Ok(stream)
 }
 
-fn read_node(stream: &mut Stream, first: Id, node: &[Bytes]) -> Option<()> {
-    let mut parts = node.iter();
+/// The entries of a node that are not deleted: each ID as one number, with fields and values.
+///
+/// # Errors
+/// The node is damaged.
+pub fn entries_of_node(first: u128, node: &Bytes) -> Result<Vec<(u128, Vec<Bytes>)>, Refusal> {
+    read_node(Id::of_bytes(first.to_be_bytes()), &listpack(node)?).ok_or(BAD_DATA.into())
+}
+
+/// The node with these entries. Its key is the ID of the first.
+pub fn node_of_entries(entries: Vec<(u128, Vec<Bytes>)>) -> Vec<u8> {
+    let with_id = |(id, fields): (u128, _)| (Id::of_bytes(id.to_be_bytes()), fields);
+    let entries: Vec<(Id, Vec<Bytes>)> = entries.into_iter().map(with_id).collect();
+    let first = entries.first().map_or(Id::ZERO, |(id, _)| *id);
+    node_of(first, &entries.iter().collect::<Vec<_>>())
+}
+
+fn read_node(first: Id, node: &[Bytes]) -> Option<Vec<(u128, Vec<Bytes>)>> {
+    let (mut parts, mut entries) = (node.iter(), Vec::new());
     let number = |part: &Bytes| str::from_utf8(part).ok()?.parse::<i64>().ok();
     // The counts of live and deleted entries are not needed.
     parts.nth(1)?;
@@ -247,13 +284,12 @@ fn read_node(stream: &mut Stream, first: Id, node: &[Bytes]) -> Option<()> {
         if flags & DELETED != 0 {
             continue;
         }
-        let newest = stream.entries.last();
-        if pairs.is_empty() || newest.is_some_and(|(newest, _)| *newest >= id) {
+        if pairs.is_empty() {
             return None;
         }
-        stream.insert(id, pairs);
+        entries.push((u128::from_be_bytes(id.to_bytes()), pairs));
     }
-    Some(())
+    Some(entries)
 }
 
 fn read_group(stream: &Stream, reader: &mut Reader, layout: Layout) -> Result<Group, Refusal> {

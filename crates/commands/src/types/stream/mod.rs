@@ -19,6 +19,7 @@ pub(crate) mod entries;
 pub(crate) mod groups;
 mod index;
 pub(crate) mod info;
+pub(crate) mod load;
 mod pending;
 pub(crate) mod producers;
 pub(crate) mod release;

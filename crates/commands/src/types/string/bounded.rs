@@ -187,7 +187,7 @@ fn add<N: Number>(call: &mut Call<'_>, options: &Options<'_>) -> Outcome {
         "incrby"
     };
     match options.expires_at_ms.filter(|_| !is_kept) {
-        Some(at_ms) if at_ms <= call.db.now_ms() => drop(call.delete(1)),
+        Some(at_ms) if at_ms <= call.db.expired_by_ms() => drop(call.delete(1)),
         expires_at_ms => {
             call.store(1, text, event);
             if let Some(at_ms) = expires_at_ms {

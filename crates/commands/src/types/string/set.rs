@@ -213,7 +213,7 @@ pub(super) fn overwrite(
     expires_at_ms: Option<u64>,
 ) -> Result<(), Refusal> {
     call.check_string_length(value.len())?;
-    if expires_at_ms.is_some_and(|at_ms| at_ms <= call.db.now_ms()) {
+    if expires_at_ms.is_some_and(|at_ms| at_ms <= call.db.expired_by_ms()) {
         call.delete(key);
         return Ok(());
     }

@@ -83,9 +83,9 @@ impl Desk<'_> {
     }
 
     /// Leaves a key whose time is over to the vote that takes it away, if clients are to hear of
-    /// it.
+    /// it. A key that is being loaded is left alone too.
     pub(super) fn leaves_to_vote(&mut self, key: &Bytes) -> bool {
-        self.events.note_expired(key)
+        crate::core::loading::is_loading(self.view, key) || self.events.note_expired(key)
     }
 
     /// Has the store promise something about epochs or partitions.

@@ -135,7 +135,8 @@ impl Evictor {
         }
         self.ticked_ns = now_ns;
         let is_mine = |it: &u8| cx.first_replica(cx.partition_of(&prefix(*it))) == Some(view.me);
-        let mine: Vec<u8> = view.bounds.keys().copied().filter(is_mine).collect();
+        let mut mine: Vec<u8> = view.bounds.keys().copied().filter(is_mine).collect();
+        mine.retain(|it| !crate::core::loading::is_loading(view, &prefix(*it)));
         let others = self.caches.extract_if(.., |it, _| !mine.contains(it));
         self.dropped.extend(others.map(|(_, cache)| cache.index));
         self.dropped

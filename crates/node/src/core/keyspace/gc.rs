@@ -38,6 +38,7 @@ use mds_types::slot::slot_of;
 use mds_types::{FeatureLevel, PartitionId};
 
 use super::{Context, Job};
+use crate::core::loading::holds_load;
 use crate::core::paxos::{Caller, Completion, is_evictable};
 use crate::store_io::{
     Candidate, GarbageAnswer, GarbageQuery, ReadAnswer, ReadQuery, ReplyTo, Ticket,
@@ -122,8 +123,11 @@ pub(in crate::core) struct Collector {
 }
 
 /// Whether this node collects a partition: it is the first reachable replica, and reaches a
-/// majority.
+/// majority. A partition that is being loaded has no collector.
 fn is_collector_of(cx: &Context<'_>, partition: PartitionId) -> bool {
+    if holds_load(cx.view, partition, cx.rings.partition_count()) {
+        return false;
+    }
     let replicas = cx.replicas(partition);
     let mut usable = replicas.nodes().iter().filter(|node| cx.is_usable(**node));
     usable.next() == Some(&cx.view.me) && 2 * (1 + usable.count()) > replicas.nodes().len()

@@ -154,7 +154,11 @@ fn environment_of(cx: &Context<'_>, round: &Round) -> Environment {
         seed: cx.view.me.0 ^ cx.now.mono_ns ^ cx.stats.votes.rotate_left(32),
         sizes,
         level: cx.view.level,
-        events: cx.events,
+        // With `expired` events on, every round deletes the expired keys that it finds.
+        events: match crate::core::loading::is_loading(cx.view, &round.keys[0]) {
+            true => Events::NONE,
+            false => cx.events,
+        },
         growth: match is_short_of_space {
             true => Growth::Refused,
             false => Growth::Allowed,

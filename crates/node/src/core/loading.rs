@@ -1,0 +1,65 @@
+//! Keyspaces that an import is filling.
+//!
+//! **Invariants**, from the moment that a node's view has the load
+//!
+//! 1. Only requests with the load's ID read or write these keyspaces. Others get `LOADING`, or see
+//!    none of their keys in a scan.
+//! 2. Nothing there expires, is evicted or is collected. The source decides when a key has expired.
+
+use mds_cluster::ClusterView;
+use mds_commands::database::{DATABASE_COUNT, LIBRARIES, before_keys, database_of, prefix};
+use mds_types::PartitionId;
+use mds_types::slot::partition_of;
+
+use crate::api::{Now, Op, Request, RequestError};
+
+/// Whether a stored key belongs to a keyspace that is being loaded.
+pub(super) fn is_loading(view: &ClusterView, key: &[u8]) -> bool {
+    let load = view.load.as_ref();
+    load.is_some_and(|load| load.includes(database_of(key)) && key != LIBRARIES)
+}
+
+/// Whether a partition holds a part of such a keyspace.
+pub(super) fn holds_load(view: &ClusterView, partition: PartitionId, count: u16) -> bool {
+    view.load.as_ref().is_some_and(|load| {
+        let mut loading = (0..DATABASE_COUNT).filter(|it| load.includes(Some(*it)));
+        load.includes(None) || loading.any(|it| partition_of(&prefix(it), count) == partition)
+    })
+}
+
+/// The time for a read that sees expired records too.
+pub(super) fn before_any_expiry(now: Now) -> Now {
+    Now { wall_us: 0, ..now }
+}
+
+/// Why a request is refused because of a load, or because its load is over.
+pub(super) fn refusal(view: &ClusterView, request: &Request) -> Option<RequestError> {
+    if let Some(id) = request.options.load {
+        let is_current = view.load.as_ref().is_some_and(|load| load.id == id);
+        let why = "this node does not know the import: it has ended, or has only just begun";
+        return (!is_current).then(|| RequestError::NotReady(why.to_owned()));
+    }
+    let load = view.load.as_ref()?;
+    let of_key = |key: &[u8]| is_loading(view, key).then(|| database_of(key));
+    let database = match &request.op {
+        Op::Get { key } | Op::Put { key, .. } | Op::Delete { key } => of_key(key)?,
+        Op::Update { keys, .. } | Op::Await { keys, .. } => {
+            keys.iter().find_map(|it| of_key(it))?
+        }
+        // Only the start of a scan says which keyspace it is about.
+        Op::Scan { after, .. } => {
+            let database = match after {
+                None => None,
+                Some(after) => Some((0..DATABASE_COUNT).find(|it| before_keys(*it) == after)?),
+            };
+            load.includes(database).then_some(database)?
+        }
+        Op::Count { .. } | Op::Survey(_) => return None,
+    };
+    let what = match database {
+        Some(number) => format!("database {number} is"),
+        None => "the keys of the Cluster port are".to_owned(),
+    };
+    let why = format!("{what} being imported: see `mydatastore import status`");
+    Some(RequestError::NotReady(why))
+}
