@@ -51,7 +51,7 @@ fn apply(stream: &mut Stream, what: &[u8], arguments: &[Bytes]) -> Option<()> {
                 active_ms: number(active_ms),
             };
             let group = stream.groups.get_mut(group)?;
-            group.consumers.insert(name.clone(), consumer);
+            group.consumers.set(name.clone(), consumer);
         }
         (b"PENDING", [group, entry, deliveries, consumer, delivered_ms]) => {
             let group = stream.groups.get_mut(group)?;
