@@ -30,11 +30,12 @@ pub(crate) enum Data {
     Paged(Rc<PagedString>),
     /// A collection or a paged string into which no command has looked yet.
     Closed(Collection, Bytes),
-    Hash(Hash),
-    List(List),
-    Set(Set),
-    SortedSet(SortedSet),
-    Stream(Stream),
+    // These are boxed, because a working set may have a million keys that hold none of them.
+    Hash(Box<Hash>),
+    List(Box<List>),
+    Set(Box<Set>),
+    SortedSet(Box<SortedSet>),
+    Stream(Box<Stream>),
 }
 
 /// A collection as commands use it.
@@ -65,7 +66,7 @@ macro_rules! in_data {
     ($($form:ident)*) => {
         $(impl From<$form> for Data {
             fn from(form: $form) -> Data {
-                Data::$form(form)
+                Data::$form(Box::new(form))
             }
         })*
 

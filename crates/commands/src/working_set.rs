@@ -25,7 +25,7 @@ use super::events::Teller;
 use super::headroom::OUT_OF_MEMORY;
 use super::space::{Growth, OUT_OF_SPACE};
 use super::value::{Data, Form, Value};
-use super::{Refusal, Spec, WRONG_TYPE, table};
+use super::{Group, Refusal, Spec, WRONG_TYPE, table};
 use crate::Reply;
 use crate::btree::pages::{
     Opened, PageCache, PageName, PageReader, PageWriter, Sizes, is_page, paged_record,
@@ -41,6 +41,9 @@ const RUN_STEPS: usize = 20;
 
 /// The bytes that cost one more step.
 const BYTES_PER_STEP: usize = 256;
+
+/// An upper bound of what a record adds to its only element.
+const ELEMENT_OVERHEAD_BYTES: usize = 256;
 
 /// The commands whose work grows with a paged string, although their arguments do not.
 const READ_WHOLE_STRINGS: [&str; 4] = ["BITOP", "COPY", "DIGEST", "DUMP"];
@@ -136,6 +139,8 @@ pub struct WorkingSet {
     /// The bytes that the running command has copied out of paged strings, and their limit.
     assembled_bytes: usize,
     assembled_bytes_max: usize,
+    /// See [`WorkingSet::limit_keys`]: the cells at that time, and the limit.
+    key_limit: (usize, usize),
     /// See [`WorkingSet::over_limit`].
     exceeded_limit: RefCell<Option<Refusal>>,
     is_read_only: bool,
@@ -175,6 +180,7 @@ impl WorkingSet {
             argument_bytes: 0,
             assembled_bytes: 0,
             assembled_bytes_max: VALUE_BYTES_MAX,
+            key_limit: (0, usize::MAX),
             exceeded_limit: RefCell::new(None),
             is_read_only: false,
             growth: Growth::Allowed,
@@ -202,6 +208,11 @@ impl WorkingSet {
     /// because a reply may have to fit into a frame between two nodes.
     pub fn set_assembled_bytes_max(&mut self, bytes: usize) {
         self.assembled_bytes_max = bytes;
+    }
+
+    /// Refuses commands once they have used this many more keys than the working set has now.
+    pub fn limit_keys(&mut self, keys_max: usize) {
+        self.key_limit = (self.cells.len(), keys_max);
     }
 
     /// The cluster's feature level.
@@ -449,6 +460,11 @@ impl WorkingSet {
         self.changes
     }
 
+    /// Grows with every change and every message.
+    pub fn effects(&self) -> u64 {
+        self.changes + self.messages.len() as u64
+    }
+
     /// Overwrites a key.
     pub fn write(&mut self, key: &Bytes, stored: Stored) {
         self.changes += 1;
@@ -546,6 +562,10 @@ impl WorkingSet {
         if self.is_out_of_memory() {
             return Err(OUT_OF_MEMORY.into());
         }
+        let (before, keys_max) = self.key_limit;
+        if self.cells.len() - before > keys_max {
+            return Err(self.over_limit(format!("ERR more than {keys_max} keys are used")));
+        }
         let is_write = row.is_write(words);
         if is_write {
             self.begin_write(|| row.adds_data(words))?;
@@ -553,7 +573,7 @@ impl WorkingSet {
         }
         self.assembled_bytes = 0;
         if row.adds_arguments() {
-            self.check_arguments(words)?;
+            self.check_arguments(row, words)?;
         }
         let outcome = function(&mut Call::new(self, spec, words));
         if is_write {
@@ -570,7 +590,7 @@ impl WorkingSet {
     }
 
     /// Records that a command has exceeded a limit of this database, where Redis has none or a
-    /// higher one, and returns the error. A transaction is aborted then.
+    /// higher one, and returns the error. A script or a transaction is aborted then.
     pub fn over_limit(&self, why: impl Into<Refusal>) -> Refusal {
         let why = why.into();
         self.exceeded_limit.replace(Some(why.clone()));
@@ -663,9 +683,17 @@ impl WorkingSet {
         }
     }
 
-    /// Refuses a command whose words together would not fit into a value.
-    pub(crate) fn check_arguments(&self, words: &[Bytes]) -> Result<(), Refusal> {
-        self.check_length(words.iter().map(|word| word.len() + 10).sum())
+    /// Refuses a command with an element that would not fit into a record. An entry of a stream has
+    /// any number of words, and other elements have one or two. A value limit that an administrator
+    /// has lowered holds for all words together.
+    pub(crate) fn check_arguments(&self, row: &Spec, words: &[Bytes]) -> Result<(), Refusal> {
+        let bytes_of = |words: &[Bytes]| words.iter().map(|word| word.len() + 10).sum::<usize>();
+        let all = bytes_of(words);
+        if all <= self.bytes_max || row.group == Group::Stream || self.bytes_max < VALUE_BYTES_MAX {
+            return self.check_length(all);
+        }
+        let longest = words.windows(2).map(bytes_of).max();
+        self.check_length(longest.unwrap_or(all) + ELEMENT_OVERHEAD_BYTES)
     }
 
     pub(crate) fn check_length(&self, bytes: usize) -> Result<(), Refusal> {

@@ -17,6 +17,9 @@ use mds_types::{FeatureLevel, Record, Version};
 
 use crate::{Allowance, Program};
 
+/// The most keys that one program may use besides those that its execution starts with.
+const KEYS_MAX: usize = 1 << 20;
+
 /// All inputs of an execution other than programs and records.
 #[derive(Clone, Copy, Debug)]
 pub struct Environment {
@@ -108,6 +111,7 @@ impl<'a> Execution<'a> {
     /// Runs a program and returns its reply. `None`: it needs a larger allowance, and has changed
     /// nothing.
     pub fn run(&mut self, program: &Program, mut allowance: Allowance) -> Option<Reply> {
+        self.db.limit_keys(KEYS_MAX);
         let reply = program.run_within(&mut self.db, &mut allowance)?;
         self.is_blind = self.is_blind && program.is_blind();
         Some(reply)

@@ -4,11 +4,12 @@
 //!
 //! 1. A command that fails as it would in Redis fails alone, and the others take effect.
 //! 2. A command that exceeds a limit of this database ([`WorkingSet::over_limit`]) aborts the whole
-//!    transaction, even if a script catches the error. In Redis it would have succeeded, so
-//!    applications do not expect a part of their transaction to be missing.
+//!    transaction. In Redis it would have succeeded, so applications do not expect a part of their
+//!    transaction to be missing.
 //! 3. The commands of a [batch](Transaction::batch) are independent: each fails alone.
 //! 4. A script that needs [answers](Answers) aborts the transaction with its questions.
 
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,13 +17,20 @@ use mds_commands::{Growth, OUT_OF_SPACE, Refusal, Reply, WorkingSet};
 use mds_types::{FeatureLevel, Hlc, NodeId, Version, planted};
 
 use crate::words::{number, number_of};
-use crate::{Allowance, Answers, Needs, Program, REPLY_BYTES_MAX};
-
-/// The most steps that the commands of a transaction may cost, without the work of scripts.
-const STEPS_MAX: usize = 1_000_000;
+use crate::{Allowance, Answers, Needs, Program};
 
 /// The most commands in a transaction.
-pub const COMMANDS_MAX: usize = 10_000;
+pub const COMMANDS_MAX: usize = 200_000;
+
+/// A transaction with more commands runs only with the last allowance.
+const BRIEF_COMMANDS_MAX: usize = 10_000;
+
+/// How often a transaction starts again to take back just one more script.
+const RESTARTS_MAX: usize = 3;
+
+/// On the wire, this precedes a script whose text is that of an earlier command. The index of that
+/// command and the place of the missing word follow it. It needs feature level 9.
+const SAME_TEXT: &str = "=";
 
 const STOPPED: &str = "ERR the transaction was stopped, and wrote nothing";
 
@@ -101,8 +109,8 @@ impl Watched {
 enum Abort {
     /// A script needs a greater allowance.
     Allowance,
-    /// A script has failed whose writes cannot be taken back separately.
-    ScriptFailed,
+    /// The script with this index has failed, and its writes cannot be taken back separately.
+    ScriptFailed(usize),
     /// A limit was exceeded, or a script has questions; the front-end gets this error.
     Limit(Refusal),
 }
@@ -113,6 +121,8 @@ pub struct Transaction {
     commands: Vec<Program>,
     watched: Vec<(Bytes, Watched)>,
     is_batch: bool,
+    /// Its words have the text of each script once.
+    shares_texts: bool,
 }
 
 impl Transaction {
@@ -122,6 +132,7 @@ impl Transaction {
             commands,
             watched,
             is_batch: false,
+            shares_texts: false,
         }
     }
 
@@ -135,6 +146,27 @@ impl Transaction {
         }
     }
 
+    /// Sends the text of each script once, if nodes of this feature level understand that.
+    #[must_use]
+    pub fn at_level(self, level: FeatureLevel) -> Transaction {
+        Transaction {
+            shares_texts: Transaction::shares_texts_at(level),
+            ..self
+        }
+    }
+
+    /// Whether [`Transaction::at_level`] has an effect.
+    pub fn shares_texts_at(level: FeatureLevel) -> bool {
+        level >= FeatureLevel::PAGED_STRINGS
+    }
+
+    /// Its commands, without the scripts whose text an earlier one has.
+    fn with_each_text_once(&self) -> impl Iterator<Item = &Program> {
+        let mut seen = HashSet::new();
+        let is_new = move |it: &&Program| it.script().is_none_or(|it| seen.insert(it.text_id()));
+        self.commands.iter().filter(is_new)
+    }
+
     /// Its form on the wire.
     pub(crate) fn words(&self) -> Arc<[Bytes]> {
         let name = if self.is_batch { BATCH } else { NAME };
@@ -144,9 +176,19 @@ impl Transaction {
             words.push(key.clone());
             words.extend(watched.words());
         }
-        for command in &self.commands {
-            words.push(number(command.words().len() as u64));
-            words.extend(command.words().iter().cloned());
+        let mut texts = HashMap::new();
+        for (index, command) in self.commands.iter().enumerate() {
+            let (mut head, mut tail) = (&command.words()[..], &[][..]);
+            if let Some(script) = command.script().filter(|_| self.shares_texts)
+                && let first = *texts.entry(script.text_id()).or_insert(index)
+                && first < index
+            {
+                let place = head.len() - script.words_after_text() - 1;
+                words.extend([SAME_TEXT.into(), number(first as u64), number(place as u64)]);
+                (head, tail) = (&head[..place], &head[place + 1..]);
+            }
+            words.push(number((head.len() + tail.len()) as u64));
+            words.extend(head.iter().chain(tail).cloned());
         }
         words.into()
     }
@@ -173,12 +215,12 @@ impl Transaction {
 
     /// Whether one of its commands may use keys that it does not name.
     pub(crate) fn finds_keys(&self) -> bool {
-        self.commands.iter().any(Program::finds_keys)
+        self.with_each_text_once().any(Program::finds_keys)
     }
 
     /// What its scripts may ask a front-end.
     pub(crate) fn needs(&self) -> Needs {
-        let needs = self.commands.iter().map(Program::needs);
+        let needs = self.with_each_text_once().map(Program::needs);
         needs.fold(Needs::default(), Needs::union)
     }
 
@@ -188,7 +230,7 @@ impl Transaction {
         Transaction {
             commands: commands.collect(),
             watched: self.watched.clone(),
-            is_batch: self.is_batch,
+            ..*self
         }
     }
 
@@ -198,6 +240,9 @@ impl Transaction {
         db: &mut WorkingSet,
         allowance: &mut Allowance,
     ) -> Option<Reply> {
+        if self.commands.len() > BRIEF_COMMANDS_MAX && !allowance.is_last {
+            return None;
+        }
         // As in Redis, one command that is refused for lack of space discards them all.
         if db.growth() == Growth::Refused
             && !self.is_batch
@@ -221,51 +266,59 @@ impl Transaction {
         if !self.watched.iter().all(is_as_watched) {
             return Some(Reply::NilArray);
         }
-        let mut attempt = |undoes_each| {
-            db.begin_step();
-            let outcome = self.run_all(db, allowance, undoes_each);
-            db.end_step(outcome.is_ok());
-            outcome
-        };
         // To undo one script, the working set copies each collection that it changes. For many
-        // scripts on one collection that is quadratic, so it is done only once a script has failed.
-        let outcome = match attempt(self.is_batch) {
-            Err(Abort::ScriptFailed) => attempt(true),
-            outcome => outcome,
-        };
-        match outcome {
-            Ok(replies) => Some(Reply::Array(replies)),
-            Err(Abort::Limit(why)) => Some(Reply::Error(why)),
-            Err(Abort::Allowance | Abort::ScriptFailed) => None,
+        // scripts on one collection that is quadratic, so it is done only for those that have
+        // failed after a write, as long as they are few.
+        let mut failed = Vec::new();
+        loop {
+            let undoes_each = self.is_batch || failed.len() > RESTARTS_MAX;
+            db.begin_step();
+            let outcome = self.run_all(db, allowance, |it| undoes_each || failed.contains(&it));
+            db.end_step(outcome.is_ok());
+            match outcome {
+                Ok(replies) => return Some(Reply::Array(replies)),
+                Err(Abort::Limit(why)) => return Some(Reply::Error(why)),
+                Err(Abort::Allowance) => return None,
+                Err(Abort::ScriptFailed(index)) => failed.push(index),
+            }
         }
     }
 
-    /// Runs the commands in order. `undoes_each`: a script that fails is taken back alone.
+    /// Runs the commands in order. `is_undone`: whether the script with an index can be taken back
+    /// alone.
     fn run_all(
         &self,
         db: &mut WorkingSet,
         allowance: &mut Allowance,
-        undoes_each: bool,
+        is_undone: impl Fn(usize) -> bool,
     ) -> Result<Vec<Reply>, Abort> {
-        let (mut steps, mut bytes) = (0, 0);
+        let (mut steps, mut bytes, limits) = (0, 0, *allowance);
+        let exceeded = |why: String| match limits.is_last {
+            true => Abort::Limit(format!("{STOPPED}: {why}").into()),
+            false => Abort::Allowance,
+        };
         let mut replies = Vec::with_capacity(self.commands.len());
         // Other requests may have run on this working set before.
         db.take_exceeded_limit();
-        for (number, command) in (1..).zip(&self.commands) {
-            steps += db.steps_of(command.spec(), command.words());
-            if steps > STEPS_MAX {
-                return Err(Abort::Limit(
-                    format!("{STOPPED}: its commands process too much data").into(),
-                ));
+        for (index, command) in self.commands.iter().enumerate() {
+            // A script pays for its own words, and its text is compiled once.
+            let words = command.spec().map_or(&[][..], |_| command.words());
+            steps += db.steps_of(command.spec(), words);
+            if steps > limits.command_steps {
+                return Err(exceeded("its commands process too much data".to_owned()));
             }
             let may_wait = self.is_batch && !replies.is_empty();
             if may_wait {
                 *allowance = Allowance::BRIEF;
             }
             let reply = match command.script() {
-                Some(script) if !undoes_each => {
+                Some(script) if !is_undone(index) => {
+                    let effects = db.effects();
                     let outcome = script.run_without_undo(db, allowance);
-                    outcome.ok_or(Abort::Allowance)?.ok()
+                    match outcome.ok_or(Abort::Allowance)? {
+                        Ok(reply) => Some(reply),
+                        Err(why) => (db.effects() == effects).then_some(Reply::Error(why)),
+                    }
                 }
                 _ => match command.run_within(db, allowance) {
                     None if may_wait => break,
@@ -275,19 +328,21 @@ impl Transaction {
             };
             if let Some(why) = db.take_exceeded_limit().filter(|_| !self.is_batch) {
                 let why = why.strip_prefix("ERR ").unwrap_or(&why);
-                let why = format!("{STOPPED}: command {number} exceeds a limit: {why}");
+                let why = format!("{STOPPED}: command {} exceeds a limit: {why}", index + 1);
                 return Err(Abort::Limit(why.into()));
             }
-            let reply = reply.ok_or(Abort::ScriptFailed)?;
+            let reply = reply.ok_or(Abort::ScriptFailed(index))?;
             if let (Reply::Error(questions), Some(script)) = (&reply, command.script())
                 && script.is_asking(&reply)
             {
                 return Err(Abort::Limit(questions.clone()));
             }
             bytes += bytes_of(&reply);
-            if bytes > REPLY_BYTES_MAX {
-                let why = "ERR the transaction wrote nothing: its replies are too long";
-                return Err(Abort::Limit(why.into()));
+            if bytes > limits.reply_bytes {
+                let most = limits.reply_bytes;
+                return Err(exceeded(format!(
+                    "its replies are too long: the limit is {most} bytes"
+                )));
             }
             replies.push(reply);
         }
@@ -304,14 +359,31 @@ fn parse_rest(count: &[u8], mut rest: &[Bytes]) -> Option<Transaction> {
         watched.push((key.clone(), Watched::parse(hlc, node)?));
         rest = others;
     }
-    let mut commands = Vec::new();
-    while let [count, others @ ..] = rest {
-        let count = usize::try_from(number_of(count)?).ok()?;
-        let (command, others) = others.split_at_checked(count)?;
-        commands.push(Program::parse_one(command.into()).ok()?);
-        rest = others;
+    let size = |word: &Bytes| usize::try_from(number_of(word)?).ok();
+    let (mut commands, mut shares_texts) = (Vec::<Program>::new(), false);
+    while !rest.is_empty() {
+        let mut shared = None;
+        if let [sign, first, place, others @ ..] = rest
+            && sign == SAME_TEXT
+        {
+            let text = commands.get(size(first)?)?.script()?.text();
+            (shared, rest, shares_texts) = (Some((size(place)?, text)), others, true);
+        }
+        let count = size(rest.split_off_first()?)?;
+        let command = rest.split_off(..count)?;
+        let words = match shared {
+            Some((place, text)) => {
+                let (head, tail) = command.split_at_checked(place)?;
+                head.iter().chain([text]).chain(tail).cloned().collect()
+            }
+            None => command.into(),
+        };
+        commands.push(Program::parse_one(words).ok()?);
     }
-    Some(Transaction::new(commands, watched))
+    Some(Transaction {
+        shares_texts,
+        ..Transaction::new(commands, watched)
+    })
 }
 
 fn bytes_of(reply: &Reply) -> usize {
@@ -489,6 +561,34 @@ mod tests {
         ] {
             let words = Program::from(transaction).words().join(&b',');
             assert_eq!(words, format!("{head},{body}").as_bytes());
+        }
+    }
+
+    #[test]
+    fn from_level_9_the_text_of_a_script_is_sent_once() {
+        let text = Bytes::from("return ARGV[1]");
+        let call = |argument: &'static str| {
+            let script = crate::Script::new(text.clone(), Vec::new(), vec![argument.into()]);
+            Program::from(script.unwrap())
+        };
+        let sent = |level| {
+            let commands = [commands("get k"), vec![call("a"), call("b")]].concat();
+            Transaction::new(commands, Vec::new()).at_level(FeatureLevel(level))
+        };
+        let head = "mds.exec,0,2,get,k,4,mds.eval,return ARGV[1],0,a";
+        for (level, tail) in [
+            (8, "4,mds.eval,return ARGV[1],0,b"),
+            (9, "=,1,1,3,mds.eval,0,b"),
+        ] {
+            let words = sent(level).words();
+            assert_eq!(words.join(&b','), format!("{head},{tail}").as_bytes());
+            assert_eq!(Transaction::parse(&words), Some(Ok(sent(level))));
+        }
+        let mut words = sent(9).words().to_vec();
+        for (at, wrong) in [(11, "0"), (11, "2"), (12, "4")] {
+            let right = std::mem::replace(&mut words[at], wrong.into());
+            assert!(Transaction::parse(&words).unwrap().is_err());
+            words[at] = right;
         }
     }
 

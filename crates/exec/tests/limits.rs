@@ -112,6 +112,47 @@ fn a_limit_aborts_the_whole_transaction() {
 }
 
 #[test]
+fn a_script_cannot_catch_a_limit() {
+    for (attempt, limit) in [
+        (
+            "redis.pcall('setrange', 'other', 1000, 'x')",
+            "maximum allowed size",
+        ),
+        (
+            "pcall(redis.call, 'rpush', 'other', ('x'):rep(1001))",
+            "limit of 1000 bytes",
+        ),
+        ("xpcall(f, tostring)", "too large"),
+        ("coroutine.resume(coroutine.create(f))", "too large"),
+        ("loadstring((' '):rep(200000))", "longer than a script"),
+    ] {
+        let text = format!(
+            "local function f() return ('x'):rep(1e9) end \
+            redis.call('incr', KEYS[1]); {attempt} return redis.call('incr', KEYS[1])"
+        );
+        let mut db = working_set(1_000);
+        let reply = eval(&text).run(&mut db);
+        assert!(
+            is_error(&reply, "wrote nothing") && is_error(&reply, limit),
+            "{reply:?}"
+        );
+        assert!(!db.is_changed());
+    }
+}
+
+#[test]
+fn a_program_that_uses_too_many_keys_writes_nothing() {
+    let each = (0..20).map(|number| command(&format!("set {number} v")));
+    let script = eval("for i = 1, 20 do redis.pcall('set', i, 'v') end");
+    for program in [transaction(each.collect()), script] {
+        let mut db = working_set(1_000);
+        db.limit_keys(10);
+        assert!(is_error(&program.run(&mut db), "more than 10 keys"));
+        assert!(!db.is_changed());
+    }
+}
+
+#[test]
 fn scripts_that_use_up_their_steps_together_write_nothing() {
     let job = eval("for _ = 1, 100000 do end return redis.call('rpush', KEYS[1], 'job')");
     let mut db = working_set(1_000);

@@ -226,7 +226,7 @@ fn set_all(call: &mut Call<'_>) {
 }
 
 fn mset(call: &mut Call<'_>) -> Outcome {
-    call.db.check_arguments(call.words)?;
+    call.db.check_arguments(call.spec, call.words)?;
     if call.len().is_multiple_of(2) {
         return Err(call.wrong_number());
     }
@@ -235,7 +235,7 @@ fn mset(call: &mut Call<'_>) -> Outcome {
 }
 
 fn msetnx(call: &mut Call<'_>) -> Outcome {
-    call.db.check_arguments(call.words)?;
+    call.db.check_arguments(call.spec, call.words)?;
     if call.len().is_multiple_of(2) {
         return Err(call.wrong_number());
     }

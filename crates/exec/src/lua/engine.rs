@@ -22,7 +22,7 @@ use super::failure::{LIBRARY, SCRIPT, place, plain, refusal, stopped, text_of};
 use super::library::{Function as Registered, is_name};
 use super::meter::{Allowance, INSTRUCTIONS_PER_LOOK, Meter};
 use super::random::Random;
-use super::values::{self, REPLY_BYTES_MAX, REPLY_ITEMS_MAX, Room, Unfit};
+use super::values::{self, Room, Unfit};
 use super::{bits, json, msgpack, redis, sha1_hex, structs, text};
 
 /// Texts that are kept compiled, at most; beyond that all are compiled again.
@@ -156,6 +156,8 @@ impl Engine {
         host.meter.begin(*allowance);
         host.random.seed(db.random().draw() as u32);
         host.is_resp3.set(false);
+        // Other requests may have run on this working set before.
+        db.take_exceeded_limit();
         std::mem::swap(db, &mut host.db.borrow_mut());
         host.user.replace(task.user.cloned());
         host.inquiry.replace(Inquiry::new(task.answers.cloned()));
@@ -174,11 +176,8 @@ impl Engine {
         if host.meter.is_stopped() && !allowance.is_last {
             return None;
         }
-        if let Some(why) = host.meter.exceeded_limit() {
-            db.over_limit(why);
-        }
         match host.meter.why_stopped() {
-            Some(why) => Some(Err(why.into())),
+            Some(why) => Some(Err(db.over_limit(why))),
             None => Some(outcome.map_err(|why| values::on_one_line(why.as_bytes()))),
         }
     }
@@ -206,8 +205,8 @@ impl Engine {
             .map_err(out_of_memory)?;
         let mut room = Room {
             meter: &self.host.meter,
-            items: REPLY_ITEMS_MAX,
-            bytes: REPLY_BYTES_MAX,
+            items: self.host.meter.rest().reply_items,
+            bytes: self.host.meter.rest().reply_bytes,
             is_resp3: self.host.is_resp3.get(),
             has_all_types: self.host.db.borrow().level() >= FeatureLevel::ALL_REPLY_TYPES,
         };
@@ -284,7 +283,7 @@ impl Engine {
             .load
             .call::<(Option<Vec<Table>>, Option<LuaString>)>(library);
         if let Some(why) = self.host.meter.why_stopped() {
-            return Err(why.to_owned());
+            return Err(why.into_owned());
         }
         let (functions, why) = registered.map_err(|error| format!("ERR {}", text_of(&error)))?;
         if let Some(why) = why {

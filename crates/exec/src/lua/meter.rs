@@ -7,10 +7,13 @@
 //! A script has no effect but on its working set. So it is tried with a [brief](Allowance::BRIEF)
 //! allowance where others wait for the thread, and if that is too little it starts again elsewhere.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
+use mds_commands::Refusal;
+
 use super::patches::GARBAGE_BYTES_MAX;
+use super::values::{REPLY_BYTES_MAX, REPLY_ITEMS_MAX};
 
 /// Steps of a script: its instructions, and what library functions count for.
 pub const STEPS_MAX: usize = 200_000_000;
@@ -20,6 +23,15 @@ pub const TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Memory that a script may take.
 pub const MEMORY_BYTES_MAX: usize = 96 * 1024 * 1024;
+
+/// The time of a script in a database that has a sequencer. After this time, Redis begins to refuse
+/// its other clients.
+pub const DATABASE_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// The memory of such a script. It has room for 128 MiB of elements.
+pub const DATABASE_MEMORY_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+const STOPPED: &str = "the script was stopped, and wrote nothing";
 
 /// Instructions between two looks at the meter.
 pub(crate) const INSTRUCTIONS_PER_LOOK: u32 = 250;
@@ -47,6 +59,11 @@ pub struct Allowance {
     pub(crate) memory_bytes: usize,
     /// Additional room for garbage that Lua has not collected yet.
     pub(crate) garbage_bytes: usize,
+    /// The size of the reply, and the items in that of a script.
+    pub(crate) reply_bytes: usize,
+    pub(crate) reply_items: usize,
+    /// The steps of the commands of a transaction, without the work of its scripts.
+    pub(crate) command_steps: usize,
     /// The memory limit of the node has reduced it.
     is_reduced: bool,
     /// There is no greater one: a script that needs more has failed.
@@ -61,6 +78,9 @@ impl Allowance {
         ends_at: None,
         memory_bytes: 512 * 1024,
         garbage_bytes: 0,
+        reply_bytes: REPLY_BYTES_MAX,
+        reply_items: REPLY_ITEMS_MAX,
+        command_steps: 1_000_000,
         is_reduced: false,
         is_last: false,
     };
@@ -76,7 +96,22 @@ impl Allowance {
 
     /// All that a script can get, if it has to end within so much time.
     pub fn full(time: Duration) -> Allowance {
-        let time = time.min(TIME_MAX);
+        Allowance::last(time.min(TIME_MAX))
+    }
+
+    /// As [`Allowance::full`], for a program that neither has to end within a Paxos round nor has to
+    /// fit its reply into one frame.
+    pub fn for_database(time: Duration) -> Allowance {
+        Allowance {
+            memory_bytes: DATABASE_MEMORY_BYTES_MAX,
+            reply_bytes: 192 * 1024 * 1024,
+            reply_items: 2_000_000,
+            command_steps: 32_000_000,
+            ..Allowance::last(time.min(DATABASE_TIME_MAX))
+        }
+    }
+
+    fn last(time: Duration) -> Allowance {
         Allowance {
             steps: (STEPS_MAX as u128 * time.as_micros() / TIME_MAX.as_micros()) as usize,
             time,
@@ -102,6 +137,8 @@ enum Reason {
     Steps,
     Time,
     Memory,
+    /// See [`Meter::over_limit`].
+    Limit,
 }
 
 /// A script has used up what it had.
@@ -116,8 +153,8 @@ pub(crate) struct Meter {
     /// The clock is asked when no more steps than these are left.
     look_at: Cell<usize>,
     stop: Cell<Option<Reason>>,
-    /// See [`Meter::over_limit`].
-    limit: Cell<Option<&'static str>>,
+    /// The error of [`Reason::Limit`].
+    limit: RefCell<Refusal>,
 }
 
 impl Meter {
@@ -127,7 +164,6 @@ impl Meter {
         self.left.set(allowance.steps);
         self.look_later();
         self.stop.set(None);
-        self.limit.set(None);
     }
 
     /// What it has left over.
@@ -166,16 +202,14 @@ impl Meter {
         self.charge(2 + bytes / 64)
     }
 
-    /// Records that the script has exceeded a limit that Redis does not have, and returns the
-    /// error. The script may catch it; a transaction around the script is aborted either way.
-    pub(crate) fn over_limit(&self, why: &'static str) -> &'static str {
-        self.limit.set(Some(why));
+    /// Stops the script for a limit that Redis does not have, and returns the error. The script
+    /// cannot catch it: in Redis it would not have failed there, so it has no plan for that case.
+    pub(crate) fn over_limit<T: Clone + Into<Refusal>>(&self, why: T) -> T {
+        if !self.is_stopped() {
+            self.limit.replace(why.clone().into());
+            self.end_for(Reason::Limit);
+        }
         why
-    }
-
-    /// The limit that the script has exceeded, whether or not that stopped it.
-    pub(crate) fn exceeded_limit(&self) -> Option<&'static str> {
-        self.why_stopped().or(self.limit.get())
     }
 
     fn look_at_clock(&self) {
@@ -231,19 +265,17 @@ impl Meter {
     }
 
     /// What the client hears if the script was stopped.
-    pub(crate) fn why_stopped(&self) -> Option<&'static str> {
-        Some(match self.stop.get()? {
-            Reason::Steps => {
-                "ERR the script was stopped, and wrote nothing: it takes too many steps"
-            }
-            Reason::Time => "ERR the script was stopped, and wrote nothing: it takes too long",
+    pub(crate) fn why_stopped(&self) -> Option<Refusal> {
+        let limit = self.limit.borrow();
+        let (code, why) = match self.stop.get()? {
+            Reason::Steps => ("ERR", "it takes too many steps"),
+            Reason::Time => ("ERR", "it takes too long"),
             Reason::Memory if self.allowance.get().is_reduced => {
-                "OOM the script was stopped, and wrote nothing: it takes more memory than \
-                 'memory_max' allows"
+                ("OOM", "it takes more memory than 'memory_max' allows")
             }
-            Reason::Memory => {
-                "ERR the script was stopped, and wrote nothing: it takes too much memory"
-            }
-        })
+            Reason::Memory => ("ERR", "it takes too much memory"),
+            Reason::Limit => ("ERR", limit.strip_prefix("ERR ").unwrap_or(&limit)),
+        };
+        Some(format!("{code} {STOPPED}: {why}").into())
     }
 }

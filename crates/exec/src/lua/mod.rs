@@ -2,7 +2,7 @@
 //!
 //! **Invariants**
 //!
-//! 1. A script that fails has written nothing.
+//! 1. A script that fails has written nothing. A limit of this database always makes it fail.
 //! 2. A script sees nothing of the scripts that ran before it in the same Lua state.
 //! 3. A script cannot exceed its [`Allowance`]: instructions and library calls are metered.
 //! 4. Time is an argument, and `math.random` is seeded again for each run.
@@ -42,7 +42,10 @@ mod values;
 pub use answers::{Answers, Question, SAMPLE_KEYS};
 pub use library::{Function, LIBRARIES_MAX, Libraries, Library, Policy};
 pub use listings::{Listings, NO_LISTINGS};
-pub use meter::{Allowance, MEMORY_BYTES_MAX, STEPS_MAX, TIME_MAX, limit_time};
+pub use meter::{
+    Allowance, DATABASE_MEMORY_BYTES_MAX, DATABASE_TIME_MAX, MEMORY_BYTES_MAX, STEPS_MAX, TIME_MAX,
+    limit_time,
+};
 pub use needs::Needs;
 pub use script::{SCRIPT_BYTES_MAX, Script, check, check_length};
 pub use values::{REPLY_BYTES_MAX, REPLY_DEPTH_MAX, REPLY_ITEMS_MAX};

@@ -231,6 +231,10 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
         true => db.run_spec(spec, &command),
         false => inquire(host, spec, &command, &mut db).map_err(stopped)?,
     };
+    if let Some(why) = db.take_exceeded_limit() {
+        host.meter.over_limit(why);
+        return Err(stopped(Stopped));
+    }
     if db.changes() > changes {
         // A few words make a long value, as those of `SETRANGE` do.
         let grown = length(&db).saturating_sub(before);

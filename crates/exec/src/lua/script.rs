@@ -133,6 +133,22 @@ impl Script {
         self.is_read_only
     }
 
+    /// Its text, or that of its library.
+    pub fn text(&self) -> &Bytes {
+        &self.text
+    }
+
+    /// The number of its [words](Script::words) that follow the text.
+    pub(crate) fn words_after_text(&self) -> usize {
+        1 + self.keys.len() + self.arguments.len()
+    }
+
+    /// Equal for scripts that share the memory of their text, as calls of `EVALSHA` do. It is valid
+    /// while the script exists.
+    pub fn text_id(&self) -> (usize, usize) {
+        (self.text.as_ptr().addr(), self.text.len())
+    }
+
     /// The keys that it was given.
     pub fn keys(&self) -> &[Bytes] {
         &self.keys

@@ -626,7 +626,6 @@ fn the_settings_of_cjson_last_for_one_script() {
 fn the_smaller_functions_behave_as_in_redis() {
     for text in [
         "local parts = {'return ', 1} return load(function() return table.remove(parts, 1) end)()",
-        "return select(2, load(function() return ('x'):rep(1000) end)):find('longer') > 0",
         "local start = os.clock() for i = 1, 1000 do end return os.clock() > start",
         "for name in pairs(redis) do if name == 'sha1hex' then return true end end",
         "local _, it = xpcall(function() redis.call('none') end, function(it) return it end) \
@@ -637,6 +636,7 @@ fn the_smaller_functions_behave_as_in_redis() {
     }
     let why = "user_script:1: bad argument #1 to 'decode' (string expected, got table)";
     assert!(error("local it = cjson.decode({})").contains(why));
+    assert!(error("load(function() return ('x'):rep(1000) end)").contains("longer"));
 }
 
 #[test]

@@ -8,7 +8,7 @@
 //!    program itself and for requests in progress.
 //! 4. A value of the maximum size fits into every queue.
 
-use mds_exec::MEMORY_BYTES_MAX;
+use mds_exec::DATABASE_MEMORY_BYTES_MAX;
 use mds_storage::engine::EngineOptions;
 use mds_storage::store::StoreOptions;
 
@@ -112,7 +112,7 @@ impl Budget {
             unread_replies: share(4, 1024 * MIB),
             http_bodies: share(8, 256 * MIB),
             http_connections: share(MIB / 2, 1024),
-            script: share(16, MEMORY_BYTES_MAX),
+            script: share(16, DATABASE_MEMORY_BYTES_MAX),
             script_threads: share(256 * MIB, 4).max(2),
         }
     }

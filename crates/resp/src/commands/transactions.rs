@@ -25,8 +25,11 @@ use crate::jobs::{Asking, GatherKind, Job};
 use crate::pause::is_held_write;
 use crate::space::Space;
 
-/// Bytes of the commands of one transaction, at most.
-const QUEUED_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The most commands in a transaction of a database, and their bytes.
+const DATABASE_LIMITS: (usize, usize) = (COMMANDS_MAX, 192 * 1024 * 1024);
+
+/// The limits of a transaction on the Cluster port, which travels in one frame.
+const CLUSTER_LIMITS: (usize, usize) = (10_000, 16 * 1024 * 1024);
 
 /// The approximate memory of a queued command besides its words.
 const QUEUED_OVERHEAD_BYTES: usize = 256;
@@ -57,6 +60,9 @@ pub(crate) struct Queue {
     /// A deferred command writes or publishes.
     has_deferred_write: bool,
     bytes: usize,
+    is_cluster: bool,
+    /// The [texts](Script::text_id) that are in `bytes`, if each is counted once.
+    texts: Option<BTreeSet<(usize, usize)>>,
     /// One of them writes.
     writes: bool,
     /// One could not be taken: none will be carried out.
@@ -110,8 +116,16 @@ impl Queue {
     /// Counts another command of so many bytes.
     fn admit(&mut self, bytes: usize) -> Result<(), Cow<'static, str>> {
         self.bytes += bytes;
-        match self.len() >= COMMANDS_MAX || self.bytes > QUEUED_BYTES_MAX {
-            true => Err("ERR the transaction is too long".into()),
+        let (commands_max, bytes_max) = match self.is_cluster {
+            true => CLUSTER_LIMITS,
+            false => DATABASE_LIMITS,
+        };
+        match self.len() >= commands_max || self.bytes > bytes_max {
+            true => Err(format!(
+                "ERR the transaction is too long: the limits are {commands_max} commands and \
+                {bytes_max} bytes"
+            )
+            .into()),
             false => Ok(()),
         }
     }
@@ -154,7 +168,13 @@ impl Queue {
                 format!("ERR a command on keys cannot follow {name} in a transaction").into(),
             );
         }
-        self.admit(program.bytes())?;
+        let mut bytes = program.bytes();
+        if let (Some(script), Some(texts)) = (program.script(), &mut self.texts)
+            && !texts.insert(script.text_id())
+        {
+            bytes -= script.text().len();
+        }
+        self.admit(bytes)?;
         self.writes |= writes;
         self.keys.extend(keys);
         self.commands.push(program);
@@ -203,6 +223,8 @@ pub(super) fn multi(call: &mut Call<'_>) -> Planned {
     }
     call.conn.queue = Some(Box::new(Queue {
         user: call.conn.user.clone(),
+        is_cluster: call.is_cluster(),
+        texts: Transaction::shares_texts_at(call.view.level).then(BTreeSet::new),
         ..Queue::default()
     }));
     ok()
@@ -330,6 +352,7 @@ pub(super) fn break_off(conn: &mut Conn) {
         queue.is_broken = true;
         (queue.commands, queue.bytes) = (Vec::new(), 0);
         queue.scripts.clear();
+        queue.texts.iter_mut().for_each(BTreeSet::clear);
         queue.keys.clear();
     }
 }
@@ -388,7 +411,8 @@ pub(crate) fn execute(
     let watched = watches
         .into_iter()
         .map(|watch| (watch.key, watch.was.at_level(level)));
-    let program = Program::from(Transaction::new(queue.commands, watched.collect()));
+    let transaction = Transaction::new(queue.commands, watched.collect());
+    let program = Program::from(transaction.at_level(level));
     let mut keys: Vec<Bytes> = keys.into_iter().collect();
     if let Some(asking) = Asking::new(&keys, &program, space == Space::Cluster, level, replicas) {
         return Action::Run(Box::new(Job::Asking(asking)));

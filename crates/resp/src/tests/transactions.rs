@@ -146,6 +146,26 @@ fn commands_that_are_too_much_together_are_done_in_parts() {
 }
 
 #[test]
+fn the_text_of_a_script_counts_once_and_a_database_takes_longer_transactions() {
+    let text = "-- a long script\n".repeat(7_000) + "return redis.call('incr', KEYS[1])";
+    let load = format!(
+        "*3\r\n$6\r\nscript\r\n$4\r\nload\r\n${}\r\n{text}\r\n",
+        text.len()
+    );
+    let call = format!("evalsha {} 1 k", mds_exec::sha1_hex(text.as_bytes()));
+    for (mut client, command, count, end) in [
+        (Client::upgraded(), &call[..], 200, "$3 200"),
+        (Client::single(), "incr k", 10_001, "$5 10001"),
+        (Client::upgraded(), "incr k", 10_001, "errors. $-1"),
+    ] {
+        client.roundtrip(load.as_bytes());
+        client.pipeline("multi");
+        (0..count).for_each(|_| drop(client.pipeline(command)));
+        assert!(client.pipeline("exec;get k").ends_with(end), "{end}");
+    }
+}
+
+#[test]
 fn a_limit_aborts_the_whole_transaction() {
     let long = "x".repeat(mds_exec::SCRIPT_BYTES_MAX + 1);
     for (command, error) in [
