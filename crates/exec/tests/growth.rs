@@ -41,7 +41,7 @@ const LOOK: &str = "for i = 1, ARGV[1] do redis.call('exists', 'key:' .. i) end"
 /// Schedules jobs of 1 KiB in one script, and moves them to a list in another.
 fn move_jobs(size: usize) -> [Program; 2] {
     let fill = "local job = ('j'):rep(1016)
-        for i = 1, ARGV[1] do redis.call('zadd', 'delayed', i, string.format('%08d', i) .. job) end";
+        for i = 1, ARGV[1] do redis.call('zadd', 'delayed', i, ('%08d'):format(i) .. job) end";
     let due = "local due = redis.call('zrange', 'delayed', 0, -1)
         redis.call('zremrangebyrank', 'delayed', 0, #due - 1)
         for i = 1, #due, 100 do

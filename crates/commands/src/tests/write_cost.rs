@@ -117,8 +117,10 @@ fn a_small_field_costs_about_the_same_beside_a_field_of_any_length() {
 #[test]
 fn a_delivery_costs_about_the_same_with_any_number_of_consumers() {
     for count in [1_000, 10_000] {
-        let mut bench = Bench::default();
-        bench.level = Some(FeatureLevel::REDIS_7_4);
+        let mut bench = Bench {
+            level: Some(FeatureLevel::REDIS_7_4),
+            ..Bench::default()
+        };
         run(&mut bench, "XGROUP CREATE x g $ MKSTREAM");
         let name = |number: usize| format!("consumer-{:020}", number * 7_919 % count);
         let create = |number| split(&format!("XGROUP CREATECONSUMER x g {}", name(number)));

@@ -99,8 +99,8 @@ impl Allowance {
         Allowance::last(time.min(TIME_MAX))
     }
 
-    /// As [`Allowance::full`], for a program that neither has to end within a Paxos round nor has to
-    /// fit its reply into one frame.
+    /// As [`Allowance::full`], for a program that neither has to end within a Paxos round nor has
+    /// to fit its reply into one frame.
     pub fn for_database(time: Duration) -> Allowance {
         Allowance {
             memory_bytes: DATABASE_MEMORY_BYTES_MAX,
