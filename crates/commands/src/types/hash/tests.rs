@@ -329,9 +329,13 @@ fn commands_do_not_read_the_expired_fields() {
 
 #[test]
 fn expired_fields_are_purged_in_batches_or_at_once_if_few_others_expire() {
-    let mut bench = with_expired(1_100, 600);
+    let mut bench = with_expired(1_100, 1_200);
     assert_eq!([(); 4].map(|()| bench.purge().0), [512, 512, 76, 0]);
-    assert_eq!(bench.ask("HLEN h"), "601");
+    assert_eq!(bench.ask("HLEN h"), "1201");
+    let mut bench = with_expired(5_000, 1_000);
+    assert_eq!(bench.purge().0, 5_000);
+    assert_eq!(bench.ask("HLEN h"), "1001");
+    assert_eq!(bench.ask("HGET h 99-999"), r#""value""#);
     let mut bench = with_expired(5_000, 2);
     let (purged, used) = bench.purge();
     assert!(purged == 5_000 && used < 20, "{purged} {used}");
