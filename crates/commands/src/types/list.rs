@@ -424,6 +424,11 @@ fn lpos(call: &mut Call<'_>) -> Outcome {
         }
         if call.is(index, "RANK") {
             rank = call.integer(index + 1)?;
+            if rank == i64::MIN {
+                let (least, most) = (-i64::MAX, i64::MAX);
+                let why = format!("value must between {least} and {most}");
+                return Err(format!("ERR value is out of range, {why}").into());
+            }
             if rank == 0 {
                 return Err(
                     "ERR RANK can't be zero: use 1 to start from the first match, 2 from \

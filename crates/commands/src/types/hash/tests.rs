@@ -59,6 +59,11 @@ fn replies_are_those_of_redis() {
         HEXPIRE h 1 FIELDS 0 a -> ERR Parameter `numFields` should be greater than 0
         HTTL h FIELDS 2 a -> ERR The `numfields` parameter must match the number of arguments
         HSETEX h FIELDS 9223372036854775807 a 1 -> ERR wrong number of arguments
+        HSETEX fresh XX FIELDS 1 a 1 -> 0
+        HSETEX fresh NX FIELDS 1 a 1 -> 1
+        HSETEX fresh NX FIELDS 1 b 1 -> 0
+        HSETEX fresh XX FNX FIELDS 1 b 1 -> 1
+        HSETEX h NX XX FIELDS 1 a 1 -> ERR Only one of NX or XX arguments can be specified
         HSETEX h FNX FXX FIELDS 1 a 1 -> ERR Only one of FXX or FNX arguments can be specified
         HGETEX h FIELDS 1 a EX -> ERR missing expire time"#,
     );

@@ -1,9 +1,10 @@
 //! The commands on the expiry of fields, and the others that take `FIELDS`.
 //!
 //! `HEXPIRE`, `HTTL` and their variants have the syntax and the errors of Redis 7.4. `HGETEX`,
-//! `HSETEX` and `HGETDEL` have those of Redis 8.
+//! `HSETEX` and `HGETDEL` have those of Redis 8. `HSETEX` also takes Valkey's `NX` and `XX`.
 
 use bytes::Bytes;
+use mds_types::FeatureLevel;
 
 use super::Hash;
 use super::plain::bulk;
@@ -17,6 +18,9 @@ const EXPIRY_MS_MAX: u64 = (1 << 46) - 1;
 
 /// The expired fields that a command purges for each field whose expiry it sets.
 const PURGED_PER_FIELD: usize = 2;
+
+/// The feature level from which all nodes know `NX` and `XX` of `HSETEX`.
+const KEY_CONDITIONS: FeatureLevel = FeatureLevel(9);
 
 // The replies for one field.
 const NO_FIELD: i64 = -2;
@@ -238,6 +242,8 @@ struct Options<'a> {
     expiry: Option<NewExpiry>,
     /// `FXX` or `FNX`: whether all fields must exist, or none.
     must_exist: Option<bool>,
+    /// `XX` or `NX`: whether the key must exist, or must not.
+    key_must_exist: Option<bool>,
 }
 
 impl<'a> Options<'a> {
@@ -247,7 +253,7 @@ impl<'a> Options<'a> {
             false => ("PERSIST", NewExpiry::Remove, 1),
         };
         let (mut fields, mut expiry, mut must_exist) = (None, None, None);
-        let mut index = 2;
+        let (mut key_must_exist, mut index) = (None, 2);
         while index < call.len() {
             let (unit, has_operand) = (Unit::of_option(call.arg(index)), index + 1 < call.len());
             if call.is(index, "FIELDS") {
@@ -280,6 +286,11 @@ impl<'a> Options<'a> {
                 if must_exist.replace(call.is(index, "FXX")).is_some() {
                     return Err("ERR Only one of FXX or FNX arguments can be specified".into());
                 }
+            } else if is_set && (call.is(index, "XX") || call.is(index, "NX")) {
+                call.db.require(KEY_CONDITIONS, "HSETEX with NX or XX")?;
+                if key_must_exist.replace(call.is(index, "XX")).is_some() {
+                    return Err("ERR Only one of NX or XX arguments can be specified".into());
+                }
             } else {
                 let word = String::from_utf8_lossy(call.arg(index)).replace(['\r', '\n'], " ");
                 return Err(format!("ERR unknown argument: {word}").into());
@@ -290,6 +301,7 @@ impl<'a> Options<'a> {
             fields: fields.ok_or("ERR missing FIELDS argument")?,
             expiry,
             must_exist,
+            key_must_exist,
         })
     }
 }
@@ -314,6 +326,9 @@ fn hgetex(call: &mut Call<'_>) -> Outcome {
 fn hsetex(call: &mut Call<'_>) -> Outcome {
     let (options, now_ms) = (Options::parse(call, true)?, call.db.expired_by_ms());
     let is_new = call.see::<Hash>(1)?.is_none();
+    if options.key_must_exist == Some(is_new) {
+        return flag(false);
+    }
     let hash = call.fill::<Hash>(1)?;
     let mut names = options.fields.iter().step_by(2);
     if let Some(must_exist) = options.must_exist
