@@ -397,6 +397,11 @@ pub trait Submit {
         0
     }
 
+    /// Expired hash fields that garbage collection on this node has deleted.
+    fn expired_fields(&self) -> u64 {
+        0
+    }
+
     /// What clients are told of changes of keys.
     fn events(&self) -> Events {
         Events::NONE

@@ -18,6 +18,8 @@ pub(super) struct ClientCounts {
     pub(super) connected: usize,
     pub(super) blocked: usize,
     pub(super) blocking_keys: usize,
+    /// Those of them whose deletion ends a wait, as it does that of `XREADGROUP`.
+    pub(super) blocking_keys_on_nokey: usize,
     pub(super) subscribed: usize,
     pub(super) tracking: usize,
     pub(super) prefixes: usize,
@@ -36,6 +38,7 @@ impl RespFront {
     pub(super) fn count_clients(&self) -> ClientCounts {
         let mut counts = ClientCounts::default();
         let (mut awaited, mut watched) = (BTreeSet::new(), BTreeSet::new());
+        let mut needed = BTreeSet::new();
         for (_, conn) in self.open_conns() {
             counts.connected += 1;
             counts.blocked += usize::from(conn.is_blocked());
@@ -49,10 +52,13 @@ impl RespFront {
                 && let Job::Blocked(blocked) = &running.job
             {
                 let database = running.space.database();
-                awaited.extend(blocked.awaited().iter().map(|key| (database, key)));
+                let keys = blocked.awaited().iter().map(|key| (database, key));
+                needed.extend(keys.clone().filter(|_| blocked.needs_its_keys()));
+                awaited.extend(keys);
             }
         }
         (counts.blocking_keys, counts.watched_keys) = (awaited.len(), watched.len());
+        counts.blocking_keys_on_nokey = needed.len();
         counts
     }
 

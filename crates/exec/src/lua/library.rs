@@ -345,6 +345,17 @@ mod tests {
     }
 
     #[test]
+    fn an_error_in_a_registration_names_what_the_library_has_written() {
+        let refusal = |rest| {
+            Libraries::default()
+                .load(&text("l", rest), false)
+                .unwrap_err()
+        };
+        assert!(refusal("redis.register_function()").ends_with("to redis.register_function"));
+        assert!(refusal("server.register_function()").ends_with("to server.register_function"));
+    }
+
+    #[test]
     fn there_are_not_too_many() {
         let mut libraries = Libraries::default();
         let load = |libraries: &mut Libraries, number: usize| {

@@ -285,8 +285,11 @@ local all_flags = {
     ['allow-cross-slot-keys'] = true,
 }
 
+-- What the library that is being loaded calls the table: `redis`, or `server` as in Valkey.
+local api_name
+
 local function refuse(why)
-    error({ err = 'ERR ' .. why })
+    error({ err = 'ERR ' .. why:gsub('redis', api_name) })
 end
 
 local function is_text(value)
@@ -381,6 +384,7 @@ local function load(library)
         if name ~= 'redis' and name ~= 'server' then
             absent(name)
         end
+        api_name = name
         return redis
     end
     current = setmetatable(own, scope_of_own)

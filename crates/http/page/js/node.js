@@ -93,7 +93,7 @@ function facts(node, disk) {
           node.http &&
           h('a', { href: `${location.protocol}//${node.http}/`, rel: 'noreferrer' }, node.http),
       ),
-      fact('Redis address', code(node.resp)),
+      fact('Redis Cluster port', code(node.resp)),
       fact('Peer address', code(node.peer)),
       fact('Version', versionOf(node)),
       fact('Zone', node.zone),

@@ -110,6 +110,10 @@ impl Submit for Core {
         self.stats.gc_expired_keys
     }
 
+    fn expired_fields(&self) -> u64 {
+        self.stats.gc_expired_fields
+    }
+
     fn events(&self) -> Events {
         self.keyspace.events.enabled()
     }

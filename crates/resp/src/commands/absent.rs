@@ -21,6 +21,9 @@ pub(super) fn refusal(name: &str) -> Option<String> {
         }
         "SYNC" | "PSYNC" | "REPLCONF" => NO_STREAM,
         "RESTORE-ASKING" => "slots are never migrated by clients: use RESTORE",
+        "TRIMSLOTS" => NO_SLOT_MOVES,
+        "CLUSTERSCAN" => "SCAN covers the whole cluster",
+        "HOTKEYS" => "keys are sampled all the time: `mydatastore hotkeys` shows the hot ones",
         "PFSELFTEST" => "it exists only for testing Redis itself",
         "SCRIPT|DEBUG" => "a script may run on another node, and more than once",
         "LATENCY|GRAPH" => "LATENCY HISTORY returns the samples, and the web page has graphs",

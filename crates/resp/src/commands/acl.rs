@@ -26,6 +26,9 @@ const PASSWORD_BITS_MAX: i64 = 4_096;
 /// Entries that `ACL LOG` returns unless it is told otherwise.
 const REFUSALS_SHOWN: usize = 10;
 
+/// Names in one line of the audit log, at most.
+const AUDITED_NAMES_MAX: usize = 32;
+
 /// Why a client may not give the command in hand.
 pub(super) fn refusal(call: &mut Call<'_>, spec: &Spec) -> Option<Cow<'static, str>> {
     if call.conn.may_do_everything || spec.has(Flags::NO_AUTH) {
@@ -87,6 +90,14 @@ pub(super) fn audit(call: &Call<'_>, what: &str) {
     tracing::info!(target: "mds_audit", user, from, database, what, "administration by RESP");
 }
 
+/// The settings or users that a command names, for the audit log.
+pub(super) fn names_for_audit<'a>(mut names: impl Iterator<Item = &'a [u8]>) -> String {
+    let mut first: Vec<String> = names.by_ref().take(AUDITED_NAMES_MAX).map(shown).collect();
+    let more = names.count();
+    first.extend((more > 0).then(|| format!("and {more} more")));
+    first.join(" ")
+}
+
 pub(super) fn auth(call: &mut Call<'_>) -> Planned {
     let (name, password) = match call.len() {
         2 if call.shared.users.is_open() => return Err(NO_PASSWORDS.into()),
@@ -126,7 +137,8 @@ pub(super) fn acl(call: &mut Call<'_>) -> Planned {
         }),
         b"SETUSER" => set_user(call, 2),
         b"DELUSER" => {
-            audit(call, &format!("ACL DELUSER {}", shown(call.arg(2))));
+            let names = names_for_audit(call.command.args_from(2));
+            audit(call, &format!("ACL DELUSER {names}"));
             let names = call.command.args_from(2).map(Bytes::copy_from_slice);
             let errand = Errand::DeleteUsers {
                 names: names.collect(),
@@ -282,4 +294,16 @@ fn log(call: &mut Call<'_>) -> Planned {
 /// A login has failed.
 pub(crate) fn wrong_password(name: &[u8], conn: &Conn) -> Refusal {
     Refusal::new(Reason::Auth, "AUTH".to_owned(), conn, &shown(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_audit_log_has_the_first_names_and_counts_the_others() {
+        let of = |count| names_for_audit(std::iter::repeat_n(&b"a"[..], count));
+        assert_eq!(of(2), "a a");
+        assert!(of(AUDITED_NAMES_MAX + 3).ends_with("a a and 3 more"));
+    }
 }

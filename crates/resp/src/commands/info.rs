@@ -104,6 +104,7 @@ fn clients(call: &Call<'_>) -> String {
     format!(
         "connected_clients:{}\nmaxclients:{}\nblocked_clients:{}\ntracking_clients:{}\n\
          pubsub_clients:{}\nwatching_clients:{}\ntotal_watched_keys:{}\ntotal_blocking_keys:{}\n\
+         total_blocking_keys_on_nokey:{}\n\
          paused_reason:{}\npaused_actions:{}\npaused_timeout_milliseconds:{}\n",
         counts.connected,
         shared.clients_max,
@@ -113,6 +114,7 @@ fn clients(call: &Call<'_>) -> String {
         counts.watching,
         counts.watched_keys,
         counts.blocking_keys,
+        counts.blocking_keys_on_nokey,
         if is_paused { "client_pause" } else { "none" },
         shared.pause.actions(now_ns),
         shared.pause.left_ms(now_ns),
@@ -196,7 +198,7 @@ fn stats(call: &Call<'_>) -> String {
          instantaneous_ops_per_sec:{commands}\ntotal_net_input_bytes:{}\n\
          total_net_output_bytes:{}\ninstantaneous_input_kbps:{:.2}\n\
          instantaneous_output_kbps:{:.2}\nrejected_connections:{}\nexpired_keys:{}\n\
-         evicted_keys:{}\n\
+         expired_subkeys:{}\nevicted_keys:{}\n\
          keyspace_hits:{}\nkeyspace_misses:{}\n\
          pubsub_channels:{}\npubsub_patterns:{}\npubsubshard_channels:{}\ntotal_error_replies:{}\n\
          tracking_total_keys:{tracked_keys}\ntracking_total_items:{tracked_items}\n\
@@ -212,6 +214,7 @@ fn stats(call: &Call<'_>) -> String {
         output as f64 / 1024.0,
         tally.rejected_connections,
         call.core.expired_keys(),
+        call.core.expired_fields(),
         call.core.evicted_keys(),
         tally.hits,
         tally.misses,

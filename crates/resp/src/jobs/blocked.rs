@@ -187,6 +187,11 @@ impl Blocked {
         &self.wait.keys
     }
 
+    /// Whether it fails when one of these is deleted.
+    pub(crate) fn needs_its_keys(&self) -> bool {
+        (self.program.spec()).is_some_and(|spec| spec.name == "XREADGROUP")
+    }
+
     /// Makes no further attempt. Returns the answer, unless an attempt in flight decides it.
     pub(crate) fn unblock(&mut self, is_error: bool) -> Option<Answer> {
         self.until_ns = Some(0);

@@ -44,7 +44,8 @@ pub(super) fn config(call: &mut Call<'_>) -> Planned {
         b"SET" => {
             let planned = set(call);
             let outcome = if planned.is_ok() { "" } else { " (refused)" };
-            acl::audit(call, &format!("CONFIG SET {}{outcome}", shown(call.arg(2))));
+            let names = acl::names_for_audit(call.command.args_from(2).step_by(2));
+            acl::audit(call, &format!("CONFIG SET {names}{outcome}"));
             planned
         }
         b"RESETSTAT" => {

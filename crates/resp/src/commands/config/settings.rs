@@ -43,8 +43,6 @@ pub(super) const SETTINGS: &[Setting] = settings! {
         |_, _| immutable("it follows the node's setting fsync");
     "appendonly": |_| "yes",
         |_, _| immutable("every write goes to the WAL; see the node's settings fsync and engine");
-    "busy-reply-threshold" | "lua-time-limit": |_| 5_000,
-        |_, _| immutable("scripts never block the node, and stop at fixed limits");
     "client-output-buffer-limit": |call| call.shared.output_limits, output_limits;
     "cluster-enabled": |call| yes_or_no(call.is_cluster()),
         |_, _| immutable("it depends on the port: see resp_listen and single_listen");

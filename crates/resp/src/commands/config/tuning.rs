@@ -16,6 +16,8 @@ enum Takes {
 const SETTINGS: &[(&str, &str, Takes)] = &[
     ("activedefrag", "no", Takes::YesOrNo),
     ("activerehashing", "yes", Takes::YesOrNo),
+    // When Redis begins to answer `BUSY` during a script. Here no script blocks the node.
+    ("busy-reply-threshold", "5000", Takes::Number),
     ("dynamic-hz", "yes", Takes::YesOrNo),
     ("hash-max-listpack-entries", "512", Takes::Number),
     ("hash-max-listpack-value", "64", Takes::Number),
@@ -40,6 +42,14 @@ const SETTINGS: &[(&str, &str, Takes)] = &[
     ("zset-max-listpack-value", "64", Takes::Number),
 ];
 
+/// The name that a setting had before Redis 7, which may be the same.
+fn former_name(name: &str) -> String {
+    match name {
+        "busy-reply-threshold" => "lua-time-limit".to_owned(),
+        _ => name.replace("listpack", "ziplist"),
+    }
+}
+
 /// See the module's chapter.
 #[derive(Debug, Default)]
 pub(crate) struct Tuning {
@@ -57,8 +67,7 @@ impl Tuning {
     pub(super) fn all(&self) -> impl Iterator<Item = (String, String)> {
         SETTINGS.iter().flat_map(|(name, usual, _)| {
             let value = self.chosen.get(name).map_or(*usual, String::as_str);
-            let former = name.replace("listpack", "ziplist");
-            let former = Some(former).filter(|former| former != name);
+            let former = Some(former_name(name)).filter(|former| former != name);
             let names = [Some((*name).to_owned()), former].into_iter().flatten();
             names.map(|name| (name, value.to_owned()))
         })
@@ -76,8 +85,8 @@ impl Choice {
     /// What is wrong with the value.
     pub(super) fn parse(name: &[u8], value: &[u8]) -> Option<Result<Choice, &'static str>> {
         let name = String::from_utf8_lossy(name).to_ascii_lowercase();
-        let name = name.replace("ziplist", "listpack");
-        let (name, _, takes) = SETTINGS.iter().find(|(known, ..)| *known == name)?;
+        let is_named = |known: &str| known == name || former_name(known) == name;
+        let (name, _, takes) = SETTINGS.iter().find(|(known, ..)| is_named(known))?;
         let value = String::from_utf8_lossy(value).to_ascii_lowercase();
         Some(match takes {
             Takes::Number if value.parse::<i64>().is_err() => {
