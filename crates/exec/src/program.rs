@@ -15,7 +15,10 @@ use mds_commands::{
     Eviction, Expiry, Flags, Growth, OrphanList, Reply, Spec, Sweep, WorkingSet, find,
 };
 
-use crate::{Allowance, Answers, LoadBatch, Needs, Script, TIME_MAX, Transaction};
+use crate::{Allowance, Answers, LoadBatch, Needs, Script, TIME_MAX, Trace, Transaction};
+
+/// The word before those of a [traced](Program::traced) program.
+const TRACED: &str = "mds.traced";
 
 /// A command, a script or a transaction. Clones share the words and the parsed form.
 #[derive(Clone)]
@@ -59,7 +62,17 @@ impl Program {
     /// # Errors
     /// The words are malformed, or name a command that cannot run on keys.
     pub fn parse(words: impl Into<Arc<[Bytes]>>) -> Result<Program, String> {
-        let words = words.into();
+        let words: Arc<[Bytes]> = words.into();
+        match words.split_first() {
+            Some((first, rest)) if first == TRACED => {
+                let Program { kind, .. } = Program::parse_untraced(rest.into())?;
+                Ok(Program { kind, words })
+            }
+            _ => Program::parse_untraced(words),
+        }
+    }
+
+    fn parse_untraced(words: Arc<[Bytes]>) -> Result<Program, String> {
         if let Some(batch) = LoadBatch::parse(&words) {
             let kind = Kind::Load(Arc::new(batch?));
             return Ok(Program { kind, words });
@@ -197,6 +210,17 @@ impl Program {
         }
     }
 
+    /// The same script or transaction, whose reply also holds the [`Trace`] of its scripts. It
+    /// cannot be part of a transaction, and needs [`Trace::LEVEL`].
+    #[must_use]
+    pub fn traced(&self) -> Program {
+        let words = self.words.iter().cloned();
+        Program {
+            kind: self.kind.clone(),
+            words: std::iter::once(TRACED.into()).chain(words).collect(),
+        }
+    }
+
     /// Whether it is refused before it starts while commands may not add data.
     pub(crate) fn needs_space(&self) -> bool {
         match &self.kind {
@@ -214,10 +238,26 @@ impl Program {
 
     /// Runs it and returns its reply. `None`: it needs a larger allowance, and has changed nothing.
     pub fn run_within(&self, db: &mut WorkingSet, allowance: &mut Allowance) -> Option<Reply> {
+        let is_traced = self.words.first().is_some_and(|first| first == TRACED);
+        let mut trace = is_traced.then(Trace::default);
+        let reply = self.run_tracing(db, allowance, &mut trace)?;
+        Some(match trace {
+            Some(trace) => trace.attach(reply),
+            None => reply,
+        })
+    }
+
+    /// As [`Program::run_within`]. The calls of its scripts are added to `trace`, if there is one.
+    pub(crate) fn run_tracing(
+        &self,
+        db: &mut WorkingSet,
+        allowance: &mut Allowance,
+        trace: &mut Option<Trace>,
+    ) -> Option<Reply> {
         Some(match &self.kind {
             Kind::Command(spec) => db.run_spec(spec, &self.words).unwrap_or_else(Reply::Error),
-            Kind::Script(script) => script.run_within(db, allowance)?,
-            Kind::Transaction(transaction) => transaction.run_within(db, allowance)?,
+            Kind::Script(script) => script.run_within(db, allowance, trace)?,
+            Kind::Transaction(transaction) => transaction.run_within(db, allowance, trace)?,
             Kind::Load(batch) => batch.run(db),
             Kind::Maintenance(task) => match &**task {
                 Maintenance::Sweep(sweep) => sweep.run(db).map_or(Reply::Nil, Reply::length),

@@ -17,7 +17,7 @@ use mds_commands::{Growth, OUT_OF_SPACE, Refusal, Reply, WorkingSet};
 use mds_types::{FeatureLevel, Hlc, NodeId, Version, planted};
 
 use crate::words::{number, number_of};
-use crate::{Allowance, Answers, Needs, Program};
+use crate::{Allowance, Answers, Needs, Program, Trace};
 
 /// The most commands in a transaction.
 pub const COMMANDS_MAX: usize = 200_000;
@@ -239,6 +239,7 @@ impl Transaction {
         &self,
         db: &mut WorkingSet,
         allowance: &mut Allowance,
+        trace: &mut Option<Trace>,
     ) -> Option<Reply> {
         if self.commands.len() > BRIEF_COMMANDS_MAX && !allowance.is_last {
             return None;
@@ -273,7 +274,9 @@ impl Transaction {
         loop {
             let undoes_each = self.is_batch || failed.len() > RESTARTS_MAX;
             db.begin_step();
-            let outcome = self.run_all(db, allowance, |it| undoes_each || failed.contains(&it));
+            *trace = trace.as_ref().map(|_| Trace::default());
+            let is_undone = |index| undoes_each || failed.contains(&index);
+            let outcome = self.run_all(db, allowance, trace, is_undone);
             db.end_step(outcome.is_ok());
             match outcome {
                 Ok(replies) => return Some(Reply::Array(replies)),
@@ -290,6 +293,7 @@ impl Transaction {
         &self,
         db: &mut WorkingSet,
         allowance: &mut Allowance,
+        trace: &mut Option<Trace>,
         is_undone: impl Fn(usize) -> bool,
     ) -> Result<Vec<Reply>, Abort> {
         let (mut steps, mut bytes, limits) = (0, 0, *allowance);
@@ -314,13 +318,13 @@ impl Transaction {
             let reply = match command.script() {
                 Some(script) if !is_undone(index) => {
                     let effects = db.effects();
-                    let outcome = script.run_without_undo(db, allowance);
+                    let outcome = script.run_without_undo(db, allowance, trace);
                     match outcome.ok_or(Abort::Allowance)? {
                         Ok(reply) => Some(reply),
                         Err(why) => (db.effects() == effects).then_some(Reply::Error(why)),
                     }
                 }
-                _ => match command.run_within(db, allowance) {
+                _ => match command.run_tracing(db, allowance, trace) {
                     None if may_wait => break,
                     None => return Err(Abort::Allowance),
                     reply => reply,

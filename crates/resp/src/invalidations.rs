@@ -6,12 +6,14 @@
 //! **Invariants**
 //!
 //! 1. A key is tracked from the start of its read, so no change falls between the read and that.
+//!    A key that a script has read is tracked from the script's end, or invalidated then if it may
+//!    have changed since the script's start.
 //! 2. A key leaves the table only with an invalidation, except for its `NOLOOP` writer.
 //! 3. While the reports are incomplete, every round invalidates all keys of all clients.
 //! 4. Nothing stays cached for longer than [`CACHED_FOR_MAX`]. That covers a write with an unknown
 //!    outcome that takes effect later, and frees the entries of clients that are gone.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,12 +21,13 @@ use mds_commands::Reply;
 use mds_commands::database::{LIBRARIES, client_key, database_of};
 use mds_node::api::{FRONT_RESP, Now, Tag};
 use mds_node::front::{ChangeReport, KeyChange};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::conn::Conn;
 use super::front::{Pending, RespFront};
 use super::reply::Protocol;
 use super::slab::Key;
-use super::tracking::{Stale, list};
+use super::tracking::{Kept, Stale, list};
 
 /// Where clients that speak RESP 2 hear which keys are old.
 const INVALIDATE_CHANNEL: &str = "__redis__:invalidate";
@@ -41,6 +44,41 @@ const TABLE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The memory of a key in the table besides its name, and of each of its readers.
 const KEY_OVERHEAD_BYTES: usize = 256;
 const READER_BYTES: usize = 16;
+
+/// Changes that are remembered for the scripts in flight, at most.
+const RECENT_CHANGES_MAX: usize = 16 * 1024;
+
+/// The latest changes, each as the hash of its key and the connection that has written it.
+#[derive(Debug, Default)]
+struct RecentChanges {
+    latest: VecDeque<(u64, Option<u64>)>,
+    /// The number of all changes so far. A gap counts as one that is not remembered.
+    count: u64,
+}
+
+impl RecentChanges {
+    fn add(&mut self, key: &[u8], writer: Option<u64>) {
+        if self.latest.len() == RECENT_CHANGES_MAX {
+            self.latest.pop_front();
+        }
+        self.latest.push_back((xxh3_64(key), writer));
+        self.count += 1;
+    }
+
+    fn add_gap(&mut self) {
+        self.latest = VecDeque::new();
+        self.count += 1;
+    }
+
+    /// The hashes of the keys that have changed since `count` had this value, without the writes
+    /// of the connection `except`. `None`: not all are remembered.
+    fn since(&self, count: u64, except: Option<u64>) -> Option<BTreeSet<u64>> {
+        let first = (self.latest.len()).checked_sub(usize::try_from(self.count - count).ok()?)?;
+        let changes = self.latest.range(first..);
+        let changes = changes.filter(|(_, writer)| except.is_none() || *writer != except);
+        Some(changes.map(|(hash, _)| *hash).collect())
+    }
+}
 
 /// A key that clients have read.
 #[derive(Debug, Default)]
@@ -113,6 +151,7 @@ pub(super) struct Trackers {
     /// Those that are closed, or have turned it off, are removed in the next round.
     ids: BTreeSet<u64>,
     pub(super) table: Table,
+    recent: RecentChanges,
     /// `tracking-table-max-keys`. 0: only the memory is limited.
     pub(super) keys_max: usize,
     /// A client is deleting a database, which flushes all caches as in Redis.
@@ -128,6 +167,7 @@ impl Default for Trackers {
         Trackers {
             ids: BTreeSet::new(),
             table: Table::default(),
+            recent: RecentChanges::default(),
             keys_max: 1_000_000,
             is_flush_due: false,
             is_complete: false,
@@ -147,6 +187,38 @@ impl Trackers {
     /// Whether the core has to report changes. That outlasts the last client until the next flush.
     pub(super) fn wants_changes(&self) -> bool {
         self.next_flush_ns.is_some()
+    }
+
+    /// The number of changed keys that have been reported so far.
+    pub(super) fn changes_seen(&self) -> u64 {
+        self.recent.count
+    }
+
+    /// Tracks the keys that a script has read, which began after `changes_seen` changes.
+    pub(super) fn track_late(&mut self, conn: &mut Conn, kept: Kept, changes_seen: u64) {
+        let tracking = conn.tracking.as_ref();
+        let Some(tracking) = tracking.filter(|it| it.prefixes().is_none() && !kept.is_empty())
+        else {
+            return;
+        };
+        let own = tracking.is_noloop.then_some(conn.id);
+        let changed = self.recent.since(changes_seen, own);
+        let mut stale = BTreeSet::new();
+        for key in &kept.keys {
+            match changed.as_ref().is_none_or(|it| it.contains(&xxh3_64(key))) {
+                true => drop(stale.insert(name_for(conn, key))),
+                false => self.table.add(key, conn.id),
+            }
+        }
+        let slot = conn.next_slot();
+        if let Some(tracking) = &mut conn.tracking {
+            tracking.has_read = true;
+            if kept.has_others {
+                tracking.invalidate(slot, None);
+            } else if !stale.is_empty() {
+                tracking.invalidate(slot, Some(stale.into_iter().collect()));
+            }
+        }
     }
 
     /// A key that has to go because the table is too large.
@@ -211,6 +283,7 @@ impl RespFront {
         let changes = report.changes.iter().map(|it| (&it.key, writer_of(it)));
         let changes: Vec<(&Bytes, Option<u64>)> = changes.collect();
         for (key, writer) in &changes {
+            self.shared.trackers.recent.add(key, *writer);
             self.invalidate_readers(key, *writer);
         }
         for id in std::mem::take(&mut self.shared.trackers.table.readers_of_any) {
@@ -273,6 +346,7 @@ impl RespFront {
     /// Invalidates all keys of all clients that may have cached any.
     fn flush_caches(&mut self) {
         self.shared.trackers.table = Table::default();
+        self.shared.trackers.recent.add_gap();
         for id in self.shared.trackers.ids.clone() {
             self.invalidate(id, |conn| {
                 let tracking = conn.tracking.as_ref()?;

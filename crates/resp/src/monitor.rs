@@ -1,4 +1,5 @@
-//! `MONITOR`: the commands of this node's clients, in the order in which they are accepted.
+//! `MONITOR`: the commands of this node's clients, in the order in which they are accepted. The
+//! calls of their scripts follow when the script has ended.
 //!
 //! **Invariants**
 //!
@@ -10,12 +11,14 @@ use std::collections::BTreeSet;
 use std::io::Write as _;
 
 use mds_commands::{Flags, Handler, Reply, Spec};
+use mds_exec::Trace;
 use mds_node::api::Now;
 use mds_node::front::Endpoint;
 
 use super::codec::Command;
 use super::conn::Conn;
 use super::front::RespFront;
+use super::space::Space;
 
 /// Bytes of a command's arguments that a line shows, at most, counting its quotes.
 pub const MONITOR_LINE_BYTES_MAX: usize = 64 * 1024;
@@ -33,33 +36,61 @@ impl Monitors {
     pub(super) fn note(&mut self, now: Now, conn: &Conn, row: &Spec, command: &Command) {
         // A deferred command of a transaction was shown when it was queued.
         if !self.ids.is_empty() && !row.has(Flags::ADMIN) && conn.epilogue.is_none() {
-            self.lines.push(line(now, conn, row, command));
+            let from = match &conn.endpoint {
+                Some(Endpoint::Unix(path)) => format!("unix:{}", path.display()),
+                _ => conn.peer.clone(),
+            };
+            let head = head(now, conn.space, &from);
+            self.lines
+                .push(line(head, Some(row.handler), command.args_from(0)));
+        }
+    }
+
+    /// Notes the calls of a script. It cannot call a command that takes a password.
+    pub(super) fn note_calls(&mut self, now: Now, space: Space, trace: &Trace) {
+        if self.ids.is_empty() {
+            return;
+        }
+        let head = head(now, space, "lua");
+        for words in &trace.calls {
+            let words = words.iter().map(|word| &word[..]);
+            self.lines.push(line(head.clone(), None, words));
+        }
+        if trace.omitted > 0 {
+            let line = format!("{head} \"... ({} more calls)\"", trace.omitted);
+            self.lines.push(Reply::Line(line.into()));
         }
     }
 }
 
-fn line(now: Now, conn: &Conn, row: &Spec, command: &Command) -> Reply {
+/// The start of a line: the time, the database and the client.
+fn head(now: Now, space: Space, from: &str) -> String {
     let (seconds, us) = (now.wall_us / 1_000_000, now.wall_us % 1_000_000);
-    let database = conn.space.database().unwrap_or(0);
-    let from = match &conn.endpoint {
-        Some(Endpoint::Unix(path)) => format!("unix:{}", path.display()),
-        _ => conn.peer.clone(),
-    };
-    let mut line = format!("{seconds}.{us:06} [{database} {from}]").into_bytes();
+    let database = space.database().unwrap_or(0);
+    format!("{seconds}.{us:06} [{database} {from}]")
+}
+
+fn line<'a>(
+    head: String,
+    handler: Option<Handler>,
+    words: impl Iterator<Item = &'a [u8]>,
+) -> Reply {
+    let words: Vec<&[u8]> = words.collect();
+    let mut line = head.into_bytes();
     let mut room = MONITOR_LINE_BYTES_MAX;
-    for (index, word) in command.args_from(0).enumerate() {
+    for (index, &word) in words.iter().enumerate() {
         if room == 0 {
-            let _ = write!(line, " \"... ({} more arguments)\"", command.len() - index);
+            let _ = write!(line, " \"... ({} more arguments)\"", words.len() - index);
             break;
         }
         // A client's name may be `auth` too, so every such word hides the two that follow it.
         let follows_auth = |back| {
-            let earlier = index.checked_sub(back).map(|at| command.arg(at));
+            let earlier = index.checked_sub(back).map(|at| words[at]);
             earlier.is_some_and(|word| word.eq_ignore_ascii_case(b"AUTH"))
         };
-        let is_secret = match row.handler {
-            Handler::Auth => index > 0,
-            Handler::Hello => follows_auth(1) || follows_auth(2),
+        let is_secret = match handler {
+            Some(Handler::Auth) => index > 0,
+            Some(Handler::Hello) => follows_auth(1) || follows_auth(2),
             _ => false,
         };
         let shown = if is_secret { b"(redacted)" } else { word };

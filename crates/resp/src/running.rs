@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use mds_commands::Reply;
-use mds_exec::Question;
+use mds_exec::{Question, Trace};
 use mds_node::api::{Now, Op, Submit};
 
 use super::answer::Answer;
@@ -64,6 +64,8 @@ fn keep_count(now: Now, shared: &mut Shared, job: &mut Job) {
 struct ClientNode<'a> {
     now: Now,
     conn: &'a mut Conn,
+    /// The database of the script's keys.
+    space: Space,
     shared: &'a mut Shared,
     core: &'a dyn Submit,
 }
@@ -83,6 +85,16 @@ impl Informant for ClientNode<'_> {
     fn end(&mut self, job: &mut Job) {
         keep_count(self.now, self.shared, job);
     }
+
+    fn changes_seen(&self) -> u64 {
+        self.shared.trackers.changes_seen()
+    }
+
+    fn observe(&mut self, trace: &Trace, changes_seen: u64) {
+        self.shared.monitors.note_calls(self.now, self.space, trace);
+        let kept = commands::read_by_script(self.space, trace);
+        (self.shared.trackers).track_late(self.conn, kept, changes_seen);
+    }
 }
 
 impl RespFront {
@@ -101,6 +113,7 @@ impl RespFront {
                 let mut front = ClientNode {
                     now,
                     conn,
+                    space: running.space,
                     shared: &mut self.shared,
                     core,
                 };

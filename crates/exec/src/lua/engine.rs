@@ -22,6 +22,7 @@ use super::failure::{LIBRARY, SCRIPT, place, plain, refusal, stopped, text_of};
 use super::library::{Function as Registered, is_name};
 use super::meter::{Allowance, INSTRUCTIONS_PER_LOOK, Meter};
 use super::random::Random;
+use super::trace::Trace;
 use super::values::{self, Room, Unfit};
 use super::{bits, json, msgpack, redis, sha1_hex, structs, text};
 
@@ -59,6 +60,8 @@ pub(crate) struct Host {
     /// The user whose rights commands need; none if they are not checked.
     pub(crate) user: Rc<RefCell<Option<Arc<User>>>>,
     pub(crate) inquiry: Rc<RefCell<Inquiry>>,
+    /// The calls so far, if the program is traced.
+    pub(crate) trace: Rc<RefCell<Option<Trace>>>,
     /// The settings of `cjson`.
     json: Rc<Cell<json::Settings>>,
     /// What errors call the script: a function by its name, any other by its hash.
@@ -147,6 +150,7 @@ impl Engine {
         task: &Task<'_>,
         db: &mut WorkingSet,
         allowance: &mut Allowance,
+        trace: &mut Option<Trace>,
     ) -> Option<Result<Reply, Refusal>> {
         let script = match task.function {
             Some(_) => self.compile_library(task.text),
@@ -161,6 +165,7 @@ impl Engine {
         std::mem::swap(db, &mut host.db.borrow_mut());
         host.user.replace(task.user.cloned());
         host.inquiry.replace(Inquiry::new(task.answers.cloned()));
+        host.trace.replace(trace.take());
         host.json.take();
         host.name.replace(match task.function {
             Some(name) => name.clone(),
@@ -170,6 +175,7 @@ impl Engine {
         *allowance = host.meter.rest();
         std::mem::swap(db, &mut host.db.borrow_mut());
         host.name.take();
+        *trace = host.trace.take();
         if let Some(why) = host.inquiry.take().into_error() {
             return Some(Err(why.into()));
         }

@@ -13,6 +13,7 @@
 //! | `engine.rs`, `prelude.lua` | the Lua state and the sandbox |
 //! | `redis.rs` | the `redis` library |
 //! | `answers.rs`, `listings.rs`, `needs.rs` | commands that only a front-end can answer |
+//! | `trace.rs` | the calls of a script, for `MONITOR` and client-side caching |
 //! | `meter.rs` | the limits on steps, time and memory |
 //! | `patches.rs`, the crate's `build.rs` | the changes to stock Lua 5.1.5 |
 
@@ -37,6 +38,7 @@ mod structs;
 #[cfg(test)]
 mod tests;
 mod text;
+mod trace;
 mod values;
 
 pub use answers::{Answers, Question, SAMPLE_KEYS};
@@ -48,6 +50,7 @@ pub use meter::{
 };
 pub use needs::Needs;
 pub use script::{SCRIPT_BYTES_MAX, Script, check, check_length};
+pub use trace::Trace;
 pub use values::{REPLY_BYTES_MAX, REPLY_DEPTH_MAX, REPLY_ITEMS_MAX};
 
 /// The SHA-1 of a script's text in hexadecimal, by which `EVALSHA` names it.

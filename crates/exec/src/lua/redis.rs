@@ -192,7 +192,7 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
     let steps = db.steps_of(spec, &command);
     host.meter.charge(steps).map_err(stopped)?;
     let Some(spec) = spec else {
-        return error(UNKNOWN);
+        return error(unserved(&command));
     };
     if spec.resolve(command.arg(1)).has(Flags::NOSCRIPT) {
         return error(NOT_ALLOWED);
@@ -206,6 +206,9 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
     }
     if !spec.is_scriptable() {
         return error(NOT_ALLOWED);
+    }
+    if let Some(trace) = &mut *host.trace.borrow_mut() {
+        trace.note(spec, &command);
     }
     if let Handler::Publish | Handler::Spublish = spec.handler {
         let [_, channel, message] = &command[..] else {
@@ -253,12 +256,20 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
         Err(why)
             if why.starts_with("ERR unknown command") || why.starts_with("ERR unknown sub") =>
         {
-            error(UNKNOWN)
+            error(unserved(&command))
         }
         Err(why) if why.starts_with("ERR wrong number of arguments for") => {
             error("ERR Wrong number of args calling Redis command from script")
         }
         Err(why) => error(&why),
+    }
+}
+
+/// The error for a command that is not served here. Redis may know it, as it does `MOVE`.
+fn unserved(command: &[Bytes]) -> &'static str {
+    match Asked::of(command).is_some_and(|asked| asked.command.entry().spec.is_none()) {
+        true => NOT_ALLOWED,
+        false => UNKNOWN,
     }
 }
 

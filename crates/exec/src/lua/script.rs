@@ -12,6 +12,7 @@ use super::answers::Answers;
 use super::engine::{Engine, Task};
 use super::meter::Allowance;
 use super::needs::Needs;
+use super::trace::Trace;
 use crate::words::{number, number_of};
 
 /// Length of a script, at most.
@@ -259,9 +260,10 @@ impl Script {
         &self,
         db: &mut WorkingSet,
         allowance: &mut Allowance,
+        trace: &mut Option<Trace>,
     ) -> Option<Reply> {
         db.begin_step();
-        let outcome = self.run_without_undo(db, allowance);
+        let outcome = self.run_without_undo(db, allowance, trace);
         db.end_step(matches!(outcome, Some(Ok(_))) || planted!(FailedScriptKept));
         Some(outcome?.unwrap_or_else(Reply::Error))
     }
@@ -271,6 +273,7 @@ impl Script {
         &self,
         db: &mut WorkingSet,
         allowance: &mut Allowance,
+        trace: &mut Option<Trace>,
     ) -> Option<Result<Reply, Refusal>> {
         let task = Task {
             text: &self.text,
@@ -288,7 +291,7 @@ impl Script {
             }
         }
         db.set_read_only(self.is_read_only);
-        let outcome = match with_engine(|engine| engine.run(&task, db, allowance)) {
+        let outcome = match with_engine(|engine| engine.run(&task, db, allowance, trace)) {
             // It will run again, so a reply that looks like a question must not keep its writes.
             Ok(Some(Ok(Reply::Error(why)))) if self.is_asking(&Reply::Error(why.clone())) => {
                 Some(Err(why))

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use mds_commands::{Args, Flags, Spec};
 use mds_exec::Policy;
 
-use super::{Action, Call, Planned, keyed};
+use super::{Action, Call, Planned, keyed, scripts};
 use crate::jobs::{FunctionCall, Job, LibraryTask, OnLibraries};
 
 fn run(call: &Call<'_>, task: LibraryTask) -> Planned {
@@ -34,6 +34,7 @@ pub(super) fn fcall(call: &mut Call<'_>, spec: &Spec) -> Planned {
         is_read: spec.has(Flags::READONLY),
         is_cluster: call.is_cluster(),
         level: call.view.level,
+        is_traced: scripts::is_traced(call),
         user: call.conn.script_user(),
     });
     run(call, task)

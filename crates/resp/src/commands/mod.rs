@@ -91,6 +91,7 @@ pub(crate) use connection::greeting;
 pub(crate) use info::with_keyspace;
 pub(crate) use keyed::{check_one_slot, each_once, run_without_keys};
 pub(crate) use scripts::plan_question;
+pub(crate) use tracking::read_by_script;
 pub(crate) use transactions::{Queue, Watch, begin_watch, enqueue_function, execute, watched};
 
 /// The Redis version whose behaviour and texts are followed; clients read it to know what they may
@@ -428,7 +429,11 @@ pub(super) fn replan(call: &mut Call<'_>, action: Action) -> Action {
     };
     let planned = match acl::refusal(call, spec) {
         Some(why) => Err(why),
-        None if spec.has(Flags::SCRIPT) => handlers::run(call, spec),
+        None if spec.has(Flags::SCRIPT) => {
+            // `CLIENT CACHING` is forgotten by now, so this run may not be traced.
+            call.conn.kept.has_others |= call.conn.tracking.is_some();
+            handlers::run(call, spec)
+        }
         None => return action,
     };
     planned.unwrap_or_else(|text| {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use mds_commands::{Args, Flags, Handler, Reply, Spec, find_public};
-use mds_exec::{Program, SAMPLE_KEYS, Script};
+use mds_exec::{Program, SAMPLE_KEYS, Script, Trace};
 use mds_node::wire::{News, Publish};
 
 use super::strings::words_of;
@@ -54,6 +54,13 @@ pub(super) fn script_of(
     })
 }
 
+/// Whether the scripts of the command in hand return their calls: for a monitor, or because their
+/// client caches what they read.
+pub(super) fn is_traced(call: &Call<'_>) -> bool {
+    let is_cached = (call.conn.tracking.as_ref()).is_some_and(|tracking| tracking.tracks_next());
+    (is_cached || !call.shared.monitors.ids.is_empty()) && call.view.level >= Trace::LEVEL
+}
+
 /// Runs a script: in a vote on its keys, or, if it does not write, on what is read there.
 pub(super) fn eval(call: &mut Call<'_>, spec: &Spec) -> Planned {
     let script = script_of(call, spec)?;
@@ -61,7 +68,8 @@ pub(super) fn eval(call: &mut Call<'_>, spec: &Spec) -> Planned {
     let is_read = script.is_read();
     let program = Program::from(script);
     let (level, replicas) = (call.view.level, call.view.replicas_of_vote());
-    if let Some(asking) = Asking::new(&keys, &program, call.is_cluster(), level, replicas) {
+    let (is_cluster, is_traced) = (call.is_cluster(), is_traced(call));
+    if let Some(asking) = Asking::new(&keys, &program, is_cluster, level, replicas, is_traced) {
         return Ok(Action::Run(Box::new(Job::Asking(asking))));
     }
     if keys.is_empty() {

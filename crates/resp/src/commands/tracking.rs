@@ -5,9 +5,10 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use mds_access::Asked;
 use mds_commands::{Args, Flags, Handler, Reply, find_public};
+use mds_exec::Trace;
 
 use super::strings::words_of;
-use super::{Action, Call, Planned, SYNTAX_ERROR, ok, reply, shown};
+use super::{Action, Call, Planned, SYNTAX_ERROR, ok, reply, scripts, shown};
 use crate::space::Space;
 use crate::tracking::{Kept, Mode, PREFIXES_MAX, Tracking};
 
@@ -133,20 +134,34 @@ pub(super) fn note_read(call: &mut Call<'_>, action: &Action) {
     }
 }
 
-/// The keys that the command in hand reads.
+/// The keys that the command in hand reads. Those of a traced script are known only at its end.
 fn read_by(call: &Call<'_>, action: &Action) -> Kept {
     let mut kept = Kept::default();
     if let Action::Exec(queue, _) = action {
         let space = queue.space().unwrap_or(call.conn.space);
         queue.reads().for_each(|it| kept.extend(named(space, it)));
-        kept.has_others |= queue.has_scripts();
+        kept.has_others |= queue.has_scripts() && !scripts::is_traced(call);
     } else if let Some(spec) = find_public(call.arg(0)) {
         if spec.has(Flags::SCRIPT) {
-            kept.has_others = true;
+            kept.has_others = !scripts::is_traced(call);
         } else if spec.resolve(call.arg(1)).has(Flags::READONLY) {
             kept = named(call.conn.space, &words_of(call));
         }
     }
+    kept
+}
+
+/// The keys that a traced script has read.
+pub(crate) fn read_by_script(space: Space, trace: &Trace) -> Kept {
+    let is_read = |words: &&Vec<Bytes>| {
+        let row = find_public(&words[0]).map(|spec| spec.resolve(words.arg(1)));
+        row.is_some_and(|row| row.has(Flags::READONLY))
+    };
+    let mut kept = Kept::default();
+    for words in trace.calls.iter().filter(is_read) {
+        kept.extend(named(space, words));
+    }
+    kept.has_others |= trace.omitted > 0;
     kept
 }
 

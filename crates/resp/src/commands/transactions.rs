@@ -67,6 +67,8 @@ pub(crate) struct Queue {
     writes: bool,
     /// One could not be taken: none will be carried out.
     is_broken: bool,
+    /// Its scripts return their calls.
+    is_traced: bool,
 }
 
 impl Queue {
@@ -241,7 +243,10 @@ pub(super) fn discard(call: &mut Call<'_>) -> Planned {
 /// What is watched is known when all commands before this one are answered.
 pub(super) fn exec(call: &mut Call<'_>) -> Planned {
     match call.conn.queue.take() {
-        Some(queue) => Ok(Action::Exec(queue, call.view.replicas_of_vote())),
+        Some(mut queue) => {
+            queue.is_traced = queue.has_scripts() && scripts::is_traced(call);
+            Ok(Action::Exec(queue, call.view.replicas_of_vote()))
+        }
         None => Err("ERR EXEC without MULTI".into()),
     }
 }
@@ -414,7 +419,8 @@ pub(crate) fn execute(
     let transaction = Transaction::new(queue.commands, watched.collect());
     let program = Program::from(transaction.at_level(level));
     let mut keys: Vec<Bytes> = keys.into_iter().collect();
-    if let Some(asking) = Asking::new(&keys, &program, space == Space::Cluster, level, replicas) {
+    let (is_cluster, is_traced) = (space == Space::Cluster, queue.is_traced);
+    if let Some(asking) = Asking::new(&keys, &program, is_cluster, level, replicas, is_traced) {
         return Action::Run(Box::new(Job::Asking(asking)));
     }
     if keys.is_empty() {

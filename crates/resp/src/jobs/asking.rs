@@ -2,12 +2,14 @@
 //!
 //! A run that lacks an answer ends with its questions. They are answered here, and the script runs
 //! again with all [`Answers`] so far. Only its last run has any effect.
+//!
+//! A script whose calls a monitor or a caching client needs runs here too, and returns a [`Trace`].
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_commands::Reply;
-use mds_exec::{Answers, Listings, NO_LISTINGS, Needs, Program, Question};
+use mds_exec::{Answers, Listings, NO_LISTINGS, Needs, Program, Question, Trace};
 use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_types::FeatureLevel;
 
@@ -53,16 +55,23 @@ pub(crate) struct Asking {
     /// How many replicas have the result of a vote, at least.
     replicas: u8,
     answer: Answer,
+    is_traced: bool,
+    /// [`Informant::changes_seen`] before the first run.
+    changes_seen: Option<u64>,
+    /// That of the last run, until the front-end has it.
+    trace: Option<Trace>,
 }
 
 impl Asking {
-    /// The job for a program with these keys, each named once, if it may ask and can be answered.
+    /// The job for a program with these keys, each named once, if it is traced, or may ask and can
+    /// be answered.
     pub(crate) fn new(
         keys: &[Bytes],
         program: &Program,
         is_cluster: bool,
         level: FeatureLevel,
         replicas: u8,
+        is_traced: bool,
     ) -> Option<Box<Asking>> {
         let takes_replies = level >= FeatureLevel::REDIS_7_4;
         // An older node does not abort a transaction for a listing.
@@ -75,7 +84,7 @@ impl Asking {
         } = program.needs();
         let asks =
             listings && takes_listings && !is_cluster || (replies || subscribers) && takes_replies;
-        asks.then(|| {
+        (asks || is_traced).then(|| {
             Box::new(Asking {
                 keys: keys.to_vec(),
                 program: program.clone(),
@@ -90,6 +99,9 @@ impl Asking {
                 nested: None,
                 replicas,
                 answer: Answer::Reply(Reply::Nil),
+                is_traced,
+                changes_seen: None,
+                trace: None,
             })
         })
     }
@@ -102,7 +114,10 @@ impl Asking {
 
     /// Runs the program with the answers so far.
     pub(super) fn start(&mut self, now: Now, wanted: &mut Vec<(u32, Op)>) {
-        let program = self.program.with_answers(&Arc::new(self.answers.clone()));
+        let mut program = self.program.with_answers(&Arc::new(self.answers.clone()));
+        if self.is_traced {
+            program = program.traced();
+        }
         let mut keys = self.keys.clone();
         if keys.is_empty() {
             keys = match run_without_keys(now, &program) {
@@ -135,9 +150,11 @@ impl Asking {
         self.on_ran(now, answer, wanted);
     }
 
-    fn on_ran(&mut self, now: Now, answer: Answer, wanted: &mut Vec<(u32, Op)>) {
-        let (pattern, questions) = match &answer {
+    fn on_ran(&mut self, now: Now, mut answer: Answer, wanted: &mut Vec<(u32, Op)>) {
+        let mut trace = None;
+        let (pattern, questions) = match &mut answer {
             Answer::Reply(reply) | Answer::Written(reply, _) => {
+                trace = self.is_traced.then(|| Trace::detach(reply)).flatten();
                 (Listings::wanted_by(reply), Answers::wanted_by(reply))
             }
             _ => (None, None),
@@ -145,7 +162,7 @@ impl Asking {
         self.repetitions += 1;
         self.answers.counts_subscribers &= self.repetitions < COUNTS_MAX;
         match (pattern, questions.filter(|it| !it.is_empty())) {
-            (None, None) => self.answer = answer,
+            (None, None) => (self.answer, self.trace) = (answer, trace),
             _ if self.repetitions > REPETITIONS_MAX => self.refuse(format!(
                 "ERR a script can list keys by at most {REPETITIONS_MAX} patterns, including its \
                 different calls of INFO, PUBSUB and similar commands"
@@ -184,8 +201,11 @@ impl Asking {
         front: &mut impl Informant,
         wanted: &mut Vec<(u32, Op)>,
     ) {
+        let changes_seen = *self.changes_seen.get_or_insert(front.changes_seen());
         loop {
-            if let Some(mut nested) = self.nested.take_if(|it| it.in_flight == 0) {
+            if let Some(trace) = self.trace.take() {
+                return front.observe(&trace, changes_seen);
+            } else if let Some(mut nested) = self.nested.take_if(|it| it.in_flight == 0) {
                 front.end(&mut nested.job);
                 match (nested.subject, nested.job) {
                     (Subject::Pattern(pattern), Job::Walk(walk)) => match walk.into_keys() {
@@ -229,4 +249,10 @@ pub(crate) trait Informant {
 
     /// Such a job has received all its responses.
     fn end(&mut self, job: &mut Job);
+
+    /// The number of changed keys that have been reported so far.
+    fn changes_seen(&self) -> u64;
+
+    /// A traced program has ended, which began when that number was `changes_seen`.
+    fn observe(&mut self, trace: &Trace, changes_seen: u64);
 }

@@ -56,6 +56,8 @@ pub(crate) struct Call {
     pub(crate) is_cluster: bool,
     /// The cluster's feature level.
     pub(crate) level: FeatureLevel,
+    /// The front-end wants to know which commands it calls.
+    pub(crate) is_traced: bool,
     /// Whose rights it needs.
     pub(crate) user: Option<Arc<User>>,
 }
@@ -278,7 +280,14 @@ impl OnLibraries {
         let is_read = script.is_read();
         let mut keys = crate::commands::each_once(script.keys().to_vec());
         let program = Program::from(script);
-        let asking = Asking::new(&keys, &program, call.is_cluster, call.level, self.replicas);
+        let asking = Asking::new(
+            &keys,
+            &program,
+            call.is_cluster,
+            call.level,
+            self.replicas,
+            call.is_traced,
+        );
         if let Some(mut asking) = asking {
             asking.start(self.now, wanted);
             self.step = Step::Asking(asking);

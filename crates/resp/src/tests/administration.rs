@@ -58,6 +58,40 @@ fn a_monitor_sees_commands_once_and_no_passwords() {
 }
 
 #[test]
+fn a_monitor_sees_the_calls_of_scripts_and_functions_once() {
+    let mut client = Client::with_other();
+    let library =
+        "#!lua name=l\\nredis.register_function('f', function() redis.call('del', 'k') end)";
+    client.text(&format!("select 2\r\nfunction load \"{library}\""));
+    client.other("monitor");
+    // `DBSIZE` makes the script run twice.
+    let script = "eval \"redis.call('set', 'k', 1) return redis.call('dbsize')\" 0";
+    let replies = client.text(&format!(
+        "{script}\r\nmulti\r\nfcall f 0\r\nexec\r\nfcall f 0"
+    ));
+    assert_eq!(replies, ":1\r\n+OK\r\n+QUEUED\r\n*1\r\n$-1\r\n$-1\r\n");
+    let lines = client.other("");
+    let calls = lines.lines().filter_map(|it| it.split_once("[2 lua] "));
+    let calls: Vec<&str> = calls.map(|(_, call)| call).collect();
+    let del = r#""del" "k""#;
+    assert_eq!(calls, [r#""set" "k" "1""#, r#""dbsize""#, del, del]);
+}
+
+#[test]
+fn info_counts_the_keys_whose_deletion_ends_a_wait() {
+    let mut client = Client::with_other();
+    client.text("xgroup create s g $ mkstream");
+    client.other("xreadgroup group g c block 0 streams s >");
+    client.send_as_other("blpop list 0");
+    client.answer_all();
+    let info = client.text("info clients");
+    assert!(
+        info.contains("keys:2\r\ntotal_blocking_keys_on_nokey:1\r"),
+        "{info}"
+    );
+}
+
+#[test]
 fn a_monitor_gets_short_lines_and_is_closed_if_it_does_not_read() {
     let mut client = Client::with_other();
     client.other("monitor");

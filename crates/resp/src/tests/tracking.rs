@@ -183,9 +183,62 @@ fn reads_of_keys_that_are_not_named_are_invalidated() {
         ("optin", "multi\r\nclient caching yes\r\nget k\r\nexec"),
     ] {
         let mut client = Client::tracking(options);
+        // Scripts cannot be traced yet.
+        std::sync::Arc::make_mut(&mut client.core.view).level = mds_types::FeatureLevel::REDIS_7_4;
         client.text(read);
         let told = client.after_change(&["k"]) + &client.next_round();
         assert_eq!(told, FLUSH, "{read}");
+    }
+}
+
+const READS_K: &str = "eval \"redis.call('set', 'w', 1) redis.call('get', 'k')\" 1 named";
+
+#[test]
+fn the_keys_that_a_script_reads_are_tracked_and_no_others() {
+    let chosen = format!("client caching yes\r\n{READS_K}");
+    let in_transaction = format!("multi\r\n{READS_K}\r\nexec");
+    for (options, read, told) in [
+        ("", READS_K, KEY_K),
+        ("", &in_transaction, KEY_K),
+        ("optin", &chosen, KEY_K),
+        ("optin", READS_K, ""),
+    ] {
+        let mut client = Client::tracking(options);
+        assert!(client.text(read).ends_with("_\r\n"), "{read}");
+        assert_eq!(client.after_change(&["w", "named"]), "", "{read}");
+        assert_eq!(client.after_change(&["k"]), told, "{read}");
+    }
+}
+
+#[test]
+fn a_key_that_may_have_changed_during_a_script_is_invalidated_after_the_reply() {
+    let many = vec!["other"; 20_000];
+    for (changed, told) in [(&["other"][..], ""), (&["k"], KEY_K), (&many, KEY_K)] {
+        let mut client = Client::tracking("");
+        client.send(format!("{READS_K}\r\n").as_bytes());
+        assert_eq!(client.after_change(changed), "");
+        client.answer_all();
+        assert_eq!(client.pushed(), format!("_\r\n{told}"));
+    }
+}
+
+#[test]
+fn a_script_that_changes_what_it_has_read_invalidates_it_unless_noloop() {
+    for (options, told) in [("", KEY_K), ("noloop", "")] {
+        let script = "eval \"redis.call('get', 'k') redis.call('set', 'k', 1)\" 1 k";
+        let told = format!("_\r\n{told}");
+        assert_eq!(Client::tracking(options).text(script), told);
+    }
+}
+
+#[test]
+fn a_script_whose_reads_are_not_all_known_invalidates_all_keys() {
+    for script in [
+        "redis.call('sort_ro', 'list', 'get', 'k*')",
+        "for i = 1, 300 do redis.call('get', ('k'):rep(1000)) end",
+    ] {
+        let told = Client::tracking("").text(&format!("eval \"{script}\" 0"));
+        assert_eq!(told, format!("_\r\n{FLUSH}"), "{script}");
     }
 }
 
