@@ -15,6 +15,9 @@ use crate::value::Data;
 /// The fields in a batch. In a long hash each may need a page of its own.
 const PURGED_MAX: usize = 512;
 
+/// The live fields that are copied instead, if more than that have expired. They are read in order.
+const COPIED_MAX: usize = 8 * 1024;
+
 /// Keys that garbage collection believes to have expired, or to have expired fields.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Expiry {
@@ -63,7 +66,7 @@ impl WorkingSet {
             return 0;
         }
         let hash = self.edit::<Hash>(key).ok().flatten();
-        let count = hash.map_or(0, |hash| hash.purge(by_ms, PURGED_MAX));
+        let count = hash.map_or(0, |hash| hash.purge(by_ms, PURGED_MAX, COPIED_MAX));
         if count > 0 {
             self.changed(key);
             self.say(key, Change::Hash, "hexpired");

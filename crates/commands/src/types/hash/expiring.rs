@@ -24,9 +24,6 @@ const TIME_BYTES: usize = size_of::<u64>();
 /// The most bytes of fields that one purge reads, unless it is a single field.
 const PURGED_BYTES_MAX: usize = 1024 * 1024;
 
-/// A purge copies up to this many live fields for each expired one that it would otherwise read.
-const COPIED_PER_PURGED: usize = 16;
-
 /// A field with its expiry, as a Unix time in milliseconds.
 #[derive(Clone, Debug)]
 pub(super) struct Timed {
@@ -273,10 +270,10 @@ impl Expiring {
     }
 
     /// Removes fields that have expired by this time, and returns their number. It reads no more
-    /// than `most` of them, so some may stay.
-    pub(super) fn purge(&mut self, by_ms: u64, most: usize) -> usize {
+    /// than `most` of them, so some may stay, and copies at most `copied_max` live ones.
+    pub(super) fn purge(&mut self, by_ms: u64, most: usize, copied_max: usize) -> usize {
         let (expired, all) = (self.expired_by(by_ms), self.len());
-        if expired > most && all - expired <= expired.min(COPIED_PER_PURGED.saturating_mul(most)) {
+        if expired > most && all - expired <= expired.min(copied_max) {
             // It is less work to copy the others. The old trees become garbage as a whole, whereas
             // removals from the index wait in its buffers and free few pages.
             let others = self.batch(expired..all);

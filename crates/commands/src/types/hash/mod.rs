@@ -191,9 +191,11 @@ impl Hash {
     }
 
     /// Removes fields that have expired by this time, reading up to `most`. Returns their number.
-    pub(crate) fn purge(&mut self, by_ms: u64, most: usize) -> usize {
+    pub(crate) fn purge(&mut self, by_ms: u64, most: usize, copied_max: usize) -> usize {
         let by_ms = by_ms.min(self.now_ms);
-        self.expiring.as_mut().map_or(0, |it| it.purge(by_ms, most))
+        self.expiring
+            .as_mut()
+            .map_or(0, |it| it.purge(by_ms, most, copied_max))
     }
 
     /// The fields with their values and expiries. As in a small hash of Redis, those that expire

@@ -95,7 +95,8 @@ fn finish_expiry(call: &mut Call<'_>, count: usize, at_ms: u64) -> Result<(), Re
         return Ok(());
     }
     let hash = call.edit::<Hash>(1)?;
-    if hash.is_some_and(|hash| hash.purge(now_ms, PURGED_PER_FIELD * count) > 0) {
+    let most = PURGED_PER_FIELD * count;
+    if hash.is_some_and(|hash| hash.purge(now_ms, most, most) > 0) {
         call.changed(1, "hexpired");
     }
     call.changed(1, "hexpire");
