@@ -157,8 +157,13 @@ impl RespFront {
             if running.in_flight > 0 {
                 break;
             }
+            let may_be_traced = running.job.asking().is_some();
             let next = running.take_next();
             self.end_job(now, key);
+            if may_be_traced {
+                self.tend_caches();
+                self.feed_monitors();
+            }
             let Some(mut next) = next else {
                 break;
             };

@@ -22,6 +22,10 @@ impl Client {
             .on_bytes(self.now, OTHER, &mut input, &mut self.core);
         self.run_errands();
         self.answer_all();
+        self.heard_by_other()
+    }
+
+    fn heard_by_other(&mut self) -> String {
         let output = std::iter::from_fn(|| self.front.take_output(OTHER));
         String::from_utf8(output.flatten().collect()).unwrap()
     }
@@ -70,7 +74,7 @@ fn a_monitor_sees_the_calls_of_scripts_and_functions_once() {
         "{script}\r\nmulti\r\nfcall f 0\r\nexec\r\nfcall f 0"
     ));
     assert_eq!(replies, ":1\r\n+OK\r\n+QUEUED\r\n*1\r\n$-1\r\n$-1\r\n");
-    let lines = client.other("");
+    let lines = client.heard_by_other();
     let calls = lines.lines().filter_map(|it| it.split_once("[2 lua] "));
     let calls: Vec<&str> = calls.map(|(_, call)| call).collect();
     let del = r#""del" "k""#;
