@@ -20,6 +20,9 @@ use crate::words::{number, number_of};
 /// The first word on the wire. It needs [`mds_types::FeatureLevel::LOADING`].
 const NAME: &str = "mds.load";
 
+/// A batch with more words is too long for a thread that serves other requests too.
+pub(crate) const BRIEF_WORDS_MAX: usize = 512;
+
 /// Commands on the keys of one slot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LoadBatch {

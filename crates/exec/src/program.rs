@@ -15,6 +15,7 @@ use mds_commands::{
     Eviction, Expiry, Flags, Growth, OrphanList, Reply, Spec, Sweep, WorkingSet, find,
 };
 
+use crate::load::BRIEF_WORDS_MAX;
 use crate::{Allowance, Answers, LoadBatch, Needs, Script, TIME_MAX, Trace, Transaction};
 
 /// The word before those of a [traced](Program::traced) program.
@@ -258,6 +259,9 @@ impl Program {
             Kind::Command(spec) => db.run_spec(spec, &self.words).unwrap_or_else(Reply::Error),
             Kind::Script(script) => script.run_within(db, allowance, trace)?,
             Kind::Transaction(transaction) => transaction.run_within(db, allowance, trace)?,
+            Kind::Load(_) if self.words.len() > BRIEF_WORDS_MAX && !allowance.is_last => {
+                return None;
+            }
             Kind::Load(batch) => batch.run(db),
             Kind::Maintenance(task) => match &**task {
                 Maintenance::Sweep(sweep) => sweep.run(db).map_or(Reply::Nil, Reply::length),

@@ -73,7 +73,11 @@ pub(super) async fn guard(State(app): Shared, mut request: Request, next: Next) 
         Ok(user) => match check(&user, asked.as_ref()) {
             Ok(()) => {
                 let is_administrative = asked.as_ref().is_some_and(is_administrative);
-                if is_administrative && *request.method() != Method::GET {
+                // An import or an export sends thousands of these.
+                let is_bulk =
+                    ["/v1/load/", "/v1/records/"].map(|it| request.uri().path().starts_with(it));
+                if is_administrative && *request.method() != Method::GET && !is_bulk.contains(&true)
+                {
                     let (method, path) = (request.method(), request.uri().path());
                     let from = peer.map(|peer| tracing::field::display(peer.addr));
                     tracing::info!(target: "mds_audit", user = user.name, from, %method, path,
@@ -220,6 +224,7 @@ fn asked(method: &Method, uri: &Uri) -> Option<Asked> {
         "/v1/digest" | "/v1/verify" => "MDS.VERIFY",
         "/v1/scan" | "/v1/list" => "SCAN",
         "/v1/trace" | "/v1/hotkeys" | "/v1/bigkeys" => "MONITOR",
+        "/v1/records/scan" | "/v1/records/get" => "SYNC",
         "/v1/slowlog" => "SLOWLOG|GET",
         "/v1/clients" => "CLIENT|LIST",
         "/v1/users" => "ACL|LIST",
@@ -247,7 +252,7 @@ fn asked(method: &Method, uri: &Uri) -> Option<Asked> {
         // Pages have values, too, and so have the requests of others.
         // A listing of one keyspace leaves out the keys that the user may not read.
         None => Asked {
-            finds_keys: matches!(name, "SCAN" | "MONITOR")
+            finds_keys: matches!(name, "SCAN" | "MONITOR" | "SYNC")
                 && (path != "/v1/list" || keyspace_of(uri).is_none()),
             ..Asked::bare(command)
         },
@@ -312,6 +317,9 @@ mod tests {
             ("GET /v1/digest", Some("MDS.VERIFY")),
             ("GET /v1/databases", Some("MDS.STATUS")),
             ("PUT /v1/databases/3", Some("MDS.CHANGE")),
+            ("PUT /v1/load", Some("MDS.CHANGE")),
+            ("POST /v1/load/batches", Some("MDS.CHANGE")),
+            ("POST /v1/records/get", Some("SYNC")),
             ("GET /v1/users", Some("ACL|LIST")),
             ("PUT /v1/users/a", Some("ACL|SETUSER")),
             ("DELETE /v1/users/a", Some("ACL|DELUSER")),

@@ -51,6 +51,7 @@ MyDataStore, a leaderless replicated key-value database.
   curl -X POST -d '{\"nodes\":3}' /v1/init        initialize a cluster
   curl /v1/transition                           the progress of a ring change
   curl -X POST -d '{\"action\":\"join\",\"nodes\":[\"node-4\"]}' /v1/transition      change the ring
+  curl /v1/load                                 the keyspaces that an import has closed
   curl /v1/reform                               preview recovery after a lost majority
   curl '/set?key=K&value=V'  '/get?key=K'       write and read with plain GET requests
   curl '/v1/simulate?acts=60.put.2.cart.milk'   run a simulated cluster, if enabled

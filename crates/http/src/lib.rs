@@ -7,6 +7,7 @@
 //! | `POST /v1/commands` | runs Redis commands; see [`commands`] |
 //! | `GET /v1/replicas/{key}` | what each replica has of a key; see [`replicas`] |
 //! | `GET /v1/scan`, `GET /v1/list` | a page of one partition, of everything; see [`scan`] |
+//! | `/v1/load`, `/v1/records` | for imports and exports; see [`load`] and [`records`] |
 //! | `GET /v1/epochs`, `GET /v1/verify` | how far epochs are verified; see [`epochs`] |
 //! | `GET /v1/status`, `/v1/ring`, `/v1/members`, `/v1/config`, `/v1/digest` | see [`admin`] |
 //! | `GET /v1/health` | the health of the whole cluster; see [`watch`] and [`mds_health`] |
@@ -59,6 +60,7 @@ mod key;
 mod keyspace;
 mod kv;
 pub mod limits;
+mod load;
 mod metrics;
 mod names;
 mod original;
@@ -66,6 +68,7 @@ mod page;
 mod pages;
 pub mod profile;
 mod query;
+mod records;
 mod reform;
 mod replicas;
 mod reply;
@@ -202,6 +205,9 @@ pub fn router(app: Arc<App>) -> Router {
         .route(commands::PATH, post(commands::run))
         .route("/v1/scan", get(scan::scan))
         .route("/v1/list", get(scan::list))
+        .route("/v1/load/batches", post(load::batches))
+        .route("/v1/records/scan", post(records::scan))
+        .route("/v1/records/get", post(records::get))
         .route("/v1/digest", get(admin::digest))
         .route("/v1/verify", get(epochs::verify))
         .route("/v1/hotkeys", get(diagnostics::hot_keys))
@@ -231,6 +237,7 @@ pub fn router(app: Arc<App>) -> Router {
             get(transition::status).post(transition::ask),
         )
         .route("/v1/reform", get(reform::look).post(reform::act))
+        .route("/v1/load", get(load::show).put(load::change))
         .route("/v1/databases", get(bounds::list))
         .route("/v1/databases/{number}", put(bounds::set))
         .route("/v1/users", get(users::list))

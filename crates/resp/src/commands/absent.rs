@@ -3,8 +3,7 @@
 const NO_MASTER: &str = "there is no master: every node accepts writes. Use `mydatastore join` and \
     `mydatastore leave` to change the nodes";
 
-const NO_STREAM: &str = "there is no replication stream or RDB file: copy keys with DUMP and \
-    RESTORE";
+const NO_STREAM: &str = "there is no replication stream: `mydatastore export` writes an RDB file";
 
 const NO_SLOT_MOVES: &str = "the cluster places its slots itself: use `mydatastore join` and \
     `mydatastore leave` to change the nodes";

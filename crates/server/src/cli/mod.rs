@@ -28,6 +28,7 @@ mod settings;
 #[cfg(feature = "simulator")]
 mod simulate;
 mod status;
+mod transfer;
 mod user;
 mod verify;
 
@@ -376,6 +377,12 @@ Examples:
   mydatastore database 3 --bytes-max 10GB
   mydatastore database 3 --unbounded")]
     Database(database::DatabaseArgs),
+    /// Import an RDB file, an AOF directory, JSON Lines, or a running Redis or Valkey
+    #[command(long_about = transfer::IMPORT_ABOUT, after_help = transfer::IMPORT_EXAMPLES)]
+    Import(Box<transfer::ImportArgs>),
+    /// Export the keys to an RDB file, to JSON Lines, or to a running Redis or Valkey
+    #[command(long_about = transfer::EXPORT_ABOUT, after_help = transfer::EXPORT_EXAMPLES)]
+    Export(transfer::ExportArgs),
     /// Manage users, passwords and ACL rules
     #[command(after_help = "\
 Rules use the Redis ACL syntax: `on`, `off`, `~PATTERN` for keys, `%R~PATTERN` for read-only keys, \
@@ -510,6 +517,8 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         #[cfg(feature = "simulator")]
         Command::Simulate(args) => simulate::simulate(&args),
         Command::Database(args) => database::database(&args),
+        Command::Import(args) => transfer::import(&args),
+        Command::Export(args) => transfer::export(&args),
         Command::User(args) => user::user(&args),
         Command::Cert(args) => cert::cert(&args),
         Command::Completion(args) => manual::completion(&args),
@@ -600,6 +609,12 @@ mod tests {
             "database --json",
             "database 3 --bytes-max 1.5GiB",
             "database 15 --unbounded",
+            "import dump.rdb --check --skip modules,arrays --db cluster",
+            "import redis://a:1 --follow --source-db 2 --db 3 --spool d",
+            "import verify redis://a:1 --json",
+            "import finish redis://a:1 --fence --verify",
+            "import abort --node a:1",
+            "export dump.rdb --for valkey --db 3",
             "user list --json",
             "user set --new-password alice ~* -@all +get",
             "--user admin user delete alice --node a:1",

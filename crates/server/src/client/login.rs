@@ -30,7 +30,7 @@ pub(crate) const AUTHORITY_VARIABLE: &str = "MYDATASTORE_CA";
 const DEFAULT_USER: &str = "default";
 
 /// Where Linux distributions keep the public CAs, which verify `rediss://` without `--ca`.
-const SYSTEM_AUTHORITIES: [&str; 3] = [
+pub(crate) const SYSTEM_AUTHORITIES: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/cert.pem",

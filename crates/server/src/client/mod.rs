@@ -21,8 +21,8 @@ use crate::output::Failure;
 
 pub(crate) use init::{Tried, init_cluster, try_init};
 pub(crate) use login::{
-    AUTHORITY_VARIABLE, Login, LoginArgs, PASSWORD_VARIABLE, USER_VARIABLE, ask, environment,
-    first_line,
+    AUTHORITY_VARIABLE, Login, LoginArgs, PASSWORD_VARIABLE, SYSTEM_AUTHORITIES, USER_VARIABLE,
+    ask, environment, first_line,
 };
 pub(crate) use progress::{Waiting, acknowledged, ask_blockers, missing};
 pub(crate) use ring::{change_ring, fate_in};

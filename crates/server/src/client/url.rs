@@ -19,8 +19,8 @@ const REPLY_BYTES_MAX: u64 = 64 * 1024;
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct RedisUrl {
     pub(crate) is_tls: bool,
-    pub(super) user: Option<String>,
-    pub(super) password: Option<String>,
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<String>,
     /// `host:port`.
     pub(crate) address: String,
     pub(crate) database: Option<u8>,

@@ -187,7 +187,7 @@ fn choose_data_dir(config: &mut NodeConfig) {
     let mut files = files.iter().map(|name| config.data_dir.join(name));
     if let Some(file) = files.find(|path| Path::exists(path)) {
         output::note(format!(
-            "{} is not loaded: a node does not read the data files of Redis",
+            "{0} is not loaded. To import it, run `mydatastore import {0}` once the node is ready",
             file.display()
         ));
     }

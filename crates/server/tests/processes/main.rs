@@ -30,5 +30,6 @@ mod scrub;
 mod secure;
 mod single;
 mod start;
+mod transfer;
 mod votes;
 mod watching;

@@ -55,6 +55,12 @@ const COMMANDS: &[(&str, &str, &[&str])] = &[
     #[cfg(feature = "simulator")]
     ("simulate", "", &[]),
     ("database", "", &LOGIN),
+    ("import", "f", &LOGIN),
+    ("import status", "", &LOGIN),
+    ("import verify", "u", &LOGIN),
+    ("import finish", "u", &LOGIN),
+    ("import abort", "", &LOGIN),
+    ("export", "f", &LOGIN),
     ("user list", "", &LOGIN),
     ("user set", "a", &LOGIN),
     ("user delete", "a", &LOGIN),
@@ -106,6 +112,11 @@ fn every_command_uses_an_option_in_any_position_or_refuses_it_and_omits_it_from_
             let is_login = LOGIN.contains(&long);
             let is_used = match is_login {
                 true => login.contains(&long),
+                false if name.starts_with("import") => match long {
+                    "node" | "json" => true,
+                    "db" | "source-db" => name == "import verify",
+                    _ => long.starts_with("redis-") && !needed.is_empty(),
+                },
                 false => long == "dir" || name.starts_with("transition"),
             };
             let mut shown = help.lines().map(|line| line.split_whitespace().next());

@@ -1,0 +1,198 @@
+//! `/v1/load`: the keyspaces that an import has closed to clients, and its batches.
+//!
+//! The bodies are those of [`mds_transfer::wire`]. A batch may write any key, so only a user
+//! without restrictions may begin a load or send one.
+
+use std::time::Duration;
+
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use mds_cluster::state::Load;
+use mds_cluster::{ClusterView, RingRequest};
+use mds_commands::database::DATABASE_COUNT;
+use mds_exec::{Loaded, Program};
+use mds_node::api::{Op, Outcome, RequestError, RequestOptions};
+use mds_transfer::wire;
+use mds_types::{FeatureLevel, RequestId};
+
+use super::access::Asker;
+use super::query::Query;
+use super::reply::{self, Refusal, bad_request};
+use super::{App, AskError, Keyspace, Shared, kv, scan};
+
+/// The batches of one request that run at the same time.
+const BATCHES_IN_FLIGHT: usize = 64;
+
+/// How long a batch may take. It has more to do than a client's command.
+const BATCH_TIMEOUT_MS: u32 = 10_000;
+
+/// How long, and how often, a node looks for a change that the leader has made.
+const VIEW_WAIT: Duration = Duration::from_secs(2);
+const VIEW_POLL: Duration = Duration::from_millis(2);
+
+fn body_of(load: &Load) -> wire::Load {
+    wire::Load {
+        id: load.id,
+        databases: (0..DATABASE_COUNT)
+            .filter(|it| load.includes(Some(*it)))
+            .collect(),
+        cluster_keys: load.has_cluster_keys,
+        note: load.note.clone(),
+    }
+}
+
+fn load_of(body: wire::Load) -> Result<Load, Refusal> {
+    if body.databases.iter().any(|it| *it >= DATABASE_COUNT) {
+        return Err(bad_request("the databases are 0 to 15"));
+    }
+    Ok(Load {
+        id: body.id,
+        databases: body.databases.iter().fold(0, |all, it| all | 1 << it),
+        has_cluster_keys: body.cluster_keys,
+        note: body.note,
+    })
+}
+
+fn admit(asker: &Asker) -> Result<(), Refusal> {
+    let why = "an import needs a user with all commands, keys and channels";
+    match asker.user.may_do_everything() {
+        true => Ok(()),
+        false => Err(Box::new(reply::error(StatusCode::FORBIDDEN, why))),
+    }
+}
+
+fn conflict(why: &str) -> Refusal {
+    Box::new(reply::error(StatusCode::CONFLICT, why))
+}
+
+/// Waits a moment for this node to learn something, and returns whether it has.
+async fn learns(app: &App, is_known: impl Fn(&ClusterView) -> bool) -> bool {
+    let known = async {
+        while !is_known(&app.database.view()) {
+            tokio::time::sleep(VIEW_POLL).await;
+        }
+    };
+    tokio::time::timeout(VIEW_WAIT, known).await.is_ok()
+}
+
+/// The parameter `load`, which must name the present load if it is given.
+pub(super) async fn named_in(app: &App, query: &Query) -> Result<Option<u64>, Refusal> {
+    let Some(id) = query.number("load", 0, u64::MAX).map_err(bad_request)? else {
+        return Ok(None);
+    };
+    // A node that has just started does not know the load yet.
+    if !app.database.condition().is_ready() {
+        let why = "not ready: this node does not serve requests now";
+        return Err(Box::new(reply::error(StatusCode::SERVICE_UNAVAILABLE, why)));
+    }
+    match learns(app, |view| view.load.as_ref().is_some_and(|it| it.id == id)).await {
+        true => Ok(Some(id)),
+        false => Err(conflict("this load has ended")),
+    }
+}
+
+pub(super) async fn show(State(app): Shared) -> Response {
+    let state = |partition_count| wire::State {
+        load: app.database.view().load.as_ref().map(body_of),
+        partition_count,
+        value_bytes_max: app.settings.value_bytes_max,
+    };
+    match scan::partition_count(&app) {
+        Ok(count) => reply::json(StatusCode::OK, &state(count)),
+        Err(refusal) => *refusal,
+    }
+}
+
+pub(super) async fn change(
+    State(app): Shared,
+    Extension(asker): Extension<Asker>,
+    body: Bytes,
+) -> Response {
+    change_asked(&app, &asker, &body)
+        .await
+        .unwrap_or_else(|it| *it)
+}
+
+async fn change_asked(app: &App, asker: &Asker, body: &[u8]) -> Result<Response, Refusal> {
+    admit(asker)?;
+    let change: wire::Change = serde_json::from_slice(body)
+        .map_err(|error| bad_request(format!("the body is not a change of the load: {error}")))?;
+    let was = change.was.clone().map(load_of).transpose()?;
+    let becomes = change.becomes.clone().map(load_of).transpose()?;
+    // A leader of an older version could not even read the request.
+    if !learns(app, |view| view.level >= FeatureLevel::LOADING).await {
+        return Err(conflict(
+            "an import needs feature level 9: finish the upgrade first",
+        ));
+    }
+    let request = RingRequest::SetLoad {
+        was,
+        becomes: becomes.clone(),
+    };
+    let changed = app.database.change_ring(RequestId(0), request).await;
+    changed.map_err(|error| Box::new(reply::admin_refused(&error)))?;
+    learns(app, |view| view.load == becomes).await;
+    Ok(reply::json(StatusCode::OK, &change.becomes))
+}
+
+pub(super) async fn batches(
+    State(app): Shared,
+    Extension(asker): Extension<Asker>,
+    request: Request,
+) -> Response {
+    batches_asked(&app, &asker, request)
+        .await
+        .unwrap_or_else(|it| *it)
+}
+
+async fn batches_asked(app: &App, asker: &Asker, request: Request) -> Result<Response, Refusal> {
+    admit(asker)?;
+    let (parts, body) = request.into_parts();
+    let query = Query::strict(parts.uri.query(), &["load"]).map_err(bad_request)?;
+    let id = named_in(app, &query).await?;
+    let id = id.ok_or_else(|| bad_request("load is missing"))?;
+    let limit = ("request body", wire::BODY_BYTES_MAX);
+    let (body, _permit) = kv::read_body(app, &parts.headers, body, limit).await?;
+    let batches = wire::decode_batches(body).map_err(bad_request)?;
+    let view = app.database.view();
+    let mut ops = Vec::new();
+    for (database, program) in batches {
+        let is_closed = view.load.as_ref().is_some_and(|it| it.includes(database));
+        let op = op_of(id, database, program).filter(|_| is_closed);
+        ops.push(op.ok_or_else(|| bad_request("a batch has keys that do not belong to the load"))?);
+    }
+    let outcomes = stream::iter(ops).map(|op| run(app, id, op));
+    let outcomes: Vec<wire::Outcome> = outcomes.buffered(BATCHES_IN_FLIGHT).collect().await;
+    Ok(reply::json(StatusCode::OK, &outcomes))
+}
+
+/// `None` if the batch is for another load, or names a key of another keyspace.
+fn op_of(id: u64, database: Option<u8>, program: Program) -> Option<Op> {
+    let keyspace = database.map_or(Keyspace::Cluster, Keyspace::Database);
+    let batch = program.load().filter(|batch| batch.load == id)?;
+    let keys: Vec<Bytes> = batch.keys().map(|key| keyspace.stored(key)).collect();
+    let is_within = keys.iter().all(|key| keyspace.holds(key));
+    is_within.then_some(Op::Update { keys, program })
+}
+
+async fn run(app: &App, id: u64, op: Op) -> wire::Outcome {
+    let options = RequestOptions {
+        load: Some(id),
+        timeout_ms: Some(BATCH_TIMEOUT_MS),
+        ..RequestOptions::default()
+    };
+    match app.ask(op, options).await {
+        Ok(Outcome::Updated { reply, .. }) if let Some(loaded) = Loaded::of(&reply) => {
+            loaded.into()
+        }
+        Ok(outcome) => wire::Outcome::Retry(format!("unexpected answer: {outcome:?}")),
+        Err(AskError::Request(
+            error @ (RequestError::BadRequest(_) | RequestError::TooLarge { .. }),
+        )) => wire::Outcome::TooLarge(error.to_string()),
+        Err(error) => wire::Outcome::Retry(error.to_string()),
+    }
+}

@@ -1,0 +1,129 @@
+//! `POST /v1/records/scan` and `/v1/records/get`: records as they are stored, for an export.
+//!
+//! The bodies are those of [`mds_transfer::wire`]. With the parameter `load` they read the
+//! keyspaces of that load too.
+
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use mds_access::{Naming, Need};
+use mds_commands::database::{DATABASE_COUNT, prefix};
+use mds_node::api::{Op, Outcome, RequestOptions};
+use mds_transfer::{Page, wire};
+use mds_types::{Body, Epoch, PartitionId, Record};
+use tokio::sync::SemaphorePermit;
+
+use super::access::Asker;
+use super::query::Query;
+use super::reply::{self, Refusal, bad_request};
+use super::{App, Shared, kv, limits, load, scan};
+
+/// The reads of one request that run at the same time.
+const READS_IN_FLIGHT: usize = 16;
+
+struct Asked<'a> {
+    query: Query,
+    options: RequestOptions,
+    body: Bytes,
+    _permit: SemaphorePermit<'a>,
+}
+
+async fn asked<'a>(app: &'a App, asker: &Asker, request: Request) -> Result<Asked<'a>, Refusal> {
+    let may_read = |key: &[u8]| asker.user.may_use_name(Naming::Stored, key, Need::READ);
+    if !(0..DATABASE_COUNT).all(|database| may_read(&prefix(database))) {
+        let why = "an export needs a user who may read all databases";
+        return Err(Box::new(reply::error(StatusCode::FORBIDDEN, why)));
+    }
+    let (parts, body) = request.into_parts();
+    let query = Query::strict(parts.uri.query(), &["load", "partition"]).map_err(bad_request)?;
+    let options = RequestOptions {
+        load: load::named_in(app, &query).await?,
+        ..RequestOptions::default()
+    };
+    let limit = ("request body", wire::BODY_BYTES_MAX);
+    let (body, _permit) = kv::read_body(app, &parts.headers, body, limit).await?;
+    Ok(Asked {
+        query,
+        options,
+        body,
+        _permit,
+    })
+}
+
+/// The body is the key after which the page begins, or empty.
+pub(super) async fn scan(
+    State(app): Shared,
+    Extension(asker): Extension<Asker>,
+    request: Request,
+) -> Response {
+    let page = async {
+        let asked = asked(&app, &asker, request).await?;
+        let partition = asked
+            .query
+            .number("partition", 0, scan::partition_count(&app)? - 1);
+        let partition = partition.map_err(bad_request)?;
+        let op = Op::Scan {
+            partition: PartitionId(partition.ok_or_else(|| bad_request("partition is missing"))?),
+            after: Some(asked.body).filter(|key| !key.is_empty()),
+            limit: limits::PAGE_RECORDS_MAX,
+        };
+        match app.ask(op, asked.options).await {
+            Ok(Outcome::Page { records, next }) => Ok(wire::encode_page(&Page { records, next })),
+            Ok(_) => Err(Box::new(reply::wrong_outcome())),
+            Err(error) => Err(Box::new(reply::refused(&error))),
+        }
+    };
+    page.await
+        .map_or_else(|refusal| *refusal, Vec::into_response)
+}
+
+/// The body is a list of keys. The response ends early if their values are large.
+pub(super) async fn get(
+    State(app): Shared,
+    Extension(asker): Extension<Asker>,
+    request: Request,
+) -> Response {
+    let records = async {
+        let asked = asked(&app, &asker, request).await?;
+        let keys = wire::split(asked.body, wire::ITEMS_MAX);
+        let keys = keys.ok_or_else(|| bad_request("the body is not a list of keys"))?;
+        let reads = stream::iter(keys).map(|key| read(&app, key, asked.options.clone()));
+        let (mut reads, mut records, mut bytes) = (reads.buffered(READS_IN_FLIGHT), Vec::new(), 0);
+        while bytes < limits::PAGE_BYTES_MAX
+            && let Some(record) = reads.next().await.transpose()?
+        {
+            bytes += record.as_ref().map_or(0, Record::encoded_len);
+            records.push(record);
+        }
+        Ok(wire::encode_records(&records))
+    };
+    records
+        .await
+        .map_or_else(|refusal: Refusal| *refusal, Vec::into_response)
+}
+
+async fn read(app: &App, key: Bytes, options: RequestOptions) -> Result<Option<Record>, Refusal> {
+    match app.ask(Op::Get { key: key.clone() }, options).await {
+        Ok(Outcome::Read {
+            version,
+            value,
+            expires_at_ms,
+            collection,
+        }) => Ok(value.map(|value| Record {
+            key,
+            version: version.unwrap_or_default(),
+            // A read does not say it.
+            epoch: Epoch(0),
+            expires_at_ms,
+            body: match collection {
+                Some(collection) => Body::Collection(collection, value),
+                None => Body::Value(value),
+            },
+        })),
+        Ok(_) => Err(Box::new(reply::wrong_outcome())),
+        Err(error) => Err(Box::new(reply::refused(&error))),
+    }
+}

@@ -1,0 +1,201 @@
+//! The command line of `import`.
+
+use std::path::PathBuf;
+
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{Args, Subcommand};
+use mds_http::Keyspace;
+use mds_transfer::{Mapping, Plan, Rules, Skip};
+
+use super::redis::{RedisArgs, Server};
+use crate::cli::NodeArgs;
+use crate::client::RedisUrl;
+use crate::output::Failure;
+
+pub(in crate::cli) const IMPORT_ABOUT: &str = "\
+Import an RDB file, an AOF directory, JSON Lines, or a running Redis or Valkey.
+
+The source is checked first: nothing is imported if it is damaged, or has something that cannot be \
+held and that --skip does not allow. The databases that receive keys must be empty. Their clients \
+get the error LOADING until the import is complete.
+
+After any interruption, run the same command again: it continues where it stopped. `import abort` \
+deletes what was imported instead.";
+
+pub(in crate::cli) const IMPORT_EXAMPLES: &str = "\
+Examples:
+  mydatastore import dump.rdb --check                list what cannot be held; needs no node
+  mydatastore import dump.rdb
+  mydatastore import /var/lib/redis/appendonlydir
+  mydatastore import keys.jsonl --db cluster         for clients of the Cluster port
+  mydatastore import redis://old:6379                a snapshot of a server or a Redis Cluster
+
+Moving from a Redis that keeps serving:
+  mydatastore import redis://old:6379 --follow       leave it running
+  mydatastore import verify redis://old:6379
+  mydatastore import finish redis://old:6379 --fence then point the clients here";
+
+/// Arguments of `import`.
+#[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+pub(in crate::cli) struct ImportArgs {
+    #[command(subcommand)]
+    pub(super) step: Option<Step>,
+    /// A file, an AOF directory, or a redis:// or rediss:// URL
+    #[arg(required = true)]
+    pub(super) source: Option<String>,
+    /// Only read the source, and list what cannot be held; exit with code 1 if there is anything
+    #[arg(long, conflicts_with_all = ["follow", "replace"])]
+    pub(super) check: bool,
+    /// Keep replaying the server's writes, as its replica, until `import finish`
+    #[arg(long, conflicts_with = "scan")]
+    pub(super) follow: bool,
+    /// Read the server with SCAN and DUMP, if it forbids PSYNC; stop its writers first
+    #[arg(long)]
+    pub(super) scan: bool,
+    /// Leave out what cannot be held, if it is of these kinds
+    #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = skip_parser())]
+    pub(super) skip: Vec<Skip>,
+    /// Delete all keys of the databases that are imported into
+    #[arg(long)]
+    pub(super) replace: bool,
+    #[command(flatten)]
+    pub(super) databases: DatabaseArgs,
+    /// Where a running server's snapshot and stream are stored until they are imported
+    #[arg(long, value_name = "DIR", default_value = "mydatastore-import")]
+    pub(super) spool: PathBuf,
+    #[command(flatten)]
+    pub(super) redis: RedisArgs,
+    #[command(flatten)]
+    pub(super) node: NodeArgs,
+}
+
+fn skip_parser() -> impl TypedValueParser<Value = Skip> {
+    let named = |name: String| {
+        Skip::ALL
+            .into_iter()
+            .find(|it| it.name() == name)
+            .ok_or("unknown")
+    };
+    PossibleValuesParser::new(Skip::ALL.map(Skip::name)).try_map(named)
+}
+
+/// Which database of the source goes where.
+#[derive(Args, Debug)]
+pub(super) struct DatabaseArgs {
+    /// Take only this database of the source [default: that of the URL, or all]
+    #[arg(long, value_name = "NUMBER")]
+    source_db: Option<u64>,
+    /// The database that receives the keys, or `cluster` for the Cluster port [default: the same
+    /// number as in the source]
+    #[arg(long = "db", value_name = "DB")]
+    into: Option<Keyspace>,
+}
+
+impl DatabaseArgs {
+    pub(super) fn mapping(
+        &self,
+        source: Option<&Server>,
+        node: &NodeArgs,
+    ) -> Result<Mapping, Failure> {
+        let only = self
+            .source_db
+            .or(source.and_then(Server::database).map(u64::from));
+        let into = self
+            .into
+            .map(Keyspace::database)
+            .or(database_in_url(node)?.map(Some));
+        Ok(match (only, into) {
+            (None, None) => Mapping::All,
+            (None, Some(keyspace)) => Mapping::Into(keyspace),
+            (Some(only), Some(keyspace)) => Mapping::Only(only, keyspace),
+            (Some(only @ ..16), None) => Mapping::Only(only, Some(only as u8)),
+            (Some(_), None) => {
+                return Err(Failure::usage(
+                    "the databases here are 0 to 15: choose one with --db",
+                ));
+            }
+        })
+    }
+}
+
+/// The database that `--node` names, if it is a URL with one.
+pub(super) fn database_in_url(node: &NodeArgs) -> Result<Option<u8>, Failure> {
+    let url = RedisUrl::first_in(&node.node).map_err(Failure::usage)?;
+    Ok(url.and_then(|url| url.database))
+}
+
+impl ImportArgs {
+    pub(super) fn rules(&self, source: Option<&Server>) -> Result<Rules, Failure> {
+        Ok(Rules {
+            mapping: self.databases.mapping(source, &self.node)?,
+            skip: self.skip.clone(),
+            ..Rules::default()
+        })
+    }
+
+    /// A plan for all keyspaces that the rules allow.
+    pub(super) fn plan(&self, source: String, fingerprint: String, rules: &Rules) -> Plan {
+        Plan {
+            source,
+            fingerprint,
+            mapping: rules.mapping,
+            keyspaces: rules
+                .mapping
+                .pairs()
+                .into_iter()
+                .map(|(_, it)| it)
+                .collect(),
+            replaces: self.replace,
+            seed: mds_node::shell::now().wall_us ^ u64::from(std::process::id()) << 40,
+        }
+    }
+}
+
+#[derive(Subcommand, Debug)]
+pub(super) enum Step {
+    /// Show the import that is in progress
+    Status(NodeArgs),
+    /// Compare all keys with those of a running Redis or Valkey
+    #[command(after_help = "\
+It compares names, types, expiries and values: while `import --follow` runs, after an import, or \
+after an export. Redis serializes each value for it, which blocks that server for large ones.
+
+Exit codes: 0 equal, 1 different, 3 some keys changed too fast to be compared.")]
+    Verify(VerifyArgs),
+    /// End `import --follow`: wait for the source's last write, and open the databases
+    #[command(after_help = "\
+Stop the source's writers first, or use --fence. Point the clients at this cluster when the \
+command has succeeded. If it fails, the import goes on and the source accepts writes again.")]
+    Finish(FinishArgs),
+    /// Delete what an unfinished import has loaded, and open its databases
+    Abort(NodeArgs),
+}
+
+#[derive(Args, Debug)]
+pub(super) struct VerifyArgs {
+    /// The redis:// or rediss:// URL of the server
+    pub(super) source: String,
+    #[command(flatten)]
+    pub(super) databases: DatabaseArgs,
+    #[command(flatten)]
+    pub(super) redis: RedisArgs,
+    #[command(flatten)]
+    pub(super) node: NodeArgs,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct FinishArgs {
+    /// The URL of the server that is followed
+    pub(super) source: String,
+    /// Make the source refuse writes, with CONFIG SET min-replicas-to-write; it stays that way
+    #[arg(long)]
+    pub(super) fence: bool,
+    /// Compare all keys before opening, not only a sample; writers wait for that
+    #[arg(long)]
+    pub(super) verify: bool,
+    #[command(flatten)]
+    pub(super) redis: RedisArgs,
+    #[command(flatten)]
+    pub(super) node: NodeArgs,
+}

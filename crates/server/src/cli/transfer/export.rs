@@ -1,0 +1,262 @@
+//! `export`: writes the keys to a file or to a running server.
+
+use std::fs::{self, File, OpenOptions};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::{Args, ValueEnum};
+use mds_http::Keyspace;
+use mds_transfer::export::{Export, Exported, has_keys};
+use mds_transfer::rdb::Dialect;
+use mds_transfer::redis::Target;
+use mds_transfer::{Error, Live, Mapping, Result, Sink, json_lines, keyspace_name, rdb};
+use serde_json::json;
+
+use super::args::database_in_url;
+use super::in_file;
+use super::node::{Node, now_ms};
+use super::progress::Progress;
+use super::redis::{RedisArgs, Server};
+use super::summary::counted;
+use crate::cli::NodeArgs;
+use crate::output::{self, Failure};
+
+pub(in crate::cli) const EXPORT_ABOUT: &str = "\
+Export the keys to an RDB file, to JSON Lines, or to a running Redis or Valkey.
+
+The cluster keeps serving. Each key is exported whole, as it was at one moment during the export, \
+but different keys are read at different moments. For a consistent copy, stop the writers first.
+
+A file appears only when it is complete.";
+
+pub(in crate::cli) const EXPORT_EXAMPLES: &str = "\
+Examples:
+  mydatastore export dump.rdb                        all databases, and the function libraries
+  mydatastore export dump.rdb --for valkey           needed only if hash fields expire
+  mydatastore export keys.jsonl --db 3
+  mydatastore export redis://new:6379 --db cluster   the keys of the Cluster port";
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+enum Format {
+    Rdb,
+    Jsonl,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+enum Reader {
+    Redis,
+    Valkey,
+}
+
+/// Arguments of `export`.
+#[derive(Args, Debug)]
+pub(in crate::cli) struct ExportArgs {
+    /// A file, or the redis:// or rediss:// URL of a standalone server
+    target: String,
+    /// The format of the file [default: by its extension]
+    #[arg(long)]
+    format: Option<Format>,
+    /// The server that will load the RDB file; the two store expiring hash fields differently
+    #[arg(long = "for", value_name = "SERVER", default_value = "redis")]
+    reader: Reader,
+    /// Export only this database, or `cluster` for the keys of the Cluster port as database 0
+    #[arg(long = "db", value_name = "DB")]
+    only: Option<Keyspace>,
+    /// Overwrite the file, or write to a server that has keys and replace those of the same name
+    #[arg(long)]
+    replace: bool,
+    /// Leave out a long value that changes too fast to be read whole, instead of stopping
+    #[arg(long)]
+    skip_changing: bool,
+    #[command(flatten)]
+    redis: RedisArgs,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+pub(in crate::cli) fn export(args: &ExportArgs) -> std::result::Result<ExitCode, Failure> {
+    let (node, server) = (
+        Node::connect(&args.node)?,
+        Server::at(&args.target, &args.redis)?,
+    );
+    let only = args
+        .only
+        .map(Keyspace::database)
+        .or(database_in_url(&args.node)?.map(Some));
+    let records = node.records()?;
+    let mut export = Export {
+        records: &records,
+        keyspaces: keyspaces(&records, only)?,
+        skips_changing: args.skip_changing,
+        clock: &now_ms,
+    };
+    let (name, (done, remark)) = match &server {
+        Some(server) => (
+            server.name(),
+            (to_server(args, &mut export, server)?, String::new()),
+        ),
+        None => (
+            args.target.clone(),
+            to_file(args, &export, args.target.as_ref())?,
+        ),
+    };
+    if args.node.json {
+        let (keys, libraries, changing) = (done.keys, done.libraries, &done.changing);
+        output::json(
+            &json!({ "target": name, "keys": keys, "libraries": libraries, "changing": changing }),
+        )?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let mut text = format!("exported {}", counted(done.keys, "key", "keys"));
+    if done.libraries > 0 {
+        text += &format!(
+            " and {}",
+            counted(done.libraries, "function library", "function libraries")
+        );
+    }
+    text += &format!(" to {name}{remark}");
+    text.extend(
+        done.changing
+            .iter()
+            .map(|key| format!("\nleft out, because it kept changing: {key}")),
+    );
+    output::line(text)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The keyspaces to export, each with its database in the target. Without a choice, these are the
+/// databases that have keys, or else the keys of the Cluster port.
+fn keyspaces(records: &Live<'_>, only: Option<Option<u8>>) -> Result<Vec<(Option<u8>, u64)>> {
+    let closed = records
+        .cluster
+        .state()?
+        .load
+        .map(|it| it.keyspaces())
+        .unwrap_or_default();
+    if let Some(closed) = closed
+        .iter()
+        .find(|it| only.is_none_or(|only| only == **it))
+    {
+        let name = keyspace_name(*closed);
+        return Err(Error::Unavailable(format!(
+            "{name} is being imported: see `mydatastore import status`"
+        )));
+    }
+    if let Some(only) = only {
+        return Ok(vec![(only, only.unwrap_or(0).into())]);
+    }
+    let mut chosen = Vec::new();
+    for (database, keyspace) in Mapping::All.pairs() {
+        chosen.extend(has_keys(records, keyspace, now_ms())?.then_some((keyspace, database)));
+    }
+    if chosen.is_empty() {
+        return Ok(vec![(None, 0)]);
+    }
+    if has_keys(records, None, now_ms())? {
+        output::note(
+            "the Cluster port has keys too, which are not included: export them with --db cluster",
+        );
+    }
+    Ok(chosen)
+}
+
+fn run(export: &Export<'_>, sink: &mut dyn Sink) -> Result<Exported> {
+    let mut progress = Progress::new();
+    export.run(sink, &mut |done| {
+        progress.show(|| format!("exported {} keys", done.keys))
+    })
+}
+
+fn to_server(args: &ExportArgs, export: &mut Export<'_>, server: &Server) -> Result<Exported> {
+    let (name, refuse) = (server.name(), |why| Err(Error::Refused(why)));
+    match (server.database(), &mut export.keyspaces[..]) {
+        (None, _) => {}
+        (Some(database), [(_, only)]) => *only = database.into(),
+        (Some(_), _) => {
+            return refuse("the URL names one database: choose its keys with --db".into());
+        }
+    }
+    let Some(master) = server.masters()?.pop().filter(|it| !it.is_in_cluster) else {
+        return refuse(format!(
+            "{name} belongs to a Redis Cluster: export to a standalone server, and move its keys \
+             with `redis-cli --cluster import`"
+        ));
+    };
+    let mut target = Target::new(master.connection);
+    for (_, database) in &export.keyspaces {
+        if target.has_keys(*database)? && !args.replace {
+            return refuse(format!(
+                "database {database} of {name} has keys: empty it, or add --replace"
+            ));
+        }
+    }
+    let done = run(export, &mut target).and_then(|done| target.flush().map(|()| done));
+    done.inspect_err(|_| output::note(format!("{name} keeps the keys that it has received so far")))
+}
+
+/// Also returns a remark on the file.
+fn to_file(args: &ExportArgs, export: &Export<'_>, path: &Path) -> Result<(Exported, String)> {
+    let refuse = |why: &str| Err(Error::Refused(format!("{}: {why}", path.display())));
+    let format = match (args.format, path.extension().and_then(|it| it.to_str())) {
+        (Some(format), _) => format,
+        (None, Some("rdb")) => Format::Rdb,
+        (None, Some("jsonl" | "ndjson")) => Format::Jsonl,
+        (None, _) => {
+            return refuse("the name must end in .rdb or .jsonl, unless --format is given");
+        }
+    };
+    match fs::metadata(path) {
+        Ok(found) if !found.is_file() => return refuse("it is not a regular file"),
+        Ok(_) if !args.replace => return refuse("the file exists: add --replace to overwrite it"),
+        _ => {}
+    }
+    let partial = PathBuf::from(format!("{}.{}.partial", path.display(), std::process::id()));
+    let mut options = OpenOptions::new();
+    let file = options
+        .read(true)
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&partial);
+    let file = file.map_err(in_file(path))?;
+    let written = write(args, export, format, file).and_then(|(file, done, remark)| {
+        let directory = path
+            .parent()
+            .filter(|it| it != &Path::new(""))
+            .unwrap_or(Path::new("."));
+        let renamed = file.sync_all().and_then(|()| fs::rename(&partial, path));
+        renamed.and_then(|()| File::open(directory)?.sync_all())?;
+        Ok((done, remark))
+    });
+    written.map_err(|error| {
+        let _ = fs::remove_file(&partial);
+        match error {
+            Error::Unavailable(why) => {
+                Error::Unavailable(format!("{} was not written: {why}", path.display()))
+            }
+            error => error,
+        }
+    })
+}
+
+fn write(
+    args: &ExportArgs,
+    export: &Export<'_>,
+    format: Format,
+    file: File,
+) -> Result<(File, Exported, String)> {
+    if format == Format::Jsonl {
+        let mut writer = json_lines::Writer::new(file);
+        let done = run(export, &mut writer)?;
+        return Ok((writer.finish()?, done, String::new()));
+    }
+    let dialect = match args.reader {
+        Reader::Redis => Dialect::Redis,
+        Reader::Valkey => Dialect::Valkey,
+    };
+    let mut writer = rdb::Writer::new(file, dialect);
+    let done = run(export, &mut writer)?;
+    let remark = format!(", which can be loaded by {}", writer.readers());
+    Ok((writer.finish()?, done, remark))
+}

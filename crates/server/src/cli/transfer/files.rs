@@ -1,0 +1,318 @@
+//! Imports files, and snapshots of a running server, which are stored as files first.
+//!
+//! Files are read twice. The first pass checks them and computes their fingerprint, so a damaged
+//! file changes nothing, and an import is resumed only with the same bytes.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, BufWriter, Read};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Instant;
+
+use mds_transfer::redis::{Synced, receive_snapshot, sync};
+use mds_transfer::{Cluster, Error, Importer, Mapping, Result, Rules, Session, Stage, aof, file};
+use xxhash_rust::xxh3::Xxh3Default;
+
+use super::node::{Node, now_ms};
+use super::progress::Metered;
+use super::redis::Server;
+use super::spool::Directory;
+use super::{ImportArgs, in_file, summary};
+use crate::output::{self, Failure};
+
+const BUFFER_BYTES: usize = 256 * 1024;
+
+/// The longest manifest of an AOF directory.
+const MANIFEST_BYTES_MAX: u64 = 1024 * 1024;
+
+/// What to do about an import that has stopped after it began.
+const UNFINISHED: &str = "The import is unfinished, and its databases stay closed. Run \
+    the command again to resume it, or `mydatastore import abort` to delete what it has loaded.";
+
+/// Adds that the import is unfinished.
+pub(super) fn unfinished(error: Error) -> Error {
+    match error {
+        Error::Input(why) | Error::Refused(why) => Error::Refused(format!("{why}\n{UNFINISHED}")),
+        Error::Unavailable(why) => Error::Unavailable(format!("{why}\n{UNFINISHED}")),
+        Error::Ended => error,
+    }
+}
+
+/// Hashes what is read, and fails once `is_stopped` says so.
+struct Watched<'a, R> {
+    inner: R,
+    hash: &'a mut Xxh3Default,
+    is_stopped: &'a dyn Fn() -> bool,
+}
+
+impl<R: Read> Read for Watched<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if (self.is_stopped)() {
+            return Err(io::Error::other("the import has stopped"));
+        }
+        let count = self.inner.read(buffer)?;
+        self.hash.update(&buffer[..count]);
+        Ok(count)
+    }
+}
+
+/// Files with the lengths that they had when they were found. What is appended later is not read.
+pub(super) struct Files(Vec<(PathBuf, u64)>);
+
+impl Files {
+    pub(super) fn of(paths: impl IntoIterator<Item = PathBuf>) -> Result<Files> {
+        let measure = |path: PathBuf| match fs::metadata(&path) {
+            Ok(found) if found.is_file() => Ok((path, found.len())),
+            Ok(_) => Err(
+                Error::Input("it is not a regular file, and cannot be read twice".into())
+                    .at(path.display()),
+            ),
+            Err(error) => Err(Error::Input(error.to_string()).at(path.display())),
+        };
+        paths
+            .into_iter()
+            .map(measure)
+            .collect::<Result<_>>()
+            .map(Files)
+    }
+
+    /// The files of an AOF directory or its manifest, or the one file.
+    fn at(path: &Path) -> Result<Files> {
+        let is_manifest = |path: &Path| path.extension().is_some_and(|it| it == "manifest");
+        let manifest = match path.is_dir() {
+            false if !is_manifest(path) => return Files::of([path.to_owned()]),
+            false => path.to_owned(),
+            true => {
+                let entries = fs::read_dir(path).map_err(in_file(path))?.flatten();
+                let found = entries.map(|it| it.path()).filter(|it| is_manifest(it));
+                let why = "an AOF directory has one file named *.manifest: give the directory \
+                    `appendonlydir`, or a file";
+                let found = <[PathBuf; 1]>::try_from(Vec::from_iter(found));
+                let [manifest] = found.map_err(|_| Error::Input(why.into()).at(path.display()))?;
+                manifest
+            }
+        };
+        let mut text = Vec::new();
+        let read =
+            File::open(&manifest).and_then(|it| it.take(MANIFEST_BYTES_MAX).read_to_end(&mut text));
+        read.map_err(in_file(&manifest))?;
+        let names = aof::files_of_manifest(&text).map_err(|it| it.at(manifest.display()))?;
+        Files::of(names.into_iter().map(|name| manifest.with_file_name(name)))
+    }
+
+    /// Hands the files to an importer, and returns their fingerprint.
+    pub(super) fn read(
+        &self,
+        label: &str,
+        importer: &mut Importer<'_>,
+        is_stopped: &dyn Fn() -> bool,
+    ) -> Result<String> {
+        let mut hash = Xxh3Default::new();
+        for (number, (path, length)) in (1..).zip(&self.0) {
+            let file = File::open(path).map_err(in_file(path))?.take(*length);
+            let inner = Metered::new(file, label.to_owned(), Some(*length));
+            let hash = &mut hash;
+            let watched = Watched {
+                inner,
+                hash,
+                is_stopped,
+            };
+            let mut input = BufReader::with_capacity(BUFFER_BYTES, watched);
+            let read = file::read(&mut input, number == self.0.len(), importer);
+            read.map_err(|error| error.at(path.display()))?;
+        }
+        // Another version may make other commands of the same bytes.
+        Ok(format!(
+            "{} {:032x}",
+            mds_transfer::COMMANDS_FORMAT,
+            hash.digest128()
+        ))
+    }
+}
+
+pub(super) fn import_path(
+    args: &ImportArgs,
+    path: &Path,
+) -> std::result::Result<ExitCode, Failure> {
+    let files = Files::at(path)?;
+    if !path.is_dir() && files.0.iter().all(|(_, length)| *length == 0) {
+        return Err(Error::Input("the file is empty".into())
+            .at(path.display())
+            .into());
+    }
+    let node = (!args.check)
+        .then(|| Node::connect(&args.node))
+        .transpose()?;
+    run(
+        args,
+        node.as_ref(),
+        args.rules(None)?,
+        &path.display().to_string(),
+        &files,
+    )
+}
+
+pub(super) fn import_snapshot(
+    args: &ImportArgs,
+    server: &Server,
+) -> std::result::Result<ExitCode, Failure> {
+    let node = (!args.check)
+        .then(|| Node::connect(&args.node))
+        .transpose()?;
+    let (name, rules) = (server.name(), args.rules(Some(server))?);
+    let is_begun = || match &node {
+        Some(node) => Ok(Session::current(node)?.is_some_and(|it| it.note().source == name)),
+        None => Ok::<_, Error>(false),
+    };
+    let purpose = if args.check { "check" } else { "snapshot" };
+    let directory = Directory::lock(&args.spool, &format!("{purpose} {name}"))?;
+    let path_of = |number| directory.path.join(format!("snapshot-{number}.rdb"));
+    // A snapshot that no import has begun with may be of any age.
+    let taken = match is_begun()? {
+        true => Ok(()),
+        false => directory
+            .clear()
+            .and_then(|()| take_snapshots(args, server, &path_of)),
+    };
+    let files = taken.and_then(|()| Files::of((0..).map(path_of).take_while(|it| it.exists())));
+    let outcome = files
+        .map_err(Failure::from)
+        .and_then(|files| run(args, node.as_ref(), rules, &name, &files));
+    if outcome.is_ok() || is_begun() == Ok(false) {
+        directory.remove();
+    }
+    outcome
+}
+
+fn take_snapshots(
+    args: &ImportArgs,
+    server: &Server,
+    path_of: &dyn Fn(usize) -> PathBuf,
+) -> Result<()> {
+    let mut masters = server.masters()?;
+    for (number, master) in masters.iter_mut().enumerate() {
+        let address = master.connection.address.clone();
+        store_snapshot(&path_of(number), &address, |out| {
+            if args.scan {
+                return master.scan_snapshot(out, &now_ms);
+            }
+            let (mut connection, _) = server.connect(&address)?;
+            match sync(&mut connection, None)? {
+                Synced::Forbidden(why) => Err(forbidden(&address, &why)),
+                _ => receive_snapshot(&mut connection, out),
+            }
+        })?;
+    }
+    match server
+        .masters()?
+        .iter()
+        .map(|it| &it.slots)
+        .eq(masters.iter().map(|it| &it.slots))
+    {
+        true => Ok(()),
+        false => Err(Error::Unavailable(
+            "slots moved while the snapshots were taken: try again".into(),
+        )),
+    }
+}
+
+pub(super) fn forbidden(address: &str, why: &str) -> Error {
+    Error::Refused(format!(
+        "{address} refused PSYNC: {why}\nAllow the user +psync +replconf, or stop the writers and \
+         import with --scan"
+    ))
+}
+
+/// Creates a file with what `receive` writes, and syncs it.
+pub(super) fn store_snapshot(
+    path: &Path,
+    address: &str,
+    receive: impl FnOnce(&mut dyn io::Write) -> Result<()>,
+) -> Result<()> {
+    let file = BufWriter::with_capacity(BUFFER_BYTES, File::create(path).map_err(in_file(path))?);
+    let mut out = Metered::new(file, format!("receiving the snapshot of {address}"), None);
+    receive(&mut out)?;
+    let file = out
+        .inner
+        .into_inner()
+        .map_err(|it| in_file(path)(it.into_error()))?;
+    file.sync_all().map_err(in_file(path))
+}
+
+/// Checks the files, and imports them if there is a node.
+fn run(
+    args: &ImportArgs,
+    node: Option<&Node>,
+    mut rules: Rules,
+    source: &str,
+    files: &Files,
+) -> std::result::Result<ExitCode, Failure> {
+    let started = Instant::now();
+    if let Some(node) = node {
+        rules.value_bytes_max = node.state()?.value_bytes_max;
+    }
+    let mut check = Importer::new(rules.clone(), None);
+    let fingerprint = files.read("checking", &mut check, &|| false)?;
+    let survey = check.survey;
+    let (content, left_out) = (
+        summary::content(&survey),
+        summary::obstacles(&survey, |_| true),
+    );
+    let missing = summary::missing_option(&survey, &rules.skip);
+    let text = match node {
+        None => match &missing {
+            _ if left_out.is_empty() => format!("{source} has {content}, and all can be imported"),
+            None => format!("{source} has {content} that can be imported. Left out:{left_out}"),
+            Some(option) => format!(
+                "{source} has {content} that can be imported, and data that cannot be \
+                 held:{left_out}\nTo import the rest, add {option}"
+            ),
+        },
+        Some(node) => {
+            summary::require_allowed(source, &survey, &rules.skip)?;
+            let mut plan = args.plan(source.to_owned(), fingerprint, &rules);
+            if rules.mapping == Mapping::All {
+                plan.keyspaces = survey.keyspaces.iter().copied().collect();
+            }
+            let session = Session::begin(node, &plan)?;
+            load(session, rules, files, &plan.fingerprint)?;
+            let (into, seconds) = (
+                summary::keyspaces(plan.keyspaces),
+                started.elapsed().as_secs_f64(),
+            );
+            let heading = if left_out.is_empty() {
+                ""
+            } else {
+                ". Left out:"
+            };
+            format!("imported {content} into {into} in {seconds:.1} s{heading}{left_out}")
+        }
+    };
+    match args.node.json {
+        true => output::json(&summary::document(source, &survey))?,
+        false => output::line(text)?,
+    }
+    Ok(ExitCode::from(u8::from(missing.is_some())))
+}
+
+fn load(session: Session<'_>, rules: Rules, files: &Files, fingerprint: &str) -> Result<()> {
+    if session.is_resumed {
+        output::note("resuming the import that was interrupted");
+    }
+    if session.note().stage == Stage::Loaded {
+        return session.finish(&[], &mut []).map_err(unfinished);
+    }
+    let mut importer = Importer::new(rules, Some(session.loader(0, 1)));
+    let read = files.read("importing", &mut importer, &|| false);
+    if read.map_err(unfinished)? != fingerprint {
+        // The markers now count the commands of other bytes, so it must not be resumed.
+        let why = format!(
+            "{} changed while it was read: the import was aborted",
+            session.note().source
+        );
+        return session.abort().and(Err(Error::Input(why)));
+    }
+    let (survey, loader) = importer.into_parts();
+    let finished = session.finish(&survey.libraries(), &mut Vec::from_iter(loader));
+    finished.map_err(unfinished)
+}

@@ -1,0 +1,64 @@
+//! `import` and `export`: the files, sockets and threads around [`mds_transfer`].
+//!
+//! | Module | Content |
+//! |---|---|
+//! | `args.rs` | the command line of `import` |
+//! | `files.rs` | checking and importing files, and snapshots of a running Redis |
+//! | `follow.rs`, `spool.rs` | following a running Redis, and the local copy of its stream |
+//! | `steps.rs` | `import status`, `verify`, `finish` and `abort` |
+//! | `export.rs` | `export` |
+//! | `node.rs`, `redis.rs` | connections to the cluster, and to Redis |
+//! | `progress.rs`, `summary.rs` | what is printed meanwhile, and in the end |
+
+mod args;
+mod export;
+mod files;
+mod follow;
+mod node;
+mod progress;
+mod redis;
+mod spool;
+mod steps;
+mod summary;
+
+use std::process::ExitCode;
+
+use mds_transfer::Error;
+
+use self::args::Step;
+pub(super) use self::args::{IMPORT_ABOUT, IMPORT_EXAMPLES, ImportArgs};
+pub(super) use self::export::{EXPORT_ABOUT, EXPORT_EXAMPLES, ExportArgs, export};
+use self::redis::Server;
+use crate::output::Failure;
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        match error {
+            Error::Input(why) | Error::Refused(why) => Failure::usage(why),
+            Error::Unavailable(_) | Error::Ended => Failure::unavailable(error.to_string()),
+        }
+    }
+}
+
+pub(super) fn import(args: &ImportArgs) -> Result<ExitCode, Failure> {
+    let source = match &args.step {
+        None => args.source.as_deref().unwrap_or_default(),
+        Some(Step::Status(node)) => return steps::status(node),
+        Some(Step::Verify(args)) => return steps::verify(args),
+        Some(Step::Finish(args)) => return steps::finish(args),
+        Some(Step::Abort(node)) => return steps::abort(node),
+    };
+    match Server::at(source, &args.redis)? {
+        Some(server) if args.follow => follow::import(args, &server),
+        Some(server) => files::import_snapshot(args, &server),
+        None if args.follow || args.scan => Err(Failure::usage(
+            "--follow and --scan need a running server: give a URL such as redis://host:6379",
+        )),
+        None => files::import_path(args, source.as_ref()),
+    }
+}
+
+/// An error of a file, with its name.
+fn in_file(path: &std::path::Path) -> impl Fn(std::io::Error) -> Error {
+    move |error| Error::Unavailable(format!("{}: {error}", path.display()))
+}

@@ -1,0 +1,168 @@
+//! The cluster, through the HTTP port of a node.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use mds_exec::LoadBatch;
+use mds_transfer::wire::{self, Change, Outcome, State};
+use mds_transfer::{Cluster, Error, Keyspace, Live, Page, Result};
+use mds_types::Record;
+use serde_json::{Value, json};
+use ureq::http::{Method, StatusCode};
+
+use crate::cli::NodeArgs;
+use crate::client::{Call, Client, Reply};
+use crate::output::{self, Failure};
+
+/// Consecutive attempts before a command gives up. The pauses between them add up to two minutes.
+const ATTEMPTS_MAX: u32 = 125;
+const PAUSE_MS_MAX: u64 = 1_000;
+
+/// The user hears of a failure at this attempt.
+const ATTEMPT_NOTED: u32 = 6;
+
+/// Longer than the batches of one request may take.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(90);
+
+pub(super) struct Node {
+    client: Client,
+    /// Until it has, a failure is more likely a wrong address than an outage.
+    has_answered: AtomicBool,
+}
+
+fn strange(what: &str) -> Error {
+    Error::Unavailable(format!("the node's response is not {what}"))
+}
+
+/// Waits before the next of consecutive attempts, or gives up.
+pub(super) fn back_off(attempt: u32, why: &str) -> Result<()> {
+    if attempt >= ATTEMPTS_MAX {
+        return Err(Error::Unavailable(why.to_owned()));
+    }
+    if attempt == ATTEMPT_NOTED {
+        output::note(format!("{why}; trying again for two minutes"));
+    }
+    let pause_ms = PAUSE_MS_MAX.min(10 << attempt.min(10));
+    std::thread::sleep(Duration::from_millis(pause_ms));
+    Ok(())
+}
+
+fn load_parameter(load: Option<u64>) -> String {
+    load.map(|id| format!("load={id}")).unwrap_or_default()
+}
+
+impl Node {
+    pub(super) fn connect(args: &NodeArgs) -> std::result::Result<Node, Failure> {
+        Ok(Node {
+            client: args.client()?,
+            has_answered: AtomicBool::new(false),
+        })
+    }
+
+    /// The records of the keyspaces that are open.
+    pub(super) fn records(&self) -> Result<Live<'_>> {
+        Ok(Live {
+            cluster: self,
+            load: None,
+            partition_count: self.state()?.partition_count,
+        })
+    }
+
+    fn call(&self, call: &Call<'_>, on_conflict: fn(String) -> Error) -> Result<Reply> {
+        let (call, mut attempt) = (call.clone().timeout(ANSWER_TIMEOUT), 0);
+        loop {
+            let why = match self.client.call(&call) {
+                Ok(reply) if reply.status.is_success() => {
+                    self.has_answered.store(true, Ordering::Relaxed);
+                    return Ok(reply);
+                }
+                Ok(reply) => match (reply.status, reply.error().error) {
+                    (StatusCode::CONFLICT, why) => return Err(on_conflict(why)),
+                    (StatusCode::NOT_FOUND, _) => {
+                        let why = format!("{} is too old for this command: upgrade it", reply.addr);
+                        return Err(Error::Refused(why));
+                    }
+                    (StatusCode::REQUEST_TIMEOUT, why) => why,
+                    (status, why) if status.is_client_error() => return Err(Error::Refused(why)),
+                    (_, why) => why,
+                },
+                Err(error) => error.to_string(),
+            };
+            attempt += 1;
+            match self.has_answered.load(Ordering::Relaxed) {
+                true => back_off(attempt, &why)?,
+                false => return Err(Error::Unavailable(why)),
+            }
+        }
+    }
+
+    fn post(&self, path: String, body: &[u8]) -> Result<Bytes> {
+        let call = Call::new(Method::POST, path).body(body);
+        Ok(self.call(&call, |_| Error::Ended)?.body.into())
+    }
+}
+
+impl Cluster for Node {
+    fn state(&self) -> Result<State> {
+        let reply = self.call(&Call::new(Method::GET, "/v1/load"), Error::Refused)?;
+        reply.json().map_err(|_| strange("the state of its load"))
+    }
+
+    fn change(&self, change: &Change) -> Result<()> {
+        let body = json!(change).to_string();
+        let call = Call::new(Method::PUT, "/v1/load").body(body.as_bytes());
+        self.call(&call, Error::Refused).map(drop)
+    }
+
+    fn run(&self, load: u64, batches: &[(Keyspace, LoadBatch)]) -> Result<Vec<Outcome>> {
+        let body = wire::encode_batches(batches);
+        let body = self.post(format!("/v1/load/batches?load={load}"), &body)?;
+        serde_json::from_slice(&body).map_err(|_| strange("a list of outcomes"))
+    }
+
+    fn scan(&self, load: Option<u64>, partition: u16, after: Option<Bytes>) -> Result<Page> {
+        let path = format!(
+            "/v1/records/scan?partition={partition}&{}",
+            load_parameter(load)
+        );
+        let body = self.post(path, &after.unwrap_or_default())?;
+        wire::decode_page(body).ok_or_else(|| strange("a page of records"))
+    }
+
+    fn get(&self, load: Option<u64>, keys: &[Bytes]) -> Result<Vec<Option<Record>>> {
+        let path = format!("/v1/records/get?{}", load_parameter(load));
+        let body = self.post(path, &wire::join(keys))?;
+        wire::decode_records(body).ok_or_else(|| strange("a list of records"))
+    }
+
+    fn install_library(&self, text: &[u8]) -> Result<()> {
+        let text = json!({ "base64": BASE64_STANDARD.encode(text) });
+        let body = json!({ "commands": [["FUNCTION", "LOAD", "REPLACE", text]] }).to_string();
+        let body = self.post("/v1/commands".to_owned(), body.as_bytes())?;
+        let body: Value = serde_json::from_slice(&body).map_err(|_| strange("JSON"))?;
+        body["replies"][0]["error"].as_str().map_or(Ok(()), |why| {
+            Err(Error::Unavailable(format!(
+                "a function library was not loaded: {why}"
+            )))
+        })
+    }
+
+    fn back_off(&self, attempt: u32, why: &str) -> Result<()> {
+        back_off(attempt, why)
+    }
+
+    fn pause(&self, ms: u64) {
+        std::thread::sleep(Duration::from_millis(ms));
+    }
+
+    fn now_ms(&self) -> u64 {
+        now_ms()
+    }
+}
+
+pub(super) fn now_ms() -> u64 {
+    mds_node::shell::now().wall_ms()
+}

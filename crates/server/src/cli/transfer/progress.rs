@@ -1,0 +1,118 @@
+//! Shows how far long work is, on standard error: as a bar on a terminal, else as occasional lines.
+
+use std::io::{self, IsTerminal, Read, Write};
+use std::time::{Duration, Instant};
+
+use crate::output;
+
+const BAR_COLUMNS: u64 = 30;
+const REDRAW_EVERY: Duration = Duration::from_millis(200);
+const LINE_EVERY: Duration = Duration::from_secs(10);
+
+/// Returns to the start of the line, and erases it.
+const ERASE: &str = "\r\x1b[2K";
+
+pub(super) struct Progress {
+    is_terminal: bool,
+    started: Instant,
+    shown: Instant,
+    is_drawn: bool,
+}
+
+impl Progress {
+    pub(super) fn new() -> Progress {
+        Progress {
+            is_terminal: io::stderr().is_terminal(),
+            started: Instant::now(),
+            shown: Instant::now(),
+            is_drawn: false,
+        }
+    }
+
+    /// Shows a text, if it is time for that.
+    pub(super) fn show(&mut self, text: impl FnOnce() -> String) {
+        let every = if self.is_terminal {
+            REDRAW_EVERY
+        } else {
+            LINE_EVERY
+        };
+        if self.shown.elapsed() < every {
+            return;
+        }
+        (self.shown, self.is_drawn) = (Instant::now(), self.is_terminal);
+        // A closed standard error leaves nobody to tell.
+        let _ = match self.is_terminal {
+            true => write!(io::stderr(), "{ERASE}{}", text()),
+            false => writeln!(io::stderr(), "{}", text()),
+        };
+    }
+
+    fn show_bytes(&mut self, label: &str, done: u64, total: Option<u64>) {
+        let started = self.started;
+        self.show(|| {
+            let Some(total) = total.map(|total| total.max(done).max(1)) else {
+                return format!("{label}: {}", output::bytes(done));
+            };
+            let full = (done * BAR_COLUMNS / total) as usize;
+            let bar = "#".repeat(full) + &"-".repeat(BAR_COLUMNS as usize - full);
+            let left =
+                started.elapsed().as_millis() * u128::from(total - done) / u128::from(done.max(1));
+            let (share, left) = (done * 100 / total, output::for_long(left as u64));
+            format!(
+                "{label} [{bar}] {share} % of {}, {left} left",
+                output::bytes(total)
+            )
+        });
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        if self.is_drawn {
+            let _ = write!(io::stderr(), "{ERASE}");
+        }
+    }
+}
+
+/// Shows the bytes that pass through it.
+pub(super) struct Metered<T> {
+    pub(super) inner: T,
+    label: String,
+    done: u64,
+    total: Option<u64>,
+    progress: Progress,
+}
+
+impl<T> Metered<T> {
+    pub(super) fn new(inner: T, label: String, total: Option<u64>) -> Metered<T> {
+        Metered {
+            inner,
+            label,
+            done: 0,
+            total,
+            progress: Progress::new(),
+        }
+    }
+
+    fn count(&mut self, bytes: usize) -> usize {
+        self.done += bytes as u64;
+        self.progress.show_bytes(&self.label, self.done, self.total);
+        bytes
+    }
+}
+
+impl<T: Read> Read for Metered<T> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.inner.read(buffer).map(|bytes| self.count(bytes))
+    }
+}
+
+impl<T: Write> Write for Metered<T> {
+    fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
+        self.inner.write(buffer).map(|bytes| self.count(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.inner.flush()
+    }
+}

@@ -1,0 +1,77 @@
+//! What a check or an import has found, for people and as JSON.
+
+use mds_transfer::{Error, Keyspace, Result, Skip, Survey, keyspace_name};
+use serde_json::{Value, json};
+
+pub(super) fn counted(count: u64, one: &str, many: &str) -> String {
+    format!("{count} {}", if count == 1 { one } else { many })
+}
+
+pub(super) fn keyspaces(all: impl IntoIterator<Item = Keyspace>) -> String {
+    match &Vec::from_iter(all)[..] {
+        [] => "no database".to_owned(),
+        [one] => keyspace_name(*one),
+        all if all.len() == 16 => "all databases".to_owned(),
+        all => {
+            let numbers = all.iter().flatten().map(u8::to_string);
+            format!("databases {}", Vec::from_iter(numbers).join(", "))
+        }
+    }
+}
+
+/// Its keys, commands and libraries.
+pub(super) fn content(survey: &Survey) -> String {
+    let mut parts = vec![counted(survey.keys.values().sum(), "key", "keys")];
+    if survey.commands > 0 {
+        parts.push(counted(survey.commands, "command", "commands"));
+    }
+    if let count @ 1.. = survey.libraries().len() as u64 {
+        parts.push(counted(count, "function library", "function libraries"));
+    }
+    parts.join(", ")
+}
+
+/// A paragraph for each kind of obstacle that is chosen.
+pub(super) fn obstacles(survey: &Survey, is_chosen: impl Fn(Skip) -> bool) -> String {
+    let mut text = String::new();
+    for (kind, (count, examples)) in survey.obstacles.iter().filter(|(it, _)| is_chosen(**it)) {
+        text += &format!("\n{} ({count}):", kind.name());
+        text.extend(examples.iter().map(|it| format!("\n  {it}")));
+        if let more @ 1.. = count - examples.len() as u64 {
+            text += &format!("\n  and {more} more");
+        }
+    }
+    text
+}
+
+/// The option that allows all its obstacles. `None` if `allowed` does.
+pub(super) fn missing_option(survey: &Survey, allowed: &[Skip]) -> Option<String> {
+    let is_allowed = survey.obstacles.keys().all(|kind| allowed.contains(kind));
+    let kinds = survey.obstacles.keys().map(|kind| kind.name());
+    (!is_allowed).then(|| format!("--skip {}", Vec::from_iter(kinds).join(",")))
+}
+
+/// Refuses a source with obstacles that are not allowed.
+pub(super) fn require_allowed(source: &str, survey: &Survey, allowed: &[Skip]) -> Result<()> {
+    missing_option(survey, allowed).map_or(Ok(()), |option| {
+        let list = obstacles(survey, |kind| !allowed.contains(&kind));
+        Err(Error::Refused(format!(
+            "{source} has data that cannot be held:{list}\nTo import the rest, add {option}"
+        )))
+    })
+}
+
+pub(super) fn document(source: &str, survey: &Survey) -> Value {
+    let obstacles = survey.obstacles.iter().map(|(kind, (count, examples))| {
+        let examples = Vec::from_iter(examples.iter().map(ToString::to_string));
+        json!({ "kind": kind, "count": count, "examples": examples })
+    });
+    json!({
+        "source": source,
+        "keys": survey.keys.values().sum::<u64>(),
+        "keys_by_source_database": survey.keys,
+        "commands": survey.commands,
+        "libraries": survey.libraries().len(),
+        "left_out": Vec::from_iter(obstacles),
+    })
+}

@@ -1,0 +1,201 @@
+//! `import` and `export` on real nodes, with files and with a scripted master.
+
+use std::fs;
+use std::io::{BufReader, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::Stdio;
+use std::sync::{Arc, Mutex};
+
+use mds_transfer::redis::read_command;
+
+use crate::cluster::client::Client;
+use crate::cluster::lab::{Lab, program};
+use crate::votes::voting;
+
+/// An RDB file with the key `n`, which holds 5 and expired in 1970.
+const SNAPSHOT: &[u8] = b"REDIS0010\xfc\x01\0\0\0\0\0\0\0\0\x01n\x015\xff\0\0\0\0\0\0\0\0";
+
+/// The exit code and all output of a command line.
+fn cli(lab: &Lab, line: &str) -> (i32, String) {
+    let output = lab.client(&[1], &line.split(' ').collect::<Vec<_>>());
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.code().unwrap(), text)
+}
+
+fn expect(lab: &Lab, line: &str, code: i32, words: &str) {
+    let said = cli(lab, line);
+    assert!(said.0 == code && said.1.contains(words), "{line}: {said:?}");
+}
+
+#[test]
+fn data_gets_in_and_out() {
+    let lab = voting("transfer");
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path().to_str().unwrap();
+    files_go_in_and_out(&lab, directory);
+    a_master_is_followed_exactly_once(&lab, directory);
+    restricted_users_are_refused(&lab, directory);
+    lab.stop();
+}
+
+fn files_go_in_and_out(lab: &Lab, directory: &str) {
+    let elements = Vec::from_iter((0..900).map(|it| format!("\"{it:040}\""))).join(",");
+    let lines = format!(
+        "{{\"db\":1,\"key\":\"list\",\"type\":\"list\",\"value\":[{elements}]}}\n\
+         {{\"db\":2,\"key\":\"text\",\"type\":\"string\",\"value\":\"v\"}}\n"
+    );
+    fs::write(format!("{directory}/in.jsonl"), &lines).unwrap();
+    fs::write(format!("{directory}/cut.jsonl"), &lines[..lines.len() - 9]).unwrap();
+    expect(
+        lab,
+        &format!("import {directory}/cut.jsonl"),
+        2,
+        "cut.jsonl: line 2",
+    );
+    expect(
+        lab,
+        &format!("import {directory}/in.jsonl"),
+        0,
+        "2 keys into databases 1, 2",
+    );
+    expect(
+        lab,
+        &format!("export {directory}/out.rdb"),
+        0,
+        "exported 2 keys",
+    );
+    expect(
+        lab,
+        &format!("export {directory}/out.rdb"),
+        2,
+        "the file exists",
+    );
+    expect(
+        lab,
+        &format!("import {directory}/out.rdb"),
+        2,
+        "database 1 has keys",
+    );
+    expect(
+        lab,
+        &format!("import {directory}/out.rdb --replace"),
+        0,
+        "2 keys",
+    );
+    expect(
+        lab,
+        &format!("export {directory}/out.jsonl"),
+        0,
+        "exported 2 keys",
+    );
+    assert_eq!(
+        fs::read_to_string(format!("{directory}/out.jsonl")).unwrap(),
+        lines
+    );
+}
+
+/// A master's replication stream, the replica that it goes to, and its full syncs.
+#[derive(Default)]
+struct Master {
+    stream: Vec<u8>,
+    replica: Option<TcpStream>,
+    snapshots: usize,
+}
+
+impl Master {
+    fn send(&mut self, command: &str) {
+        let words = command
+            .split(' ')
+            .map(|it| format!("${}\r\n{it}\r\n", it.len()));
+        let bytes = format!("*2\r\n{}", String::from_iter(words));
+        self.stream.extend(bytes.bytes());
+        // The replica may have been killed.
+        let _ = self
+            .replica
+            .as_mut()
+            .map(|it| it.write_all(bytes.as_bytes()));
+    }
+}
+
+fn serve(mut socket: TcpStream, master: &Mutex<Master>) {
+    let mut input = BufReader::new(socket.try_clone().unwrap());
+    while let Ok(Some((words, _))) = read_command(&mut input) {
+        let words = Vec::from_iter(words.iter().map(|it| str::from_utf8(it).unwrap()));
+        let mut master = master.lock().unwrap();
+        let reply = match words[..] {
+            ["REPLCONF", "ACK", _] => continue,
+            ["INFO", _] => {
+                let offset = master.stream.len();
+                let info = format!("role:master\nmaster_replid:id\nmaster_repl_offset:{offset}");
+                format!("${}\r\n{info}\r\n", info.len()).into_bytes()
+            }
+            ["PSYNC", id, next] => {
+                master.replica = socket.try_clone().ok();
+                master.snapshots += usize::from(id != "id");
+                let head = format!("+FULLRESYNC id 0\r\n${}\r\n", SNAPSHOT.len());
+                match next.parse::<usize>() {
+                    Ok(next) => [b"+CONTINUE\r\n", &master.stream[next - 1..]].concat(),
+                    Err(_) => [head.as_bytes(), SNAPSHOT, &master.stream].concat(),
+                }
+            }
+            _ => b"-ERR unknown command\r\n".to_vec(),
+        };
+        let _ = socket.write_all(&reply);
+    }
+}
+
+fn a_master_is_followed_exactly_once(lab: &Lab, directory: &str) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("redis://{}/0", listener.local_addr().unwrap());
+    let master = Arc::new(Mutex::new(Master::default()));
+    let shared = master.clone();
+    std::thread::spawn(move || {
+        for socket in listener.incoming().flatten() {
+            let master = shared.clone();
+            std::thread::spawn(move || serve(socket, &master));
+        }
+    });
+    let node = format!("127.0.0.1:{}", lab.http_port(1));
+    let follow = || {
+        let arguments = [
+            "import", &url, "--follow", "--spool", directory, "--node", &node,
+        ];
+        let mut command = program();
+        command
+            .args(arguments)
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
+        command.spawn().unwrap()
+    };
+    let count = || (0..100).for_each(|_| master.lock().unwrap().send("INCR n"));
+    let mut client = Client::connect(lab.resp_port(1) - 1_000).unwrap();
+
+    count();
+    let mut follower = follow();
+    lab.wait_until("it follows", || {
+        cli(lab, "import status").1.contains("follows")
+    });
+    assert!(client.call(&["GET", "n"]).unwrap().starts_with("-LOADING"));
+    count();
+    follower.kill().unwrap();
+    follower.wait().unwrap();
+    count();
+    master.lock().unwrap().send("PERSIST n");
+    let mut follower = follow();
+    expect(lab, &format!("import finish {url}"), 0, "opened database 0");
+    assert!(follower.wait().unwrap().success());
+    assert_eq!(client.call(&["INCR", "n"]).unwrap(), ":306");
+    assert_eq!(master.lock().unwrap().snapshots, 1);
+}
+
+fn restricted_users_are_refused(lab: &Lab, directory: &str) {
+    let mut client = Client::connect(lab.resp_port(1)).unwrap();
+    let restricted = client.call(&["ACL", "SETUSER", "default", "resetkeys", "~app:*"]);
+    assert_eq!(restricted.unwrap(), "+OK");
+    let import = format!("import {directory}/in.jsonl --replace");
+    expect(lab, &import, 2, "an import needs a user with all");
+    let (status, _) = lab.http(1, "POST", "/v1/records/scan?partition=0", b"");
+    assert_eq!(status, 403);
+    let (status, _) = lab.http(1, "POST", "/v1/load/batches?load=1", b"");
+    assert_eq!(status, 403);
+}

@@ -1,0 +1,161 @@
+//! Turns a value's pieces into ordinary commands that build it, each of a bounded size.
+//!
+//! The same pieces always give the same commands. Resuming an import relies on that.
+
+use bytes::Bytes;
+use mds_commands::double_text;
+
+use crate::value::StreamState;
+use crate::{Key, Kind, Piece};
+
+/// A command gets no further element once it has this many words or bytes.
+pub(crate) const WORDS_MAX: usize = 256;
+pub(crate) const BYTES_MAX: usize = 256 * 1024;
+
+pub(crate) type Command = Vec<Bytes>;
+
+pub(crate) fn word(value: impl ToString) -> Bytes {
+    value.to_string().into()
+}
+
+/// A time that commands accept. Zero has passed as surely as 1.
+fn time(at_ms: u64) -> Bytes {
+    word(at_ms.clamp(1, i64::MAX as u64))
+}
+
+pub(crate) struct Builder {
+    key: Key,
+    /// The arguments of the next command.
+    words: Vec<Bytes>,
+    bytes: usize,
+    /// The commands that have to follow it.
+    following: Vec<Command>,
+    has_begun: bool,
+}
+
+impl Builder {
+    pub(crate) fn new(key: Key) -> Builder {
+        Builder {
+            key,
+            words: Vec::new(),
+            bytes: 0,
+            following: Vec::new(),
+            has_begun: false,
+        }
+    }
+
+    pub(crate) fn key(&self) -> &Key {
+        &self.key
+    }
+
+    pub(crate) fn command(
+        &self,
+        name: &'static str,
+        rest: impl IntoIterator<Item = Bytes>,
+    ) -> Command {
+        [name.into(), self.key.name.clone()]
+            .into_iter()
+            .chain(rest)
+            .collect()
+    }
+
+    /// Adds the commands that are complete to `out`.
+    pub(crate) fn piece(&mut self, piece: Piece, out: &mut Vec<Command>) {
+        let bytes = piece.bytes();
+        let is_full = self.words.len() >= WORDS_MAX || self.bytes + bytes > BYTES_MAX;
+        if self.key.kind == Kind::Stream
+            || !self.words.is_empty() && (is_full || self.key.kind == Kind::String)
+        {
+            self.flush(out);
+        }
+        self.bytes += bytes;
+        match piece {
+            Piece::Bytes(bytes) | Piece::Element(bytes) => self.words.push(bytes),
+            Piece::Member(member, score) => self.words.extend([double_text(score).into(), member]),
+            Piece::Field(name, value, at_ms) => {
+                if let Some(at_ms) = at_ms {
+                    let rest = [time(at_ms), "FIELDS".into(), "1".into(), name.clone()];
+                    self.following.push(self.command("HPEXPIREAT", rest));
+                }
+                self.words.extend([name, value]);
+            }
+            Piece::Entry(id, fields) => self.words.extend([word(id)].into_iter().chain(fields)),
+            Piece::State(state) => self.stream_state(&state, out),
+        }
+    }
+
+    fn flush(&mut self, out: &mut Vec<Command>) {
+        let is_first = !std::mem::replace(&mut self.has_begun, true);
+        let name = match self.key.kind {
+            Kind::String if is_first => "SET",
+            Kind::String => "APPEND",
+            Kind::List => "RPUSH",
+            Kind::Set => "SADD",
+            Kind::Hash | Kind::ExpiringHash => "HSET",
+            Kind::SortedSet => "ZADD",
+            Kind::Stream => "XADD",
+        };
+        if is_first && name != "SET" {
+            out.push(self.command("DEL", []));
+        }
+        let words = std::mem::take(&mut self.words);
+        if !words.is_empty() {
+            out.push(self.command(name, words));
+        }
+        out.append(&mut self.following);
+        self.bytes = 0;
+    }
+
+    pub(crate) fn end(mut self, out: &mut Vec<Command>) {
+        if self.key.kind == Kind::String && !self.has_begun {
+            let expiry = self.key.expires_at_ms.take();
+            self.words.resize(1, Bytes::new());
+            self.words
+                .extend(expiry.into_iter().flat_map(|ms| ["PXAT".into(), time(ms)]));
+        }
+        self.flush(out);
+        out.extend(
+            self.key
+                .expires_at_ms
+                .map(|ms| self.command("PEXPIREAT", [time(ms)])),
+        );
+    }
+
+    /// Only MyDataStore knows these commands.
+    fn stream_state(&self, state: &StreamState, out: &mut Vec<Command>) {
+        let mut add = |what: &'static str, words: &[Bytes]| {
+            let words = [what.into()].into_iter().chain(words.iter().cloned());
+            out.push(self.command("MDS.XLOAD", words));
+        };
+        let optional = |number: Option<u64>| number.map_or("-".into(), word);
+        let ids = [state.last_id, state.max_deleted_id].map(word);
+        add("IDS", &[&ids[..], &[word(state.entries_added)]].concat());
+        for group in &state.groups {
+            let name = || group.name.0.clone();
+            add(
+                "GROUP",
+                &[name(), word(group.last_id), optional(group.entries_read)],
+            );
+            for it in &group.consumers {
+                let (seen, active) = (word(it.seen_ms), optional(it.active_ms));
+                add("CONSUMER", &[name(), it.name.0.clone(), seen, active]);
+            }
+            for it in &group.pending {
+                let (id, count, at) = (word(it.id), word(it.deliveries), word(it.delivered_ms));
+                match &it.consumer {
+                    Some(consumer) => add("PENDING", &[name(), id, count, consumer.0.clone(), at]),
+                    None => add("RELEASED", &[name(), id, count]),
+                }
+            }
+        }
+        if let Some(it) = &state.producers {
+            let numbers = [it.duration_s, it.per_producer, it.added, it.duplicates].map(word);
+            add("PRODUCERS", &numbers);
+            for (producer, iid, id) in &it.messages {
+                add("IID", &[producer.0.clone(), iid.0.clone(), word(id)]);
+            }
+            // Each of these has counted as added.
+            add("PRODUCERS", &numbers);
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! Turns the keys and commands of a source into the commands of a load.
+//!
+//! **Invariants**
+//!
+//! 1. Nothing is left out silently. An obstacle stops a load unless the user has allowed its kind,
+//!    and is counted in any case.
+//! 2. A check and a load make the same decisions. A check sends nothing, and stops at no obstacle.
+//! 3. The commands do not depend on which kinds are allowed, so a load that has stopped at an
+//!    obstacle can resume with more of them.
+
+mod replay;
+mod rules;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use mds_commands::libraries_of_dump;
+use mds_exec::Libraries;
+use mds_types::limits::VALUE_BYTES_MAX;
+
+pub use self::rules::{Mapping, Rules};
+use crate::builder::{Builder, Command};
+use crate::error::{bad_input, refuse, shown};
+use crate::value::Id;
+use crate::{Key, Keyspace, Kind, Loader, Obstacle, Piece, Result, Sink, Skip};
+
+/// The obstacles of one kind that a survey names.
+const EXAMPLES_MAX: usize = 10;
+
+/// What a source has.
+#[derive(Clone, Default, Debug)]
+pub struct Survey {
+    /// The keys that were read as whole values, by database of the source.
+    pub keys: BTreeMap<u64, u64>,
+    /// The commands that were replayed.
+    pub commands: u64,
+    /// The keyspaces that received any.
+    pub keyspaces: BTreeSet<Keyspace>,
+    /// For each kind of obstacle their number, and the first of them.
+    pub obstacles: BTreeMap<Skip, (u64, Vec<Obstacle>)>,
+    libraries: Libraries,
+}
+
+impl Survey {
+    /// The texts of the function libraries.
+    pub fn libraries(&self) -> Vec<Bytes> {
+        libraries_of_dump(&self.libraries.dump(), VALUE_BYTES_MAX).unwrap_or_default()
+    }
+
+    /// Adds what another master of the same source has. All masters have the same libraries.
+    pub fn add(&mut self, other: Survey) {
+        for (database, count) in other.keys {
+            *self.keys.entry(database).or_default() += count;
+        }
+        self.commands += other.commands;
+        self.keyspaces.extend(other.keyspaces);
+        for (kind, (count, examples)) in other.obstacles {
+            let own = self.obstacles.entry(kind).or_default();
+            own.0 += count;
+            own.1.extend(examples);
+            own.1.truncate(EXAMPLES_MAX);
+        }
+        if self.libraries.is_empty() {
+            self.libraries = other.libraries;
+        }
+    }
+}
+
+/// A key that is being read.
+struct Open {
+    keyspace: Keyspace,
+    builder: Builder,
+    string_bytes: usize,
+    last_entry: Id,
+}
+
+/// Receives a source, and checks or loads it.
+pub struct Importer<'a> {
+    rules: Rules,
+    /// `None` in a check.
+    loader: Option<Loader<'a>>,
+    /// What it has received so far.
+    pub survey: Survey,
+    /// `None` also while a key is left out.
+    open: Option<Open>,
+    ready: Vec<Command>,
+    /// The database that the source's commands have selected.
+    database: u64,
+    /// The number of the source's last command.
+    number: u64,
+}
+
+impl<'a> Importer<'a> {
+    /// Without a loader it only checks.
+    pub fn new(rules: Rules, loader: Option<Loader<'a>>) -> Importer<'a> {
+        Importer {
+            rules,
+            loader,
+            survey: Survey::default(),
+            open: None,
+            ready: Vec::new(),
+            database: 0,
+            number: 0,
+        }
+    }
+
+    /// Its loader, which may hold commands that are not sent yet.
+    pub fn loader(&mut self) -> Option<&mut Loader<'a>> {
+        self.loader.as_mut()
+    }
+
+    /// Its survey and its loader.
+    pub fn into_parts(self) -> (Survey, Option<Loader<'a>>) {
+        (self.survey, self.loader)
+    }
+
+    /// The keyspace for a key, unless it is left out.
+    fn place(&mut self, database: u64, key: &Bytes) -> Result<Option<Keyspace>> {
+        if !self.rules.slots.hold(key) {
+            return refuse(format!(
+                "key {} is not in a slot that its master had when the import began: abort the \
+                 import, and begin again when no slots are moving",
+                shown(key)
+            ));
+        }
+        match self.rules.place(database, key) {
+            Ok(keyspace) => Ok(keyspace),
+            Err(obstacle) => self.obstacle(obstacle).map(|()| None),
+        }
+    }
+
+    fn push(&mut self, keyspace: Keyspace, key: &[u8], command: Command) -> Result<()> {
+        self.survey.keyspaces.insert(keyspace);
+        let loader = self.loader.as_mut();
+        loader.map_or(Ok(()), |loader| loader.push(keyspace, key, command))
+    }
+
+    fn push_ready(&mut self, keyspace: Keyspace) -> Result<()> {
+        let mut ready = std::mem::take(&mut self.ready);
+        for command in ready.drain(..) {
+            self.push(keyspace, &command[1].clone(), command)?;
+        }
+        self.ready = ready;
+        Ok(())
+    }
+}
+
+impl Open {
+    fn check(&mut self, piece: &Piece) -> Result<()> {
+        match piece {
+            Piece::Member(_, score) if score.is_nan() => bad_input("a score is not a number"),
+            Piece::Entry(id, _) if *id <= self.last_entry => bad_input(format!(
+                "the ID of entry {id} is not above that of the one before"
+            )),
+            Piece::Entry(id, fields) if fields.is_empty() || fields.len() % 2 == 1 => {
+                bad_input(format!("entry {id} must have fields, each with a value"))
+            }
+            Piece::Entry(id, _) => {
+                self.last_entry = *id;
+                Ok(())
+            }
+            Piece::State(state) => state.check(self.last_entry),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Sink for Importer<'_> {
+    fn begin(&mut self, key: &Key) -> Result<()> {
+        self.open = self.place(key.database, &key.name)?.map(|keyspace| Open {
+            keyspace,
+            builder: Builder::new(key.clone()),
+            string_bytes: 0,
+            last_entry: Id::default(),
+        });
+        Ok(())
+    }
+
+    fn piece(&mut self, piece: Piece) -> Result<()> {
+        let Some(open) = &mut self.open else {
+            return Ok(());
+        };
+        open.check(&piece)?;
+        let (what, bytes, limit) = match open.builder.key().kind {
+            Kind::String => {
+                open.string_bytes += piece.bytes();
+                (
+                    "its value",
+                    open.string_bytes,
+                    self.rules.string_bytes_max(),
+                )
+            }
+            _ => ("an element", piece.bytes(), self.rules.element_bytes_max()),
+        };
+        if bytes <= limit {
+            open.builder.piece(piece, &mut self.ready);
+            let keyspace = open.keyspace;
+            return self.push_ready(keyspace);
+        }
+        let key = open.builder.key();
+        let obstacle = Obstacle {
+            kind: Skip::Limits,
+            key: Some((key.database, key.name.clone())),
+            why: format!("{what} has more than {limit} bytes"),
+        };
+        self.discard()?;
+        self.obstacle(obstacle)
+    }
+
+    fn end(&mut self) -> Result<()> {
+        let Some(open) = self.open.take() else {
+            return Ok(());
+        };
+        *self
+            .survey
+            .keys
+            .entry(open.builder.key().database)
+            .or_default() += 1;
+        open.builder.end(&mut self.ready);
+        self.push_ready(open.keyspace)
+    }
+
+    fn discard(&mut self) -> Result<()> {
+        let Some(open) = self.open.take() else {
+            return Ok(());
+        };
+        self.ready.push(open.builder.command("DEL", []));
+        self.push_ready(open.keyspace)
+    }
+
+    fn library(&mut self, text: Bytes) -> Result<()> {
+        let Err(why) = self.survey.libraries.load(&text, true) else {
+            return Ok(());
+        };
+        let first_line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        self.obstacle(Obstacle {
+            kind: Skip::Functions,
+            key: None,
+            why: format!("the library {} cannot be loaded: {why}", shown(first_line)),
+        })
+    }
+
+    fn obstacle(&mut self, obstacle: Obstacle) -> Result<()> {
+        if let (Some((database, _)), Mapping::Only(only, _)) = (&obstacle.key, self.rules.mapping)
+            && *database != only
+        {
+            return Ok(());
+        }
+        if self.loader.is_some() && !self.rules.skip.contains(&obstacle.kind) {
+            let kind = obstacle.kind.name();
+            return refuse(format!(
+                "{obstacle}. To leave that out, repeat with --skip {kind}"
+            ));
+        }
+        let (count, examples) = self.survey.obstacles.entry(obstacle.kind).or_default();
+        *count += 1;
+        if examples.len() < EXAMPLES_MAX {
+            examples.push(obstacle);
+        }
+        Ok(())
+    }
+}

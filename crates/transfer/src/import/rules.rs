@@ -1,0 +1,116 @@
+//! Where the keys of a source go, and which of them cannot be held.
+
+use bytes::Bytes;
+use mds_commands::database::{DATABASE_COUNT, LIBRARIES, PREFIX_BYTES, database_of};
+use mds_commands::{is_marker, is_page};
+use mds_types::limits::{KEY_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX};
+use serde::{Deserialize, Serialize};
+
+use crate::{Keyspace, Obstacle, Skip, Slots};
+
+/// The longest element. A round writes it beside a marker and pages, in at most 8 MiB and a little.
+const ELEMENT_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// Which databases of a source go where.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Mapping {
+    /// Each database keeps its number.
+    #[default]
+    All,
+    /// The source has only database 0.
+    Into(Keyspace),
+    /// One database is taken, and the others are left out.
+    Only(u64, Keyspace),
+}
+
+impl Mapping {
+    /// All keyspaces that may receive keys, each with its database in the source.
+    pub fn pairs(self) -> Vec<(u64, Keyspace)> {
+        match self {
+            Mapping::All => (0..DATABASE_COUNT)
+                .map(|it| (it.into(), Some(it)))
+                .collect(),
+            Mapping::Into(keyspace) => vec![(0, keyspace)],
+            Mapping::Only(database, keyspace) => vec![(database, keyspace)],
+        }
+    }
+
+    /// The keyspace for a database of the source.
+    pub(crate) fn keyspace_of(self, database: u64) -> Option<Keyspace> {
+        match self {
+            Mapping::All => u8::try_from(database)
+                .ok()
+                .filter(|it| *it < DATABASE_COUNT)
+                .map(Some),
+            Mapping::Into(keyspace) => (database == 0).then_some(keyspace),
+            Mapping::Only(only, keyspace) => (database == only).then_some(keyspace),
+        }
+    }
+}
+
+/// The choices of the user, and the limits of the target.
+#[derive(Clone, Debug)]
+pub struct Rules {
+    /// Which databases go where.
+    pub mapping: Mapping,
+    /// What may be left out.
+    pub skip: Vec<Skip>,
+    /// The target's limit on the size of a value.
+    pub value_bytes_max: usize,
+    /// The slots of the source, if it is one master of several.
+    pub slots: Slots,
+}
+
+impl Default for Rules {
+    fn default() -> Rules {
+        Rules {
+            mapping: Mapping::All,
+            skip: Vec::new(),
+            value_bytes_max: VALUE_BYTES_MAX,
+            slots: Slots::all(),
+        }
+    }
+}
+
+impl Rules {
+    pub(super) fn string_bytes_max(&self) -> usize {
+        match self.value_bytes_max < VALUE_BYTES_MAX {
+            true => self.value_bytes_max,
+            false => STRING_BYTES_MAX,
+        }
+    }
+
+    pub(super) fn element_bytes_max(&self) -> usize {
+        self.value_bytes_max.min(ELEMENT_BYTES_MAX)
+    }
+
+    /// The keyspace for a key. `None`: the user has chosen another database.
+    pub(crate) fn place(&self, database: u64, key: &Bytes) -> Result<Option<Keyspace>, Obstacle> {
+        let refuse = |kind, why: &str| {
+            let (key, why) = (Some((database, key.clone())), why.to_owned());
+            Err(Obstacle { kind, key, why })
+        };
+        let keyspace = match (self.mapping.keyspace_of(database), self.mapping) {
+            (Some(keyspace), _) => keyspace,
+            (None, Mapping::Only(..)) => return Ok(None),
+            (None, Mapping::All) => return refuse(Skip::Databases, "the databases are 0 to 15"),
+            (None, Mapping::Into(_)) => {
+                return refuse(
+                    Skip::Databases,
+                    "--db takes one database: name it with --source-db",
+                );
+            }
+        };
+        let is_hidden = keyspace.is_none() && (database_of(key).is_some() || key == LIBRARIES);
+        if key.len() + keyspace.map_or(0, |_| PREFIX_BYTES) > KEY_BYTES_MAX {
+            refuse(Skip::Limits, "its name is too long")
+        } else if key.is_empty() && keyspace.is_none() {
+            refuse(Skip::Limits, "the Cluster port has no empty key")
+        } else if is_hidden || is_page(key) || is_marker(key) {
+            refuse(Skip::Limits, "its name is reserved for internal records")
+        } else {
+            Ok(Some(keyspace))
+        }
+    }
+}

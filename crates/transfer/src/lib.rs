@@ -1,0 +1,50 @@
+//! Import and export: the formats and the flows, without I/O.
+//!
+//! Every reader hands keys to a [`Sink`] in pieces, so no value has to fit into memory. The caller
+//! supplies files and connections as `Read` and `Write`, and the cluster as a [`Cluster`].
+//!
+//! | Module | Content |
+//! |---|---|
+//! | `value.rs`, `obstacle.rs` | keys in pieces, and what cannot be held |
+//! | [`rdb`], [`json_lines`], [`aof`], [`file`] | the file formats |
+//! | [`redis`] | a running Redis: as a source, as a master, as a target |
+//! | `import/` | keys and replayed commands become the commands of a load |
+//! | `loader.rs`, `session.rs` | those commands take effect exactly once, in closed keyspaces |
+//! | [`export`] | stored records become keys in pieces |
+//! | [`verify`], [`cutover`] | comparing with the source, and the end of a followed import |
+//! | `cluster.rs`, [`wire`] | what is asked of a node, and its encoding |
+
+pub mod aof;
+mod builder;
+mod cluster;
+pub mod cutover;
+mod digest;
+mod error;
+pub mod export;
+pub mod file;
+mod import;
+pub mod json_lines;
+mod loader;
+mod obstacle;
+mod output;
+pub mod rdb;
+pub mod redis;
+mod session;
+#[cfg(test)]
+mod tests;
+mod value;
+pub mod verify;
+pub mod wire;
+
+pub use cluster::{Cluster, Keyspace, Live, Page, Records, keyspace_name};
+pub use error::{Error, Result};
+pub use import::{Importer, Mapping, Rules, Survey};
+pub use loader::Loader;
+pub use obstacle::{Obstacle, Skip};
+pub use output::Storage;
+pub use session::{Checkpoint, Link, Note, Plan, Session, Slots, Stage};
+pub use value::{Key, Kind, Piece, Sink};
+
+/// Changes whenever the same source would give other commands or positions. An import is resumed
+/// only by a program with the same number.
+pub const COMMANDS_FORMAT: u32 = 1;

@@ -1,0 +1,365 @@
+//! Sends commands to a cluster in batches, so that each takes effect exactly once.
+//!
+//! Every command has a position: the number of the source's command in the high half, and its
+//! number among the commands made of that in the low half. A snapshot is the source's command zero.
+//! The commands for one slot form a lane, with one marker and at most one batch in flight.
+//!
+//! **Invariants**
+//!
+//! 1. A source gives the same commands at the same positions each time it is read. So a loader
+//!    resumes by reading it again: it drops the commands that a marker has passed.
+//! 2. A loader learns of a marker only from the answer to a batch. The first batch after a crash
+//!    and a batch with an unknown outcome need nothing special.
+//! 3. A lane's commands take effect in order. Lanes have no order, except across
+//!    [`Loader::flush`]. No client can see the difference.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use mds_commands::database::client_key;
+use mds_commands::marker_key;
+use mds_exec::{LoadBatch, Program};
+use mds_types::slot::slot_of;
+
+use crate::builder::Command;
+use crate::cluster::scan_keyspace;
+use crate::error::{refuse, shown};
+use crate::wire::{ITEMS_MAX, Outcome};
+use crate::{Error, Keyspace, Live, Result};
+
+/// The most that one batch has, unless it is a single command. A round on long collections takes
+/// time for each element, so the bytes include [`WORD_BYTES`].
+const BATCH_COMMANDS_MAX: usize = 1_000;
+const BATCH_BYTES_MAX: usize = 512 * 1024;
+
+/// Failures do not make batches smaller than this: a small one does not fail because of its size.
+const RETRIED_COMMANDS_MIN: usize = 128;
+
+/// A request gets no further batch once it has this many bytes.
+const REQUEST_BYTES: usize = 4 * 1024 * 1024;
+
+/// The bytes that all lanes of all loaders hold. The 16,384 lanes of the Cluster port need this
+/// much for batches of several commands.
+const BUFFER_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// The memory that a word takes beside its bytes.
+const WORD_BYTES: usize = 64;
+
+/// A keyspace, a slot in it, and the number of one of the slot's markers.
+pub(crate) type LaneId = (Keyspace, u16, u16);
+
+struct Step {
+    position: u128,
+    /// `None` only moves the marker.
+    command: Option<Program>,
+    bytes: usize,
+    /// Other commands share its position, and it may run twice while no later command has run.
+    is_repeatable: bool,
+}
+
+#[derive(Default)]
+struct Lane {
+    marker: u128,
+    steps: VecDeque<Step>,
+    bytes: usize,
+}
+
+impl Lane {
+    fn has_passed(&self, step: &Step) -> bool {
+        step.position < self.marker || step.position == self.marker && !step.is_repeatable
+    }
+
+    /// Removes the first steps, and returns their bytes.
+    fn remove(&mut self, count: usize) -> usize {
+        let bytes = self.steps.drain(..count).map(|step| step.bytes).sum();
+        self.bytes -= bytes;
+        if self.steps.is_empty() {
+            self.steps = VecDeque::new();
+        }
+        bytes
+    }
+}
+
+/// Loads the commands of one source.
+pub struct Loader<'a> {
+    pub(crate) records: Live<'a>,
+    load: u64,
+    pub(crate) keyspaces: Vec<Keyspace>,
+    /// Its number among the loaders that share a database.
+    number: u16,
+    buffer_bytes_max: usize,
+    lanes: BTreeMap<LaneId, Lane>,
+    /// The lanes that have steps.
+    waiting: BTreeSet<LaneId>,
+    bytes: usize,
+    position: u128,
+    /// It shrinks when a batch is too large or fails, and grows back slowly.
+    commands_max: usize,
+}
+
+impl<'a> Loader<'a> {
+    /// Loader `number` of `count`.
+    pub(crate) fn new(
+        records: Live<'a>,
+        keyspaces: Vec<Keyspace>,
+        (number, count): (u16, usize),
+    ) -> Loader<'a> {
+        Loader {
+            load: records.load.unwrap_or_default(),
+            records,
+            keyspaces,
+            number,
+            buffer_bytes_max: BUFFER_BYTES_MAX / count.max(1),
+            lanes: BTreeMap::new(),
+            waiting: BTreeSet::new(),
+            bytes: 0,
+            position: 0,
+            commands_max: BATCH_COMMANDS_MAX,
+        }
+    }
+
+    /// The following commands are made of the source's command with this number.
+    pub(crate) fn seek(&mut self, number: u64) {
+        self.position = u128::from(number) << 64;
+    }
+
+    /// Leaves room for any number of commands, so that the following ones keep their positions
+    /// however many were pushed before.
+    pub(crate) fn skip_ahead(&mut self) {
+        self.position |= u128::from(u64::MAX - u64::from(u16::MAX));
+        self.position &= !u128::from(u16::MAX);
+    }
+
+    fn lane_of(&self, keyspace: Keyspace, key: &[u8]) -> LaneId {
+        match keyspace {
+            Some(_) => (keyspace, 0, self.number),
+            // Each slot has one source.
+            None => (keyspace, slot_of(key), 0),
+        }
+    }
+
+    /// Adds a command whose keys are in the slot of `key`.
+    pub(crate) fn push(&mut self, keyspace: Keyspace, key: &[u8], command: Command) -> Result<()> {
+        self.position += 1;
+        self.add(self.lane_of(keyspace, key), Some(command), false)
+    }
+
+    fn add(&mut self, id: LaneId, command: Option<Command>, is_repeatable: bool) -> Result<()> {
+        let words = command.iter().flatten();
+        let step = Step {
+            position: self.position,
+            bytes: words.map(|word| word.len() + WORD_BYTES).sum::<usize>() + WORD_BYTES,
+            command: command
+                .map(Program::parse)
+                .transpose()
+                .map_err(Error::Refused)?,
+            is_repeatable,
+        };
+        let lane = self.lanes.entry(id).or_default();
+        if lane.has_passed(&step) {
+            return Ok(());
+        }
+        if lane.steps.is_empty() {
+            self.waiting.insert(id);
+        }
+        lane.bytes += step.bytes;
+        self.bytes += step.bytes;
+        lane.steps.push_back(step);
+        if lane.steps.len() >= BATCH_COMMANDS_MAX || lane.bytes >= BATCH_BYTES_MAX {
+            return self.drain(Some(id));
+        }
+        match self.bytes >= self.buffer_bytes_max {
+            true => self.flush(),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns once all commands have taken effect.
+    ///
+    /// # Errors
+    /// A command has failed, the cluster is unavailable, or the load has ended.
+    pub fn flush(&mut self) -> Result<()> {
+        self.drain(None)
+    }
+
+    /// Sends the commands of one lane, or of all.
+    fn drain(&mut self, only: Option<LaneId>) -> Result<()> {
+        let mut attempts = 0;
+        loop {
+            let (mut sent, mut batches, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let ids = match only {
+                Some(id) => self.waiting.range(id..=id),
+                None => self.waiting.range(..),
+            };
+            for id in ids.take(ITEMS_MAX) {
+                let (batch, count, its_bytes) = self.batch(*id);
+                sent.push((*id, count));
+                batches.push((id.0, batch));
+                bytes += its_bytes;
+                if bytes >= REQUEST_BYTES {
+                    break;
+                }
+            }
+            if sent.is_empty() {
+                return Ok(());
+            }
+            let (outcomes, mut failure) = (self.run(&batches)?, None);
+            for ((id, count), outcome) in sent.into_iter().zip(outcomes) {
+                failure = self.take(id, count, outcome)?.or(failure);
+            }
+            attempts = failure.as_ref().map_or(0, |_| attempts + 1);
+            failure.map_or(Ok(()), |why| self.records.cluster.back_off(attempts, &why))?;
+        }
+    }
+
+    fn run(&self, batches: &[(Keyspace, LoadBatch)]) -> Result<Vec<Outcome>> {
+        let outcomes = self.records.cluster.run(self.load, batches)?;
+        match outcomes.len() == batches.len() {
+            true => Ok(outcomes),
+            false => Err(Error::Unavailable(
+                "the node answered other batches".to_owned(),
+            )),
+        }
+    }
+
+    fn empty_batch(&self, (_, slot, number): LaneId, step: Option<(u128, u128)>) -> LoadBatch {
+        LoadBatch {
+            load: self.load,
+            marker: marker_key(slot, number),
+            step,
+            commands: Vec::new(),
+        }
+    }
+
+    /// The next batch of a lane, the number of its steps, and their bytes.
+    fn batch(&self, id: LaneId) -> (LoadBatch, usize, usize) {
+        let (lane, mut count, mut bytes) = (&self.lanes[&id], 0, 0);
+        let mut batch = self.empty_batch(id, None);
+        for step in lane.steps.iter().take(self.commands_max) {
+            if count > 0 && bytes + step.bytes > BATCH_BYTES_MAX {
+                break;
+            }
+            (count, bytes) = (count + 1, bytes + step.bytes);
+            batch.step = Some((lane.marker, step.position));
+            batch.commands.extend(step.command.clone());
+        }
+        (batch, count, bytes)
+    }
+
+    /// Takes the outcome of a lane's first `count` steps. Returns why they must be sent again.
+    fn take(&mut self, id: LaneId, count: usize, outcome: Outcome) -> Result<Option<String>> {
+        let lane = self.lanes.entry(id).or_default();
+        let done = match outcome {
+            Outcome::Applied => {
+                lane.marker = lane.steps[count - 1].position;
+                let grown = self.commands_max + self.commands_max.div_ceil(8);
+                self.commands_max = grown.min(BATCH_COMMANDS_MAX);
+                count
+            }
+            // Only the end of a load takes a marker back.
+            Outcome::Elsewhere(position) if position <= lane.marker => return Err(Error::Ended),
+            Outcome::Elsewhere(position) => {
+                lane.marker = position;
+                lane.steps
+                    .iter()
+                    .take_while(|it| lane.has_passed(it))
+                    .count()
+            }
+            Outcome::TooLarge(_) if count > 1 => {
+                self.commands_max = self.commands_max.min(count / 2);
+                0
+            }
+            Outcome::TooLarge(why) => return failed(id, lane.steps.front(), &why),
+            Outcome::Failed(at, why) => return failed(id, lane.steps.get(at), &why),
+            Outcome::Retry(why) => {
+                // An overloaded node may be unable to complete a long round in time.
+                self.commands_max = self.commands_max.min(RETRIED_COMMANDS_MIN.max(count / 2));
+                return Ok(Some(why));
+            }
+        };
+        self.bytes -= lane.remove(done);
+        if lane.steps.is_empty() {
+            self.waiting.remove(&id);
+        }
+        Ok(None)
+    }
+
+    /// Deletes the chosen keys of a keyspace, expired ones too, as a part of the source's present
+    /// command. A resumed loader finds other keys, so all the deletions have one position.
+    pub(crate) fn clear(
+        &mut self,
+        keyspace: Keyspace,
+        chooses: impl Fn(&[u8]) -> bool,
+    ) -> Result<()> {
+        self.flush()?;
+        let records = self.records;
+        scan_keyspace(&records, keyspace, |page| {
+            // A copy frees the value, with which the key shares its memory.
+            let keys = page
+                .iter()
+                .map(|it| Bytes::copy_from_slice(&client_key(&it.key)));
+            for key in keys.filter(|key| chooses(key)) {
+                let id = self.lane_of(keyspace, &key);
+                self.add(id, Some(vec!["DEL".into(), key]), true)?;
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        self.flush()
+    }
+
+    /// Flushes, and then moves a marker that belongs to no commands.
+    pub(crate) fn mark(&mut self, id: LaneId, position: u128) -> Result<()> {
+        self.flush()?;
+        let own = std::mem::replace(&mut self.position, position);
+        self.add(id, None, false)?;
+        self.position = own;
+        self.flush()
+    }
+
+    /// The position of a marker.
+    pub(crate) fn read_marker(&self, id: LaneId) -> Result<u128> {
+        let batch = [(id.0, self.empty_batch(id, Some((u128::MAX, u128::MAX))))];
+        let mut attempt = 0;
+        loop {
+            attempt += 1;
+            match &self.run(&batch)?[0] {
+                Outcome::Elsewhere(position) => return Ok(*position),
+                Outcome::Retry(why) => self.records.cluster.back_off(attempt, why)?,
+                other => return refuse(format!("a marker cannot be read: {other:?}")),
+            }
+        }
+    }
+
+    /// The lanes that it has had commands for.
+    pub(crate) fn lanes(&self) -> impl Iterator<Item = LaneId> {
+        self.lanes.keys().copied()
+    }
+
+    /// Deletes markers. Batches that are still on their way then find them elsewhere.
+    pub(crate) fn delete_markers(&self, mut ids: Vec<LaneId>) -> Result<()> {
+        let mut attempts = 0;
+        while !ids.is_empty() {
+            let sent = ids.split_off(ids.len().saturating_sub(ITEMS_MAX));
+            let batches = sent.iter().map(|id| (id.0, self.empty_batch(*id, None)));
+            let mut failure = None;
+            for (id, outcome) in sent.iter().zip(self.run(&batches.collect::<Vec<_>>())?) {
+                if outcome != Outcome::Applied {
+                    ids.push(*id);
+                    failure = Some(format!("a marker was not deleted: {outcome:?}"));
+                }
+            }
+            attempts = failure.as_ref().map_or(0, |_| attempts + 1);
+            failure.map_or(Ok(()), |why| self.records.cluster.back_off(attempts, &why))?;
+        }
+        Ok(())
+    }
+}
+
+fn failed<T>((keyspace, ..): LaneId, step: Option<&Step>, why: &str) -> Result<T> {
+    let command = step.and_then(|step| step.command.as_ref());
+    let words = command.iter().flat_map(|it| it.words().iter().take(2));
+    let words = words.map(|word| shown(word)).collect::<Vec<_>>().join(" ");
+    let keyspace = crate::keyspace_name(keyspace);
+    refuse(format!("the command {words} failed in {keyspace}: {why}"))
+}

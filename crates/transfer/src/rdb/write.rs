@@ -1,0 +1,290 @@
+//! Writes files and dumps in the oldest version that holds their data.
+//!
+//! A value's count precedes its pieces and is known only after them. So it always takes five bytes,
+//! and is filled in at the end, as are the file's version and checksum.
+
+use std::io::{Cursor, SeekFrom};
+
+use bytes::Bytes;
+use mds_commands::rdb::{CHECKSUM, form, node_of_entries};
+
+use super::{VALKEY_VERSION, code, header, put_length, put_string, stream};
+use crate::error::{refuse, shown};
+use crate::output::{Output, Storage};
+use crate::value::Id;
+use crate::{Key, Kind, Piece, Result, Sink};
+
+/// The version of Redis 7.0, which all later versions of Redis and Valkey read.
+const COMMON_VERSION: u16 = 10;
+const FIELD_EXPIRY_VERSION: u16 = 12;
+const NEW_STREAMS_VERSION: u16 = 14;
+
+/// The entries and bytes at which a node of a stream is full, as in Redis.
+const NODE_ENTRIES: usize = 100;
+const NODE_BYTES: usize = 4 * 1024;
+
+/// Which server must read what the common version cannot hold.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Dialect {
+    /// Redis 7.4 for hash fields that expire, Redis 8.8 for the new state of streams.
+    Redis,
+    /// Valkey 9 for hash fields that expire.
+    Valkey,
+}
+
+/// A value that is being written.
+struct Value {
+    kind: Kind,
+    dialect: Dialect,
+    type_at: u64,
+    /// The position of the count. A Redis hash has its first expiry before that.
+    count_at: u64,
+    count: u64,
+    version: u16,
+    /// The entries of a stream: their number, the first ID, and those of the open node.
+    length: u64,
+    first: Option<Id>,
+    node: Vec<(u128, Vec<Bytes>)>,
+    node_bytes: usize,
+}
+
+impl Value {
+    fn begin<F: Storage>(
+        out: &mut Output<F>,
+        kind: Kind,
+        name: Option<&[u8]>,
+        to: Dialect,
+    ) -> Self {
+        let (form, version) = match (kind, to) {
+            (Kind::String, _) => (form::STRING, COMMON_VERSION),
+            (Kind::List, _) => (form::LIST, COMMON_VERSION),
+            (Kind::Set, _) => (form::SET, COMMON_VERSION),
+            (Kind::Hash, _) => (form::HASH, COMMON_VERSION),
+            (Kind::SortedSet, _) => (form::SORTED_SET, COMMON_VERSION),
+            (Kind::Stream, _) => (form::STREAM_COUNTED, COMMON_VERSION),
+            (Kind::ExpiringHash, Dialect::Redis) => (form::HASH_WITH_EXPIRY, FIELD_EXPIRY_VERSION),
+            (Kind::ExpiringHash, Dialect::Valkey) => {
+                (form::VALKEY_HASH_WITH_EXPIRY, VALKEY_VERSION)
+            }
+        };
+        let type_at = out.position();
+        out.buffer.push(form);
+        name.inspect(|name| put_string(&mut out.buffer, name));
+        if form == form::HASH_WITH_EXPIRY {
+            // Expiries are written as their distance from this one, plus 1.
+            out.buffer.extend(1_u64.to_le_bytes());
+        }
+        let count_at = out.position();
+        out.buffer.extend([0x80, 0, 0, 0, 0]);
+        Value {
+            kind,
+            dialect: to,
+            type_at,
+            count_at,
+            count: 0,
+            version,
+            length: 0,
+            first: None,
+            node: Vec::new(),
+            node_bytes: 0,
+        }
+    }
+
+    fn piece<F: Storage>(&mut self, output: &mut Output<F>, piece: Piece) -> Result<()> {
+        let (bytes, out) = (piece.bytes(), &mut output.buffer);
+        match piece {
+            Piece::Bytes(piece) => {
+                out.extend_from_slice(&piece);
+                self.count += bytes as u64;
+            }
+            Piece::Element(element) => {
+                put_string(out, &element);
+                self.count += 1;
+            }
+            Piece::Member(member, score) => {
+                put_string(out, &member);
+                out.extend(score.to_le_bytes());
+                self.count += 1;
+            }
+            Piece::Field(name, value, at_ms) => {
+                let dialect = (self.kind == Kind::ExpiringHash).then_some(self.dialect);
+                match dialect {
+                    Some(Dialect::Redis) => put_length(out, at_ms.map_or(0, |ms| ms.max(1))),
+                    None if at_ms.is_some() => return refuse("a field expires unexpectedly"),
+                    _ => {}
+                }
+                put_string(out, &name);
+                put_string(out, &value);
+                if dialect == Some(Dialect::Valkey) {
+                    out.extend(at_ms.unwrap_or(u64::MAX).to_le_bytes());
+                }
+                self.count += 1;
+            }
+            Piece::Entry(id, fields) => {
+                self.first.get_or_insert(id);
+                self.node.push((id.0, fields));
+                self.node_bytes += bytes;
+                self.length += 1;
+                if self.node.len() == NODE_ENTRIES || self.node_bytes >= NODE_BYTES {
+                    self.close_node(out);
+                }
+            }
+            Piece::State(state) => {
+                self.close_node(out);
+                stream::write_state(out, &state, self.length, self.first.unwrap_or_default());
+                if state.is_new() && self.dialect == Dialect::Valkey {
+                    return refuse(
+                        "Valkey cannot hold a stream with idempotent producers or released entries",
+                    );
+                }
+                if state.is_new() {
+                    self.version = NEW_STREAMS_VERSION;
+                    output.patch(self.type_at, &[form::STREAM_WITH_RELEASED])?;
+                }
+            }
+        }
+        Ok(output.spill()?)
+    }
+
+    fn close_node(&mut self, out: &mut Vec<u8>) {
+        if let Some((first, _)) = self.node.first() {
+            put_string(out, &first.to_be_bytes());
+            put_string(out, &node_of_entries(std::mem::take(&mut self.node)));
+            (self.count, self.node_bytes) = (self.count + 1, 0);
+        }
+    }
+
+    /// Returns the version that the value needs.
+    fn end<F: Storage>(self, out: &mut Output<F>) -> Result<u16> {
+        let Ok(count) = u32::try_from(self.count) else {
+            return refuse("the value has too many elements for an RDB file");
+        };
+        out.patch(self.count_at + 1, &count.to_be_bytes())?;
+        Ok(self.version)
+    }
+}
+
+/// Writes an RDB file.
+pub struct Writer<F> {
+    out: Output<F>,
+    dialect: Dialect,
+    version: u16,
+    database: Option<u64>,
+    /// The open key, where it begins, and its value.
+    open: Option<(Bytes, u64, Value)>,
+}
+
+impl<F: Storage> Writer<F> {
+    /// Writes into an empty file.
+    pub fn new(file: F, dialect: Dialect) -> Writer<F> {
+        let mut out = Output::new(file);
+        out.buffer.extend(header(COMMON_VERSION).bytes());
+        Writer {
+            out,
+            dialect,
+            version: COMMON_VERSION,
+            database: None,
+            open: None,
+        }
+    }
+
+    /// The servers that can load what has been written.
+    pub fn readers(&self) -> &'static str {
+        match self.version {
+            COMMON_VERSION => "Redis 7.0 and later, and Valkey",
+            FIELD_EXPIRY_VERSION => "Redis 7.4 and later",
+            NEW_STREAMS_VERSION => "Redis 8.8 and later",
+            _ => "Valkey 9 and later",
+        }
+    }
+
+    /// Completes the file. It is read once more for the checksum.
+    ///
+    /// # Errors
+    /// Those of the file.
+    pub fn finish(mut self) -> Result<F> {
+        self.out.buffer.push(code::END);
+        self.out.patch(0, header(self.version).as_bytes())?;
+        let mut file = self.out.finish()?;
+        file.seek(SeekFrom::Start(0))?;
+        let (mut checksum, mut buffer) = (CHECKSUM.digest(), vec![0; 64 * 1024]);
+        while let count @ 1.. = file.read(&mut buffer)? {
+            checksum.update(&buffer[..count]);
+        }
+        file.write_all(&checksum.finalize().to_le_bytes())?;
+        Ok(file)
+    }
+}
+
+impl<F: Storage> Sink for Writer<F> {
+    fn begin(&mut self, key: &Key) -> Result<()> {
+        if self.database.replace(key.database) != Some(key.database) {
+            self.out.buffer.push(code::DATABASE);
+            put_length(&mut self.out.buffer, key.database);
+        }
+        let start = self.out.position();
+        if let Some(at_ms) = key.expires_at_ms {
+            self.out.buffer.push(code::EXPIRY_MS);
+            self.out
+                .buffer
+                .extend(at_ms.min(i64::MAX as u64).to_le_bytes());
+        }
+        let value = Value::begin(&mut self.out, key.kind, Some(&key.name), self.dialect);
+        self.open = Some((key.name.clone(), start, value));
+        Ok(())
+    }
+
+    fn piece(&mut self, piece: Piece) -> Result<()> {
+        let Some((name, _, value)) = &mut self.open else {
+            return Ok(());
+        };
+        match value.piece(&mut self.out, piece) {
+            Err(crate::Error::Refused(why)) => refuse(format!("key {}: {why}", shown(name))),
+            outcome => outcome,
+        }
+    }
+
+    fn end(&mut self) -> Result<()> {
+        if let Some((.., value)) = self.open.take() {
+            self.version = self.version.max(value.end(&mut self.out)?);
+        }
+        Ok(())
+    }
+
+    fn discard(&mut self) -> Result<()> {
+        let open = self.open.take();
+        Ok(open.map_or(Ok(()), |(_, start, _)| self.out.rewind(start))?)
+    }
+
+    fn library(&mut self, text: Bytes) -> Result<()> {
+        self.out.buffer.push(code::LIBRARY);
+        put_string(&mut self.out.buffer, &text);
+        Ok(self.out.spill()?)
+    }
+}
+
+/// Writes one value as a payload for `RESTORE`.
+pub(crate) struct DumpWriter {
+    out: Output<Cursor<Vec<u8>>>,
+    value: Value,
+}
+
+impl DumpWriter {
+    pub(crate) fn new(kind: Kind) -> DumpWriter {
+        let mut out = Output::new(Cursor::default());
+        let value = Value::begin(&mut out, kind, None, Dialect::Redis);
+        DumpWriter { out, value }
+    }
+
+    pub(crate) fn piece(&mut self, piece: Piece) -> Result<()> {
+        self.value.piece(&mut self.out, piece)
+    }
+
+    pub(crate) fn finish(mut self) -> Result<Bytes> {
+        let version = self.value.end(&mut self.out)?;
+        let mut dump = self.out.finish()?.into_inner();
+        dump.extend(version.to_le_bytes());
+        dump.extend(CHECKSUM.checksum(&dump).to_le_bytes());
+        Ok(dump.into())
+    }
+}

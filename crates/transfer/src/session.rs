@@ -1,0 +1,400 @@
+//! The life of an import in the cluster: from closing its keyspaces to opening them again.
+//!
+//! ```text
+//! Closed -> Emptying -> Loading -> (Following) -> Loaded -> open
+//!                          any stage but Closed -> Aborting -> open and empty
+//! ```
+//!
+//! The stage is stored in the cluster before its work begins, and all work can be repeated. So any
+//! command continues where another has died.
+//!
+//! **Invariants**
+//!
+//! 1. Keys are deleted only after the keyspaces were found empty while closed, or the user has
+//!    asked to replace them.
+//! 2. The keyspaces open only when they hold the whole source, or nothing.
+//! 3. A stage that must not meet a running loader begins with a new ID, which refuses that loader.
+
+use bytes::Bytes;
+use mds_types::limits::SLOT_COUNT;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::cluster::is_empty;
+use crate::error::refuse;
+use crate::loader::LaneId;
+use crate::wire::{Change, Load};
+use crate::{Cluster, Error, Keyspace, Live, Loader, Mapping, Result, keyspace_name};
+
+/// The markers from this number on hold the checkpoints of the links.
+const CHECKPOINTS: u16 = 0x8000;
+
+/// How far an import is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Stage {
+    /// The keyspaces are closed, and nothing in them has changed.
+    Closed,
+    /// Their earlier keys are being deleted.
+    Emptying,
+    /// A file or a snapshot is being loaded.
+    Loading,
+    /// The source's later commands are being replayed.
+    Following,
+    /// They hold the whole source, and are about to open.
+    Loaded,
+    /// Their keys are being deleted before they open.
+    Aborting,
+}
+
+/// Ranges of slots, each with its first and its last.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Slots(pub Vec<(u16, u16)>);
+
+impl Slots {
+    /// All slots.
+    pub fn all() -> Slots {
+        Slots(vec![(0, SLOT_COUNT - 1)])
+    }
+
+    /// Whether a key is in one of them.
+    pub fn hold(&self, key: &[u8]) -> bool {
+        if self.0 == [(0, SLOT_COUNT - 1)] {
+            return true;
+        }
+        let slot = mds_types::slot::slot_of(key);
+        self.0
+            .iter()
+            .any(|(first, last)| (*first..=*last).contains(&slot))
+    }
+}
+
+/// A master that is followed.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Link {
+    /// The ID of its replication stream.
+    pub replication_id: String,
+    /// Its slots.
+    pub slots: Slots,
+}
+
+/// How much of a master's replication stream has taken effect.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Checkpoint {
+    /// The offset behind the last command.
+    pub offset: u64,
+    /// The database that is selected there.
+    pub database: u64,
+}
+
+/// What the cluster stores of an import.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Note {
+    /// The source, for people. It has no password.
+    pub source: String,
+    /// Equal for two commands if one can continue the other's work.
+    pub fingerprint: String,
+    /// Where the source's keys go.
+    pub mapping: Mapping,
+    /// The stage.
+    pub stage: Stage,
+    /// The masters, while they are followed.
+    pub links: Vec<Link>,
+}
+
+/// What a command wants to import.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// See [`Note::source`].
+    pub source: String,
+    /// See [`Note::fingerprint`].
+    pub fingerprint: String,
+    /// Where the source's keys go.
+    pub mapping: Mapping,
+    /// The keyspaces to close.
+    pub keyspaces: Vec<Keyspace>,
+    /// Whether the keys that they have now may be deleted.
+    pub replaces: bool,
+    /// A random number.
+    pub seed: u64,
+}
+
+/// An import that has begun.
+#[derive(Clone)]
+pub struct Session<'a> {
+    cluster: &'a dyn Cluster,
+    partition_count: u16,
+    load: Load,
+    note: Note,
+    /// Whether an earlier command began it.
+    pub is_resumed: bool,
+}
+
+/// IDs fit the numbers of every JSON parser.
+fn id_from(number: u64) -> u64 {
+    xxh3_64(&number.to_be_bytes()) >> 11
+}
+
+impl<'a> Session<'a> {
+    /// The import that the cluster has, if any.
+    ///
+    /// # Errors
+    /// The cluster is unavailable, or another kind of program has begun the load.
+    pub fn current(cluster: &'a dyn Cluster) -> Result<Option<Session<'a>>> {
+        let state = cluster.state()?;
+        let Some(load) = state.load else {
+            return Ok(None);
+        };
+        let Ok(note) = serde_json::from_str(&load.note) else {
+            return refuse(
+                "another version of mydatastore has begun this import: continue with it",
+            );
+        };
+        Ok(Some(Session {
+            cluster,
+            partition_count: state.partition_count,
+            load,
+            note,
+            is_resumed: true,
+        }))
+    }
+
+    /// Begins an import, or resumes the one with the same fingerprint. The stage is then
+    /// [`Stage::Loading`] or a later one.
+    ///
+    /// # Errors
+    /// Another import is in progress, or a keyspace has keys.
+    pub fn begin(cluster: &'a dyn Cluster, plan: &Plan) -> Result<Session<'a>> {
+        let mut session = match Session::current(cluster)? {
+            None => Session::close(cluster, plan)?,
+            Some(it) if it.note.stage == Stage::Aborting => {
+                return refuse("an import is being aborted: complete that with `import abort`");
+            }
+            Some(it)
+                if it.note.fingerprint == plan.fingerprint && it.note.mapping == plan.mapping =>
+            {
+                it
+            }
+            Some(it) => {
+                return refuse(format!(
+                    "an import of {} is in progress, with other data or options: repeat its \
+                     command, or run `mydatastore import abort`",
+                    it.note.source
+                ));
+            }
+        };
+        if session.note.stage == Stage::Closed {
+            // A client may have written before the keyspaces closed.
+            match check_empty(session.records(), plan) {
+                Err(Error::Refused(why)) => return session.open().and(refuse(why)),
+                outcome => outcome?,
+            }
+            session.enter(Stage::Emptying, false)?;
+        }
+        if session.note.stage == Stage::Emptying {
+            session.empty()?;
+            session.enter(Stage::Loading, false)?;
+        }
+        Ok(session)
+    }
+
+    fn close(cluster: &'a dyn Cluster, plan: &Plan) -> Result<Session<'a>> {
+        let partition_count = cluster.state()?.partition_count;
+        let records = Live {
+            cluster,
+            load: None,
+            partition_count,
+        };
+        check_empty(records, plan)?;
+        let note = Note {
+            source: plan.source.clone(),
+            fingerprint: plan.fingerprint.clone(),
+            mapping: plan.mapping,
+            stage: Stage::Closed,
+            links: Vec::new(),
+        };
+        let mut databases: Vec<u8> = plan.keyspaces.iter().flatten().copied().collect();
+        databases.sort_unstable();
+        let load = Load {
+            id: id_from(plan.seed),
+            databases,
+            cluster_keys: plan.keyspaces.contains(&None),
+            note: serde_json::json!(note).to_string(),
+        };
+        let becomes = Some(load.clone());
+        cluster.change(&Change { was: None, becomes })?;
+        Ok(Session {
+            cluster,
+            partition_count,
+            load,
+            note,
+            is_resumed: false,
+        })
+    }
+
+    /// The ID of the load. It changes when the import starts over.
+    pub fn id(&self) -> u64 {
+        self.load.id
+    }
+
+    /// What the cluster stores of it.
+    pub fn note(&self) -> &Note {
+        &self.note
+    }
+
+    /// The keyspaces that are closed.
+    pub fn keyspaces(&self) -> Vec<Keyspace> {
+        self.load.keyspaces()
+    }
+
+    /// Their records, expired ones too.
+    pub fn records(&self) -> Live<'a> {
+        Live {
+            cluster: self.cluster,
+            load: Some(self.load.id),
+            partition_count: self.partition_count,
+        }
+    }
+
+    /// The loader for master `number` of `count`. A file counts as one master.
+    pub fn loader(&self, number: u16, count: usize) -> Loader<'a> {
+        Loader::new(self.records(), self.keyspaces(), (number, count))
+    }
+
+    fn enter(&mut self, stage: Stage, has_new_id: bool) -> Result<()> {
+        self.note.stage = stage;
+        let load = Load {
+            id: if has_new_id {
+                id_from(self.load.id)
+            } else {
+                self.load.id
+            },
+            note: serde_json::json!(self.note).to_string(),
+            ..self.load.clone()
+        };
+        let (was, becomes) = (Some(self.load.clone()), Some(load.clone()));
+        self.cluster.change(&Change { was, becomes })?;
+        self.load = load;
+        Ok(())
+    }
+
+    fn open(self) -> Result<()> {
+        let (was, becomes) = (Some(self.load), None);
+        self.cluster.change(&Change { was, becomes })
+    }
+
+    fn empty(&self) -> Result<()> {
+        let mut loader = self.loader(0, 1);
+        for keyspace in self.keyspaces() {
+            loader.clear(keyspace, |_| true)?;
+        }
+        loader.delete_markers(loader.lanes().collect())
+    }
+
+    /// Deletes all that was loaded, for a source that has to be read anew.
+    ///
+    /// # Errors
+    /// The cluster is unavailable, or another command has changed the import.
+    pub fn restart(&mut self) -> Result<()> {
+        self.note.links.clear();
+        self.enter(Stage::Emptying, true)?;
+        self.empty()?;
+        self.enter(Stage::Loading, false)
+    }
+
+    /// Records that the snapshots of these masters are loaded.
+    ///
+    /// # Errors
+    /// As [`Session::restart`].
+    pub fn follow(&mut self, links: Vec<Link>) -> Result<()> {
+        self.note.links = links;
+        self.enter(Stage::Following, false)
+    }
+
+    fn checkpoint_lane(&self, link: u16) -> LaneId {
+        (
+            self.keyspaces().first().copied().flatten(),
+            0,
+            CHECKPOINTS + link,
+        )
+    }
+
+    /// The checkpoint of a master. `None` until its snapshot is loaded.
+    ///
+    /// # Errors
+    /// As [`Session::restart`].
+    pub fn checkpoint(&self, link: u16) -> Result<Option<Checkpoint>> {
+        let position = self.loader(0, 1).read_marker(self.checkpoint_lane(link))?;
+        let offset = ((position >> 64) as u64).checked_sub(1);
+        let database = position as u64;
+        Ok(offset.map(|offset| Checkpoint { offset, database }))
+    }
+
+    /// Flushes a master's loader, and records its checkpoint.
+    ///
+    /// # Errors
+    /// As [`Loader::flush`].
+    pub fn save(&self, link: u16, loader: &mut Loader<'_>, at: Checkpoint) -> Result<()> {
+        let position = u128::from(at.offset.saturating_add(1)) << 64 | u128::from(at.database);
+        loader.mark(self.checkpoint_lane(link), position)
+    }
+
+    /// Installs the source's function libraries, and opens the keyspaces. `loaders` are the ones
+    /// that have loaded all the source, if this command has them.
+    ///
+    /// # Errors
+    /// As [`Loader::flush`].
+    pub fn finish(mut self, libraries: &[Bytes], loaders: &mut [Loader<'_>]) -> Result<()> {
+        if self.note.stage != Stage::Loaded {
+            loaders.iter_mut().try_for_each(Loader::flush)?;
+            libraries
+                .iter()
+                .try_for_each(|text| self.cluster.install_library(text))?;
+            self.enter(Stage::Loaded, true)?;
+        }
+        let mut lanes: Vec<LaneId> = loaders.iter().flat_map(Loader::lanes).collect();
+        if loaders.is_empty() {
+            lanes = self.all_lanes();
+        }
+        self.loader(0, 1).delete_markers(lanes)?;
+        self.open()
+    }
+
+    fn all_lanes(&self) -> Vec<LaneId> {
+        let links = 0..self.note.links.len().max(1) as u16;
+        let mut lanes: Vec<LaneId> = links.clone().map(|it| self.checkpoint_lane(it)).collect();
+        for keyspace in self.keyspaces() {
+            match keyspace {
+                Some(_) => lanes.extend(links.clone().map(|link| (keyspace, 0, link))),
+                None => lanes.extend((0..SLOT_COUNT).map(|slot| (None, slot, 0))),
+            }
+        }
+        lanes
+    }
+
+    /// Deletes all that was loaded, and opens the keyspaces.
+    ///
+    /// # Errors
+    /// As [`Session::restart`].
+    pub fn abort(mut self) -> Result<()> {
+        if self.note.stage != Stage::Closed {
+            self.enter(Stage::Aborting, true)?;
+            self.loader(0, 1).delete_markers(self.all_lanes())?;
+            self.empty()?;
+        }
+        self.open()
+    }
+}
+
+fn check_empty(records: Live<'_>, plan: &Plan) -> Result<()> {
+    for keyspace in plan.keyspaces.iter().filter(|_| !plan.replaces) {
+        if !is_empty(&records, *keyspace, records.cluster.now_ms())? {
+            return refuse(format!(
+                "{} has keys: choose other databases with --source-db and --db, or delete these \
+                 keys first with --replace",
+                keyspace_name(*keyspace)
+            ));
+        }
+    }
+    Ok(())
+}

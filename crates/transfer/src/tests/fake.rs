@@ -1,0 +1,261 @@
+//! One copy of all records, with the faults that a cluster can show to a loader.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::{Mutex, MutexGuard};
+
+use bytes::Bytes;
+use mds_commands::{Events, Growth, PageCache, Reply, Sizes};
+use mds_exec::{Allowance, Environment, Execution, LoadBatch, Loaded, Program};
+use mds_types::limits::VALUE_BYTES_MAX;
+use mds_types::random::SplitMix64;
+use mds_types::slot::partition_of;
+use mds_types::{Epoch, FeatureLevel, Hlc, NodeId, Record, Version};
+
+use crate::cluster::stored_key;
+use crate::wire::{self, Change, Load, Outcome, State};
+use crate::{Cluster, Error, Keyspace, Live, Page, Result};
+
+pub(super) const NOW_MS: u64 = 1_800_000_000_000;
+
+const PARTITIONS: u16 = 4;
+const PAGE_RECORDS: usize = 7;
+
+#[derive(Default)]
+pub(super) struct Fake(Mutex<Inner>);
+
+#[derive(Default)]
+pub(super) struct Inner {
+    records: BTreeMap<Bytes, Record>,
+    pub(super) load: Option<Load>,
+    pub(super) libraries: Vec<Bytes>,
+    pub(super) rounds: u64,
+    /// So many of the next batches are not answered.
+    pub(super) outages: usize,
+    /// With it, calls fail and batches are lost, delayed or refused as too large.
+    pub(super) faults: Option<SplitMix64>,
+    /// Batches that were not answered, and may still take effect.
+    delayed: Vec<(Keyspace, Program)>,
+    /// A command on a key of database 0 that runs before each of so many reads.
+    pub(super) interference: Option<(&'static str, usize)>,
+}
+
+impl Fake {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.0.lock().unwrap()
+    }
+
+    pub(super) fn records(&self) -> Live<'_> {
+        Live {
+            cluster: self,
+            load: None,
+            partition_count: PARTITIONS,
+        }
+    }
+
+    /// Runs a client's command.
+    pub(super) fn ask(&self, keyspace: Keyspace, command: &'static str) -> Reply {
+        self.lock()
+            .execute(keyspace, &Program::builtin(command.split(' ')))
+    }
+
+    /// The records that hold anything, pages and markers too.
+    pub(super) fn record_count(&self) -> usize {
+        self.lock()
+            .records
+            .values()
+            .filter(|it| it.value().is_some())
+            .count()
+    }
+}
+
+impl Inner {
+    fn one_in(&mut self, count: u64) -> bool {
+        self.faults
+            .as_mut()
+            .is_some_and(|random| random.below(count) == 0)
+    }
+
+    /// The loader dies here now and then.
+    fn may_crash(&mut self) -> Result<()> {
+        match self.one_in(60) {
+            true => Err(Error::Unavailable("crash".to_owned())),
+            false => Ok(()),
+        }
+    }
+
+    fn admit(&self, load: Option<u64>) -> Result<()> {
+        match load.is_none_or(|id| self.load.as_ref().is_some_and(|it| it.id == id)) {
+            true => Ok(()),
+            false => Err(Error::Ended),
+        }
+    }
+
+    fn execute(&mut self, keyspace: Keyspace, program: &Program) -> Reply {
+        self.rounds += 1;
+        let version = Version {
+            hlc: Hlc(self.rounds),
+            node: NodeId(1),
+        };
+        let environment = Environment {
+            now_ms: NOW_MS,
+            value_bytes_max: VALUE_BYTES_MAX,
+            seed: 0,
+            tree_name: version,
+            sizes: Sizes {
+                whole_bytes_max: 1_000,
+                page_bytes_max: 500,
+                late_bytes_max: 0,
+            },
+            level: FeatureLevel::KNOWN,
+            events: Events::default(),
+            growth: Growth::Allowed,
+        };
+        let named = program
+            .load()
+            .map_or_else(|| vec![&program.words()[1]], |it| it.keys().collect());
+        let mut keys: Vec<Bytes> = named
+            .into_iter()
+            .map(|it| stored_key(keyspace, it))
+            .collect();
+        loop {
+            keys.sort_unstable();
+            keys.dedup();
+            let found: Vec<_> = keys.iter().map(|key| self.records.get(key)).collect();
+            let mut execution = Execution::new(environment, &keys, &found, (&PageCache::new(0), 0));
+            let reply = execution
+                .run(program, Allowance::full(mds_exec::TIME_MAX))
+                .unwrap();
+            let effects = execution.finish();
+            assert!(!effects.is_torn);
+            if !effects.missing.is_empty() {
+                keys.extend(effects.missing);
+                continue;
+            }
+            for (key, stored) in effects.writes {
+                let record = Record {
+                    key: key.clone(),
+                    version,
+                    epoch: Epoch(1),
+                    expires_at_ms: stored.expires_at_ms,
+                    body: stored.body,
+                };
+                self.records.insert(key, record);
+            }
+            return reply;
+        }
+    }
+
+    fn run(&mut self, keyspace: Keyspace, program: Program) -> Outcome {
+        if self.outages > 0 {
+            self.outages -= 1;
+            return Outcome::Retry("no quorum".to_owned());
+        }
+        if self.one_in(4)
+            && let Some((keyspace, program)) = self.delayed.pop()
+        {
+            self.execute(keyspace, &program);
+        }
+        let count = program.load().unwrap().commands.len();
+        if count > 3 && self.one_in(2) {
+            return Outcome::TooLarge("too large".to_owned());
+        }
+        if self.one_in(8) {
+            self.delayed.push((keyspace, program));
+            return Outcome::Retry("delayed".to_owned());
+        }
+        let outcome = Loaded::of(&self.execute(keyspace, &program))
+            .unwrap()
+            .into();
+        match self.one_in(8) {
+            true => Outcome::Retry("the answer was lost".to_owned()),
+            false => outcome,
+        }
+    }
+}
+
+impl Cluster for Fake {
+    fn state(&self) -> Result<State> {
+        Ok(State {
+            load: self.lock().load.clone(),
+            partition_count: PARTITIONS,
+            value_bytes_max: VALUE_BYTES_MAX,
+        })
+    }
+
+    fn change(&self, change: &Change) -> Result<()> {
+        let mut inner = self.lock();
+        inner.may_crash()?;
+        assert_eq!(inner.load, change.was);
+        // Nodes refuse the batches of another ID.
+        if change.becomes.as_ref().map(|it| it.id) != change.was.as_ref().map(|it| it.id) {
+            inner.delayed.clear();
+        }
+        inner.load.clone_from(&change.becomes);
+        change
+            .becomes
+            .as_ref()
+            .map_or(Ok(()), |_| inner.may_crash())
+    }
+
+    fn run(&self, load: u64, batches: &[(Keyspace, LoadBatch)]) -> Result<Vec<Outcome>> {
+        let mut inner = self.lock();
+        inner.admit(Some(load))?;
+        let batches = wire::decode_batches(wire::encode_batches(batches).into()).unwrap();
+        let outcomes = batches
+            .into_iter()
+            .map(|(keyspace, it)| inner.run(keyspace, it))
+            .collect();
+        inner.may_crash().map(|()| outcomes)
+    }
+
+    fn scan(&self, load: Option<u64>, partition: u16, after: Option<Bytes>) -> Result<Page> {
+        let inner = self.lock();
+        inner.admit(load)?;
+        let range = (
+            after.map_or(Bound::Unbounded, Bound::Excluded),
+            Bound::Unbounded,
+        );
+        let own = inner
+            .records
+            .range(range)
+            .filter(|(key, _)| partition_of(key, PARTITIONS).0 == partition);
+        let mut records: Vec<Record> = own.take(PAGE_RECORDS).map(|(_, it)| it.clone()).collect();
+        let next = records.get(PAGE_RECORDS - 1).map(|it| it.key.clone());
+        records.retain(|it| it.is_visible_key(if load.is_some() { 0 } else { NOW_MS }));
+        Ok(wire::decode_page(wire::encode_page(&Page { records, next }).into()).unwrap())
+    }
+
+    fn get(&self, load: Option<u64>, keys: &[Bytes]) -> Result<Vec<Option<Record>>> {
+        let mut inner = self.lock();
+        inner.admit(load)?;
+        if let Some((command, count @ 1..)) = inner.interference {
+            inner.interference = Some((command, count - 1));
+            inner.execute(Some(0), &Program::builtin(command.split(' ')));
+        }
+        let found = |key| {
+            inner
+                .records
+                .get(key)
+                .filter(|it| it.value().is_some())
+                .cloned()
+        };
+        let records: Vec<_> = keys.iter().take(PAGE_RECORDS).map(found).collect();
+        Ok(wire::decode_records(wire::encode_records(&records).into()).unwrap())
+    }
+
+    fn install_library(&self, text: &[u8]) -> Result<()> {
+        self.lock().libraries.push(Bytes::copy_from_slice(text));
+        Ok(())
+    }
+
+    fn back_off(&self, _: u32, _: &str) -> Result<()> {
+        Ok(())
+    }
+
+    fn pause(&self, _: u64) {}
+
+    fn now_ms(&self) -> u64 {
+        NOW_MS
+    }
+}

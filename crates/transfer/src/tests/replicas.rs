@@ -1,0 +1,237 @@
+//! A scripted master: the link of a replica, comparing, and the cut-over.
+
+use std::collections::VecDeque;
+use std::io::{self, Read, Write};
+use std::sync::{Arc, Mutex};
+
+use mds_commands::Reply;
+
+use super::*;
+use crate::cutover::{Options, finish};
+use crate::redis::{Connection, Master, Synced, masters, read_command, receive_snapshot, sync};
+use crate::verify::Verifier;
+
+/// Answers each command by a function, and hands out a few bytes at a time.
+struct Scripted<F>(F, VecDeque<u8>);
+
+impl<F: FnMut(&[&str]) -> Vec<u8>> Write for Scripted<F> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let mut rest = bytes;
+        while let Some((words, _)) = read_command(&mut rest).unwrap() {
+            let words = Vec::from_iter(words.iter().map(|it| str::from_utf8(it).unwrap()));
+            self.1.extend(self.0(&words));
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl<F> Read for Scripted<F> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.1.read(&mut buffer[..7])
+    }
+}
+
+fn scripted(answer: impl FnMut(&[&str]) -> Vec<u8> + Send + 'static) -> Connection {
+    Connection::new(
+        "old:1".to_owned(),
+        Box::new(Scripted(answer, VecDeque::new())),
+    )
+}
+
+#[test]
+fn a_snapshot_ends_at_its_length_or_its_mark() {
+    let (mark, data) = ("m".repeat(39) + "!", "data".repeat(20) + &"m".repeat(39));
+    for (framed, is_whole) in [
+        (format!("${}\r\n{data}*1\r\n", data.len()), true),
+        (format!("$EOF:{mark}\r\n{data}{mark}"), true),
+        (format!("$999\r\n{data}"), false),
+        (format!("$EOF:{mark}\r\n{data}"), false),
+    ] {
+        let mut connection = scripted(move |words| match words {
+            ["PSYNC", "?", "-1"] => format!("\n+FULLRESYNC id 7\r\n\n\n{framed}").into(),
+            _ => b"-ERR unknown option\r\n".to_vec(),
+        });
+        assert_eq!(
+            sync(&mut connection, None),
+            Ok(Synced::Full("id".into(), 7))
+        );
+        let mut snapshot = Vec::new();
+        assert_eq!(
+            receive_snapshot(&mut connection, &mut snapshot).is_ok(),
+            is_whole
+        );
+        assert!(!is_whole || snapshot == data.as_bytes());
+    }
+}
+
+#[test]
+fn a_stream_continues_at_the_next_byte() {
+    let mut connection = scripted(|words| match words {
+        ["PSYNC", "old", "8"] => b"+CONTINUE new\r\n".to_vec(),
+        _ => b"-NOPERM no\r\n".to_vec(),
+    });
+    assert_eq!(
+        sync(&mut connection, Some(("old", 7))),
+        Ok(Synced::Continued("new".into()))
+    );
+    assert_eq!(
+        sync(&mut connection, None),
+        Ok(Synced::Forbidden("NOPERM no".into()))
+    );
+}
+
+/// A master with the keys `a` and `b` in database 0.
+#[derive(Default)]
+struct Source {
+    data: Fake,
+    /// Its offset, and how much that grows whenever it is asked for.
+    offset: Mutex<(u64, u64)>,
+    settings: Mutex<Vec<String>>,
+}
+
+fn connect(source: &Arc<Source>) -> Vec<Master> {
+    let answer = |source: &Source, words: &[&str]| {
+        let bulk =
+            |text: &[u8]| [format!("${}\r\n", text.len()).as_bytes(), text, b"\r\n"].concat();
+        let text = match words {
+            ["INFO", _] => {
+                let mut offset = source.offset.lock().unwrap();
+                offset.0 += offset.1;
+                let info = format!(
+                    "role:master\nmaster_replid:id\nmaster_repl_offset:{}\ndb0:2",
+                    offset.0
+                );
+                return bulk(info.as_bytes());
+            }
+            ["DUMP", key] => match source.data.ask(Some(0), format!("DUMP {key}").leak()) {
+                Reply::Bulk(dump) => return bulk(&dump),
+                _ => "$-1",
+            },
+            ["CONFIG", "SET", setting @ ..] => {
+                source.settings.lock().unwrap().push(setting.join(" "));
+                "+OK"
+            }
+            ["CONFIG", "GET", _] => "*2\r\n+name\r\n+0",
+            ["SCAN", ..] => "*2\r\n+0\r\n*2\r\n+a\r\n+b",
+            ["RANDOMKEY"] => "+a",
+            ["EXISTS", "a" | "b"] => ":1",
+            ["EXISTS", _] => ":0",
+            ["PEXPIRETIME"] => "-ERR wrong number of arguments",
+            ["PEXPIRETIME", _] => ":-1",
+            _ => "-ERR unknown command",
+        };
+        format!("{text}\r\n").into_bytes()
+    };
+    let connect = |_: &str| {
+        let source = source.clone();
+        Ok(scripted(move |words| answer(&source, words)))
+    };
+    masters(&connect, "old:1").unwrap()
+}
+
+fn source() -> Arc<Source> {
+    let data = imported(&aof("SADD a x y z;SET b 1"));
+    Arc::new(Source {
+        data,
+        ..Source::default()
+    })
+}
+
+#[test]
+fn a_comparison_names_each_kind_of_difference() {
+    for (commands, expected) in [
+        ("SADD a z y x;SET b 1", ""),
+        (
+            "SADD a x y;SET b 1",
+            "key `a` of database 0: the values differ",
+        ),
+        (
+            "RPUSH a x y z;SET b 1",
+            "it is a set in Redis, and a list here",
+        ),
+        (
+            "SADD a x y z",
+            "key `b` of database 0: it exists only in Redis",
+        ),
+        (
+            "SADD a x y z;MSET b 1 c 1",
+            "key `c` of database 0: it exists only here",
+        ),
+        (
+            "SADD a x y z;SET b 1 PXAT 4102444800000",
+            "it expires never in Redis",
+        ),
+    ] {
+        let (cluster, mut masters) = (imported(&aof(commands)), connect(&source()));
+        let mut verifier = Verifier::new(cluster.records(), None, Mapping::All, &mut masters);
+        verifier.compare_all(&mut |_| ()).unwrap();
+        let different = verifier.report.different;
+        assert_eq!(different.count, u64::from(!expected.is_empty()));
+        assert!(
+            different.examples.concat().contains(expected),
+            "{different:?}"
+        );
+    }
+}
+
+/// An import that follows, has run these commands, and has a checkpoint far ahead.
+fn following<'a>(cluster: &'a Fake, commands: &str) -> Session<'a> {
+    let mut session = Session::begin(cluster, &plan(Mapping::All)).unwrap();
+    let mut importer = Importer::new(Rules::default(), Some(session.loader(0, 1)));
+    file::read(&mut &aof(commands)[..], true, &mut importer).unwrap();
+    let checkpoint = Checkpoint {
+        offset: 1_000,
+        database: 2,
+    };
+    assert_eq!(session.checkpoint(0), Ok(None));
+    session
+        .save(0, importer.loader().unwrap(), checkpoint)
+        .unwrap();
+    assert_eq!(session.checkpoint(0), Ok(Some(checkpoint)));
+    let link = Link {
+        replication_id: "id".to_owned(),
+        slots: Slots::all(),
+    };
+    session.follow(vec![link]).unwrap();
+    session
+}
+
+#[test]
+fn a_cut_over_opens_only_equal_data_and_takes_its_fence_back_otherwise() {
+    for (commands, fences, growth, expected) in [
+        ("SADD a x y z;SET b 1", true, 1, ""),
+        ("SADD a x y z;SET b 1", false, 0, ""),
+        ("SADD a x y z;SET b 1", false, 1, "is still being written"),
+        ("SADD a x;SET b 1", true, 0, "1 keys differ"),
+    ] {
+        let (cluster, source) = (Fake::default(), source());
+        source.offset.lock().unwrap().1 = growth;
+        let options = Options {
+            fences,
+            compares_all: false,
+        };
+        let outcome = finish(
+            following(&cluster, commands),
+            &mut connect(&source),
+            options,
+        );
+        let why = outcome.err().map(|it| it.to_string()).unwrap_or_default();
+        assert!(
+            why.contains(expected) && why.is_empty() == expected.is_empty(),
+            "{why}"
+        );
+        assert_eq!(cluster.lock().load.is_none(), why.is_empty());
+        let settings = source.settings.lock().unwrap();
+        let last = settings
+            .iter()
+            .rfind(|it| it.starts_with("min-replicas-to-write"));
+        assert_eq!(
+            last.is_some_and(|it| !it.ends_with(" 0")),
+            fences && why.is_empty()
+        );
+    }
+}
