@@ -298,7 +298,7 @@ fn settings(spec: &MyDataStoreSpec) -> Result<Vec<Value>, Invalid> {
     let chosen = spec
         .config
         .iter()
-        .map(|(name, value)| variable(name, value));
+        .map(|(name, value)| variable(name, &settings::plain(name, value)));
     Ok(own.chain(chosen).collect())
 }
 
@@ -592,14 +592,11 @@ fn pod(store: &MyDataStore, name: &str, namespace: &str, setting: &Setting<'_>) 
             }))
         ),
     };
-    let notice_ms = spec
-        .config
-        .get("stop_notice_ms")
-        .and_then(|ms| ms.parse().ok());
+    let notice_ms = settings::number(&spec.config, "stop_notice_ms");
     let delay_s = u64::from(setting.inherited.stop_delay_s(spec));
     let stop_s = STOP_S
         .0
-        .max(delay_s + notice_ms.unwrap_or(0_u64).div_ceil(1_000) + STOP_S.1)
+        .max(delay_s + notice_ms.unwrap_or(0).div_ceil(1_000) + STOP_S.1)
         .max(
             spec.pods
                 .termination_grace_period_seconds

@@ -95,14 +95,36 @@ const PORTS: [u16; 3] = [
     super::children::PEER_PORT,
 ];
 
+/// Reads a number with a unit.
+type Parse = fn(&str) -> Result<u64, String>;
+
+/// How a setting's value is read if it has a unit, and the unit of a plain number.
+fn unit_of(name: &str) -> Option<(Parse, &'static str)> {
+    match name {
+        _ if name.ends_with("_ms") => Some((mds_units::milliseconds, "ms")),
+        _ if name.contains("_bytes") || name == "memory_max" => Some((mds_units::bytes, "bytes")),
+        _ => None,
+    }
+}
+
+/// A value as nodes are given it: without a unit, because older versions take none. A plain number
+/// is left as it is, because any change restarts the nodes.
+pub fn plain(name: &str, value: &str) -> String {
+    let unit = unit_of(name).filter(|_| value.parse::<u64>().is_err());
+    let number = unit.and_then(|(parse, _)| parse(value).ok());
+    number.map_or_else(|| value.to_owned(), |number| number.to_string())
+}
+
+/// The number that a setting is given.
+pub fn number(chosen: &BTreeMap<String, String>, name: &str) -> Option<u64> {
+    plain(name, chosen.get(name)?).parse().ok()
+}
+
 /// What is wrong with some settings, in words; empty if nothing is.
 pub fn problems(chosen: &BTreeMap<String, String>) -> Vec<String> {
     let of = |(name, value): (&String, &String)| problem(name, value);
     let mut problems: Vec<String> = chosen.iter().filter_map(of).collect();
-    let number = |name: &str, otherwise: u64| {
-        let value = chosen.get(name).and_then(|value| value.parse().ok());
-        value.unwrap_or(otherwise)
-    };
+    let number = |name: &str, otherwise: u64| number(chosen, name).unwrap_or(otherwise);
     let heartbeat = number("raft_heartbeat_ms", 200);
     if number("raft_election_timeout_ms", 600) < heartbeat.saturating_mul(3) {
         problems.push(
@@ -132,12 +154,17 @@ fn problem(name: &str, value: &str) -> Option<String> {
     };
     let wanted = match kind {
         Number(range) => {
-            let is_good = value
-                .parse()
-                .is_ok_and(|number: u64| range.contains(&number));
-            (!is_good).then(|| match *range.end() {
-                u64::MAX => "an integer".to_owned(),
-                most => format!("an integer from {} to {most}", range.start()),
+            let number = plain(name, value).parse();
+            let is_good = number.is_ok_and(|number: u64| range.contains(&number));
+            let (what, unit) = match unit_of(name) {
+                Some((_, "ms")) => ("a duration such as 500ms or 30s", " ms"),
+                Some(_) => ("a size such as 500MB or 2Gi", " bytes"),
+                None => ("an integer", ""),
+            };
+            (!is_good).then(|| match (*range.start(), *range.end()) {
+                (0, u64::MAX) => what.to_owned(),
+                (least, u64::MAX) => format!("{what}, of at least {least}{unit}"),
+                (least, most) => format!("{what}, from {least} to {most}{unit}"),
             })
         }
         Truth => (!["true", "false"].contains(&value)).then(|| "true or false".to_owned()),
@@ -269,6 +296,9 @@ mod tests {
                 SETTINGS.iter().any(|(known, _)| *known == name),
                 "{name}"
             );
+            let mut units = ["ms", "bytes"].into_iter();
+            let unit = units.find(|unit| rest.contains(&format!(", \"{unit}\",")));
+            assert_eq!(unit_of(name).map(|(_, unit)| unit), unit, "{name}");
             if let Some((_, range)) = rest.split_once(", in ")
                 && !reserved
             {
@@ -285,12 +315,26 @@ mod tests {
     }
 
     #[test]
+    fn nodes_get_numbers_without_units() {
+        for (name, value, given) in [
+            ("stop_notice_ms", "1m30s", "90000"),
+            ("stop_notice_ms", "0100", "0100"),
+            ("cache_bytes_max", "1Ki", "1024"),
+            ("sentinel_names", "1s", "1s"),
+        ] {
+            assert_eq!(plain(name, value), given);
+        }
+    }
+
+    #[test]
     fn what_is_wrong_is_told_with_the_way_out() {
         let told = |name: &str, value: &str| {
             problems(&BTreeMap::from([(name.to_owned(), value.to_owned())])).join("; ")
         };
         for (name, value) in [
             ("request_timeout_ms", "1000"),
+            ("request_timeout_ms", "1.5s"),
+            ("memory_max", "512Mi"),
             ("votes", "false"),
             ("feature_level_max", "6"),
             ("log_level", "warn,mds_cluster=debug"),
@@ -314,9 +358,13 @@ mod tests {
                 "did you mean `request_timeout_ms`?",
             ),
             ("nonsense", "1", "unknown setting (`mydatastore config`"),
-            ("request_timeout_ms", "0", "an integer from 1 to 600000"),
-            ("request_timeout_ms", "1s", "an integer from 1 to 600000"),
-            ("cache_bytes_max", "-1", "it must be an integer"),
+            ("request_timeout_ms", "0", "from 1 to 600000 ms"),
+            ("request_timeout_ms", "1h", "from 1 to 600000 ms"),
+            ("request_timeout_ms", "1MB", "it must be a duration"),
+            ("cache_bytes_max", "-1", "it must be a size"),
+            ("memory_max", "128Mi", "of at least 256000000 bytes"),
+            ("resp_connections_max", "1k", "it must be an integer"),
+            ("raft_heartbeat_ms", "1s", "at least three times"),
             ("feature_level_max", "hold", "an integer"),
             ("votes", "no", "true or false"),
             ("log_level", "a=b", "or a filter"),

@@ -34,7 +34,7 @@ pub(super) struct DatabaseArgs {
 }
 
 fn size(text: &str) -> Result<u64, String> {
-    let size = text.parse::<bytesize::ByteSize>().map(|size| size.as_u64());
+    let size = mds_units::bytes(text);
     size.map_err(|_| "expected a number with a unit, such as 500MB or 1.5GiB".to_owned())
 }
 

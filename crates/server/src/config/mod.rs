@@ -13,9 +13,10 @@
 mod fields;
 mod flags;
 mod sources;
-pub(crate) mod units;
 mod validate;
 mod value;
+
+pub(crate) use mds_units as units;
 
 pub use fields::{FIELDS, Field, NodeConfig};
 pub use flags::ConfigFlags;

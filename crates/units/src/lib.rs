@@ -13,7 +13,7 @@ const DURATION_UNITS: [(&[&str], u64); 5] = [
 ];
 
 /// A size such as `4096`, `500MB` (powers of 1000) or `1.5GiB` (powers of 1024), in bytes.
-pub(crate) fn bytes(text: &str) -> Result<u64, String> {
+pub fn bytes(text: &str) -> Result<u64, String> {
     let exact = text.trim().parse().ok();
     // A size beyond 64 bits saturates.
     let with_unit = || Some(text.trim().parse::<ByteSize>().ok()?.as_u64());
@@ -23,7 +23,7 @@ pub(crate) fn bytes(text: &str) -> Result<u64, String> {
 }
 
 /// A duration such as `250`, `1.5s` or `1h30m`, in milliseconds.
-pub(crate) fn milliseconds(text: &str) -> Result<u64, String> {
+pub fn milliseconds(text: &str) -> Result<u64, String> {
     let exact = text.trim().parse().ok();
     exact
         .or_else(|| with_units(text))
@@ -31,7 +31,7 @@ pub(crate) fn milliseconds(text: &str) -> Result<u64, String> {
 }
 
 /// A duration such as `2.5` or `10m`, in seconds.
-pub(crate) fn seconds(text: &str) -> Result<f64, String> {
+pub fn seconds(text: &str) -> Result<f64, String> {
     let exact = text.trim().parse().ok();
     exact
         .or_else(|| Some(with_units(text)? as f64 / 1_000.0))
@@ -39,19 +39,19 @@ pub(crate) fn seconds(text: &str) -> Result<f64, String> {
 }
 
 /// A duration such as `30` or `2m`, in whole seconds.
-pub(crate) fn whole_seconds(text: &str) -> Result<u64, String> {
+pub fn whole_seconds(text: &str) -> Result<u64, String> {
     let whole = || Some(with_units(text).filter(|ms| ms.is_multiple_of(1_000))? / 1_000);
     let seconds = text.trim().parse().ok().or_else(whole);
     seconds.ok_or_else(|| format!("`{text}` is not a whole number of seconds, such as 30 or 2m"))
 }
 
 /// The timeout of a request, in milliseconds.
-pub(crate) fn timeout_ms(text: &str) -> Result<u32, String> {
+pub fn timeout_ms(text: &str) -> Result<u32, String> {
     within(milliseconds, 0, u32::MAX.into())(text)
 }
 
 /// A parser of an option that also checks the range.
-pub(crate) fn within<T: TryFrom<u64>>(
+pub fn within<T: TryFrom<u64>>(
     parse: fn(&str) -> Result<u64, String>,
     least: u64,
     most: u64,
@@ -69,7 +69,7 @@ fn wrong(text: &str) -> String {
 
 /// A duration in which every number has a unit, in milliseconds. None if that is not a whole
 /// number.
-pub(crate) fn with_units(text: &str) -> Option<u64> {
+pub fn with_units(text: &str) -> Option<u64> {
     let text = text.to_ascii_lowercase();
     let is_numeric = |letter: char| letter.is_ascii_digit() || letter == '.';
     let (mut rest, mut total) = (text.trim(), None);
