@@ -38,9 +38,6 @@ const ROUND_EVERY: Duration = Duration::from_millis(150);
 /// All caches are flushed this often.
 const CACHED_FOR_MAX: Duration = Duration::from_secs(60);
 
-/// The memory of the table, at most. Beyond it, keys are invalidated to make room.
-const TABLE_BYTES_MAX: usize = 16 * 1024 * 1024;
-
 /// The memory of a key in the table besides its name, and of each of its readers.
 const KEY_OVERHEAD_BYTES: usize = 256;
 const READER_BYTES: usize = 16;
@@ -222,8 +219,8 @@ impl Trackers {
     }
 
     /// A key that has to go because the table is too large.
-    fn surplus(&self) -> Option<Bytes> {
-        let is_full = self.table.bytes() > TABLE_BYTES_MAX
+    fn surplus(&self, bytes_max: usize) -> Option<Bytes> {
+        let is_full = self.table.bytes() > bytes_max
             || self.keys_max > 0 && self.table.entries.len() > self.keys_max;
         self.table
             .entries
@@ -269,7 +266,8 @@ impl RespFront {
         if std::mem::take(&mut self.shared.trackers.is_flush_due) {
             self.flush_caches();
         }
-        while let Some(key) = self.shared.trackers.surplus() {
+        let bytes_max = self.shared.memory.budget().tracking;
+        while let Some(key) = self.shared.trackers.surplus(bytes_max) {
             self.invalidate_readers(&key, None);
         }
     }

@@ -49,6 +49,8 @@ pub struct Budget {
     pub eviction_keys: usize,
     /// The number of keys whose `expired` event is scheduled.
     pub expiry_keys: usize,
+    /// The table of the keys that clients cache.
+    pub tracking: usize,
 
     /// The values of requests in progress: `pending_bytes_max`.
     pub pending: usize,
@@ -100,6 +102,7 @@ impl Budget {
             gc_index: share(128, 32 * MIB),
             eviction_keys: share(8 * EVICTION_KEY_BYTES, usize::MAX),
             expiry_keys: share(64 * EXPIRY_KEY_BYTES, 256 * 1024),
+            tracking: share(64, 16 * MIB),
             pending: share(8, 256 * MIB),
             large_writes: share(32, 64 * MIB),
             link: share(16, LINK_BACKLOG_BYTES_MAX),
@@ -141,6 +144,7 @@ mod tests {
             + 2 * budget.gc_index
             + budget.eviction_keys * EVICTION_KEY_BYTES
             + budget.expiry_keys * EXPIRY_KEY_BYTES
+            + budget.tracking
     }
 
     #[test]

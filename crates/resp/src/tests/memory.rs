@@ -179,3 +179,12 @@ fn info_shows_the_limit_and_the_refusals() {
     let info = client.text("INFO memory");
     assert!(info.contains("memory_max:268435456\r\n") && info.contains("memory_refusals:1\r\n"));
 }
+
+#[test]
+fn cached_keys_are_invalidated_beyond_their_share() {
+    let mut client = Limited::with(|budget| budget.tracking = 600).client;
+    client.text("hello 3\r\nclient tracking on");
+    assert_eq!(client.text("get a\r\nget b"), "_\r\n_\r\n");
+    assert!(client.text("get c").contains("invalidate"));
+    assert_eq!(client.front.shared.trackers.table.counts().0, 2);
+}
