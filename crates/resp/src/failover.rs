@@ -62,14 +62,17 @@ impl<const MAX: usize> Latest<MAX> {
         self.0.iter().any(|known| known == text)
     }
 
-    /// Returns whether the text is new.
-    fn add(&mut self, text: &str) -> bool {
-        let is_new = text.len() <= NAME_BYTES_MAX && !self.contains(text);
-        if is_new {
-            self.0.drain(..(self.0.len() + 1).saturating_sub(MAX));
-            self.0.push_back(text.to_owned());
+    /// Returns the texts that are new.
+    fn add(&mut self, texts: &[String]) -> Vec<String> {
+        let mut added = Vec::new();
+        for text in texts {
+            if text.len() <= NAME_BYTES_MAX && !self.contains(text) {
+                self.0.drain(..(self.0.len() + 1).saturating_sub(MAX));
+                self.0.push_back(text.clone());
+                added.push(text.clone());
+            }
         }
-        is_new
+        added
     }
 }
 
@@ -90,21 +93,15 @@ pub(super) struct Failover {
 }
 
 impl Failover {
-    /// A client has asked for a master of this name. Returns what other nodes have to learn.
-    pub(super) fn note_name(&mut self, name: &str) -> Option<News> {
-        self.names.add(name).then(|| News {
-            master_names: vec![name.to_owned()],
+    /// Remembers master names that clients have asked for, and hosts that have asked for the slot
+    /// map. Returns those that are new, which other nodes may have to learn.
+    pub(super) fn note(&mut self, names: &[String], cluster_hosts: &[String]) -> Option<News> {
+        let news = News {
+            master_names: self.names.add(names),
+            cluster_hosts: self.cluster_hosts.add(cluster_hosts),
             ..News::default()
-        })
-    }
-
-    /// A client at this `host:port` has asked for the slot map.
-    pub(super) fn note_cluster_client(&mut self, peer: &str) -> Option<News> {
-        let host = host_and_port(peer).0;
-        self.cluster_hosts.add(host).then(|| News {
-            cluster_hosts: vec![host.to_owned()],
-            ..News::default()
-        })
+        };
+        (!news.master_names.is_empty() || !news.cluster_hosts.is_empty()).then_some(news)
     }
 
     /// Whether a Cluster client runs on the host of this `host:port`.
@@ -136,22 +133,12 @@ impl Failover {
         } else if news.begins {
             self.addresses.remove(&from);
         }
-        for name in &news.master_names {
-            self.names.add(name);
-        }
-        for host in &news.cluster_hosts {
-            self.cluster_hosts.add(host);
-        }
+        self.note(&news.master_names, &news.cluster_hosts);
     }
 
     /// The node that Sentinel clients should use: this one while it serves.
     pub(super) fn master(&self, core: &dyn Submit) -> Option<NodeId> {
-        if self.is_cut_off && are_most_down(core) {
-            return None;
-        }
-        let view = core.view();
-        let mut nodes = std::iter::once(&view.me).chain(view.members.keys());
-        nodes.find(|node| core.serves(**node)).copied()
+        first_serving(core).filter(|_| !(self.is_cut_off && are_most_down(core)))
     }
 
     /// Where clients reach a node's single-Redis port.
@@ -178,13 +165,11 @@ impl Failover {
         Some((hosts.min_by_key(is_loopback)?.to_owned(), port))
     }
 
-    /// The `+switch-master` messages that are due.
+    /// The `+switch-master` messages that are due, on a node that knows most members to serve.
     fn switches(&mut self, now: Now, core: &dyn Submit) -> Vec<Publish> {
         let members = &core.view().members;
         let is_down = |node: &NodeId| members.contains_key(node) && !core.serves(*node);
-        let Some(master) = self.master(core).filter(|_| !are_most_down(core)) else {
-            // This node may be cut off. It publishes the rest when it is back in touch.
-            self.down.clear();
+        let Some(master) = first_serving(core) else {
             return Vec::new();
         };
         self.down.retain(|node, _| is_down(node));
@@ -211,6 +196,13 @@ impl Failover {
         }
         messages
     }
+}
+
+/// This node if it serves, or else another one that does.
+fn first_serving(core: &dyn Submit) -> Option<NodeId> {
+    let view = core.view();
+    let mut nodes = std::iter::once(&view.me).chain(view.members.keys());
+    nodes.find(|node| core.serves(**node)).copied()
 }
 
 fn are_most_down(core: &dyn Submit) -> bool {
@@ -253,11 +245,16 @@ impl RespFront {
     /// Closes connections and publishes switches, if a node has stopped serving.
     pub(super) fn fail_over(&mut self, now: Now, core: &dyn Submit) {
         let failover = &mut self.shared.failover;
-        failover.is_cut_off &= are_most_down(core);
         let is_serving = core.serves(core.view().me);
         let has_stopped = std::mem::replace(&mut failover.was_serving, is_serving) && !is_serving;
-        for message in failover.switches(now, core) {
-            self.hand_out(&message);
+        if are_most_down(core) {
+            // This node may be cut off. It publishes the rest when it is back in touch.
+            failover.down.clear();
+        } else {
+            failover.is_cut_off = false;
+            for message in failover.switches(now, core) {
+                self.hand_out(&message);
+            }
         }
         if has_stopped && !core.is_leaving() {
             for key in self.by_id.values().copied().collect::<Vec<_>>() {

@@ -29,7 +29,8 @@ pub(super) fn cluster(call: &mut Call<'_>) -> Planned {
     }
     let sub = call.arg(1).to_ascii_uppercase();
     if matches!(sub.as_slice(), b"NODES" | b"SLOTS" | b"SHARDS") {
-        let news = call.shared.failover.note_cluster_client(&call.conn.peer);
+        let host = host_and_port(&call.conn.peer).0.to_owned();
+        let news = call.shared.failover.note(&[], &[host]);
         call.shared.news.extend(news);
     }
     match sub.as_slice() {

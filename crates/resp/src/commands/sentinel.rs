@@ -87,7 +87,7 @@ pub(super) fn sentinel(call: &mut Call<'_>) -> Planned {
 fn master_name(call: &mut Call<'_>) -> Result<String, Refusal> {
     call.expect_len(3..=3)?;
     let name = String::from_utf8_lossy(call.arg(2)).into_owned();
-    let news = call.shared.failover.note_name(&name);
+    let news = call.shared.failover.note(std::slice::from_ref(&name), &[]);
     call.shared.news.extend(news);
     Ok(name)
 }
