@@ -30,7 +30,7 @@ use mds_types::{ClusterConfig, ClusterId, Epoch, NodeId, PartitionId, RequestId}
 use serde::{Deserialize, Serialize};
 
 pub use epochs::{EpochCounts, EpochsReport, PartitionCounts};
-pub use node::RunningNode;
+pub use node::{RESTARTING_FOR_INIT, RunningNode};
 pub use sample::{Reading, Sample};
 
 /// An answer that comes later.

@@ -15,6 +15,7 @@ use mds_node::front::{Errand, ErrandDone, ErrandError};
 use mds_node::shell::{self, Count, Inquiries, NodeHandle, Pipeline, PipelineOutput, Recount};
 use mds_protocol::Placement;
 use mds_types::{Epoch, NodeId, PartitionId, RequestId};
+use tokio::sync::Notify;
 
 use super::blockers::BlockedSince;
 use super::epochs::{self, EpochTimes, EpochsReport};
@@ -27,11 +28,16 @@ const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long `init`, once the cluster is born, waits for this node to serve.
 const SERVING_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The answer to `init` of a node that first has to give up its unused cluster.
+pub const RESTARTING_FOR_INIT: &str =
+    "this node is restarting without the unused cluster that `start` has created: repeat init";
+
 /// A running node.
 pub struct RunningNode {
     handle: NodeHandle,
     blocked_since: BlockedSince,
     epoch_times: EpochTimes,
+    restart_for_init: Option<Arc<Notify>>,
 }
 
 impl RunningNode {
@@ -46,7 +52,20 @@ impl RunningNode {
             handle,
             blocked_since,
             epoch_times,
+            restart_for_init: None,
         }
+    }
+
+    /// Makes `init` on an unused cluster ask for a restart, instead of refusing.
+    pub fn with_restart_for_init(mut self, restart: Option<Arc<Notify>>) -> RunningNode {
+        self.restart_for_init = restart;
+        self
+    }
+
+    async fn is_unused(&self) -> bool {
+        let handle = self.handle.clone();
+        let checked = tokio::task::spawn_blocking(move || handle.is_unused());
+        checked.await.unwrap_or(false)
     }
 }
 
@@ -77,6 +96,12 @@ impl Database for RunningNode {
 
     fn init(&self, init: Init) -> Answer<'_, Result<(), AdminError>> {
         Box::pin(async move {
+            if let Some(restart) = &self.restart_for_init
+                && self.is_unused().await
+            {
+                restart.notify_one();
+                return Err(AdminError::Unavailable(RESTARTING_FOR_INIT.to_owned()));
+            }
             let gathered = gather(self.handle.clone(), init.nodes);
             // Too few in time: the control part refuses, and says whom it sees.
             let _ = tokio::time::timeout(GATHER_TIMEOUT, gathered).await;

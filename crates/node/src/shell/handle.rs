@@ -292,6 +292,24 @@ impl NodeHandle {
         epoch_set(reader, partition, epoch).map_err(|error| error.to_string())
     }
 
+    /// Whether nothing would be lost with this node's cluster: it has no other member, no user, no
+    /// database limit and no record, not even a tombstone. False if that is not known. Blocking.
+    pub fn is_unused(&self) -> bool {
+        let view = self.view();
+        let (Some(config), Some(reader)) = (&view.config, self.reader.get()) else {
+            return false;
+        };
+        let is_empty = |partition| {
+            let page = reader.scan_page(PartitionId(partition), None, 1, 1);
+            page.is_ok_and(|(records, has_more)| records.is_empty() && !has_more)
+        };
+        self.condition().is_ready()
+            && view.members.len() == 1
+            && view.access.users.is_empty()
+            && view.bounds.is_empty()
+            && (0..config.partition_count).all(is_empty)
+    }
+
     /// What this replica holds of each partition. Reads everything: for tests and people, not for
     /// monitoring. Blocking.
     ///

@@ -1,15 +1,20 @@
 //! Giving birth to a cluster.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ureq::http::{Method, StatusCode};
 
 use super::{Call, Client};
+use crate::database::RESTARTING_FOR_INIT;
 use crate::http::bodies::{InitBody, StatusBody};
 use crate::output::Failure;
 
 /// `init` waits for nodes to be found and for Raft to agree.
 const INIT_PATIENCE: Duration = Duration::from_secs(65);
+
+/// How long `init` waits for a node that restarts for it, and the pause between two requests.
+const RESTART_PATIENCE: Duration = Duration::from_secs(30);
+const RESTART_PAUSE: Duration = Duration::from_millis(200);
 
 /// What became of a try to give birth to a cluster.
 pub(crate) enum Tried {
@@ -30,7 +35,19 @@ pub(crate) fn try_init(client: &Client, body: &InitBody) -> Result<Tried, Failur
     let call = Call::new(Method::POST, "/v1/init")
         .body(&body)
         .timeout(INIT_PATIENCE);
-    let reply = match client.call(&call) {
+    let mut restart = None;
+    let reply = loop {
+        let reply = client.call(&call);
+        let is_restarting = match &reply {
+            Ok(reply) => reply.error().error == RESTARTING_FOR_INIT,
+            Err(_) => restart.is_some(),
+        };
+        if !is_restarting || restart.get_or_insert_with(Instant::now).elapsed() > RESTART_PATIENCE {
+            break reply;
+        }
+        std::thread::sleep(RESTART_PAUSE);
+    };
+    let reply = match reply {
         Ok(reply) => reply,
         Err(error) => return Ok(Tried::Not(error.into())),
     };

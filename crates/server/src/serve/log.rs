@@ -1,6 +1,7 @@
 //! The log: one line an event, on standard error. A line that cannot be written is dropped.
 
 use std::io::IsTerminal;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use mds_log::RateLimit;
 use tracing_subscriber::EnvFilter;
@@ -24,8 +25,12 @@ const LIMITED: &[&str] = &[
 ];
 
 /// Opens the log of this process: text for people, coloured on a terminal only, or a JSON object a
-/// line.
+/// line. A node that starts again in the same process keeps its log.
 pub(super) fn open(config: &NodeConfig) -> Result<(), ServeError> {
+    static IS_OPEN: AtomicBool = AtomicBool::new(false);
+    if IS_OPEN.swap(true, Relaxed) {
+        return Ok(());
+    }
     let filter = EnvFilter::try_new(directives(&config.log_level)).map_err(|error| {
         ServeError(format!(
             "log_level `{}` is not a valid level or filter: {error}",

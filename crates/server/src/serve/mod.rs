@@ -22,6 +22,7 @@ mod startup;
 mod supervisor;
 #[cfg(test)]
 mod tests;
+mod unused;
 mod usage;
 
 use std::net::TcpListener;
@@ -38,12 +39,13 @@ use mds_storage::datadir;
 use mds_storage::open_files::{self, ClientShares};
 use mds_tls::Tls;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 pub(crate) use self::secrecy::{protection, read_tokens};
 pub(crate) use self::simulator::simulator;
 pub(crate) use self::slot::SLOT;
-pub(crate) use self::startup::{ClientGate, Startup};
+pub(crate) use self::startup::{ClientGate, Exit, Startup};
+pub(crate) use self::unused::is_unused;
 
 use self::rejoin::Rejoin;
 use crate::config::{Effective, NodeConfig, OnRemoved, OnStop};
@@ -88,14 +90,18 @@ const EXIT_FAILED: u8 = 3;
 /// # Errors
 /// [`ServeError`], when there is no log to say it in.
 pub fn main(effective: Effective) -> Result<ExitCode, ServeError> {
-    main_with(effective, None)
+    Ok(match main_with(effective, None)? {
+        Exit::Code(code) => code,
+        // Only a `Startup` asks for that.
+        Exit::ForInit => ExitCode::from(EXIT_FAILED),
+    })
 }
 
 /// [`main`], with a task that prepares the node for its clients.
 pub(crate) fn main_with(
     mut effective: Effective,
     startup: Option<Startup>,
-) -> Result<ExitCode, ServeError> {
+) -> Result<Exit, ServeError> {
     log::open(&effective.config)?;
     let container = memory::container_limit();
     memory::fit(&mut effective, container);
@@ -111,10 +117,10 @@ pub(crate) fn main_with(
         None => (live(effective, startup), EXIT_FAILED),
     };
     match ended {
-        Ok(()) => Ok(ExitCode::SUCCESS),
+        Ok(exit) => Ok(exit),
         Err(error) if tracing::enabled!(tracing::Level::ERROR) => {
             tracing::error!("{error}");
-            Ok(ExitCode::from(code))
+            Ok(Exit::Code(ExitCode::from(code)))
         }
         Err(error) => Err(error),
     }
@@ -122,7 +128,7 @@ pub(crate) fn main_with(
 
 /// Runs one node after the other in the same directory, or the same again, until one is told to
 /// stop.
-fn live(mut effective: Effective, mut startup: Option<Startup>) -> Result<(), ServeError> {
+fn live(mut effective: Effective, mut startup: Option<Startup>) -> Result<Exit, ServeError> {
     let address = effective.config.member_info().peer_addr;
     let slot = slot::take(&effective.config.data_dir, &address);
     let slot = slot.map_err(|error| ServeError(error.to_string()))?;
@@ -130,8 +136,13 @@ fn live(mut effective: Effective, mut startup: Option<Startup>) -> Result<(), Se
         effective.config.data_dir = slot.data_dir.clone();
     }
     let roams = slot.is_some() || startup.as_ref().is_some_and(|startup| startup.is_alone);
-    while let Ended::Removed | Ended::GoesOver = run(effective.clone(), roams, startup.take())? {}
-    Ok(())
+    loop {
+        match run(effective.clone(), roams, startup.take())? {
+            Ended::Removed | Ended::GoesOver => {}
+            Ended::Stopped => return Ok(Exit::Code(ExitCode::SUCCESS)),
+            Ended::ForInit => return Ok(Exit::ForInit),
+        }
+    }
 }
 
 /// How a node ended that did not fail.
@@ -142,6 +153,8 @@ enum Ended {
     Removed,
     /// Its cluster is formed anew, and the same node is to begin again in that.
     GoesOver,
+    /// See [`Exit::ForInit`].
+    ForInit,
 }
 
 /// Runs a node until it is told to stop, cannot go on, or is to make room for another. Whether its
@@ -191,7 +204,10 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
     let notice = Duration::from_millis(config.stop_notice_ms);
     let (rejoin, data_dir) = (Rejoin::of(config.on_removed), config.data_dir.clone());
     let begins_anew = config.on_removed == OnRemoved::Rejoin;
-    let database = Arc::new(RunningNode::new(handle.clone()));
+    let init = Arc::new(Notify::new());
+    let yields = startup.as_ref().is_some_and(|it| it.yields_to_init);
+    let database = RunningNode::new(handle.clone());
+    let database = Arc::new(database.with_restart_for_init(yields.then(|| init.clone())));
     let openness = secrecy::warn_of_openness(config.clone(), handle.clone());
     let level = level::tell(config.clone(), handle.clone());
     let router = http::router(App::new(
@@ -228,10 +244,14 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
         };
         let end = tokio::select! {
             end = wait_for_end(signals, &node, &handle, (leaving, notice), rejoin) => end,
+            () = init.notified() => End::ForInit,
             Err(reason) = startup => End::Failure(reason),
             () = &mut serving => return Err(ServeError("the HTTP server failed".to_owned())),
         };
-        supervisor::stopping();
+        // A service manager kills a process that says so and then runs on.
+        if !matches!(end, End::Removed | End::GoesOver | End::ForInit) {
+            supervisor::stopping();
+        }
         drop(close);
         let is_drained = tokio::time::timeout(HTTP_FIRST, &mut serving).await.is_ok();
         // From here on the node refuses what is new, so that HTTP has an answer for everything that
@@ -261,6 +281,10 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
         End::GoesOver => {
             stopped?;
             Ok(Ended::GoesOver)
+        }
+        End::ForInit => {
+            stopped?;
+            Ok(Ended::ForInit)
         }
         End::Signal(_) | End::Left => {
             if matches!(end, End::Left) && begins_anew {
@@ -361,6 +385,8 @@ enum End {
     Removed,
     /// Its cluster is formed anew from the nodes that are left.
     GoesOver,
+    /// Its cluster is unused, and a client asks for a new one.
+    ForInit,
     /// It cannot go on.
     Failure(String),
 }
@@ -411,7 +437,7 @@ async fn wait_for_end(
                 return End::Left;
             }
         }
-        End::Left => {}
+        End::Left | End::ForInit => {}
         End::Removed => {
             tracing::info!("this node was removed from the ring: restarting as a new node")
         }

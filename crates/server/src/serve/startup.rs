@@ -1,6 +1,7 @@
 //! How a caller acts on a node while it starts, before the node accepts clients.
 
 use std::pin::Pin;
+use std::process::ExitCode;
 
 use mds_node::shell::NodeHandle;
 use tokio::sync::watch;
@@ -15,7 +16,17 @@ pub(crate) struct Startup {
     pub(crate) is_alone: bool,
     /// Whether the Redis and HTTP ports stay closed until [`ClientGate::open`].
     pub(crate) holds_clients: bool,
+    /// Whether `init` ends the run with [`Exit::ForInit`] if the cluster is unused.
+    pub(crate) yields_to_init: bool,
     pub(crate) task: Box<dyn FnOnce(NodeHandle, ClientGate) -> Task>,
+}
+
+/// Why a node has stopped running.
+pub(crate) enum Exit {
+    /// The process is to exit with this code.
+    Code(ExitCode),
+    /// A client waits to run `init`: the caller is to start the node again, without its cluster.
+    ForInit,
 }
 
 /// Lets the client ports open. Each port drops its receiver when it listens.

@@ -17,7 +17,7 @@ use mds_node::shell::random_bytes;
 use mds_storage::datadir::{self, DataDir, DirLock};
 use mds_storage::disk::RealDisk;
 use mds_tls::Token;
-use mds_types::IncarnationId;
+use mds_types::{IncarnationId, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// The join tokens, one per line.
@@ -43,6 +43,8 @@ pub(super) struct Membership {
 /// What a data directory contains.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stored {
+    /// None if the directory is empty.
+    pub(super) node: Option<NodeId>,
     /// Whether the node belongs to a cluster.
     pub(super) has_cluster: bool,
     pub(super) tokens: Vec<Token>,
@@ -64,6 +66,11 @@ pub(super) fn data_dir_in(dir: &Path) -> PathBuf {
     }
 }
 
+/// Whether [`data_dir_in`] has put a node's directory inside this one.
+pub(super) fn has_subdirectory(dir: &Path) -> bool {
+    dir.join(SUBDIRECTORY).is_dir()
+}
+
 /// Reads a data directory, which need not exist.
 pub(super) fn read(dir: &Path, engine: &str) -> Result<Stored, String> {
     if !datadir::is_inhabited(dir) {
@@ -72,6 +79,7 @@ pub(super) fn read(dir: &Path, engine: &str) -> Result<Stored, String> {
     let (_lock, opened) = open(dir, engine)?;
     let membership = contents(dir, MEMBERSHIP_FILE)?.map(|bytes| serde_json::from_slice(&bytes));
     Ok(Stored {
+        node: Some(opened.identity().node_id()),
         has_cluster: !opened.identity().cluster.is_none(),
         tokens: tokens(dir)?,
         membership: membership

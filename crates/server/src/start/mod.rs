@@ -13,7 +13,8 @@
 //! 4. No password is printed, and no token is logged. The token goes to standard output, unless a
 //!    service manager or a container runtime collects that as a log.
 //! 5. With seeds, or on the data directory of `serve`, `start` has the defaults of `serve` and
-//!    creates nothing. Existing deployments of the image and the package depend on this.
+//!    creates nothing. Existing deployments of the image and the package depend on this. For the
+//!    same reason, a cluster that nobody has used [makes way](unused) for seeds and for `init`.
 
 mod addresses;
 mod args;
@@ -28,6 +29,7 @@ mod redis_conf;
 mod role;
 mod setup;
 mod translation;
+mod unused;
 
 use std::io::IsTerminal;
 use std::path::Path;
@@ -46,13 +48,23 @@ use self::role::{Request, Role};
 use crate::client::environment;
 use crate::config::{ConfigFlags, ConfigValue, Effective, NodeConfig, Origin, TlsMode, unquoted};
 use crate::output::{self, Failure};
-use crate::serve::{self, Startup};
+use crate::serve::{self, Exit, Startup};
 
 /// Checks complete settings, and reports those that have no effect.
 pub(crate) type Check = fn(&Effective, &ConfigFlags) -> Result<(), Failure>;
 
 /// Runs `start`.
 pub(crate) fn main(args: &StartArgs, check: Check) -> Result<ExitCode, Failure> {
+    let mut is_init_pending = false;
+    loop {
+        match run(args, check, is_init_pending)? {
+            Exit::Code(code) => return Ok(code),
+            Exit::ForInit => is_init_pending = true,
+        }
+    }
+}
+
+fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Failure> {
     let (flags, directives) = args.sources()?;
     let effective = Effective::unchecked(&flags, &|name| std::env::var(name).ok());
     let mut effective = effective.map_err(|error| Failure::usage(error.to_string()))?;
@@ -62,15 +74,18 @@ pub(crate) fn main(args: &StartArgs, check: Check) -> Result<ExitCode, Failure> 
     for line in &translation.report {
         output::note(format!("Redis options: {line}"));
     }
-    let request = request(args, &effective.config)?;
-    if !request.has_cluster_settings {
+    let mut request = request(args, &effective.config)?;
+    // A node keeps the directory that an earlier start has chosen for it.
+    if !request.has_cluster_settings || home::has_subdirectory(&effective.config.data_dir) {
         choose_data_dir(&mut effective.config);
     }
+    request.has_cluster_settings |= is_init_pending;
     let (dir, engine) = (
         effective.config.data_dir.clone(),
         effective.config.engine.text(),
     );
     let stored = home::read(&dir, &engine).map_err(Failure::unavailable)?;
+    let stored = unused::make_way(stored, &request, &effective)?;
     let role = role::decide(&stored, &request);
     let role = role.map_err(|why| Failure::usage(format!("{}: {why}", dir.display())))?;
     let password = args::password(translation.password, &environment, role != Role::Serve)?;
@@ -121,6 +136,8 @@ pub(crate) fn main(args: &StartArgs, check: Check) -> Result<ExitCode, Failure> 
     let startup = Startup {
         is_alone,
         holds_clients,
+        // `serve` takes neither option.
+        yields_to_init: is_alone && !request.has_token_option && given(&args.advertise).is_none(),
         task: Box::new(|handle, gate| Box::pin(launch.run(handle, gate))),
     };
     serve::main_with(effective, Some(startup)).map_err(|it| Failure::unavailable(it.to_string()))

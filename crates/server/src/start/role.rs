@@ -26,8 +26,22 @@ pub(super) struct Request {
     pub(super) tokens: Vec<Token>,
     /// Whether `--token` was given.
     pub(super) has_token_option: bool,
-    /// Whether the settings describe a cluster: seeds, `tls_nodes` or a shared volume.
+    /// Whether the settings describe a cluster: seeds, `tls_nodes` or a shared volume. A
+    /// pending `init` counts as such.
     pub(super) has_cluster_settings: bool,
+}
+
+impl Request {
+    /// Whether this asks for another cluster than the stored one, which `start` has created and
+    /// which has never had a second node.
+    pub(super) fn replaces(&self, stored: &Stored) -> bool {
+        let is_alone = !stored.tokens.is_empty() && stored.membership.is_none();
+        let wants_other = match self.join.is_empty() {
+            true => self.has_cluster_settings && !self.has_token_option,
+            false => !self.tokens.is_empty(),
+        };
+        stored.has_cluster && is_alone && wants_other
+    }
 }
 
 const OWN_CLUSTER: &str = "--join cannot merge two clusters, and this data directory already holds \
@@ -88,6 +102,7 @@ mod tests {
 
     fn stored(has_cluster: bool, seeds: &[u8], has_peers: bool) -> Stored {
         Stored {
+            node: None,
             has_cluster,
             tokens: tokens(seeds),
             membership: has_peers.then(|| Membership {
@@ -103,6 +118,24 @@ mod tests {
             tokens: tokens(seeds),
             has_token_option: !seeds.is_empty(),
             has_cluster_settings: false,
+        }
+    }
+
+    #[test]
+    fn only_a_cluster_that_start_has_created_and_nobody_has_joined_is_replaced() {
+        let seeded = |request| Request {
+            has_cluster_settings: true,
+            ..request
+        };
+        let alone = stored(true, &[1], false);
+        for other in [seeded(request(false, &[])), request(true, &[2])] {
+            assert!(other.replaces(&alone));
+            assert!(!other.replaces(&stored(true, &[1], true)));
+            assert!(!other.replaces(&stored(true, &[], false)));
+        }
+        let with_token = seeded(request(false, &[1]));
+        for same in [request(false, &[]), request(true, &[]), with_token] {
+            assert!(!same.replaces(&alone));
         }
     }
 

@@ -25,6 +25,12 @@ struct Node {
 
 impl Node {
     fn start(root: &Path, node: u16, arguments: &[&str]) -> Node {
+        let local = ["--advertise", "127.0.0.1"];
+        Node::installed(root, node, &[arguments, &local].concat())
+    }
+
+    /// Without `--advertise`, as the image and the package run it.
+    fn installed(root: &Path, node: u16, arguments: &[&str]) -> Node {
         let (port, log) = ((PORT + node).to_string(), root.join(format!("{node}.log")));
         let mut child = program()
             .current_dir(root)
@@ -33,7 +39,7 @@ impl Node {
             .env_remove("NOTIFY_SOCKET")
             .arg("start")
             .args(arguments)
-            .args(["--port", &port, "--dir", &port, "--advertise", "127.0.0.1"])
+            .args(["--port", &port, "--dir", &port])
             .stdout(Stdio::piped())
             .stderr(
                 File::options()
@@ -189,4 +195,83 @@ fn one_node_grows_to_three_under_writes_and_loses_nothing_with_the_first() {
     assert!(code == 0 && status.contains("N=3 R=2 W=2"), "{status}");
     let got = mydatastore(&["get", "after", "--node", &url]);
     assert_eq!(got, (0, "1".to_owned()));
+}
+
+/// The address of the port that would be `usual` if the node's Redis port were 6379.
+fn address(node: u16, usual: u16) -> String {
+    format!("127.0.0.1:{}", usual + PORT + node - 6379)
+}
+
+/// A node that has created its own cluster, as after an installation.
+fn fresh(root: &Path, node: u16) -> Node {
+    let fresh = Node::installed(root, node, &["--bind", "127.0.0.1"]);
+    fresh.says("1 node, 1 copy");
+    fresh
+}
+
+/// The same node, restarted with the settings of a cluster that `init` forms.
+fn configured(root: &Path, node: u16, seeds: &str) -> Node {
+    let [resp, http, peer] = [7101, 8101, 9101].map(|port| address(node, port));
+    let listen = ["--resp-listen", &resp, "--http-listen", &http];
+    let peers = ["--peer-listen", &peer, "--seeds", seeds];
+    Node::installed(root, node, &[listen, peers].concat())
+}
+
+fn ask(node: u16, words: &[&str]) -> (i32, String) {
+    mydatastore(&[words, &["--node", &address(node, 8101)]].concat())
+}
+
+#[test]
+fn nodes_that_were_installed_and_then_given_seeds_are_formed_by_init() {
+    let temp = tempfile::tempdir().unwrap();
+    let (root, nodes) = (temp.path(), [10, 11, 12]);
+    drop(nodes.map(|node| fresh(root, node)));
+    let seeds = nodes.map(|node| address(node, 9101)).join(",");
+    let running = nodes.map(|node| configured(root, node, &seeds));
+    let (code, said) = ask(10, &["init", "--nodes", "3", "--wait-s", "60"]);
+    assert!(said.contains("N=3"), "{code} {}", running[0].logged());
+}
+
+#[test]
+fn init_replaces_an_unused_cluster_and_never_one_with_data() {
+    let temp = tempfile::tempdir().unwrap();
+    let root = temp.path();
+    let [resp, http, peer] = [7101, 8101, 9101].map(|port| address(20, port));
+    let listen = ["--resp-listen", &resp, "--http-listen", &http];
+    let unused = Node::installed(root, 20, &[&listen[..], &["--peer-listen", &peer]].concat());
+    unused.says("1 node, 1 copy");
+    let (_, said) = ask(20, &["init", "--nodes", "1", "--partitions", "64"]);
+    assert!(said.contains("64 partitions"), "{}", unused.logged());
+    assert_eq!(ask(20, &["init", "--nodes", "1"]).0, 2);
+
+    for (node, command) in [(21, "SET a 1"), (22, "ACL SETUSER app on nopass")] {
+        let used = fresh(root, node);
+        let words: Vec<&str> = command.split(' ').collect();
+        let mut client = Client::connect(PORT + node).unwrap();
+        assert_eq!(client.call(&words).unwrap(), "+OK");
+        assert_eq!(ask(node, &["init", "--nodes", "1"]).0, 2);
+        assert_eq!(client.call(&["PING"]).unwrap(), "+PONG");
+        drop(used);
+        let seeded = configured(root, node, &address(23, 9101));
+        seeded.says("1 node, 1 copy");
+        assert!(seeded.logged().contains("seeds do not merge clusters"));
+    }
+}
+
+#[test]
+fn an_unused_node_joins_another_cluster_only_with_its_token() {
+    let temp = tempfile::tempdir().unwrap();
+    let root = temp.path();
+    let (_first, peer) = (fresh(root, 30), address(30, 9101));
+    drop(fresh(root, 31));
+    let token_of = |node: u16| {
+        let dir = root.join((PORT + node).to_string());
+        mydatastore(&["token", "--dir", dir.to_str().unwrap()]).1
+    };
+    let own = token_of(31);
+    let mut refused = Node::start(root, 31, &["--join", &peer, "--token", &own]);
+    assert_eq!(refused.child.wait().unwrap().code(), Some(2));
+    assert_eq!(token_of(31), own);
+    let second = Node::start(root, 31, &["--join", &peer, "--token", &token_of(30)]);
+    second.says("until a third node joins");
 }

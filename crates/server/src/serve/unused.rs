@@ -1,0 +1,32 @@
+//! Finds out whether a data directory holds an unused cluster, by running its node without clients.
+
+use std::time::{Duration, Instant};
+
+use mds_storage::open_files::ClientShares;
+use tokio::sync::watch;
+
+use super::{ServeError, secrecy};
+use crate::config::Effective;
+use crate::memory;
+
+/// A node that needs longer to start is taken to have data.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+
+const POLL: Duration = Duration::from_millis(10);
+
+/// Whether the node's cluster [is unused](mds_node::shell::NodeHandle::is_unused). The node must
+/// never have had peers.
+pub(crate) fn is_unused(mut effective: Effective) -> Result<bool, ServeError> {
+    memory::fit(&mut effective, memory::container_limit());
+    let config = &effective.config;
+    let (_closed, may_open) = watch::channel(false);
+    let clients = ClientShares { resp: 1, http: 1 };
+    let node = super::start(config, true, clients, secrecy::open(config)?, may_open)?;
+    let (handle, until) = (node.handle(), Instant::now() + START_TIMEOUT);
+    while !handle.condition().is_ready() && !node.has_failed() && Instant::now() < until {
+        std::thread::sleep(POLL);
+    }
+    let is_unused = handle.is_unused();
+    node.stop().map_err(|error| ServeError(error.to_string()))?;
+    Ok(is_unused)
+}
