@@ -233,7 +233,9 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
                 () = &mut until => return,
             }
             drop(may_open);
-            supervisor::ready();
+            if !is_held {
+                supervisor::ready();
+            }
             http::server::serve_with(listener, router, connections_max, tls, until).await;
         });
         let startup = async {

@@ -33,9 +33,10 @@ pub(crate) enum Exit {
 pub(crate) struct ClientGate(pub(super) watch::Sender<bool>);
 
 impl ClientGate {
-    /// Returns when all ports accept clients.
+    /// Returns when all ports accept clients, and tells the service manager then.
     pub(crate) async fn open(self) {
         self.0.send_replace(true);
         self.0.closed().await;
+        super::supervisor::ready();
     }
 }
