@@ -11,7 +11,8 @@ syncs each write, and is killed in the place of any node.
 
 RQ and Celery need `pip install rq 'celery[redis]'`; BullMQ its package in NODE_PATH; Sidekiq 6 and Laravel Debian's
 ruby-sidekiq, php-redis, php-illuminate-queue and php-illuminate-redis; Asynq needs Go. The programs in `queues/` are
-given ROLE PORT FILE: `work` notes the numbers of jobs in the file, `push` answers each number that it reads.
+given ROLE PORT FILE: `work` notes the numbers of jobs in the file, `push` answers each number that it reads. An
+empty PORT means the library's default URL.
 """
 
 from __future__ import annotations
@@ -32,6 +33,8 @@ from pathlib import Path
 OFFSET = 6_000
 PORT = 6101 + OFFSET
 URL = f"redis://127.0.0.1:{PORT}"
+#: If this variable is set, Sidekiq, Celery and BullMQ use their default URL.
+DEFAULTS_VARIABLE = "JOBS_USE_DEFAULTS"
 EVERY_S = 20
 DOWN_S = 8
 #: How long queues may take to bring back what a worker had in hand.
@@ -43,6 +46,10 @@ PROGRAMS = {
     "laravel": ["php", "-d", "display_errors=stderr", f"{QUEUES}/laravel.php"],
     "asynq": ["go", "run", "-C", f"{QUEUES}/asynq", "."],
 }
+
+
+def port() -> str:
+    return "" if DEFAULTS_VARIABLE in os.environ else str(PORT)
 
 
 def note(path: str, number: int) -> None:
@@ -57,14 +64,15 @@ def __getattr__(name: str):
         raise AttributeError(name)
     import celery
 
-    app = celery.Celery("jobs", broker=f"{URL}/1", backend=f"{URL}/1")
+    url = f"{URL}/1" if port() else "redis://"
+    app = celery.Celery("jobs", broker=url, backend=url)
     app.task(name="note")(note)
     return app
 
 
 def pushes_by(program: list[str]):
     """How a job is pushed by another program, which ends with this one."""
-    pipe, words = subprocess.PIPE, [*program, "push", str(PORT), ""]
+    pipe, words = subprocess.PIPE, [*program, "push", port(), ""]
     pusher = subprocess.Popen(words, stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL, text=True)
 
     def push(_path: str, number: int) -> None:
@@ -113,18 +121,34 @@ class Queue:
     def __init__(self, name: str, home: Path) -> None:
         self.name = name
         self.ran = home / f"{name}.ran"
-        self.log = open(home / f"{name}.log", "wb")  # noqa: SIM115 (closed in main)
+        self.log = open(home / f"{name}.log", "wb")  # noqa: SIM115 (see close)
         self.pushed: list[int] = []
         self.refused = 0
-        self.is_over = threading.Event()
-        self.threads = [threading.Thread(target=run) for run in (self.work, self.push)]
-        for thread in self.threads:
-            thread.start()
+        self.numbers = itertools.count()
+        self.start_worker([])
+        self.pusher = threading.Thread(target=self.push)
+        self.pusher.start()
 
-    def work(self) -> None:
+    def start_worker(self, host: list[str]) -> None:
+        """`host` is the command that runs a program on the worker's host."""
+        self.is_over = threading.Event()
+        self.worker = threading.Thread(target=self.work, args=(host,))
+        self.worker.start()
+
+    def stop_worker(self) -> None:
+        self.is_over.set()
+        self.worker.join()
+
+    def close(self) -> None:
+        Queue.stops_at = 0
+        self.stop_worker()
+        self.pusher.join()
+        self.log.close()
+
+    def work(self, host: list[str]) -> None:
         """Runs a worker, and another one when it ends."""
         path = os.pathsep.join([str(Path(__file__).parent), os.environ.get("PYTHONPATH", "")])
-        words = WORKERS.get(self.name) or [*PROGRAMS[self.name], "work", str(PORT), str(self.ran)]
+        words = host + (WORKERS.get(self.name) or [*PROGRAMS[self.name], "work", port(), str(self.ran)])
         while not self.is_over.is_set():
             worker = subprocess.Popen(
                 words, env={**os.environ, "PYTHONPATH": path}, stdout=self.log, stderr=self.log, start_new_session=True
@@ -135,11 +159,11 @@ class Queue:
                 os.killpg(worker.pid, signal.SIGKILL)
             worker.wait()
 
-    def push(self) -> None:
-        """Pushes jobs until it is told to stop."""
+    def push(self, count: int | None = None) -> None:
+        """Pushes this many jobs, or until it is told to stop."""
         push = pushes(self.name)
-        for number in itertools.count():
-            if self.stops_at < time.monotonic():
+        for number in itertools.islice(self.numbers, count):
+            if count is None and self.stops_at < time.monotonic():
                 return
             try:
                 push(str(self.ran), number)
@@ -155,6 +179,10 @@ class Queue:
         ran = self.ran.read_text(encoding="ascii").split() if self.ran.exists() else []
         times = collections.Counter(int(number) for number in ran)
         return [number for number in self.pushed if not times[number]], sum(count > 1 for count in times.values())
+
+    def summary(self) -> str:
+        lost, twice = self.counted()
+        return f"{self.name:8} {len(self.pushed)} jobs, {self.refused} refused, {len(lost)} lost, {twice} ran twice"
 
 
 class Server:
@@ -218,19 +246,14 @@ def main() -> int:
                 break
             time.sleep(1)
         counts = [queue.counted() for queue in queues]
-        for queue, (lost, twice) in zip(queues, counts):
-            pushed = len(queue.pushed)
-            print(f"{queue.name:8} {pushed} jobs, {queue.refused} refused, {len(lost)} lost, {twice} ran twice")
+        for queue, (lost, _) in zip(queues, counts):
+            print(queue.summary())
             for number in lost[:10] if queue.name == "rq" else []:
                 print(f"  job {number}: {status_in_rq(number)}")
         return int(any(any(count) for count in counts) or not all(queue.pushed for queue in queues))
     finally:
-        Queue.stops_at = 0
         for queue in queues:
-            queue.is_over.set()
-            for thread in queue.threads:
-                thread.join()
-            queue.log.close()
+            queue.close()
         server.running.terminate()
         server.running.wait()
         shutil.rmtree(home, ignore_errors=True)

@@ -18,6 +18,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -33,6 +34,10 @@ HERE = Path(__file__).resolve().parent
 NODES = (1, 2, 3)
 FAULTS = ("kill", "freeze", "cut", "off")
 VIRTUAL = "10.77.0.100"
+#: Clients reach the single-Redis port only under this number, as with a port that Docker publishes.
+MAPPED_PORT = 16379
+#: The master name that the nodes are not told, and the one in `sentinel_names`, which redis-py needs.
+MASTER, LISTED_MASTER = "orders", "invoices"
 #: A request that takes longer was held up by the fault.
 SLOW_S = 1.0
 #: A client has recovered when it has been served without interruption for this long.
@@ -64,21 +69,22 @@ PROGRAMS = [
         for name, folder, command, modes in [
             ("redis-py", "python", [sys.executable, "load.py"], ["Cluster", "Sentinel"]),
             ("ioredis", "node", ["node", "load.mjs", "ioredis"], ["Cluster", "Sentinel"]),
+            ("node-redis", "node", ["node", "load.mjs"], ["Cluster"]),
             ("go-redis", "go", ["./load"], ["Cluster", "Sentinel"]),
             ("Jedis", "java", [*JAVA, "jedis"], ["Cluster", "Sentinel"]),
             ("Lettuce", "java", [*JAVA, "lettuce"], ["Cluster"]),
-            ("redis-rb", "ruby", ["ruby", "load.rb"], ["Sentinel"]),
             ("phpredis", "php", ["php", "load.php"], ["Cluster", "Sentinel"]),
             ("redis-rs", "rust", ["target/debug/load"], ["Cluster"]),
         ]
         for mode in modes
     ),
+    Program("redis-rb Sentinel", "ruby", ["ruby", "load.rb"], "Sentinel", 1.5),
     *(
         Program(f"{name} {mode}", "queues", command, mode, timeout_s)
         for name, command, timeout_s in [
-            ("Sidekiq", ["ruby", "-W0", "sidekiq_load.rb"], 5.0),
-            ("Celery", [sys.executable, "celery_load.py"], 5.0),
-            ("BullMQ", ["node", "bullmq_load.cjs"], 5.0),
+            ("Sidekiq", ["ruby", "-W0", "sidekiq_load.rb"], 3.0),
+            ("Celery", [sys.executable, "celery_load.py"], 3.0),
+            ("BullMQ", ["node", "bullmq_load.cjs"], 1.0),
         ]
         for mode in ["URL", "Sentinel"]
     ),
@@ -93,21 +99,31 @@ def address(node: int) -> str:
     return f"10.77.0.{10 + node}"
 
 
+def add_bridge() -> None:
+    shell("ip link set lo up; ip link add hub type bridge; ip addr add 10.77.0.1/24 dev hub; ip link set hub up")
+
+
+def add_host(node: int, stack: contextlib.ExitStack) -> list[str]:
+    """Connects a new network namespace to the bridge. Returns the command that runs a program in it."""
+    space = f"mds-clients-{os.getpid()}-{node}"
+    shell(f"ip netns add {space}")
+    stack.callback(shell, f"ip netns del {space}")
+    shell(f"""ip link add port{node} type veth peer name eth0 netns {space}
+        ip link set port{node} master hub up
+        ip -n {space} addr add {address(node)}/24 dev eth0
+        ip -n {space} link set eth0 up; ip -n {space} link set lo up""")
+    return ["ip", "netns", "exec", space]
+
+
 class Cluster:
     """Three nodes, each in a network namespace of its own, on a bridge in this process's namespace."""
 
     def __init__(self, binary: Path, home: Path, stack: contextlib.ExitStack) -> None:
         self.binary, self.home, self.stack = binary, home, stack
         self.nodes: dict[int, subprocess.Popen[bytes]] = {}
-        shell("ip link set lo up; ip link add hub type bridge; ip addr add 10.77.0.1/24 dev hub; ip link set hub up")
+        add_bridge()
+        self.hosts = {node: add_host(node, stack) for node in NODES}
         for node in NODES:
-            space = self.namespace(node)
-            shell(f"ip netns add {space}")
-            stack.callback(shell, f"ip netns del {space}")
-            shell(f"""ip link add port{node} type veth peer name eth0 netns {space}
-                ip link set port{node} master hub up
-                ip -n {space} addr add {address(node)}/24 dev eth0
-                ip -n {space} link set eth0 up; ip -n {space} link set lo up""")
             self.start(node)
         init = [str(binary), "init", "--nodes", "3", "--node", f"{address(1)}:8101"]
         while subprocess.run(init, capture_output=True, check=False).returncode:
@@ -116,13 +132,11 @@ class Cluster:
         self.wait_until_ready()
         self.route_to(1)
 
-    def namespace(self, node: int) -> str:
-        return f"mds-outage-{os.getpid()}-{node}"
-
     def start(self, node: int) -> None:
         ports = {"single": 6101, "resp": 7101, "http": 8101, "peer": 9101}
-        command = ["ip", "netns", "exec", self.namespace(node), str(self.binary), "serve", "--protected-mode=off"]
+        command = [*self.hosts[node], str(self.binary), "serve", "--protected-mode=off"]
         command += [f"--{name}-listen={address(node)}:{port}" for name, port in ports.items()]
+        command += [f"--single-advertise={address(node)}:{MAPPED_PORT}", f"--sentinel-names={LISTED_MASTER}"]
         command += [f"--data-dir={self.home}/{node}", "--seeds", ",".join(f"{address(n)}:9101" for n in NODES)]
         with open(self.home / f"{node}.log", "ab") as log:
             process = self.nodes[node] = subprocess.Popen(command, stdout=log, stderr=log)
@@ -145,15 +159,21 @@ class Cluster:
 
     def route_to(self, node: int) -> None:
         """Sends new connections to the virtual address to this node."""
-        rule = f"ip daddr {VIRTUAL} tcp dport 6379 dnat to {address(node)}:6101"
-        shell(f"nft 'flush ruleset; table ip service {{ chain out {{ type nat hook output priority 0; {rule}; }}; }}'")
+        shell(f"""nft 'flush ruleset; table ip service {{
+            chain unmapped {{ type filter hook output priority raw; tcp dport 6101 drop; }}
+            chain mapped {{
+                type nat hook output priority 0
+                ip daddr {VIRTUAL} tcp dport 6379 dnat to {address(node)}:6101
+                tcp dport {MAPPED_PORT} dnat to :6101
+            }}
+        }}'""")
 
     def drop(self, node: int, sources: str) -> None:
         chains = "; ".join(
             f"chain {hook}s {{ type filter hook {hook} priority 0; ip {end} {sources} drop; }}"
             for hook, end in [("input", "saddr"), ("output", "daddr")]
         )
-        shell(f"ip netns exec {self.namespace(node)} nft 'table ip fault {{ {chains}; }}'")
+        subprocess.run([*self.hosts[node], "nft", f"table ip fault {{ {chains}; }}"], check=True)
 
     @contextlib.contextmanager
     def failed(self, fault: str, node: int) -> Iterator[None]:
@@ -170,7 +190,7 @@ class Cluster:
         if fault == "kill":
             self.start(node)
         self.nodes[node].send_signal(signal.SIGCONT)
-        shell(f"ip netns exec {self.namespace(node)} nft flush ruleset")
+        subprocess.run([*self.hosts[node], "nft", "flush ruleset"], check=True)
         self.wait_until_ready()
 
 
@@ -181,9 +201,10 @@ class Client:
         self.program = program
         self.answered_at = self.interrupted_at = 0.0
         self.error = ""
-        port = 7101 if program.mode == "Cluster" else 6101
+        port = 7101 if program.mode == "Cluster" else MAPPED_PORT
         nodes = ",".join(f"{address(node)}:{port}" for node in NODES)
         environment = {"NODES": nodes, "MODE": program.mode, "PAUSE_MS": "50", "URL": f"redis://{VIRTUAL}:6379"}
+        environment |= {"MASTER": MASTER, "LISTED_MASTER": LISTED_MASTER}
         with open(home / f"{program.name}.log", "wb") as log:
             self.process = subprocess.Popen(
                 program.command, cwd=HERE / program.folder, env={**os.environ, **environment}, text=True,
@@ -198,7 +219,7 @@ class Client:
             if at_ms.isdigit():
                 at = int(at_ms) / 1000
                 if error or at - self.answered_at > SLOW_S:
-                    self.interrupted_at, self.error = at, error or self.error
+                    self.interrupted_at, self.error = at, error or f"no answer for {at - self.answered_at:.1f} s"
                 self.answered_at = at
 
     def is_steady(self, since: float) -> bool:
@@ -250,6 +271,7 @@ def main() -> int:
     parser.add_argument("binary", type=Path)
     parser.add_argument("--only", default="", help="beginnings of client names, separated by commas")
     parser.add_argument("--faults", default=",".join(FAULTS), help="default: %(default)s")
+    parser.add_argument("--logs", type=Path, help="keep the logs of nodes and clients in this directory")
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     faults = options.faults.split(",")
@@ -262,7 +284,12 @@ def main() -> int:
         os.execvp("unshare", ["unshare", "--net", sys.executable, *sys.argv, "--inside"])
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     with tempfile.TemporaryDirectory(prefix="mds-outage-") as home:
-        return 0 if measure(options.binary.resolve(), programs, faults, Path(home)) else 1
+        is_within = measure(options.binary.resolve(), programs, faults, Path(home))
+        if options.logs:
+            options.logs.mkdir(parents=True, exist_ok=True)
+            for log in Path(home).glob("*.log"):
+                shutil.copy(log, options.logs)
+    return 0 if is_within else 1
 
 
 if __name__ == "__main__":

@@ -11,11 +11,15 @@ import java.util.Arrays;
 import java.util.Random;
 import java.util.function.Consumer;
 import java.util.stream.Collectors;
+import redis.clients.jedis.CommandArguments;
+import redis.clients.jedis.Connection;
+import redis.clients.jedis.ConnectionPoolConfig;
 import redis.clients.jedis.DefaultJedisClientConfig;
 import redis.clients.jedis.HostAndPort;
 import redis.clients.jedis.JedisCluster;
 import redis.clients.jedis.JedisSentineled;
 import redis.clients.jedis.UnifiedJedis;
+import redis.clients.jedis.providers.ClusterConnectionProvider;
 
 public class Load {
     public static void main(String[] args) throws Exception {
@@ -48,8 +52,16 @@ public class Load {
         var config = DefaultJedisClientConfig.builder().socketTimeoutMillis(3000).connectionTimeoutMillis(500).build();
         var quick = DefaultJedisClientConfig.builder().timeoutMillis(500).build();
         UnifiedJedis client = "Sentinel".equals(System.getenv("MODE"))
-            ? new JedisSentineled("mymaster", config, addresses, quick)
-            : new JedisCluster(addresses, config);
+            ? new JedisSentineled(System.getenv("MASTER"), config, addresses, quick)
+            : new JedisCluster(
+                new ClusterConnectionProvider(addresses, quick, new ConnectionPoolConfig(), Duration.ofSeconds(1)) {
+                    @Override
+                    public Connection getConnection(CommandArguments command) {
+                        var connection = super.getConnection(command);
+                        connection.setSoTimeout(3000);
+                        return connection;
+                    }
+                }, 5, Duration.ofSeconds(5));
         return key -> {
             client.set(key, "v");
             client.get(key);

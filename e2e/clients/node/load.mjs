@@ -9,11 +9,21 @@ const timeouts = { commandTimeout: 3000, socketTimeout: 3000, connectTimeout: 50
 const client = !isIoredis
   ? createCluster({ rootNodes: urls.map((url) => ({ url })), useReplicas: process.env.READ === "replicas" })
   : process.env.MODE === "Sentinel"
-    ? new Redis({ sentinels: nodes, name: "mymaster", sentinelCommandTimeout: 500, ...timeouts })
+    ? new Redis({ sentinels: nodes, name: process.env.MASTER, sentinelCommandTimeout: 500, ...timeouts })
     : new Cluster(nodes, { redisOptions: timeouts, slotsRefreshTimeout: 500, slotsRefreshInterval: 1000 });
 // Without a listener an error ends the process.
 client.on("error", () => {});
 if (!isIoredis) await client.connect();
+
+/** node-redis has no timeout for a command that it has sent. @type {(reply: Promise<unknown>) => Promise<unknown>} */
+function within(reply) {
+  if (isIoredis) return reply;
+  return new Promise((resolve, reject) => {
+    const timer = setTimeout(() => reject(new Error("timeout")), 3000);
+    reply.then(resolve, reject).finally(() => clearTimeout(timer));
+  });
+}
+
 let ended = false;
 process.stdin.resume().on("end", () => (ended = true));
 async function load() {
@@ -21,8 +31,8 @@ async function load() {
     const key = `load:${Math.floor(Math.random() * 10_000)}`;
     let said = "";
     try {
-      await client.set(key, "v");
-      await client.get(key);
+      await within(client.set(key, "v"));
+      await within(client.get(key));
     } catch (error) {
       said = `${error.name}: ${error.message}`;
     }

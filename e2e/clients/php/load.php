@@ -4,15 +4,16 @@
 function connect(array $nodes): Redis|RedisCluster
 {
     shuffle($nodes);
-    if (getenv("MODE") === "Cluster") {
-        return new RedisCluster(null, $nodes, 0.5, 3.0);
-    }
     foreach ($nodes as $node) {
         [$host, $port] = explode(":", $node);
         try {
-            $sentinel = new Redis();
-            $sentinel->connect($host, (int) $port, 0.5, null, 0, 0.5);
-            if ($master = $sentinel->rawCommand("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")) {
+            $quick = new Redis();
+            $quick->connect($host, (int) $port, 0.5, null, 0, 0.5);
+            if (getenv("MODE") === "Cluster") {
+                $quick->ping();
+                return new RedisCluster(null, [$node], 0.5, 3.0);
+            }
+            if ($master = $quick->rawCommand("SENTINEL", "GET-MASTER-ADDR-BY-NAME", getenv("MASTER"))) {
                 $client = new Redis();
                 $client->connect($master[0], (int) $master[1], 0.5, null, 0, 3.0);
                 return $client;

@@ -18,7 +18,7 @@ timeouts = {"socket_timeout": 3, "socket_connect_timeout": 0.5, "retry": Retry(N
 if os.environ.get("MODE") == "Sentinel":
     quick = {**timeouts, "socket_timeout": 0.5}
     sentinel = Sentinel([(node.host, node.port) for node in nodes], sentinel_kwargs=quick, **timeouts)
-    client = sentinel.master_for("mymaster")
+    client = sentinel.master_for(os.environ["LISTED_MASTER"])
 else:
     client = RedisCluster(startup_nodes=nodes, read_from_replicas=reads_replicas, **timeouts)
 ended = threading.Event()

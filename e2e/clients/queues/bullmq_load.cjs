@@ -3,16 +3,25 @@ const { Queue, Worker } = require("bullmq");
 
 /** @type {(url: string) => {host: string, port: number}} */
 const addressOf = (url) => ({ host: new URL(url).hostname, port: Number(new URL(url).port) });
-const { MODE, NODES = "", URL: url = "" } = process.env;
+const { MASTER, MODE, NODES = "", URL: url = "" } = process.env;
 const sentinels = NODES.split(",").map((node) => addressOf(`redis://${node}`));
 const place =
   MODE === "Sentinel"
-    ? { sentinels, name: "mymaster", sentinelCommandTimeout: 500, db: 4 }
+    ? { sentinels, name: MASTER, sentinelCommandTimeout: 500, db: 4 }
     : { ...addressOf(url), db: 3 };
-const connection = { ...place, socketTimeout: 3000, connectTimeout: 500, retryStrategy: () => 200 };
+const connection = { ...place, socketTimeout: 1000, connectTimeout: 500, retryStrategy: () => 100 };
+
+class QuickWorker extends Worker {
+  /** @type {(until: number) => number} */
+  getBlockTimeout(until) {
+    return Math.min(super.getBlockTimeout(until), 0.5);
+  }
+}
 
 /** @type {() => Promise<void>} */
 const run = async () => console.log(Date.now());
-new Worker("ticks", run, { connection, drainDelay: 1, runRetryDelay: 500 }).on("error", console.error);
+new QuickWorker("ticks", run, { connection, runRetryDelay: 100 }).on("error", console.error);
 const queue = new Queue("ticks", { connection }).on("error", console.error);
+// A delayed job makes a worker block for longer than its drainDelay.
+queue.add("later", null, { delay: 3_600_000 }).catch(console.error);
 setInterval(() => queue.add("tick", null, { removeOnComplete: true }).catch(console.error), 200);

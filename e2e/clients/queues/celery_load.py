@@ -1,7 +1,6 @@
 """Celery for ../outage.py: pushes jobs, each of which prints the time when it runs."""
 
 import os
-import socket
 import sys
 import time
 from typing import Any
@@ -9,17 +8,16 @@ from typing import Any
 import celery  # type: ignore[import-not-found]
 
 options: dict[str, Any] = {
-    "socket_timeout": 3,
+    "socket_timeout": 1,
     "socket_connect_timeout": 0.5,
-    "health_check_interval": 1,
-    "socket_keepalive": True,
-    "socket_keepalive_options": {socket.TCP_KEEPIDLE: 1, socket.TCP_KEEPINTVL: 1, socket.TCP_USER_TIMEOUT: 3000},
+    "health_check_interval": 0.5,
 }
 broker = f"{os.environ['URL']}/5"
 if os.environ["MODE"] == "Sentinel":
     broker = ";".join(f"sentinel://{node}/6" for node in os.environ["NODES"].split(","))
-    options |= {"master_name": "mymaster", "sentinel_kwargs": {"socket_timeout": 0.5}}
-app = celery.Celery("ticks", broker=broker, broker_transport_options=options)
+    quick = {"socket_timeout": 0.1, "socket_connect_timeout": 0.1}
+    options |= {"master_name": os.environ["LISTED_MASTER"], "sentinel_kwargs": quick}
+app = celery.Celery("ticks", broker=broker, broker_transport_options=options, broker_channel_error_retry=True)
 OUTPUT = os.dup(sys.stdout.fileno())
 
 
@@ -29,10 +27,6 @@ def tick() -> None:
 
 task = app.task(name="tick")(tick)
 if os.fork() == 0:
-    # A supervisor, as in production: the worker exits when a command is refused with QUORUM.
-    while os.fork() != 0:
-        os.wait()
-        print("the worker has exited", file=sys.stderr)
     app.worker_main(["--quiet", "worker", "--pool=solo", "--without-mingle", "--without-gossip"])
     sys.exit()
 while True:

@@ -1,6 +1,6 @@
 # Sidekiq for jobs.py, which says what the arguments mean.
 ROLE, PORT, PATH = ARGV
-ENV["REDIS_URL"] = "redis://127.0.0.1:#{PORT}/3"
+ENV["REDIS_URL"] = "redis://127.0.0.1:#{PORT}/3" unless PORT.empty?
 require "sidekiq"
 
 class Note

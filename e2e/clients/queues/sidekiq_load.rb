@@ -2,10 +2,10 @@
 require "sidekiq"
 require "sidekiq/cli"
 
-options = { url: "#{ENV['URL']}/1", network_timeout: 3, connect_timeout: 0.5, reconnect_attempts: 0 }
+options = { url: "#{ENV['URL']}/1", network_timeout: 1, connect_timeout: 0.5 }
 if ENV["MODE"] == "Sentinel"
   sentinels = ENV["NODES"].split(",").map { |node| node.split(":") }
-  options.merge!(url: "redis://mymaster/2", role: :master,
+  options.merge!(url: "redis://#{ENV['MASTER']}/2", role: :master,
                  sentinels: sentinels.map { |host, port| { host: host, port: Integer(port) } })
 end
 Sidekiq.redis = options

@@ -5,8 +5,8 @@ sentinels = ENV["NODES"].split(",").map do |node|
   host, port = node.split(":")
   { host: host, port: Integer(port) }
 end
-client = Redis.new(url: "redis://mymaster", sentinels: sentinels, role: :master,
-                   timeout: 3, connect_timeout: 0.5, reconnect_attempts: 0)
+client = Redis.new(url: "redis://#{ENV['MASTER']}", sentinels: sentinels, role: :master,
+                   timeout: 1.5, connect_timeout: 0.5, reconnect_attempts: 0)
 $stdout.sync = true
 loop do
   key = "load:#{rand(10_000)}"

@@ -11,7 +11,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let cluster = ClusterClient::builder(nodes.split(',').map(|node| format!("redis://{node}")))
         .connection_timeout(Duration::from_millis(500))
         .response_timeout(Duration::from_secs(3))
-        .retries(1)
+        .retries(0)
         .build()?;
     let mut connection = cluster.get_connection()?;
     let pause = Duration::from_millis(var("PAUSE_MS")?.parse()?);
