@@ -1,11 +1,13 @@
 // Jedis and Lettuce: see ../failover.py and ../outage.py.
 
 import io.lettuce.core.ReadFrom;
+import io.lettuce.core.RedisConnectionException;
 import io.lettuce.core.RedisURI;
 import io.lettuce.core.SocketOptions;
 import io.lettuce.core.cluster.ClusterClientOptions;
 import io.lettuce.core.cluster.ClusterTopologyRefreshOptions;
 import io.lettuce.core.cluster.RedisClusterClient;
+import io.lettuce.core.cluster.api.StatefulRedisClusterConnection;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.Random;
@@ -68,6 +70,17 @@ public class Load {
         };
     }
 
+    // In a JVM that has just started, the first attempt can take longer than the short timeouts.
+    static StatefulRedisClusterConnection<String, String> connect(RedisClusterClient client) {
+        for (int attempt = 1; ; attempt++) {
+            try {
+                return client.connect();
+            } catch (RedisConnectionException error) {
+                if (attempt == 5) throw error;
+            }
+        }
+    }
+
     static Consumer<String> lettuce(String[] nodes) {
         var client = RedisClusterClient.create(
             Arrays.stream(nodes).map(node -> RedisURI.create("redis://" + node + "?timeout=500ms")).toList());
@@ -85,7 +98,7 @@ public class Load {
             // A node that has just come is asked as soon as another one names it.
             .validateClusterNodeMembership(false)
             .build());
-        var connection = client.connect();
+        var connection = connect(client);
         connection.setTimeout(Duration.ofSeconds(3));
         if ("replicas".equals(System.getenv("READ"))) {
             connection.setReadFrom(ReadFrom.REPLICA);
