@@ -424,8 +424,10 @@ def check_jobs(lab: Lab) -> None:
 
     def start(name: str, role: str) -> subprocess.Popen[str]:
         command = [*programs[name], role, str(switch.port), f"{source.home}/{name}"]
-        pipe, errors = subprocess.PIPE, subprocess.DEVNULL
-        lab.started.append(process := subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=errors, text=True))
+        # A worker logs each job, and would block on a pipe that nobody reads.
+        pipe = subprocess.PIPE if role == "push" else subprocess.DEVNULL
+        process = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL, text=True)
+        lab.started.append(process)
         return process
 
     def push(name: str) -> None:

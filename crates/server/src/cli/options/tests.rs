@@ -107,7 +107,7 @@ fn every_command_uses_an_option_in_any_position_or_refuses_it_and_omits_it_from_
     for ((name, above), (_, needed, login)) in all.iter().zip(COMMANDS) {
         let plain = parsed(&format!("{name} {needed}")).unwrap();
         let help = parsed(&format!("{name} --help")).unwrap_err();
-        for option in above {
+        for option in above.iter().filter(|it| !it.is_positional()) {
             let long = option.get_long().unwrap();
             let is_login = LOGIN.contains(&long);
             let is_used = match is_login {
