@@ -6,7 +6,7 @@
 
 use mds_raft::state::{Command, Response};
 use mds_raft::{RaftReply, RaftRpc};
-use mds_types::{ClusterId, FeatureLevel, IncarnationId, NodeId, RequestId};
+use mds_types::{ClusterId, Epoch, FeatureLevel, IncarnationId, NodeId, RequestId};
 use serde::{Deserialize, Serialize};
 
 use crate::control::{BirthPlan, RingRequest, Word};
@@ -92,6 +92,8 @@ pub(crate) enum Body {
     GoOver { plan: Box<Plan> },
     /// This start of mine knows features up to this level.
     Knows { level: FeatureLevel },
+    /// Please reach this epoch ahead of the schedule. It needs feature level 10.
+    WantEpoch { epoch: Epoch },
 }
 
 /// A message on its way round a broken link.

@@ -31,6 +31,11 @@ pub const fn prefix(database: u8) -> [u8; PREFIX_BYTES] {
     [0, b'{', tag_of(database), b'}']
 }
 
+/// The slot of a database's keys.
+pub fn slot_of_database(database: u8) -> u16 {
+    mds_types::slot::slot_of(&prefix(database))
+}
+
 /// The stored key for a client's key.
 pub fn key_in(database: u8, key: &[u8]) -> Bytes {
     let database = mds_types::planted!(DatabasesMixed => database & !1, else database);

@@ -86,7 +86,7 @@ pub use types::hash::times::{FieldTimes, key_expiry};
 pub use types::keys::{Wait, type_name};
 pub use types::sort::{check_sorted_slots, sorts_by_pattern};
 pub use types::stream::entries_added;
-pub use working_set::{Found, Published, Stored, WorkingSet};
+pub use working_set::{Found, Published, Source, Stored, WorkingSet};
 
 /// Why a command is refused, as its client hears it.
 pub type Refusal = Cow<'static, str>;

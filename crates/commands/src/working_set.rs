@@ -2,8 +2,9 @@
 //!
 //! **Invariants**
 //!
-//! 1. A key that the caller has not placed is absent to commands, and is listed in
-//!    [`WorkingSet::missing`]. The caller must read it and run the commands again.
+//! 1. A key that the caller has not placed, and that its [`Source`] does not know, is absent to
+//!    commands and is listed in [`WorkingSet::missing`]. The caller must read it and run the
+//!    commands again.
 //! 2. Only changed keys are returned for storing.
 //! 3. No key holds an empty collection.
 //!
@@ -11,6 +12,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use indexmap::IndexMap;
@@ -79,6 +81,12 @@ pub struct Stored {
     pub expires_at_ms: Option<u64>,
 }
 
+/// Supplies keys and pages when commands first use them.
+pub trait Source: std::fmt::Debug {
+    /// The stored state of a key, under its client's name for it. `None` if that is not at hand.
+    fn find(&self, key: &Bytes) -> Option<Option<Found>>;
+}
+
 /// A key.
 #[derive(Clone, Debug, Default)]
 struct Cell {
@@ -121,6 +129,7 @@ pub struct Published {
 #[derive(Debug)]
 pub struct WorkingSet {
     cells: IndexMap<Bytes, Cell>,
+    source: Option<Rc<dyn Source>>,
     missing: Vec<Bytes>,
     /// The keys that existed when they were placed.
     keys_found: usize,
@@ -168,6 +177,7 @@ impl WorkingSet {
     pub fn new(now_ms: u64, bytes_max: usize, seed: u64) -> WorkingSet {
         WorkingSet {
             cells: IndexMap::new(),
+            source: None,
             missing: Vec::new(),
             keys_found: 0,
             edited: Vec::new(),
@@ -276,6 +286,20 @@ impl WorkingSet {
         self.reader.set_lender(Box::new(lender), pages_max);
     }
 
+    /// Takes all keys that were not placed from a source, and up to `pages_max` pages.
+    pub fn set_source(&mut self, source: Rc<dyn Source>, pages_max: usize) {
+        self.source = Some(source.clone());
+        self.lend(pages_max, move |name| match source.find(name)??.body {
+            Body::Collection(Collection::Page, page) => Some(page),
+            _ => None,
+        });
+    }
+
+    /// Takes a key from the source, unless it was placed or used before.
+    pub fn load(&mut self, key: &Bytes) {
+        self.index_of(key);
+    }
+
     /// Stops commands that need more than the [free memory](PageCache::with_free_memory).
     pub fn limit_memory(&mut self, cache: &PageCache) {
         self.reader.limit_memory(cache);
@@ -353,7 +377,11 @@ impl WorkingSet {
         }
         self.names_trees |= trees > 0;
         for (name, page) in written {
-            let index = self.index_of(&name);
+            // Paxos needs a promise for each page that it overwrites. A source need not read it.
+            let index = match self.source {
+                Some(_) => self.cells.insert_full(name, Cell::default()).0,
+                None => self.index_of(&name),
+            };
             let value = page.map(|page| Value {
                 data: Data::Closed(Collection::Page, page),
                 expires_at_ms: None,
@@ -549,6 +577,9 @@ impl WorkingSet {
     /// As [`WorkingSet::run`].
     pub fn run_spec(&mut self, spec: &'static Spec, words: &[Bytes]) -> Result<Reply, Refusal> {
         let row = words.get(1).map_or(spec, |argument| spec.resolve(argument));
+        if self.source.is_some() && row.takes(words.len()) {
+            row.keys.of(words).for_each(|at| self.load(&words[at]));
+        }
         let existed = self.existing_keys(row, words);
         let outcome = self.call(spec, words);
         self.publish_events(existed, outcome.is_ok());
@@ -708,6 +739,12 @@ impl WorkingSet {
 
     fn index_of(&mut self, key: &Bytes) -> usize {
         if let Some(index) = self.cells.get_index_of(key) {
+            return index;
+        }
+        if let Some(found) = self.source.as_ref().and_then(|it| it.find(key)) {
+            // The key is new, so it gets the next index.
+            let index = self.cells.len();
+            self.place_or_bury(key.clone(), found);
             return index;
         }
         self.missing.push(key.clone());

@@ -8,10 +8,13 @@
 //! 3. Its writes and replies are valid only if no key is [missing](Effects::missing) and no page is
 //!    [torn](Effects::is_torn). Otherwise the caller reads more, and starts again.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
 use mds_commands::database::{client_key, database_of, key_in};
 use mds_commands::{
-    Events, Found, Growth, PageCache, Published, Reply, Sizes, Stored, WorkingSet, is_in_pages,
+    Events, Found, Growth, PageCache, Published, Reply, Sizes, Source, Stored, WorkingSet,
+    is_in_pages,
 };
 use mds_types::{FeatureLevel, Record, Version};
 
@@ -19,6 +22,9 @@ use crate::{Allowance, Program};
 
 /// The most keys that one program may use besides those that its execution starts with.
 const KEYS_MAX: usize = 1 << 20;
+
+/// The bytes that one command with a source may copy out of paged strings.
+const ASSEMBLED_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// All inputs of an execution other than programs and records.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +45,18 @@ pub struct Environment {
     pub events: Events,
     /// Whether commands may add data.
     pub growth: Growth,
+}
+
+impl Environment {
+    fn working_set(&self, database: Option<u8>, pages: &PageCache) -> WorkingSet {
+        let mut db = WorkingSet::new(self.now_ms, self.value_bytes_max, self.seed);
+        db.set_trees(self.tree_name, self.sizes);
+        db.set_level(self.level);
+        db.set_growth(self.growth);
+        db.limit_memory(pages);
+        db.tell(self.events, database.unwrap_or(0));
+        db
+    }
 }
 
 /// Programs that run one after the other on the same records. Each sees the writes of the earlier.
@@ -83,16 +101,7 @@ impl<'a> Execution<'a> {
         (pages, pages_max): (&PageCache, usize),
     ) -> Execution<'a> {
         let database = keys.first().and_then(|key| database_of(key));
-        let mut db = WorkingSet::new(
-            environment.now_ms,
-            environment.value_bytes_max,
-            environment.seed,
-        );
-        db.set_trees(environment.tree_name, environment.sizes);
-        db.set_level(environment.level);
-        db.set_growth(environment.growth);
-        db.limit_memory(pages);
-        db.tell(environment.events, database.unwrap_or(0));
+        let mut db = environment.working_set(database, pages);
         for (key, record) in keys.iter().zip(records) {
             db.place_or_bury(client_key(key), record.map(Found::of));
         }
@@ -106,6 +115,41 @@ impl<'a> Execution<'a> {
             database,
             is_blind: !has_purged,
         }
+    }
+
+    /// Takes the keys of a database from a source when programs use them, and up to `pages_max`
+    /// pages. The cache only tells how much memory is free.
+    pub fn with_source(
+        environment: Environment,
+        database: u8,
+        source: Rc<dyn Source>,
+        (pages, pages_max): (&PageCache, usize),
+    ) -> Execution<'a> {
+        let mut db = environment.working_set(Some(database), pages);
+        db.set_source(source, pages_max);
+        db.set_assembled_bytes_max(ASSEMBLED_BYTES_MAX);
+        Execution {
+            db,
+            keys: &[],
+            database: Some(database),
+            is_blind: false,
+        }
+    }
+
+    /// Takes the keys that the next program names from the source.
+    pub fn load(&mut self, keys: &[Bytes]) {
+        keys.iter().for_each(|key| self.db.load(&client_key(key)));
+        self.db.purge_for_events();
+    }
+
+    /// Whether a key that was loaded exists, and when it expires.
+    pub fn expiry_of(&mut self, key: &Bytes) -> Option<Option<u64>> {
+        self.db.expiry_of(&client_key(key))
+    }
+
+    /// Whether programs have used a key or a page that was not among the inputs.
+    pub fn lacks_input(&self) -> bool {
+        !self.db.missing().is_empty() || self.db.is_short_of_pages()
     }
 
     /// Runs a program and returns its reply. `None`: it needs a larger allowance, and has changed

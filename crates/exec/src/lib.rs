@@ -10,11 +10,13 @@
 //! | `execution.rs` | programs and stored records in, replies and writes out |
 //! | `transaction.rs` | `MULTI` to `EXEC`, and batches of pipelined commands |
 //! | `load.rs` | the batches of an import, which take effect exactly once |
+//! | `maintenance.rs` | eviction and garbage collection |
 //! | `lua/` | scripts and functions |
 
 mod execution;
 mod load;
 mod lua;
+mod maintenance;
 mod program;
 mod transaction;
 mod words;
@@ -22,5 +24,6 @@ mod words;
 pub use execution::{Effects, Environment, Execution};
 pub use load::{LoadBatch, Loaded};
 pub use lua::*;
-pub use program::{Maintenance, Program};
+pub use maintenance::Maintenance;
+pub use program::Program;
 pub use transaction::{COMMANDS_MAX, Transaction, Watched};

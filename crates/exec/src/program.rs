@@ -11,12 +11,10 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::{
-    Eviction, Expiry, Flags, Growth, OrphanList, Reply, Spec, Sweep, WorkingSet, find,
-};
+use mds_commands::{Flags, Growth, Reply, Spec, WorkingSet, find};
 
 use crate::load::BRIEF_WORDS_MAX;
-use crate::{Allowance, Answers, LoadBatch, Needs, Script, TIME_MAX, Trace, Transaction};
+use crate::{Allowance, Answers, LoadBatch, Maintenance, Needs, Script, TIME_MAX, Trace, Transaction};
 
 /// The word before those of a [traced](Program::traced) program.
 const TRACED: &str = "mds.traced";
@@ -35,19 +33,6 @@ enum Kind {
     Transaction(Arc<Transaction>),
     Load(Arc<LoadBatch>),
     Maintenance(Box<Maintenance>),
-}
-
-/// Work that a node starts itself. It has no words, and is never sent to another node.
-#[derive(Clone, Debug)]
-pub enum Maintenance {
-    /// Deletes the pages of a collection that no longer exists.
-    Sweep(Sweep),
-    /// Deletes pages that a collection has cut off.
-    OrphanList(OrphanList),
-    /// Evicts keys from a database that exceeds its memory limit.
-    Eviction(Eviction),
-    /// Deletes expired keys and hash fields, and replies with the number of each.
-    Expiry(Expiry),
 }
 
 impl Program {
@@ -179,6 +164,15 @@ impl Program {
         self.spec().is_none_or(Spec::may_unblock)
     }
 
+    /// Whether it is a script, or a transaction with one.
+    pub fn has_scripts(&self) -> bool {
+        match &self.kind {
+            Kind::Script(_) => true,
+            Kind::Transaction(transaction) => transaction.has_scripts(),
+            Kind::Command(_) | Kind::Load(_) | Kind::Maintenance(_) => false,
+        }
+    }
+
     /// Whether it may use keys that it does not name.
     pub fn finds_keys(&self) -> bool {
         match &self.kind {
@@ -263,14 +257,7 @@ impl Program {
                 return None;
             }
             Kind::Load(batch) => batch.run(db),
-            Kind::Maintenance(task) => match &**task {
-                Maintenance::Sweep(sweep) => sweep.run(db).map_or(Reply::Nil, Reply::length),
-                Maintenance::OrphanList(list) => Reply::length(list.run(db)),
-                Maintenance::Eviction(eviction) => Reply::length(eviction.run(db)),
-                Maintenance::Expiry(expiry) => {
-                    Reply::Array(expiry.run(db).map(Reply::length).into())
-                }
-            },
+            Kind::Maintenance(task) => task.run(db),
         })
     }
 }
@@ -296,7 +283,7 @@ impl From<Transaction> for Program {
 impl From<Maintenance> for Program {
     fn from(task: Maintenance) -> Program {
         Program {
-            words: Arc::default(),
+            words: task.words().into(),
             kind: Kind::Maintenance(Box::new(task)),
         }
     }

@@ -213,6 +213,10 @@ impl Transaction {
         !self.watched.is_empty()
     }
 
+    pub(crate) fn has_scripts(&self) -> bool {
+        self.commands.iter().any(Program::has_scripts)
+    }
+
     /// Whether one of its commands may use keys that it does not name.
     pub(crate) fn finds_keys(&self) -> bool {
         self.with_each_text_once().any(Program::finds_keys)

@@ -174,6 +174,12 @@ pub struct RequestOptions {
     /// The ID of the load that the request belongs to. Only such requests are served in the
     /// keyspaces of that load, and nothing has expired for them there.
     pub load: Option<u64>,
+    /// Its client may have other requests for the same database in flight. All of these take effect
+    /// in the order in which they were submitted, reads too.
+    pub is_pipelined: bool,
+    /// It is a client's command that only reads: `GET`, or the program of an `Update`. A sequencer
+    /// may answer it with [`Outcome::Evaluated`].
+    pub is_read_command: bool,
 }
 
 /// What a write is stamped with, once: the retry token. A retry carries all of it, because the same
@@ -245,6 +251,13 @@ pub enum Outcome {
         reply: Reply,
         /// The version that the key has now.
         version: Version,
+    },
+    /// Answer to a [read command](RequestOptions::is_read_command) that a sequencer has run.
+    Evaluated {
+        /// What Redis would say.
+        reply: Reply,
+        /// For each key that it names, in order: whether that exists, and when it expires.
+        found: Vec<Option<Option<u64>>>,
     },
     /// Answer to `Scan`.
     Page {

@@ -24,16 +24,18 @@ mod hints;
 mod orders;
 mod queries;
 mod queue;
+mod sequences;
 mod space;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mds_storage::Disk;
 use mds_storage::datadir;
 use mds_storage::hints::HintStore;
 use mds_storage::store::{
-    Ledger, Merged, PartitionLedger, PartitionState, Prepare, PrepareReply, Purpose, Store,
-    StoreError, WipeProgress,
+    Acceptors, Ledger, Merged, PartitionLedger, PartitionState, Prepare, PrepareReply, Purpose,
+    Store, StoreError, WipeProgress,
 };
 use mds_types::{ClusterId, Epoch, EpochFloors, Hlc, PartitionId, Record};
 
@@ -44,6 +46,7 @@ pub use hints::{HINT_BATCH_BYTES_MAX, HINT_SYNC_EVERY_MS};
 pub use orders::{LedgerOrder, ROWS_JOINED_MAX};
 pub use queries::{PAGE_BYTES_MAX, ReadAnswer, ReadQuery, read, read_in_memory};
 pub use queue::StoreQueue;
+pub use sequences::{Legacy, SequenceDone, SequenceOp, SequenceStep};
 
 /// Dead records removed with a group, at most.
 const REMOVALS_MAX: usize = 1_024;
@@ -76,7 +79,9 @@ impl Begun {
     /// told before [`StoreIo::finish`] is called.
     pub fn take_answers(&mut self) -> Option<StoreDone> {
         let are_orders_next = !self.rest.orders.is_empty();
-        let are_any = !self.done.merges.is_empty() || !self.done.asked.is_empty();
+        let are_any = !self.done.merges.is_empty()
+            || !self.done.asked.is_empty()
+            || !self.done.sequenced.is_empty();
         (are_orders_next && are_any).then(|| std::mem::take(&mut self.done))
     }
 }
@@ -96,6 +101,8 @@ pub struct StoreIo {
     searched: Option<(Arc<Ledger>, Arc<EpochFloors>)>,
     wants_wiping: bool,
     space: space::SpaceWatch,
+    /// The databases of which a batch was merged since the start.
+    sequenced: BTreeSet<u8>,
 }
 
 /// Records to merge, and who waits for what becomes of them.
@@ -120,6 +127,7 @@ impl StoreIo {
             searched: None,
             wants_wiping: true,
             space: space::SpaceWatch::default(),
+            sequenced: BTreeSet::new(),
             disk,
             store,
             hints,
@@ -142,6 +150,11 @@ impl StoreIo {
     /// What the store has promised.
     pub fn ledger(&self) -> Arc<Ledger> {
         self.ledger.clone()
+    }
+
+    /// What the store has promised and accepted of each database's sequence.
+    pub fn acceptors(&self) -> Acceptors {
+        self.store.reader().acceptors()
     }
 
     /// The first half of a group: what a client waits for.
@@ -172,6 +185,12 @@ impl StoreIo {
             // The next start knows less of what was here; this one knows all.
             tracing::warn!(%error, "cannot record in the WAL that Paxos is enabled");
         }
+        let batched = group
+            .sequences
+            .iter()
+            .map(SequenceOp::records)
+            .sum::<usize>();
+        let steps = self.step_sequences(std::mem::take(&mut group.sequences), &mut done);
         self.end_votes(group.take_ended());
         let asked = self.ask(std::mem::take(&mut group.asks), &mut done);
         let (tickets, mut merges) = (
@@ -205,9 +224,10 @@ impl StoreIo {
                 Err(error) => done.failed = Some(error.to_string()),
             }
         }
-        let removals_max = match merges.is_empty() {
-            true => REMOVALS_MAX,
-            false => REMOVALS_BETWEEN_MERGES_MAX + merges.len(),
+        self.sync_sequences(steps, &mut done);
+        let removals_max = match merges.len() + batched {
+            0 => REMOVALS_MAX,
+            written => REMOVALS_BETWEEN_MERGES_MAX + written,
         };
         Begun {
             rest: group,
@@ -396,6 +416,20 @@ impl StoreIo {
         })
     }
 
+    /// Writes to the store, and waits for the flusher if that is behind.
+    fn behind_flusher<T>(
+        &mut self,
+        mut write: impl FnMut(&mut Store) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        loop {
+            let result = write(&mut self.store);
+            let is_behind = matches!(result, Err(StoreError::Behind { .. }));
+            if !is_behind || !self.wait_for_flusher.as_mut().is_some_and(|wait| wait()) {
+                return result;
+            }
+        }
+    }
+
     fn merge(&mut self, to_merge: ToMerge<'_>, done: &mut StoreDone) {
         let ToMerge {
             tickets,
@@ -406,15 +440,7 @@ impl StoreIo {
         if merges.is_empty() {
             return;
         }
-        let mut result = self.store.merge_joint(merges, joints);
-        while let (Err(StoreError::Behind { .. }), Some(wait)) =
-            (&result, &mut self.wait_for_flusher)
-        {
-            if !wait() {
-                break;
-            }
-            result = self.store.merge_joint(merges, joints);
-        }
+        let result = self.behind_flusher(|store| store.merge_joint(merges, joints));
         match &result {
             Ok(_) => done.found_shortage = Some(None),
             Err(error) if error.shortage().is_some() => {

@@ -367,7 +367,7 @@ fn closed_tree(
     partition: PartitionId,
     epoch: Epoch,
 ) -> Result<Option<Tree>, StoreError> {
-    if epoch > reader.ledger().closed {
+    if epoch > reader.closed_in(partition) {
         return Ok(None);
     }
     let leaves = match reader.leaves(epoch, partition) {
@@ -396,8 +396,9 @@ fn compare(reader: &StoreReader, theirs: &RootOf) -> Result<Compared, StoreError
     if ledger.lacks_rows(theirs.partition) {
         return Ok(Compared::NotHere);
     }
-    if theirs.epoch > ledger.closed {
-        return Ok(Compared::NotClosed(ledger.closed));
+    let closed = reader.closed_in(theirs.partition);
+    if theirs.epoch > closed {
+        return Ok(Compared::NotClosed(closed));
     }
     Ok(match closed_tree(reader, theirs.partition, theirs.epoch)? {
         Some(tree) if tree.root() == theirs.root => Compared::Equal,

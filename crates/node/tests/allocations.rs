@@ -185,7 +185,7 @@ impl Trio {
         let mut cores = Vec::new();
         for (node, store) in (1..=NODES).zip(&stores) {
             let mut core = Core::new(CoreConfig::default(), view_of(NodeId(node), level), Hlc(0));
-            core.on_store_open(store.ledger(), Vec::new());
+            core.on_store_open(store.ledger(), &store.acceptors(), Vec::new());
             cores.push(core);
         }
         let mut wires = Vec::new();

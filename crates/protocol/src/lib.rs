@@ -19,6 +19,7 @@ mod golden;
 pub mod merkle;
 pub mod placement;
 pub mod quorum;
+pub mod sequence;
 pub mod verification;
 
 pub use placement::{NodeLoad, Placement};

@@ -80,6 +80,8 @@ pub(super) enum Then {
     Frequency(u8),
     /// What a vote has answered, whose result so many replicas have at least.
     Updated(u8),
+    /// What the sequencer has answered to a command that only reads these keys.
+    Read(Vec<Bytes>),
     /// OK: what is there is remembered, with whose keys it belongs to.
     Watching(Space),
 }
@@ -162,6 +164,7 @@ impl Then {
             (Ok(Outcome::Updated { reply, .. }), Then::Updated(replicas)) => {
                 Answer::Written(reply, replicas)
             }
+            (Ok(Outcome::Evaluated { reply, .. }), _) => Answer::Reply(reply),
             (Ok(_), _) => {
                 Answer::Reply(Reply::Error("ERR internal error: unexpected answer".into()))
             }
@@ -190,7 +193,7 @@ impl Then {
             }
             (Then::Type, Some(_)) => Reply::Status(type_name(None)),
             (Then::Type, None) => Reply::Status("none"),
-            (Then::Written | Then::Updated(_) | Then::Watching(_), _) => Reply::Ok,
+            (Then::Written | Then::Updated(_) | Then::Read(_) | Then::Watching(_), _) => Reply::Ok,
             (Then::Command(command), _) => {
                 let mut db = WorkingSet::new(now.wall_ms(), BYTES_MAX, now.mono_ns);
                 db.place(key.clone(), found);

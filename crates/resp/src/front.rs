@@ -7,7 +7,8 @@
 //! # Order
 //!
 //! Requests complete in any order; replies leave in the order of the commands. Each command has a
-//! slot in its connection; a reply that comes early waits in it. A command waits for earlier ones
+//! slot in its connection; a reply that comes early waits in it. In a database, the sequencer runs
+//! a connection's commands in their [`order`]. On the Cluster port a command waits for earlier ones
 //! on the same key, and the commands behind it wait too ([`Hazards`](super::hazards)), unless it
 //! can share their request ([`batch`](super::batch), [`series`](super::series)).
 //!
@@ -48,6 +49,7 @@ use super::errands::Running;
 use super::failover::SentinelSettings;
 use super::hazards::Access;
 use super::jobs::Job;
+use super::order;
 use super::pressure::HARMLESS_BYTES;
 use super::running::RunningJob;
 use super::series::{Joinable, Series};
@@ -187,8 +189,18 @@ impl RespFront {
             let Some(conn) = self.conns.get_mut(key) else {
                 return;
             };
-            if !may_start(conn, &action) {
-                let Some(action) = self.share(key, action, core) else {
+            let database = order::sequenced(conn, core.view().level);
+            let action = match database {
+                Some(database) => order::through_sequencer(conn, database, action),
+                None => action,
+            };
+            let has_to_wait = database.and_then(|it| order::has_to_wait(conn, it, &action));
+            if has_to_wait.unwrap_or_else(|| !may_start(conn, &action)) {
+                let unshared = match database {
+                    Some(_) => Some(action),
+                    None => self.share(key, action, core),
+                };
+                let Some(action) = unshared else {
                     continue;
                 };
                 if let Some(conn) = self.conns.get_mut(key) {
@@ -196,7 +208,7 @@ impl RespFront {
                 }
                 break;
             }
-            let has_more = !conn.input.is_empty();
+            let has_more = !conn.input.is_empty() && database.is_none();
             if !is_batched(&action) {
                 self.submit_batch(now, core);
             }
@@ -360,6 +372,9 @@ impl RespFront {
                 key: name,
                 then,
             } => {
+                let is_pipelined = matches!(access, Access::Ordered(_))
+                    && (conn.hazards.is_busy() || matches!(op, Op::Get { .. }));
+                let is_read_command = matches!(then, Then::Value | Then::Read(_));
                 conn.hazards.enter(std::slice::from_ref(&name), access);
                 let pending = Pending::Single {
                     conn: key,
@@ -370,14 +385,22 @@ impl RespFront {
                     then,
                     sharing: Vec::new(),
                 };
-                let options = conn.options(&op);
+                let options = RequestOptions {
+                    is_pipelined,
+                    is_read_command,
+                    ..conn.options(&op)
+                };
                 let request = request_of((op, space), options, core);
                 let pending = self.pending.insert(pending);
                 self.batch.requests.push((pending, request));
             }
             Action::Exec(mut queue, replicas) => {
                 queue.recheck(now, conn, &mut self.shared.refusals);
-                let action = commands::execute(now, conn, *queue, replicas, core.view().level);
+                let level = core.view().level;
+                let mut action = commands::execute(now, conn, *queue, replicas, level);
+                if let Some(database) = order::sequenced(conn, level) {
+                    action = order::through_sequencer(conn, database, action);
+                }
                 self.start(now, key, action, core);
             }
             Action::Listen(listening) => {
@@ -641,7 +664,15 @@ impl Frontend for RespFront {
                 then,
                 sharing,
             } => {
-                if then.looks_up() {
+                if let Ok(Outcome::Evaluated { found, .. }) = &result {
+                    let keys = match &then {
+                        Then::Read(keys) => keys,
+                        _ => std::slice::from_ref(&name),
+                    };
+                    for (key, found) in keys.iter().zip(found) {
+                        self.note_found(space, key, *found, core);
+                    }
+                } else if then.looks_up() {
                     for _ in 0..=sharing.len() {
                         self.note_look(space, &name, &result, core);
                     }

@@ -1,7 +1,9 @@
 //! Which commands of one pipeline may run together.
 //!
+//! A sequencer keeps the [order](super::order) of the commands for its database. For all others:
+//!
 //! **Invariant**: a connection has at most one request in flight for each key. The core keeps no
-//! order among requests in flight. A write can be refused and stamped again after its successor,
+//! order among such requests. A write can be refused and stamped again after its successor,
 //! or take a longer route; a read can be retried and return a newer value than its successor.
 //! Commands on one key are fast nevertheless, because they share requests
 //! ([`batch`](super::batch), [`series`](super::series)).
@@ -26,6 +28,8 @@ pub(super) enum Access {
     Handover,
     /// It may touch any key: nothing runs beside it.
     Everything,
+    /// The sequencer of this database runs it after the earlier ones of its kind.
+    Ordered(u8),
 }
 
 /// The commands of a connection that are in flight.
@@ -39,6 +43,10 @@ pub(super) struct Hazards {
     writing: usize,
     /// A command that walks over all keys is in flight.
     exclusive: bool,
+    /// Commands in flight that a sequencer orders, and its database.
+    ordered: (usize, u8),
+    /// Commands in flight that only count keys.
+    counting: usize,
 }
 
 impl Hazards {
@@ -49,11 +57,20 @@ impl Hazards {
             Access::Read | Access::Write => true,
             Access::Handover => self.writing == 0,
             Access::Everything => false,
+            Access::Ordered(database) => {
+                return !self.is_busy() || self.ordered == (self.running - self.counting, database);
+            }
         };
-        self.running == 0 || !self.exclusive && allows_others && keys.iter().all(is_free)
+        let is_shared = !self.exclusive && self.ordered.0 == 0;
+        self.running == 0 || is_shared && allows_others && keys.iter().all(is_free)
     }
 
-    /// Whether all commands in flight only read, or all write. Planted bugs ask this.
+    /// Whether a command that reads or writes keys is in flight.
+    pub(super) fn is_busy(&self) -> bool {
+        self.running > self.counting
+    }
+
+    /// Whether all commands in flight only read, or all write.
     pub(super) fn are_all(&self, access: Access) -> bool {
         let writing = if access == Access::Read {
             0
@@ -74,7 +91,11 @@ impl Hazards {
         }
         self.running += 1;
         self.writing += usize::from(access != Access::Read);
-        self.keys.extend(keys.iter().map(|key| xxh3_64(key)));
+        self.counting += usize::from(keys.is_empty());
+        match access {
+            Access::Ordered(database) => self.ordered = (self.ordered.0 + 1, database),
+            _ => self.keys.extend(keys.iter().map(|key| xxh3_64(key))),
+        }
     }
 
     pub(super) fn leave(&mut self, keys: &[Bytes], access: Access) {
@@ -83,6 +104,10 @@ impl Hazards {
         }
         self.running -= 1;
         self.writing -= usize::from(access != Access::Read);
+        self.counting -= usize::from(keys.is_empty());
+        if let Access::Ordered(_) = access {
+            return self.ordered.0 -= 1;
+        }
         for key in keys {
             self.keys.remove(&xxh3_64(key));
         }

@@ -31,23 +31,32 @@ impl RespFront {
         result: &Result<Outcome, RequestError>,
         core: &mut dyn Submit,
     ) {
-        match result {
-            Ok(Outcome::Read {
-                value: Some(_),
-                expires_at_ms,
-                ..
-            }) => {
-                self.shared.tally.hits += 1;
-                let trackers = &mut self.shared.trackers;
-                if let Some(at_ms) = expires_at_ms.filter(|_| trackers.wants_changes()) {
-                    trackers.table.note_expiry(&space.stored_name(key), at_ms);
-                }
-            }
-            Ok(Outcome::Read { value: None, .. }) => {
-                self.shared.tally.misses += 1;
-                self.tell_of_miss(space, key, core);
-            }
-            _ => {}
+        if let Ok(Outcome::Read {
+            value,
+            expires_at_ms,
+            ..
+        }) = result
+        {
+            self.note_found(space, key, value.as_ref().map(|_| *expires_at_ms), core);
+        }
+    }
+
+    /// A client has read a key. `found`: whether that exists, and when it expires.
+    pub(super) fn note_found(
+        &mut self,
+        space: Space,
+        key: &Bytes,
+        found: Option<Option<u64>>,
+        core: &mut dyn Submit,
+    ) {
+        let Some(expires_at_ms) = found else {
+            self.shared.tally.misses += 1;
+            return self.tell_of_miss(space, key, core);
+        };
+        self.shared.tally.hits += 1;
+        let trackers = &mut self.shared.trackers;
+        if let Some(at_ms) = expires_at_ms.filter(|_| trackers.wants_changes()) {
+            trackers.table.note_expiry(&space.stored_name(key), at_ms);
         }
     }
 

@@ -56,6 +56,7 @@ mod known_scripts;
 mod last_reads;
 mod monitor;
 mod news;
+mod order;
 mod output;
 mod output_limit;
 mod pause;

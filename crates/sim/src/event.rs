@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_node::api::{Outcome, Request, RequestError};
-use mds_node::core::LongRun;
+use mds_node::core::{LongRun, Run};
 use mds_node::store_io::{MergeResult, ReadQuery, StoreDone, Ticket};
 use mds_types::NodeId;
 
@@ -108,6 +108,8 @@ pub(crate) enum NodeEvent {
     Walk(Box<(Ticket, ReadQuery)>),
     /// A thread for scripts gets to these.
     LongRun(Box<LongRun>),
+    /// A thread for scripts runs commands of a database.
+    Run(Box<Run>),
     /// The flusher works.
     Flush,
     /// The control loop works off its inputs.
@@ -276,6 +278,7 @@ impl NodeEvent {
                 "walk"
             }
             NodeEvent::LongRun(_) => "long run",
+            NodeEvent::Run(_) => "sequenced run",
             NodeEvent::Flush => "flush",
             NodeEvent::ControlTurn => "control turn",
             NodeEvent::ControlTimer => "control timer",

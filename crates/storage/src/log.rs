@@ -53,6 +53,13 @@ pub(crate) const TIE_FRAME: u8 = 6;
 /// The kind of a frame that says that such a vote is decided: its keys are tied no more.
 pub(crate) const RELEASE_FRAME: u8 = 7;
 
+/// The kind of a frame that holds the state of a sequencer's acceptor.
+pub(crate) const SEQUENCE_FRAME: u8 = 8;
+
+/// The kind of a frame that holds a part of a batch. It counts only with the sequence frame that
+/// follows.
+pub(crate) const BATCH_FRAME: u8 = 9;
+
 /// Where a segment lies.
 pub(crate) fn segment_path(id: u64) -> String {
     format!("{LOG_DIR}/{id:010}{SUFFIX}")

@@ -45,6 +45,7 @@ mod recover;
 mod replaced;
 mod scan;
 mod scrub;
+mod sequence;
 mod shared;
 mod watermarks;
 mod wipe;
@@ -85,6 +86,7 @@ pub use self::options::{
 };
 pub use self::reader::{Lookup, StoreReader};
 pub use self::scrub::{RangeOf, Scrub, ScrubFinding, ScrubOptions, ScrubStep, SettledRange};
+pub use self::sequence::{Acceptors, Applied, SequenceRefusal};
 pub use self::shared::StoreStats;
 pub use self::watermarks::{SettleOutcome, Settlement};
 pub use self::wipe::WipeProgress;
@@ -102,6 +104,8 @@ pub enum Purpose {
         /// What it was computed from; nothing, if it only overwrites.
         base: Option<Version>,
     },
+    /// A record of a committed batch of a sequencer.
+    Batch,
     /// A write that this replica missed, kept for it by a coordinator.
     Hint,
     /// A coordinator saw that this replica is behind.
@@ -433,23 +437,8 @@ impl Store {
         let rows_alone = accepted.iter().filter(is_alone).count();
         self.shared.add(Counter::RowsAlone, rows_alone as u64);
         let mut tables = self.shared.tables.write();
-        for (accepted, place) in accepted.iter().zip(places) {
-            let (partition, record) = (accepted.partition, accepted.record);
-            let payload = encoded.slice(place);
-            match accepted.what {
-                What::Record => {
-                    let old = tables.active.put(partition, record, payload);
-                    self.replaced.note(accepted, old, &mut tables.active);
-                }
-                What::Removal => tables.active.put_gone(partition, record, payload),
-                What::RowAlone(rank) => {
-                    // The log's bytes, not the record's: those may belong to something larger.
-                    let key = payload.slice(payload.len() - record.key.len()..);
-                    tables.active.put_aside(partition, record.epoch, key, rank);
-                }
-            }
-            tables.index.apply(record.epoch, partition, accepted.index);
-        }
+        let payloads = places.into_iter().map(|place| encoded.slice(place));
+        tables.enter(accepted, payloads, &mut self.replaced);
         for joint in joints.iter().filter(is_new) {
             tables.intents.insert(&joint.intent);
             planted!(TieEndsAtStore => {
@@ -508,7 +497,7 @@ impl Store {
     /// whether it did.
     fn make_room(&mut self, bytes: usize) -> Result<bool, StoreError> {
         let segment = self.log.id();
-        let length = self.log.len() + bytes as u64;
+        let length = self.segment_bytes() + bytes as u64;
         let overhead = self.shared.tables.read().active.overhead_bytes();
         let is_table_full = length + overhead as u64 > self.shared.options.table_bytes_max as u64;
         if length > self.segment_bytes_max() || is_table_full {
@@ -537,6 +526,7 @@ impl Store {
         for intent in self.shared.tables.read().intents.iter() {
             let _ = encoder.push_with(TIE_FRAME, |out| intents::put(intent, 0, out));
         }
+        self.put_acceptors(encoder);
     }
 
     /// Starts a new segment, if that can be done now; nothing depends on when.
@@ -691,9 +681,36 @@ struct Tables {
     index: EpochIndex,
     /// Keys that are tied together.
     intents: Intents,
+    /// What this replica has promised and accepted of each database's sequence.
+    acceptors: Acceptors,
 }
 
 impl Tables {
+    /// Makes what is in the WAL visible. `payloads` are the binary forms, one for each.
+    fn enter(
+        &mut self,
+        accepted: &[Accepted<'_>],
+        payloads: impl Iterator<Item = Bytes>,
+        replaced: &mut Replaced,
+    ) {
+        for (accepted, payload) in accepted.iter().zip(payloads) {
+            let (partition, record) = (accepted.partition, accepted.record);
+            match accepted.what {
+                What::Record => {
+                    let old = self.active.put(partition, record, payload);
+                    replaced.note(accepted, old, &mut self.active);
+                }
+                What::Removal => self.active.put_gone(partition, record, payload),
+                What::RowAlone(rank) => {
+                    // The log's bytes, not the record's: those may belong to something larger.
+                    let key = payload.slice(payload.len() - record.key.len()..);
+                    self.active.put_aside(partition, record.epoch, key, rank);
+                }
+            }
+            self.index.apply(record.epoch, partition, accepted.index);
+        }
+    }
+
     /// The newest record of a key, if it is here, or that it is gone.
     fn get(&self, key: &[u8]) -> Option<&Entry> {
         self.active.get(key).or_else(|| self.get_older(key))

@@ -75,8 +75,11 @@ impl FeatureLevel {
     /// Large strings are stored in pages, and small changes of collections write fewer bytes.
     pub const PAGED_STRINGS: FeatureLevel = FeatureLevel(9);
 
+    /// A sequencer orders all commands of a database.
+    pub const SEQUENCER: FeatureLevel = FeatureLevel(10);
+
     /// What this version knows.
-    pub const KNOWN: FeatureLevel = FeatureLevel(9);
+    pub const KNOWN: FeatureLevel = FeatureLevel(10);
 }
 
 impl fmt::Display for FeatureLevel {

@@ -214,11 +214,59 @@ pub enum Mutation {
     // Health.
     /// A node that does not answer is counted as serving.
     SilentNodeIsWell,
+
+    // The sequencer.
+    /// An acceptor accepts a batch below its promise.
+    BatchPassesPromise,
+    /// The promise to a sequencer is not written to the WAL.
+    SequencePromiseForgotten,
+    /// The records of a batch are merged before it is committed.
+    BatchVisibleAtOnce,
+    /// A new sequencer does not propose the last batch again.
+    HeadNotAdopted,
+    /// A last batch that is committed is proposed again without its records.
+    BareHeadProposed,
+    /// A pending batch of an older ballot is always dropped.
+    PendingAlwaysDropped,
+    /// A pending batch is always merged when the next one arrives.
+    PendingAlwaysApplied,
+    /// A batch that is proposed again is named after the new ballot.
+    HeadRenamed,
+    /// A delayed batch replaces a later one of the same ballot.
+    LateBatchReplaces,
+    /// A sequencer that has missed batches reads only its own replica.
+    GapIgnored,
+    /// A replica answers a fetch without its committed pending batch.
+    FetchIgnoresPending,
+    /// A quorum read ignores pending batches.
+    PendingFlagIgnored,
+    /// A sequencer answers reads without a majority.
+    ReadsUnconfirmed,
+    /// A command that is sent again runs again.
+    ResentRunsAgain,
+    /// A read that is sent again runs behind a later write of its connection.
+    ReadReplyNotKept,
+    /// A plain write goes to a database's replicas without the sequencer.
+    WeakWritePassesSequencer,
+    /// A new replica is ready before it has accepted a batch.
+    ReadyWithoutBatch,
+    /// An acceptor accepts a batch of a closed epoch.
+    BatchInClosedEpoch,
+    /// An epoch is settled while a batch of it is pending.
+    PendingBatchSettled,
+    /// All commands of a batch have one version.
+    OneStampPerBatch,
+    /// A wiped replica still counts as complete.
+    WipeLeavesNoGap,
+    /// The first batch does not rewrite the keys that have a write intent.
+    IntentsNotRewritten,
+    /// A connection to a database orders only its commands on one key.
+    PipelineOrderedByKey,
 }
 
 impl Mutation {
     /// All planted bugs.
-    pub const ALL: [Mutation; 92] = [
+    pub const ALL: [Mutation; 115] = [
         Mutation::StampInSeconds,
         Mutation::ClockMarkForgotten,
         Mutation::MergeByArrival,
@@ -311,6 +359,29 @@ impl Mutation {
         Mutation::PipelinedReadsRace,
         Mutation::FrontOnMachineClock,
         Mutation::SilentNodeIsWell,
+        Mutation::BatchPassesPromise,
+        Mutation::SequencePromiseForgotten,
+        Mutation::BatchVisibleAtOnce,
+        Mutation::HeadNotAdopted,
+        Mutation::BareHeadProposed,
+        Mutation::PendingAlwaysDropped,
+        Mutation::PendingAlwaysApplied,
+        Mutation::HeadRenamed,
+        Mutation::LateBatchReplaces,
+        Mutation::GapIgnored,
+        Mutation::FetchIgnoresPending,
+        Mutation::PendingFlagIgnored,
+        Mutation::ReadsUnconfirmed,
+        Mutation::ResentRunsAgain,
+        Mutation::ReadReplyNotKept,
+        Mutation::WeakWritePassesSequencer,
+        Mutation::ReadyWithoutBatch,
+        Mutation::BatchInClosedEpoch,
+        Mutation::PendingBatchSettled,
+        Mutation::OneStampPerBatch,
+        Mutation::WipeLeavesNoGap,
+        Mutation::IntentsNotRewritten,
+        Mutation::PipelineOrderedByKey,
     ];
 
     /// Whether a run of the simulator can show it. What cannot be shown there is caught by a test

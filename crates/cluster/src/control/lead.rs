@@ -20,11 +20,15 @@ use super::local::LocalNode;
 use super::report::Clocks;
 use super::watch::RingWatch;
 
+/// An epoch that is ended early lasts this long, so that all coordinators learn of it.
+const WANTED_EPOCH_NS_MIN: u64 = 2_000_000_000;
+
 /// When the leader advances the epoch next.
 struct EpochClock {
     interval_ns: Option<u64>,
-    /// The epoch last seen while leading, and when the next one is due.
+    /// The epoch last seen while leading, and since when.
     running: Option<(Epoch, u64)>,
+    wanted: Epoch,
 }
 
 impl EpochClock {
@@ -33,6 +37,7 @@ impl EpochClock {
         EpochClock {
             interval_ns,
             running: None,
+            wanted: Epoch(0),
         }
     }
 
@@ -43,9 +48,12 @@ impl EpochClock {
             return false;
         };
         match self.running {
-            Some((seen, due_ns)) if seen == epoch => now_ns >= due_ns,
+            Some((seen, since_ns)) if seen == epoch => {
+                let lasted_ns = now_ns.saturating_sub(since_ns);
+                lasted_ns >= interval_ns || self.wanted > epoch && lasted_ns >= WANTED_EPOCH_NS_MIN
+            }
             _ => {
-                self.running = Some((epoch, now_ns.saturating_add(interval_ns)));
+                self.running = Some((epoch, now_ns));
                 false
             }
         }
@@ -64,6 +72,11 @@ impl Leading {
             epoch: EpochClock::new(epoch_interval_ms),
             watch: RingWatch::default(),
         }
+    }
+
+    /// A member wants this epoch ahead of the schedule.
+    pub(super) fn want_epoch(&mut self, epoch: Epoch) {
+        self.epoch.wanted = self.epoch.wanted.max(epoch);
     }
 
     /// Does the next thing that a leader has to see to, if this node leads.

@@ -160,6 +160,7 @@ impl Control {
             }
             // It is not over: what its sender waits for will come.
             Body::WhichStart => {}
+            Body::WantEpoch { epoch } => self.leading.want_epoch(epoch),
             Body::RingRequest {
                 id,
                 change_id,

@@ -70,7 +70,7 @@ use std::sync::Arc;
 use mds_raft::state::check_info;
 use mds_storage::Disk;
 use mds_storage::datadir::DataDir;
-use mds_types::{FeatureLevel, NodeId, TopologyVersion};
+use mds_types::{Epoch, FeatureLevel, NodeId, TopologyVersion};
 
 use crate::gossip;
 use crate::view::ClusterView;
@@ -223,6 +223,11 @@ impl Control {
         self.reports.ready(version);
     }
 
+    /// Asks the leader to reach this epoch ahead of its schedule, so that earlier ones are verified.
+    pub fn want_epoch(&mut self, epoch: Epoch) {
+        self.reports.want_epoch(epoch);
+    }
+
     /// Fires timers and runs tasks until nothing is left to do now. `wall_us` is the physical
     /// clock, microseconds since 1970: floors of epochs are made of it, nothing else.
     pub fn turn(&mut self, mono_ns: u64, wall_us: u64) {
@@ -272,6 +277,7 @@ impl Control {
         self.birth.invite(local);
         self.announcing.announce(local);
         self.reports.send(local);
+        self.leading.want_epoch(self.reports.wanted_epoch());
         self.ring_changes.pass_on(local);
         let plan = self.birth.plan();
         self.knowledge.tell(local);

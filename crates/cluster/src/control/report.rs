@@ -1,5 +1,5 @@
 //! What a member reports to the cluster: versions of the ring that it has acknowledged, that it is
-//! ready, and its clock.
+//! ready, an epoch that it wants early, and its clock.
 //!
 //! Reports are repeated until the agreed state shows them: messages get lost and leaders change.
 //! The clock comes with every control message; a leader hears a member's at each heartbeat.
@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use mds_raft::state::{ClusterState, Command};
-use mds_types::{Hlc, NodeId, RingStage, TopologyVersion};
+use mds_types::{Epoch, Hlc, NodeId, RingStage, TopologyVersion};
 
 use super::local::LocalNode;
 use crate::view::Standing;
@@ -26,10 +26,20 @@ const CLOCK_HEARD_NS: u64 = 10_000_000_000;
 pub(super) struct Reports {
     acked: TopologyVersion,
     ready: TopologyVersion,
+    wanted_epoch: Epoch,
     next_ns: u64,
 }
 
 impl Reports {
+    pub(super) fn want_epoch(&mut self, epoch: Epoch) {
+        self.wanted_epoch = self.wanted_epoch.max(epoch);
+    }
+
+    /// The epoch that this node has asked for.
+    pub(super) fn wanted_epoch(&self) -> Epoch {
+        self.wanted_epoch
+    }
+
     pub(super) fn acked(&mut self, version: TopologyVersion) {
         if version > self.acked {
             self.acked = version;
@@ -79,11 +89,16 @@ impl Reports {
         }
         let missing = |state: &ClusterState| self.missing(state, local.me);
         let missing = local.consensus.state(missing).unwrap_or_default();
-        if missing.is_empty() {
+        let wanted = self.wanted_epoch;
+        let wants_epoch = local.consensus.state(|state| state.epoch < wanted) == Some(true);
+        if missing.is_empty() && !wants_epoch {
             return;
         }
         self.next_ns = local.now_ns + REPORT_EVERY_NS;
         let leader = local.consensus.leader();
+        if let Some(leader) = leader.filter(|leader| wants_epoch && *leader != local.me) {
+            local.outbox.send(leader, Body::WantEpoch { epoch: wanted });
+        }
         for command in missing {
             if leader == Some(local.me) {
                 // What came of it shows in the agreed state.

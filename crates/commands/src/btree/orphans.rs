@@ -90,6 +90,11 @@ impl OrphanList {
         (list > tree.before_orphan_lists()).then_some(OrphanList { tree, list })
     }
 
+    /// The name of the page that holds the list.
+    pub fn page(&self) -> &Bytes {
+        &self.list
+    }
+
     /// Deletes the list and its pages, if they still exist. Returns the number of pages deleted.
     pub fn run(&self, db: &mut WorkingSet) -> usize {
         let mut count = 0;

@@ -53,6 +53,15 @@ impl CoreConfig {
         u64::from(timeout_ms.unwrap_or(self.request_timeout_ms).max(1)) * 1_000_000
     }
 
+    /// Refuses a value of so many bytes if it is too long.
+    pub(super) fn check_value(&self, bytes: usize) -> Result<(), RequestError> {
+        let (what, limit) = ("value", self.value_bytes_max);
+        match bytes > limit {
+            true => Err(RequestError::TooLarge { what, bytes, limit }),
+            false => Ok(()),
+        }
+    }
+
     /// The refusal of a request that would exceed `pending_bytes_max`. It names the memory limit if
     /// that is what has set the bound.
     pub(super) fn too_many_bytes(&self) -> RequestError {

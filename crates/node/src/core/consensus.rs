@@ -7,12 +7,14 @@ use mds_types::Epoch;
 
 use super::paxos::{Caller, Completion, Context, LongRunDone, Output, Proposer, reply_to_peer};
 use super::requests::OpKind;
+use super::sequencer::Sequencers;
 use super::{CLOSED_BEHIND, Core};
 use crate::api::{MachineTime, Now, Outcome};
 
 impl Core {
-    /// The proposer, and the parts of the core that it may use. Its outputs are not delivered.
-    pub(super) fn proposer(&mut self, now: Now) -> (&mut Proposer, Context<'_>) {
+    /// The proposer, the sequencers, and the parts of the core that they may use. Their outputs are
+    /// not delivered.
+    pub(super) fn consensus(&mut self, now: Now) -> (&mut Proposer, &mut Sequencers, Context<'_>) {
         let context = Context {
             now,
             is_serving: self.is_replica_serving(),
@@ -31,7 +33,7 @@ impl Core {
             pending_bytes: &mut self.pending_bytes,
             stats: &mut self.stats,
         };
-        (&mut self.proposer, context)
+        (&mut self.proposer, &mut self.sequencers, context)
     }
 
     /// Calls the proposer, and delivers its outputs.
@@ -40,7 +42,7 @@ impl Core {
         now: Now,
         call: impl FnOnce(&mut Proposer, &mut Context<'_>) -> T,
     ) -> T {
-        let (proposer, mut context) = self.proposer(now);
+        let (proposer, _, mut context) = self.consensus(now);
         let result = call(proposer, &mut context);
         if !self.proposer.outputs.is_empty() {
             self.deliver(now);
@@ -67,6 +69,7 @@ impl Core {
                 Output::ExpiryDisputed(partition) => {
                     self.with_keyspace(now, |it, cx| it.gc.retry(cx, partition))
                 }
+                Output::Sequenced(database) => self.end_rounds_in(now, database),
                 Output::EpochClosed(node, Epoch(closed)) => {
                     let epoch = Epoch(closed.saturating_add(CLOSED_BEHIND));
                     self.readiness.heard_epoch(node, epoch);
@@ -111,8 +114,8 @@ impl Core {
         self.with_proposer(now, |proposer, cx| proposer.on_long_run(cx, done));
     }
 
-    /// Operations in flight, those of the proposer included.
+    /// Operations in flight, those of the proposer and the forwarders included.
     pub(super) fn operations(&self) -> usize {
-        self.pending.len() + self.proposer.len()
+        self.pending.len() + self.proposer.len() + self.sequencers.unanswered()
     }
 }

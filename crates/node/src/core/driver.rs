@@ -7,7 +7,7 @@
 use bytes::{Bytes, BytesMut};
 use mds_types::NodeId;
 
-use super::{Core, Inquiry, LinkId, LongRun};
+use super::{Core, Inquiry, LinkId, LongRun, Run};
 use crate::api::{MachineTime, Now, Outcome, RequestError, Tag};
 use crate::front::ChangeReport;
 use crate::store_io::{ReadQuery, StoreBatch, Ticket};
@@ -21,6 +21,12 @@ pub trait Driver {
     /// Commands for another thread. Each run is answered by [`Core::on_long_run`], now or later.
     fn run(&mut self, core: &mut Core, now: MachineTime, run: LongRun) {
         core.on_long_run(now, run.run(now));
+    }
+
+    /// Commands of a database, for [`Run::run_briefly`] here or [`Run::run`] on another thread.
+    /// Each run is answered by [`Core::on_run`], now or later.
+    fn sequence(&mut self, core: &mut Core, now: MachineTime, run: Run) {
+        core.on_run(now, run.run(None));
     }
 
     /// Answers for front-ends, which may submit further requests at once.
@@ -102,6 +108,12 @@ impl Core {
         for run in std::mem::take(&mut self.proposer.evaluator.long_runs) {
             driver.run(self, now, run);
         }
+        if self.sequencers.has_runs() {
+            for run in self.sequencers.take_runs() {
+                driver.sequence(self, now, run);
+            }
+            self.settle(now);
+        }
         let changes = &mut self.keyspace.changes;
         changes.end_turn(now.mono_ns, &self.view, &mut self.links, driver);
         let mut answers = std::mem::take(&mut self.done);
@@ -143,6 +155,8 @@ impl Core {
             || !self.store.reads.is_empty()
             || !self.done.is_empty()
             || !self.proposer.evaluator.long_runs.is_empty()
+            || self.sequencers.has_work()
+            || self.sequencers.has_runs()
             || self.keyspace.gc.can_continue()
             || self.turns.is_next_due()
     }

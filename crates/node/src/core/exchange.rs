@@ -91,6 +91,8 @@ pub(crate) struct Reading {
     pub(super) settled: Epoch,
     /// The record may be half of what a vote on several keys has stored.
     pub(super) is_tied: bool,
+    /// Only the sequencer of its database knows whether the record is current.
+    pub(super) is_pending: bool,
 }
 
 impl ReplicaRequest {
@@ -520,6 +522,7 @@ impl Core {
                     record: None,
                     settled: Epoch(reply.settled),
                     is_tied: reply.is_tied,
+                    is_pending: reply.is_pending,
                 };
                 let reading = match reply.record.map(record) {
                     None => ReplicaReply::Get(status_of(reply.status), reading),
@@ -674,6 +677,7 @@ fn to_wire(id: u64, reply: ReplicaReply) -> Message {
             record: reading.record.as_ref().map(encode),
             settled: reading.settled.0,
             is_tied: reading.is_tied,
+            is_pending: reading.is_pending,
             moments: None,
         }),
         ReplicaReply::Page(status, page) => Message::ScanReply(ScanReply {

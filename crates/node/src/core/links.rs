@@ -16,13 +16,13 @@
 
 use std::collections::BTreeMap;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use mds_types::NodeId;
 
 use super::pulse::TICK_NS;
 use crate::api::Now;
 use crate::memory::Budget;
-use crate::wire::{self, GetReply, Message, Ping, Promise, ScanReply, Status};
+use crate::wire::{self, GetReply, Message, Part, Ping, Promise, ScanReply, Status, WireError};
 
 /// Names one connection for as long as it lives; never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -90,6 +90,8 @@ struct Link {
     left_at_tick: u64,
     /// What `appended` was when the peer was last heard.
     appended_when_heard: u64,
+    /// The parts of a long message that have arrived so far.
+    parts: BytesMut,
 }
 
 impl Link {
@@ -147,6 +149,7 @@ impl Links {
             appended: 0,
             left_at_tick: 0,
             appended_when_heard: 0,
+            parts: BytesMut::new(),
         };
         let link = self.links.entry(id).or_insert(link);
         if direction == Direction::Dialled {
@@ -285,6 +288,35 @@ impl Links {
         } else {
             self.replies_dropped += 1;
         }
+    }
+
+    /// Puts a reply on its link that must not be lost while later ones arrive. If too much waits
+    /// already, the link is closed instead.
+    pub(crate) fn reply_in_order(&mut self, id: LinkId, message: &Message) {
+        let Some(link) = self.links.get_mut(&id).filter(|link| !link.is_given_up) else {
+            return;
+        };
+        if link.out.len() < self.backlog_bytes_max + wire::MESSAGE_BYTES_MAX / 4 {
+            return Self::append(&mut self.dirty, id, link, message);
+        }
+        self.replies_dropped += 1;
+        link.is_given_up = true;
+        self.given_up.push(id);
+    }
+
+    /// Takes a part of a long message, and returns the message's kind and body with its last part.
+    ///
+    /// # Errors
+    /// If the message is too long.
+    pub(crate) fn join(&mut self, id: LinkId, part: &Part) -> Result<Option<Bytes>, WireError> {
+        let Some(Link { parts, .. }) = self.links.get_mut(&id) else {
+            return Ok(None);
+        };
+        if parts.len() + part.bytes.len() > wire::MESSAGE_BYTES_MAX {
+            return Err(WireError::Length(parts.len() + part.bytes.len()));
+        }
+        parts.extend_from_slice(&part.bytes);
+        Ok(part.is_last.then(|| std::mem::take(parts).freeze()))
     }
 
     fn ping(dirty: &mut Vec<LinkId>, id: LinkId, link: &mut Link, now_ns: u64) {

@@ -17,6 +17,7 @@
 //!   counts, hedges, repairs, and answers; [`scan`] does the same for pages of a partition;
 //! - [`paxos`]: the proposer, which makes commands that read before they write atomic;
 //!   [`consensus`] connects it to the other parts;
+//! - [`sequencer`]: one order for all commands of a database;
 //! - [`replica`]: the replica's side; [`exchange`]: what is asked of replicas, here through a
 //!   queue, elsewhere over the wire;
 //! - [`anti_entropy`]: compares closed epochs with the other replicas, repairs, copies partitions;
@@ -63,6 +64,7 @@ mod replica;
 mod requests;
 mod rings;
 mod scan;
+mod sequencer;
 mod slab;
 mod space;
 mod stats;
@@ -80,7 +82,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use mds_cluster::{ClusterView, Standing};
 use mds_protocol::placement::Placement;
-use mds_storage::store::Ledger;
+use mds_storage::store::{Acceptors, Ledger};
 use mds_types::slot::partition_of;
 use mds_types::{Epoch, FeatureLevel, Hlc, HlcClock, NodeId, PartitionId, planted};
 
@@ -92,6 +94,7 @@ pub use hinting::HINT_BACKLOG_BYTES_MAX;
 pub use links::{Direction, LINK_BACKLOG_BYTES_MAX, LinkId};
 pub use outbox::STORE_BACKLOG_MAX;
 pub use paxos::{LongRun, LongRunDone};
+pub use sequencer::{Run, RunDone};
 pub use stats::{CoreStats, LATENCY_BUCKETS, LatencyHistogram, Outcomes};
 pub use survey::Inquiry;
 pub use turns::{LARGE_VALUE_BYTES, TURN_WAIT_MS_MAX};
@@ -109,6 +112,7 @@ use paxos::Proposer;
 use pulse::Pulse;
 use readiness::Readiness;
 use rings::{Replicas, RingMap};
+use sequencer::Sequencers;
 use slab::Deadlines;
 pub use slab::Slab;
 use space::Disks;
@@ -159,6 +163,7 @@ pub struct Core {
     awaiting_mark: Vec<(Unstamped, u64)>,
     request_ids: RequestIds,
     proposer: Proposer,
+    sequencers: Sequencers,
     hinting: Hinting,
     sync: AntiEntropy,
     store: Outbox,
@@ -201,6 +206,7 @@ impl Core {
             awaiting_mark: Vec::new(),
             request_ids: RequestIds::default(),
             proposer: Proposer::new(&memory),
+            sequencers: Sequencers::default(),
             hinting: Hinting::default(),
             sync: AntiEntropy::default(),
             is_store_open: false,
@@ -257,6 +263,7 @@ impl Core {
         self.disks
             .forget_all_but(|node| members.contains_key(node) || *node == self.view.me);
         self.sync.regroup(&self.rings, self.view.me);
+        self.sequencers.wake();
     }
 
     /// The cluster is in a later epoch: what is two behind is closed.
@@ -271,8 +278,14 @@ impl Core {
     }
 
     /// The store is open: what it has promised, and so many hints per target lie on its disk.
-    pub fn on_store_open(&mut self, ledger: Arc<Ledger>, hints_pending: Vec<(NodeId, u64)>) {
+    pub fn on_store_open(
+        &mut self,
+        ledger: Arc<Ledger>,
+        acceptors: &Acceptors,
+        hints_pending: Vec<(NodeId, u64)>,
+    ) {
         self.pulse.stir();
+        self.sequencers.on_store_open(ledger.clone(), acceptors);
         self.is_store_open = true;
         if self.view.epoch > Epoch(0) {
             self.begin_epoch();
@@ -326,11 +339,21 @@ impl Core {
         direction: Direction,
         frame: Bytes,
     ) -> Result<(), WireError> {
-        if let Some(message) = wire::decode(frame)? {
+        let message = match wire::decode(frame)? {
+            Some(Message::Part(part)) => self
+                .links
+                .join(link, &part)?
+                .map(wire::decode)
+                .transpose()?
+                .flatten(),
+            message => message,
+        };
+        if let Some(message) = message {
             if !matches!(message, Message::Ping(_) | Message::Pong(_)) {
                 self.pulse.stir();
             }
             match direction {
+                _ if message.is_of_sequencer() => self.on_sequencer_message(now, link, message),
                 Direction::Accepted => self.on_peer_request(now, link, message),
                 Direction::Dialled => self.on_peer_reply(now, link, message),
             }
@@ -360,6 +383,7 @@ impl Core {
         if let Some(mark) = done.mark {
             self.clock.mark_persisted(mark);
             self.time.on_mark(now, true);
+            self.sequencers.wake();
             self.retry_unstamped(now);
         }
         if done.mark_refused {
@@ -370,6 +394,10 @@ impl Core {
             self.on_disk_measured(now, space);
         }
         self.store.on_done(&done);
+        if let Some(ledger) = &done.ledger {
+            self.sequencers.on_ledger(ledger.clone());
+        }
+        self.on_sequenced(now, std::mem::take(&mut done.sequenced));
         let (sync, mut desk) = self.anti_entropy(now);
         sync.on_store_done(&mut desk, &mut done);
         let cleanup = &mut self.proposer.cleanup;
@@ -414,6 +442,13 @@ impl Core {
             self.on_deadline(now, id);
         }
         self.with_proposer(now, Proposer::on_timer);
+        if self
+            .sequencers
+            .next_deadline_ns()
+            .is_some_and(|at_ns| at_ns <= now.mono_ns)
+        {
+            self.sequencers.wake();
+        }
         self.refuse_unstamped(now, now.mono_ns);
         self.refuse_late_turns(now);
         let by_ns = if self.is_draining {
@@ -447,6 +482,7 @@ impl Core {
                 self.keyspace.delayed.set_delay(self.view.me, delay_us);
                 self.send_pongs(now);
             }
+            self.tick_sequencers(now);
             self.with_keyspace(now, Keyspace::tick);
             self.tick_anti_entropy(now);
             self.update_readiness(now);
@@ -495,6 +531,8 @@ impl Core {
             } else if let Some((id, reply)) = self.local_replies.pop_front() {
                 let me = self.view.me;
                 self.on_reply(now, me, id, reply);
+            } else if self.sequencers.has_work() {
+                self.step_sequencers(now);
             } else {
                 break;
             }
@@ -525,6 +563,7 @@ impl Core {
             self.hedging.due.next_ns(),
             self.deadlines.next_ns(),
             self.proposer.next_deadline_ns(),
+            self.sequencers.next_deadline_ns(),
             mark,
             late,
             sync,
@@ -573,6 +612,7 @@ impl Core {
             scrub: self.sync.scrub_stats(),
             bounded_bytes: self.keyspace.eviction.bytes(),
             disk: self.disks.own,
+            sequenced_databases: self.sequencers.leading() as u64,
             gc_delayed_replies: self.keyspace.delayed.count(),
             ..self.stats
         }
@@ -585,7 +625,9 @@ impl Core {
 
     /// What there is to tell those that lead a change of the ring, if it is something new.
     pub fn take_ring_report(&mut self) -> Option<RingReport> {
-        self.sync.take_ring_report(&self.rings, self.view.me)
+        let sequences = (self.has_joint_batches(), self.sequencers.wanted_epoch());
+        self.sync
+            .take_ring_report(&self.rings, self.view.me, sequences)
     }
 
     /// Peers that can be asked now.
@@ -699,6 +741,7 @@ impl Core {
     fn on_peer_lost(&mut self, now: Now, peer: NodeId) {
         let ids = self.pending.ids();
         self.with_proposer(now, |proposer, cx| proposer.on_peer_lost(cx, peer));
+        self.on_sequencer_lost(now, peer);
         for id in ids {
             match self.pending.get_mut(id) {
                 Some(Pending::Write(op)) => {

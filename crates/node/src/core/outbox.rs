@@ -12,7 +12,9 @@ use mds_storage::store::{Prepare, Purpose};
 use mds_types::{NodeId, Record, Version};
 
 use crate::memory::Budget;
-use crate::store_io::{EndedVote, LedgerOrder, ReadQuery, StoreBatch, StoreDone, Ticket};
+use crate::store_io::{
+    EndedVote, LedgerOrder, ReadQuery, SequenceOp, StoreBatch, StoreDone, Ticket,
+};
 
 /// Merges handed to the store and not answered yet, at most; further ones are refused.
 pub const STORE_BACKLOG_MAX: usize = 64 * 1024;
@@ -70,6 +72,13 @@ impl Outbox {
         self.batch.joints.push((ticket, ask, records));
     }
 
+    /// Has the acceptor of a database take a step.
+    pub(super) fn sequence(&mut self, op: SequenceOp) {
+        self.merges_unanswered += 1;
+        self.merge_bytes_unanswered += op.ticket.bytes;
+        self.batch.sequences.push(op);
+    }
+
     /// A vote needs its promises no more.
     pub(super) fn end_vote(&mut self, keys: Vec<Bytes>, ballot: Version, is_decided: bool) {
         let ended = EndedVote {
@@ -101,8 +110,10 @@ impl Outbox {
 
     /// The store has carried out a batch.
     pub(super) fn on_done(&mut self, done: &StoreDone) {
-        let bytes: usize = done.merges.iter().map(|(ticket, _)| ticket.bytes).sum();
-        let answered = done.merges.len() + done.asked.len();
+        let tickets = done.merges.iter().map(|(ticket, _)| ticket);
+        let tickets = tickets.chain(done.sequenced.iter().map(|it| &it.op.ticket));
+        let bytes: usize = tickets.map(|ticket| ticket.bytes).sum();
+        let answered = done.merges.len() + done.asked.len() + done.sequenced.len();
         self.merges_unanswered = self.merges_unanswered.saturating_sub(answered);
         self.merge_bytes_unanswered = self.merge_bytes_unanswered.saturating_sub(bytes);
         self.hint_bytes_unanswered = self

@@ -13,11 +13,15 @@
 //! A replica that has promised something to a vote keeps a write-back out. The read pauses and asks
 //! again; if that vote does not come to an end, it holds one itself.
 //!
+//! A read of a key that a pending batch writes goes to the [sequencer](super::sequencer), which
+//! alone knows whether the batch is committed.
+//!
 //! "Absent" is an answer. An expired or deleted key is a record like any other here; only the
 //! client sees it as absent.
 
 use bytes::Bytes;
 use mds_commands::FieldTimes;
+use mds_commands::database::database_of;
 use mds_protocol::quorum::{Outcome as Quorum, ReadQuorum, ReplicaSet, check_quorum};
 use mds_types::planted;
 use mds_types::{ClusterConfig, FeatureLevel, NodeId, Record, TopologyVersion, Version};
@@ -27,6 +31,7 @@ use super::loading::{before_any_expiry, is_loading};
 use super::paxos::backoff_ns_max;
 use super::requests::OpKind;
 use super::requests::check_key;
+use super::sequencer::{Action, Command, Origin};
 use super::slab::Deadlines;
 use super::write::unavailable;
 use super::{Core, Pending, Replicas};
@@ -300,7 +305,11 @@ impl Core {
             record,
             settled,
             is_tied,
+            is_pending,
         } = reading;
+        if (is_pending || is_tied) && self.leave_to_sequencer(now, id, is_pending) {
+            return;
+        }
         let (me, time_us) = (self.view.me, self.time.stamping_us(now));
         let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
             return;
@@ -477,27 +486,14 @@ impl Core {
                     return self.end_read(now, id, Err(unavailable(short)));
                 }
                 Quorum::Met if op.quorum.may_answer(op.write_quorum) => {
-                    let newest = op.quorum.newest();
-                    if newest.is_some_and(has_expiry)
-                        && let Err(error) = self.time.check_for_expiry(op.started, now, &self.links)
-                    {
-                        return self.end_read(now, id, Err(error));
-                    }
-                    let outcome = match newest.is_some_and(|it| is_loading(&self.view, &it.key)) {
-                        true => visible(newest, before_any_expiry(now)),
-                        false => visible(newest, now),
-                    };
-                    let is_dead = |record: &&Record| {
-                        record.value().is_some() && record.visible_value(now.wall_ms()).is_none()
-                    };
-                    if let Some(dead) = newest.filter(is_dead) {
-                        self.keyspace.events.note_expired(&dead.key);
-                    }
-                    if op.repairing.is_none() && !op.quorum.stale().is_empty() {
+                    let (started, newest) = (op.started, op.quorum.newest().cloned());
+                    let is_stale = op.repairing.is_none() && !op.quorum.stale().is_empty();
+                    let result = self.show(started, now, newest.as_ref());
+                    if is_stale && result.is_ok() {
                         // Enough replicas hold it: the repair of the rest goes on behind the reply.
                         self.begin_repair(now, id);
                     }
-                    return self.end_read(now, id, Ok(outcome));
+                    return self.end_read(now, id, result);
                 }
                 // Everybody is asked again in a moment.
                 Quorum::Met if op.outvoted_by.is_some() => return,
@@ -520,6 +516,63 @@ impl Core {
                 },
             }
         }
+    }
+
+    /// What a client whose read began at `started` sees of the current record.
+    ///
+    /// # Errors
+    /// If that depends on the time, and this node cannot tell the time.
+    pub(super) fn show(
+        &mut self,
+        started: Now,
+        now: Now,
+        record: Option<&Record>,
+    ) -> Result<Outcome, RequestError> {
+        if let Some(record) = record.filter(|record| has_expiry(record)) {
+            if is_loading(&self.view, &record.key) {
+                return Ok(visible(Some(record), before_any_expiry(now)));
+            }
+            self.time.check_for_expiry(started, now, &self.links)?;
+            if record.value().is_some() && record.visible_value(now.wall_ms()).is_none() {
+                self.keyspace.events.note_expired(&record.key);
+            }
+        }
+        Ok(visible(record, now))
+    }
+
+    /// Leaves a read to the sequencer of its key's database, because a replica has a pending batch
+    /// or a write intent on the key. False if there is none, or if a weak read could not reach it.
+    fn leave_to_sequencer(&mut self, now: Now, id: u64, is_pending: bool) -> bool {
+        let Some(Pending::Read(op)) = self.pending.get(id) else {
+            return false;
+        };
+        let nodes = op.replicas.nodes().iter().enumerate();
+        let usable = nodes
+            .filter(|(_, it)| self.is_usable(**it))
+            .map(|(index, _)| index);
+        let has_majority = self
+            .rings
+            .vote_needs(&op.replicas)
+            .are_met_by(usable.collect());
+        // A pending batch shows a feature level that this node may not have heard of yet.
+        let database = self
+            .sequenced(&op.key)
+            .or(database_of(&op.key).filter(|_| is_pending));
+        let Some(database) = database.filter(|_| op.is_strict || has_majority) else {
+            return false;
+        };
+        let (tag, started, deadline_ns) = (op.tag, op.started, op.deadline_ns);
+        let command = Command::new(vec![op.key.clone()], Action::Get);
+        let is_patient = deadline_ns == started.mono_ns + self.config.timeout_ns(None);
+        let request = (database, Origin::Reader { tag, started }, command);
+        match self.sequence(now, request, (deadline_ns, is_patient)) {
+            Ok(()) => {
+                self.pending.remove(id);
+                self.traces.end(id);
+            }
+            Err(error) => self.end_read(now, id, Err(error)),
+        }
+        true
     }
 
     /// The answers differ: writes the newest back to everybody who is not known to have it.

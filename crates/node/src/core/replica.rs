@@ -78,7 +78,7 @@ impl Core {
             id,
             bytes,
         };
-        let query = match request {
+        match request {
             ReplicaRequest::Put { record, purpose } => {
                 self.stats.replica_puts += 1;
                 self.proposer.observe_write(&record.key);
@@ -86,7 +86,6 @@ impl Core {
                     .note_write(now, &record, &self.rings, self.view.me);
                 self.unblock(now, |it| it.unblock_all(&record.key));
                 self.store.merge(ticket, purpose_of(purpose), record);
-                return;
             }
             ReplicaRequest::Accept { keys, records } => {
                 self.stats.replica_puts += 1;
@@ -126,7 +125,6 @@ impl Core {
                 if let Some((purpose, record)) = records.next() {
                     self.store.merge(ticket, purpose, record);
                 }
-                return;
             }
             ReplicaRequest::Ballot {
                 keys,
@@ -152,29 +150,34 @@ impl Core {
                     wants_lineage,
                 };
                 self.store.prepare(ticket, prepare);
-                return;
             }
             ReplicaRequest::Get { key } => {
                 self.stats.replica_gets += 1;
                 self.keyspace.eviction.note_read(now, &key);
-                ReadQuery::Get { key }
+                self.store.ask(ticket, ReadQuery::Get { key });
             }
             ReplicaRequest::Page {
                 partition,
                 after,
                 limit,
-            } => ReadQuery::Page {
-                partition,
-                after,
-                limit: limit.min(PAGE_RECORDS_MAX),
-            },
-            ReplicaRequest::Count { partition, prefix } => ReadQuery::Count {
-                partition,
-                prefix,
-                wall_ms: now.wall_ms(),
-            },
-        };
-        self.store.ask(ticket, query);
+            } => {
+                let from = after.clone().unwrap_or_default();
+                let query = ReadQuery::Page {
+                    partition,
+                    after,
+                    limit: limit.min(PAGE_RECORDS_MAX),
+                };
+                self.scan_committed(now, (partition, &from), (ticket, query));
+            }
+            ReplicaRequest::Count { partition, prefix } => {
+                let query = ReadQuery::Count {
+                    partition,
+                    prefix: prefix.clone(),
+                    wall_ms: now.wall_ms(),
+                };
+                self.scan_committed(now, (partition, &prefix), (ticket, query));
+            }
+        }
     }
 
     /// Whether this node may do a request as a replica; the refusal that says why not.
@@ -231,6 +234,22 @@ impl Core {
         let is_known = self.rings.holds_in(RingUse::BOTH, partition, self.view.me);
         if !is_known && version <= self.rings.version() {
             return Err(Status::NotReplica);
+        }
+        let written = match request {
+            ReplicaRequest::Put {
+                record,
+                purpose: Purpose::Write,
+            } => Some(&record.key),
+            ReplicaRequest::Accept { records, .. } => records.first().map(|(_, it)| &it.key),
+            ReplicaRequest::Ballot {
+                keys,
+                action: BallotAction::Prepare { .. },
+                ..
+            } => keys.first(),
+            _ => None,
+        };
+        if written.is_some_and(|key| !self.admits_unsequenced(now, key)) {
+            return Err(Status::NotServing);
         }
         if self.is_left_to_others(partition, request) {
             return Err(Status::Overloaded);
@@ -376,6 +395,9 @@ impl Core {
         if let ReadQuery::Garbage(_) = query {
             return self.with_keyspace(now, |it, cx| it.gc.on_read(cx, ticket.id, answer));
         }
+        if let ReadQuery::Fetch { database, .. } = query {
+            return self.on_fetch_read(now, (*database, ticket), answer);
+        }
         if ticket.reply_to == ReplyTo::Eviction {
             return self.with_keyspace(now, |it, cx| it.eviction.on_read(cx, ticket.id, answer));
         }
@@ -393,6 +415,7 @@ impl Core {
                     record,
                     settled,
                     is_tied,
+                    is_pending,
                 }),
             ) => {
                 if let Some(record) = &record {
@@ -402,6 +425,7 @@ impl Core {
                     record,
                     settled,
                     is_tied,
+                    is_pending,
                 };
                 ReplicaReply::Get(Status::Ok, reading)
             }
@@ -432,8 +456,11 @@ impl Core {
                 ReplicaReply::Count(Status::StorageFailed, Census::default())
             }
             // Dealt with above.
-            (ReadQuery::Sync(_) | ReadQuery::Garbage(_), _)
-            | (_, Some(ReadAnswer::Sync(_) | ReadAnswer::Garbage(_))) => return,
+            (ReadQuery::Sync(_) | ReadQuery::Garbage(_) | ReadQuery::Fetch { .. }, _)
+            | (
+                _,
+                Some(ReadAnswer::Sync(_) | ReadAnswer::Garbage(_) | ReadAnswer::Records { .. }),
+            ) => return,
         };
         self.answer(ticket.reply_to, ticket.id, reply);
     }

@@ -35,6 +35,20 @@ pub(super) enum OpKind {
     Scan,
 }
 
+impl OpKind {
+    /// `None` for a survey, which must not change what it looks at.
+    pub(super) fn of(op: &Op) -> Option<OpKind> {
+        match op {
+            Op::Get { .. } => Some(OpKind::Get),
+            Op::Put { .. } => Some(OpKind::Put),
+            Op::Delete { .. } => Some(OpKind::Delete),
+            Op::Update { .. } | Op::Await { .. } => Some(OpKind::Update),
+            Op::Scan { .. } | Op::Count { .. } => Some(OpKind::Scan),
+            Op::Survey(_) => None,
+        }
+    }
+}
+
 /// Refuses a key that is empty or too long.
 pub(super) fn check_key(key: &Bytes) -> Result<(), RequestError> {
     if key.is_empty() {
@@ -64,7 +78,7 @@ impl Submit for Core {
         if self.keyspace.delayed.is_active() {
             self.apply_backpressure(now, &request.op, tag);
         }
-        if self.turns.must_wait(&request.op) {
+        if self.turns.must_wait(&request.op) && self.sequencer_of(&request).is_none() {
             return self.wait_for_turn(now, request, tag);
         }
         let timeout_ns = match (&request.op, request.options.timeout_ms) {
@@ -142,6 +156,9 @@ impl Core {
             _ if self.operations() >= self.config.pending_max => {
                 Some(RequestError::Overloaded("too many requests in flight"))
             }
+            _ if let Some(database) = self.sequencer_of(&request) => {
+                return self.begin_sequenced(now, (database, request), tag, deadline_ns);
+            }
             Op::Put { .. } | Op::Delete { .. } => {
                 return self.begin_write(now, request, tag, deadline_ns);
             }
@@ -164,7 +181,13 @@ impl Core {
                     self.coordinating()?;
                     let operation = Operation::Block(*seen);
                     let client = Submission::of_client(now, tag, keys, operation, deadline_ns);
-                    self.with_proposer(now, |proposer, cx| proposer.route(cx, client));
+                    // Every replica of a database sees all of its batches.
+                    let is_here = self.sequenced(&client.keys[0]).is_some()
+                        && self.holds(self.partition_of(&client.keys[0]));
+                    match is_here {
+                        true => self.block(now, client),
+                        false => self.with_proposer(now, |proposer, cx| proposer.route(cx, client)),
+                    }
                     Ok(())
                 };
                 check_keys(keys, level).and_then(block).err()
@@ -303,16 +326,10 @@ impl Core {
         tag: Tag,
         result: Result<Outcome, RequestError>,
     ) {
-        let kind = match op {
-            Op::Get { .. } => OpKind::Get,
-            Op::Put { .. } => OpKind::Put,
-            Op::Delete { .. } => OpKind::Delete,
-            Op::Update { .. } | Op::Await { .. } => OpKind::Update,
-            Op::Scan { .. } | Op::Count { .. } => OpKind::Scan,
-            // Whoever only looks must not change what is seen.
-            Op::Survey(_) => return self.done.push((tag, result)),
-        };
-        self.finish_kind(now, started_ns, kind, tag, result);
+        match OpKind::of(op) {
+            Some(kind) => self.finish_kind(now, started_ns, kind, tag, result),
+            None => self.done.push((tag, result)),
+        }
     }
 
     pub(super) fn finish_kind(
@@ -368,6 +385,7 @@ impl Core {
         let unanswered = self.store.merges_unanswered();
         waiting
             + self.proposer.unanswered()
+            + self.sequencers.unanswered()
             + self.turns.waiting_count()
             + self.awaiting_mark.len()
             + self.keyspace.delayed.held()
@@ -392,6 +410,7 @@ impl Core {
         }
         let ids = self.pending.ids();
         self.with_proposer(now, |proposer, cx| proposer.abandon(cx, &leaving()));
+        self.abandon_sequenced(now, &leaving());
         for id in ids {
             match self.pending.get_mut(id) {
                 Some(Pending::Write(_)) => self.end_waiting(now, id),

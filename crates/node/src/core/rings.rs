@@ -224,7 +224,33 @@ impl RingMap {
         self.needs(replicas, self.rings.stage.writes(), None, majority)
     }
 
-    /// What its result needs there: a majority, and W. `asked` is the greatest W that a request
+    /// What a sequencer needs in each ring that writes go to.
+    pub(super) fn sequence_needs(&self, replicas: &Replicas) -> Needs {
+        self.majority_of_remaining(replicas, self.rings.stage.writes())
+    }
+
+    /// What its fetch needs in each ring that is read.
+    pub(super) fn fetch_needs(&self, replicas: &Replicas) -> Needs {
+        self.majority_of_remaining(replicas, self.rings.stage.reads())
+    }
+
+    /// A majority in each of these rings. Where a ring change has excluded too many for one, it is
+    /// all the others: their pending batches would else block that change for good.
+    fn majority_of_remaining(&self, replicas: &Replicas, rings: RingUse) -> Needs {
+        let majority = |config: &ClusterConfig| config.replicas / 2 + 1;
+        let mut needs = self.needs(replicas, rings, None, majority);
+        if !self.rings.excluded.is_empty() {
+            let is_left = |index: &usize| !self.rings.excluded.contains(&replicas.nodes[*index]);
+            for need in [&mut needs.current, &mut needs.next] {
+                need.needed = need
+                    .needed
+                    .min(need.replicas.iter().filter(is_left).count() as u8);
+            }
+        }
+        needs
+    }
+
+    /// What the result of a vote needs in each ring that writes go to: a majority, and W. `asked` is the greatest W that a request
     /// asked for by itself; a smaller one than the majority means nothing to a vote.
     pub(super) fn result_needs(&self, replicas: &Replicas, asked: u8) -> Needs {
         let needed = |config: &ClusterConfig| {

@@ -78,6 +78,14 @@ pub struct CoreStats {
     pub updates: Outcomes,
     /// Votes held on keys.
     pub votes: u64,
+    /// Databases whose sequencer is this node.
+    pub sequenced_databases: u64,
+    /// Times that this node has become the sequencer of a database.
+    pub sequencer_takeovers: u64,
+    /// Batches that it has committed as a sequencer.
+    pub sequencer_batches: u64,
+    /// Rounds in which it has read keys from a majority, because its own replica had a gap.
+    pub sequencer_fetches: u64,
     /// Keys evicted from databases with a bound.
     pub evicted_keys: u64,
     /// Expired keys that garbage collection has deleted.

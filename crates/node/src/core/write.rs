@@ -123,6 +123,11 @@ impl RequestIds {
         }
     }
 
+    /// Whether a write with this name was begun before, and its version if it is known to be done.
+    pub(super) fn find(&self, request_id: Option<u128>) -> Option<Option<Version>> {
+        Some(self.writes.get(&request_id?)?.written)
+    }
+
     fn insert(&mut self, id: u128, write: Remembered) {
         if self.writes.insert(id, write).is_none() {
             self.order.push_back(id);
@@ -230,11 +235,9 @@ impl Core {
                 return;
             }
         }
-        let written = options
-            .request_id
-            .and_then(|id| self.request_ids.writes.get(&id));
+        let written = self.request_ids.find(options.request_id);
         let is_new = written.is_none() && options.stamp.is_none();
-        let written = written.and_then(|before| before.written);
+        let written = written.flatten();
         let stamped = admitted.and_then(|(replicas, quorum)| {
             let stamp = self.stamp(now, &request, expires_at_ms)?;
             Ok((replicas, quorum, stamp))
@@ -277,18 +280,29 @@ impl Core {
                 self.turns.begin(op.turn_bytes);
                 self.send_write(now, op, deadline_ns);
             }
-            Ok((_, _, None)) if self.awaiting_mark.len() < AWAITING_MARK_MAX => {
-                self.awaiting_mark
-                    .push((Unstamped::Request(request, tag), deadline_ns));
-            }
             Ok((_, _, None)) => {
-                let error = RequestError::Overloaded(
-                    "waiting for the clock's upper bound to be synced to disk; retry",
-                );
-                self.finish_kind(now, now.mono_ns, kind, tag, Err(error));
+                if let Err(error) = self.await_mark(request, tag, deadline_ns) {
+                    self.finish_kind(now, now.mono_ns, kind, tag, Err(error));
+                }
             }
             Err(error) => self.finish_kind(now, now.mono_ns, kind, tag, Err(error)),
         }
+    }
+
+    /// Has a write wait until the clock can issue its version.
+    pub(super) fn await_mark(
+        &mut self,
+        request: Request,
+        tag: Tag,
+        deadline_ns: u64,
+    ) -> Result<(), RequestError> {
+        if self.awaiting_mark.len() >= AWAITING_MARK_MAX {
+            let why = "waiting for the clock's upper bound to be synced to disk; retry";
+            return Err(RequestError::Overloaded(why));
+        }
+        let write = Unstamped::Request(request, tag);
+        self.awaiting_mark.push((write, deadline_ns));
+        Ok(())
     }
 
     /// Whether a write is done only where it is the newest. `asked`: its own W.
@@ -376,14 +390,7 @@ impl Core {
     ) -> Result<(Replicas, WriteQuorum), RequestError> {
         check_key(key)?;
         let value_bytes = value.map_or(0, Bytes::len);
-        if value_bytes > self.config.value_bytes_max {
-            let (bytes, limit) = (value_bytes, self.config.value_bytes_max);
-            return Err(RequestError::TooLarge {
-                what: "value",
-                bytes,
-                limit,
-            });
-        }
+        self.config.check_value(value_bytes)?;
         self.coordinating()?;
         let config = self.rings.config();
         let needed = options.write_quorum.unwrap_or(config.write_quorum);
@@ -425,7 +432,7 @@ impl Core {
 
     /// The version of a write: the one it had before, if this is a retry, else a new stamp. `None`
     /// while the clock's mark is being made durable.
-    fn stamp(
+    pub(super) fn stamp(
         &mut self,
         now: Now,
         request: &Request,
@@ -872,7 +879,7 @@ impl Core {
                 return true;
             }
         }
-        let (proposer, mut context) = self.proposer(now);
+        let (proposer, _, mut context) = self.consensus(now);
         proposer.end_oldest_committed(&mut context)
     }
 }

@@ -200,6 +200,7 @@ impl ControlLoop {
     fn on_report(&mut self, report: Option<RingReport>) {
         let Some(report) = report else { return };
         self.control.on_acked(report.acked);
+        self.control.want_epoch(report.wanted_epoch);
         if report.is_ready {
             self.control.on_ready(report.acked);
         }

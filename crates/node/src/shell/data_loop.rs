@@ -38,12 +38,12 @@ use super::peers::{self, AcceptedPeer, OpenLink};
 use super::pipelines::{self, PipelineCall};
 use super::protection::Protection;
 use super::read_thread::{AnswerQueue, ReadThreads};
-use super::script_threads::ScriptThreads;
+use super::script_threads::{ScriptThreads, WorkDone};
 use super::store_thread::DoneQueue;
 use crate::activity::{Activity, Topic};
 use crate::api::{FRONT_HTTP, MachineTime, Outcome, Request, RequestError, Tag};
 use crate::core::{
-    Condition, Core, CoreStats, Driver as _, Inquiry, LinkId, LongRunDone, RingReport, SyncReport,
+    Condition, Core, CoreStats, Driver as _, Inquiry, LinkId, RingReport, SyncReport,
 };
 use crate::front::Frontend;
 use crate::handshake::HelloMaker;
@@ -481,7 +481,7 @@ async fn attach_task(shared: Rc<DataLoop>, store: oneshot::Receiver<AttachedStor
         shared.requests.clone(),
     ) {
         Ok(reads) => {
-            core.on_store_open(store.ledger, store.hints_pending);
+            core.on_store_open(store.ledger, &store.reader.acceptors(), store.hints_pending);
             *shared.store.borrow_mut() = Some(OpenStore {
                 reader: store.reader,
                 batches: store.batches,
@@ -525,9 +525,9 @@ async fn read_task(shared: Rc<DataLoop>) {
     }
 }
 
-async fn script_task(shared: Rc<DataLoop>, mut runs: mpsc::UnboundedReceiver<LongRunDone>) {
+async fn script_task(shared: Rc<DataLoop>, mut runs: mpsc::UnboundedReceiver<WorkDone>) {
     while let Some(done) = runs.recv().await {
-        shared.core.borrow_mut().on_long_run(clock::machine(), done);
+        done.tell(&mut shared.core.borrow_mut(), clock::machine());
         shared.schedule_flush();
     }
 }

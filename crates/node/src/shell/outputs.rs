@@ -7,8 +7,10 @@ use bytes::BytesMut;
 use mds_types::NodeId;
 
 use super::data_loop::DataLoop;
+use super::data_loop::OpenStore;
+use super::script_threads::Work;
 use crate::api::{FRONT_HTTP, MachineTime, Now, Outcome, RequestError, Tag};
-use crate::core::{Core, Driver, Inquiry, LinkId, LongRun};
+use crate::core::{Core, Driver, Inquiry, LinkId, LongRun, Run};
 use crate::front::ChangeReport;
 use crate::store_io::{ReadQuery, StoreBatch, Ticket, read_in_memory};
 use crate::wire::{News, Publish};
@@ -39,7 +41,18 @@ impl Driver for Outputs<'_> {
     }
 
     fn run(&mut self, _: &mut Core, _: MachineTime, run: LongRun) {
-        self.0.scripts.borrow_mut().run(run);
+        self.0.scripts.borrow_mut().run(Work::Round(Box::new(run)));
+    }
+
+    fn sequence(&mut self, core: &mut Core, now: MachineTime, run: Run) {
+        let store = self.0.store.borrow();
+        let Some(OpenStore { reader, .. }) = &*store else {
+            return core.on_run(now, run.run(None));
+        };
+        match run.run_briefly(reader) {
+            Ok(done) => core.on_run(now, done),
+            Err(run) => (self.0.scripts.borrow_mut()).run(Work::Sequence(run, reader.clone())),
+        }
     }
 
     fn answer(

@@ -151,7 +151,7 @@ impl ReadThreads {
         }
         self.waiting += 1;
         match question.1 {
-            ReadQuery::Get { .. } => self.keys.next.push(question),
+            ReadQuery::Get { .. } | ReadQuery::Fetch { .. } => self.keys.next.push(question),
             ReadQuery::Count { .. } | ReadQuery::Garbage(GarbageQuery::Scan { .. }) => {
                 self.counts.next.push(question)
             }

@@ -8,11 +8,33 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
+use mds_storage::store::StoreReader;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::clock;
-use crate::core::{LongRun, LongRunDone};
+use crate::api::MachineTime;
+use crate::core::{Core, LongRun, LongRunDone, Run, RunDone};
+
+/// Commands that take too long for the data thread, or have to read the disk.
+pub(super) enum Work {
+    Round(Box<LongRun>),
+    Sequence(Box<Run>, StoreReader),
+}
+
+pub(super) enum WorkDone {
+    Round(Box<LongRunDone>),
+    Sequence(RunDone),
+}
+
+impl WorkDone {
+    pub(super) fn tell(self, core: &mut Core, now: MachineTime) {
+        match self {
+            WorkDone::Round(done) => core.on_long_run(now, *done),
+            WorkDone::Sequence(done) => core.on_run(now, done),
+        }
+    }
+}
 
 /// Lua's parser, `pcall` and coroutines go 200 levels deep.
 const STACK_BYTES: usize = 8 * 1024 * 1024;
@@ -24,12 +46,12 @@ const SLICE_NS: u64 = 200_000;
 pub(super) struct ScriptThreads {
     /// So many scripts that never end leave no room for one that would.
     threads: usize,
-    runs: Option<Sender<LongRun>>,
-    done: UnboundedSender<LongRunDone>,
+    runs: Option<Sender<Work>>,
+    done: UnboundedSender<WorkDone>,
 }
 
 impl ScriptThreads {
-    pub(super) fn new(threads: usize, done: UnboundedSender<LongRunDone>) -> ScriptThreads {
+    pub(super) fn new(threads: usize, done: UnboundedSender<WorkDone>) -> ScriptThreads {
         ScriptThreads {
             threads,
             runs: None,
@@ -38,7 +60,7 @@ impl ScriptThreads {
     }
 
     /// Hands a run over. Where there is no thread for it, its vote ends at its deadline.
-    pub(super) fn run(&mut self, run: LongRun) {
+    pub(super) fn run(&mut self, run: Work) {
         let runs = self
             .runs
             .get_or_insert_with(|| spawn(self.threads, &self.done));
@@ -48,7 +70,7 @@ impl ScriptThreads {
     }
 }
 
-fn spawn(threads: usize, done: &UnboundedSender<LongRunDone>) -> Sender<LongRun> {
+fn spawn(threads: usize, done: &UnboundedSender<WorkDone>) -> Sender<Work> {
     let (runs, waiting) = channel();
     let waiting = Arc::new(Mutex::new(waiting));
     for _ in 0..threads {
@@ -64,13 +86,17 @@ fn spawn(threads: usize, done: &UnboundedSender<LongRunDone>) -> Sender<LongRun>
     runs
 }
 
-fn work(waiting: &Mutex<Receiver<LongRun>>, done: &UnboundedSender<LongRunDone>) {
+fn work(waiting: &Mutex<Receiver<Work>>, done: &UnboundedSender<WorkDone>) {
     mds_exec::limit_time(give_way);
     loop {
         let Ok(run) = waiting.lock().recv() else {
             return;
         };
-        if done.send(run.run(clock::machine())).is_err() {
+        let result = match run {
+            Work::Round(run) => WorkDone::Round(Box::new(run.run(clock::machine()))),
+            Work::Sequence(run, reader) => WorkDone::Sequence(run.run(Some(&reader))),
+        };
+        if done.send(result).is_err() {
             return;
         }
     }

@@ -11,7 +11,7 @@ use mds_storage::store::{Ledger, Prepare, PrepareReply, Purpose};
 use mds_types::{Epoch, EpochFloors, Hlc, NodeId, PartitionId, Record, Version};
 
 use super::Candidate;
-use super::LedgerOrder;
+use super::{LedgerOrder, SequenceDone, SequenceOp};
 use crate::core::LinkId;
 
 /// Who waits for an answer of the store.
@@ -63,6 +63,8 @@ pub struct StoreBatch {
     pub asks: Vec<(Ticket, Prepare)>,
     /// What votes on several keys have come to, each with who waits for the answer.
     pub joints: Vec<(Ticket, Prepare, Vec<Merge>)>,
+    /// Steps of the acceptors of databases, in order.
+    pub sequences: Vec<SequenceOp>,
     /// Votes that had ended when the batch was begun.
     pub ended: Vec<EndedVote>,
     /// Votes that have ended since: their promises may be in this batch.
@@ -99,6 +101,7 @@ impl StoreBatch {
         self.merges.is_empty()
             && self.asks.is_empty()
             && self.joints.is_empty()
+            && self.sequences.is_empty()
             && self.ended.is_empty()
             && self.ended_since.is_empty()
             && !self.asks_for_left_over
@@ -149,6 +152,7 @@ impl StoreBatch {
         }
         self.ended_since.append(&mut later.ended_since);
         self.joints.append(&mut later.joints);
+        self.sequences.append(&mut later.sequences);
         self.asks_for_left_over |= later.asks_for_left_over;
         self.votes_above = self.votes_above.or(later.votes_above);
         self.mark = later.mark.max(self.mark);
@@ -204,6 +208,8 @@ pub struct StoreDone {
     pub merges: Vec<(Ticket, MergeResult)>,
     /// One for each question of a vote; none if the store could not answer.
     pub asked: Vec<(Ticket, Option<PrepareReply>)>,
+    /// One for each step of an acceptor.
+    pub sequenced: Vec<SequenceDone>,
     /// Votes that may have been cut short, each with one of its keys: those on several keys that
     /// are not known to be decided, and where promises take much room, those with the oldest.
     pub left_over: Option<Vec<(Version, Bytes)>>,

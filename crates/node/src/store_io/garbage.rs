@@ -166,7 +166,7 @@ pub(super) fn of_merge(
         found.push(Candidate::Created { key, is_page });
     }
     // A replica that catches up may get the pages of a collection without ever seeing its record.
-    if !matches!(purpose, Purpose::Accept { .. }) {
+    if !matches!(purpose, Purpose::Accept { .. } | Purpose::Batch) {
         let tree = tree_of(new).map(|tree| beside(&new.key, &tree.owner_page()));
         found.extend(tree.map(Candidate::Orphans));
     }

@@ -1,9 +1,11 @@
 //! Questions for the store's reader, which any thread may answer.
 
 use bytes::Bytes;
+use mds_commands::database::{database_of, prefix, slot_of_database};
+use mds_protocol::sequence::Commits;
 use mds_storage::pace::Pace;
 use mds_storage::store::{Lookup, StoreError, StoreReader};
-use mds_types::{Census, Epoch, PartitionId, Record};
+use mds_types::{Census, Epoch, PartitionId, Record, planted};
 
 use super::garbage::{self, GarbageAnswer, GarbageQuery};
 use crate::sync_io::{self, SyncAnswer, SyncQuery};
@@ -18,6 +20,17 @@ pub enum ReadQuery {
     Get {
         /// The key.
         key: Bytes,
+    },
+    /// The committed records of keys, for the sequencer of their database.
+    Fetch {
+        /// The database.
+        database: u8,
+        /// The pending batch counts if these include it.
+        commits: Commits,
+        /// The keys.
+        keys: Vec<Bytes>,
+        /// The answer ends with the record that exceeds so many bytes.
+        bytes_max: usize,
     },
     /// A page of a partition.
     Page {
@@ -54,6 +67,15 @@ pub enum ReadAnswer {
         settled: Epoch,
         /// It may be half of what a vote on several keys has stored.
         is_tied: bool,
+        /// Only the sequencer of its database knows whether it is current.
+        is_pending: bool,
+    },
+    /// To `Fetch`.
+    Records {
+        /// Those of the first keys.
+        records: Vec<Option<Record>>,
+        /// The watermark of their partition.
+        settled: Epoch,
     },
     /// To `Sync`.
     Sync(SyncAnswer),
@@ -93,12 +115,24 @@ pub fn read(
 ) -> Result<ReadAnswer, StoreError> {
     match query {
         ReadQuery::Get { key } => {
-            let settled = settled_of(reader, key);
+            let (settled, is_pending) = (settled_of(reader, key), needs_sequencer(reader, key));
             Ok(ReadAnswer::Record {
                 record: reader.get(key)?,
                 settled,
                 is_tied: reader.is_tied(key),
+                is_pending,
             })
+        }
+        ReadQuery::Fetch {
+            database,
+            commits,
+            keys,
+            bytes_max,
+        } => {
+            let settled = settled_of(reader, &prefix(*database));
+            let sequence = (slot_of_database(*database), commits);
+            let records = reader.get_committed(sequence, keys, *bytes_max)?;
+            Ok(ReadAnswer::Records { records, settled })
         }
         ReadQuery::Sync(query) => Ok(ReadAnswer::Sync(sync_io::answer(reader, query, pace)?)),
         ReadQuery::Garbage(query) => Ok(ReadAnswer::Garbage(garbage::answer(reader, query)?)),
@@ -133,15 +167,22 @@ pub fn read_in_memory(reader: &StoreReader, query: &ReadQuery) -> Option<ReadAns
     let ReadQuery::Get { key } = query else {
         return None;
     };
-    let settled = settled_of(reader, key);
+    let (settled, is_pending) = (settled_of(reader, key), needs_sequencer(reader, key));
     match reader.get_in_memory(key) {
         Lookup::Found(record) => Some(ReadAnswer::Record {
             record: Some(record),
             settled,
             is_tied: reader.is_tied(key),
+            is_pending,
         }),
         Lookup::Ask => None,
     }
+}
+
+/// To be asked *before* the key is read: a batch that is merged in between is not pending any more.
+fn needs_sequencer(reader: &StoreReader, key: &[u8]) -> bool {
+    let slot = database_of(key).map(slot_of_database);
+    slot.is_some_and(|slot| reader.needs_sequencer(slot, key)) && !planted!(PendingFlagIgnored)
 }
 
 /// The watermark of a key's partition, to be asked for *before* the key: what is absent then

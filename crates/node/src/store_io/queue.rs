@@ -77,6 +77,11 @@ impl Group {
 
     fn note(&mut self, batch: &StoreBatch) {
         self.bytes += batch.tickets.iter().map(|it| it.bytes).sum::<usize>();
+        self.bytes += batch
+            .sequences
+            .iter()
+            .map(|it| it.ticket.bytes)
+            .sum::<usize>();
         let asked = batch.asks.iter().map(|(_, ask)| ask);
         let asked = asked.filter(|ask| ask.keys.len() > 1);
         let stored = batch.joints.iter().map(|(_, ask, _)| ask);

@@ -7,6 +7,7 @@
 //! 1. A tombstone from anti-entropy is never refused: collection waits until all replicas have it.
 //! 2. Clock marks, promises, ledger changes and collection are never refused for the reserve.
 
+use mds_protocol::sequence::Batch;
 use mds_storage::space::{DiskLevel, DiskSpace, Reserve};
 use mds_storage::store::Purpose;
 use mds_types::{Kind, Record};
@@ -43,7 +44,7 @@ fn admits(level: DiskLevel, purpose: Purpose, record: &Record) -> bool {
     let is_tombstone = record.kind() == Kind::Tombstone;
     let is_awaited = matches!(
         purpose,
-        Purpose::Write | Purpose::Accept { .. } | Purpose::Repair
+        Purpose::Write | Purpose::Accept { .. } | Purpose::Batch | Purpose::Repair
     );
     match level {
         DiskLevel::Ample | DiskLevel::Low => true,
@@ -90,6 +91,12 @@ impl StoreIo {
         group
             .joints
             .retain(|(ticket, _, merges)| keeps(*ticket, merges));
+    }
+
+    /// Whether a sequencer's batch is kept on this disk.
+    pub(super) fn has_room_for_batch(&self, batch: &Batch) -> bool {
+        let mut records = batch.writes().iter();
+        records.all(|record| admits(self.space.level, Purpose::Batch, record))
     }
 
     /// Whether a hint for another node is kept on this disk.

@@ -140,6 +140,9 @@ pub struct GetReply {
     /// If that is traced.
     #[prost(message, optional, tag = "6")]
     pub moments: Option<Moments>,
+    /// Only the sequencer of the key's database knows whether the record is current.
+    #[prost(bool, tag = "7")]
+    pub is_pending: bool,
 }
 
 /// A page of a partition, or its count.

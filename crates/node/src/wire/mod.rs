@@ -15,7 +15,7 @@
 //! Every request carries its asker's number, echoed in the reply, the topology version it was
 //! routed by, and the time that is left for it.
 //!
-//! A message is a struct in `data`, `sync` or `paxos` and a line in the table below; what it
+//! A message is a struct in `data`, `sync`, `paxos` or `sequencer` and a line in the table below; what it
 //! means to the core is said in `core::exchange`.
 //!
 //! **Invariant**: whatever bytes arrive, decoding gives messages or a [`WireError`], never a panic,
@@ -24,6 +24,7 @@
 mod data;
 mod full_repair;
 mod paxos;
+mod sequencer;
 mod sync;
 mod trace;
 
@@ -45,6 +46,10 @@ pub use paxos::{
     PlainWrite, Promise, PromisedKey, Provisional, ProvisionalAck, Seen,
 };
 pub(crate) use paxos::{decode_reply, encode_reply};
+pub use sequencer::{
+    Answers, CommandKind, Commands, FindSequencer, LoggedSession, LoggedSessions, Part,
+    SequenceReply, SequenceRequest, SequencedCommand, SequencerStatus, Step,
+};
 pub use sync::{
     EpochRow, Fetch, FetchReply, Hashes, HashesReply, Range, RangeReply, RootItem, RootReply,
     Roots, RootsReply, Row, Rows, RowsReply, Stream, StreamReply, Undecided, Verdict,
@@ -54,6 +59,12 @@ pub use trace::{Moments, Trace, TraceReply, TracedOp, TracedRecord, TracedReplic
 
 /// Bytes before a frame's kind.
 const FRAME_HEADER_BYTES: usize = 8;
+
+/// The bytes of a long message in one [`Part`].
+const PART_BYTES: usize = 1024 * 1024;
+
+/// The longest message in parts: a sequencer's commands, answers or batch.
+pub const MESSAGE_BYTES_MAX: usize = 512 * 1024 * 1024;
 
 /// Why a peer's bytes are not messages. The connection is of no more use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -154,6 +165,13 @@ messages! {
     40 => RepairReports,
     41 => Versions,
     42 => VersionsReply,
+    50 => FindSequencer,
+    51 => SequencerStatus,
+    52 => Commands,
+    53 => Answers,
+    54 => SequenceRequest,
+    55 => SequenceReply,
+    56 => Part,
 }
 
 /// Bytes of a message's frame.
@@ -161,12 +179,23 @@ pub fn encoded_len(message: &Message) -> usize {
     FRAME_HEADER_BYTES + 1 + message.body_len()
 }
 
-/// Appends one message as a frame.
+/// Appends one message as a frame, or as several [`Part`]s if it is too long for one.
 pub fn encode(message: &Message, out: &mut BytesMut) {
     let start = out.len();
     out.put_bytes(0, FRAME_HEADER_BYTES);
     message.put(out);
-    let length = (out.len() - start - FRAME_HEADER_BYTES) as u32;
+    let length = out.len() - start - FRAME_HEADER_BYTES;
+    if length > FRAME_BYTES_MAX {
+        let mut rest = out.split_off(start).freeze().slice(FRAME_HEADER_BYTES..);
+        out.reserve(length + length / 1024);
+        while !rest.is_empty() {
+            let bytes = rest.split_to(rest.len().min(PART_BYTES));
+            let is_last = rest.is_empty();
+            encode(&Message::Part(Part { bytes, is_last }), out);
+        }
+        return;
+    }
+    let length = length as u32;
     let checksum = xxh3_64(&out[start + FRAME_HEADER_BYTES..]) as u32;
     out[start..start + 4].copy_from_slice(&length.to_le_bytes());
     out[start + 4..start + 8].copy_from_slice(&checksum.to_le_bytes());

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mds_commands::Reply;
+use mds_types::{Hlc, NodeId, Version};
 
 use super::Status;
 
@@ -220,6 +221,24 @@ pub struct Seen {
     pub node: u64,
 }
 
+impl From<Version> for Seen {
+    fn from(version: Version) -> Seen {
+        Seen {
+            hlc: version.hlc.0,
+            node: version.node.0,
+        }
+    }
+}
+
+impl From<Seen> for Version {
+    fn from(seen: Seen) -> Version {
+        Version {
+            hlc: Hlc(seen.hlc),
+            node: NodeId(seen.node),
+        }
+    }
+}
+
 /// A request for the distinguished proposer of its keys: a command, a plain write, or a wait.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Forward {
@@ -357,6 +376,12 @@ pub struct ForwardReply {
     /// With `Overloaded`: it does not fit below the node's memory limit.
     #[prost(bool, tag = "10")]
     pub is_out_of_memory: bool,
+    /// The record that a sequencer has read.
+    #[prost(bytes = "bytes", optional, tag = "11")]
+    pub record: Option<Bytes>,
+    /// For each key of a read command: 0 if it is absent, else its expiry or the greatest number.
+    #[prost(uint64, repeated, tag = "12")]
+    pub found: Vec<u64>,
 }
 
 impl ForwardReply {

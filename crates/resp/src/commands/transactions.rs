@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_access::User;
 use mds_commands::{Args, FieldTimes, Flags, Handler, Reply, Spec};
-use mds_exec::{COMMANDS_MAX, Program, Script, Transaction, Watched};
+use mds_exec::{COMMANDS_MAX, Needs, Program, Script, Transaction, Watched};
 use mds_node::api::{Now, Outcome, RequestError};
 use mds_types::{FeatureLevel, Hlc, Version};
 
@@ -113,6 +113,12 @@ impl Queue {
     /// Whether scripts are among them: these may use other keys too.
     pub(crate) fn has_scripts(&self) -> bool {
         !self.scripts.is_empty()
+    }
+
+    /// Whether its `EXEC` needs one request and nothing else.
+    pub(crate) fn is_one_request(&self) -> bool {
+        let asks = |program: &Program| program.needs() != Needs::default();
+        self.asides.is_empty() && self.writes && !self.commands.iter().any(asks)
     }
 
     /// Counts another command of so many bytes.

@@ -100,6 +100,15 @@ impl Snapshot {
         (!self.program.finds_keys()).then(|| &self.keys[..self.said])
     }
 
+    pub(crate) fn names_keys(&self) -> bool {
+        self.said > 0
+    }
+
+    /// The keys and the program of one that has not started.
+    pub(crate) fn into_parts(self) -> (Vec<Bytes>, Program) {
+        (self.keys, self.program)
+    }
+
     /// The key of a part that is read for the first time.
     pub(super) fn looks_up(&self, part: u32) -> Option<&Bytes> {
         self.keys.get(part as usize).filter(|_| self.rounds == 0)

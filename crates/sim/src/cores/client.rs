@@ -131,6 +131,8 @@ impl Clients {
             Kind::Delete => Op::Delete { key },
         };
         let options = RequestOptions {
+            is_pipelined: false,
+is_read_command: false,
             read_quorum: Some(operation.read_quorum),
             write_quorum: Some(operation.write_quorum),
             timeout_ms: Some(timeout_ms as u32),

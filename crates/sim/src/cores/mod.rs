@@ -209,7 +209,11 @@ impl World {
                 ..view.clone()
             });
             let mut core = Core::new(CoreConfig::default(), view.clone(), Hlc(0));
-            core.on_store_open(Arc::new(Ledger::new(PARTITION_COUNT)), Vec::new());
+            core.on_store_open(
+                Arc::new(Ledger::new(PARTITION_COUNT)),
+                &Default::default(),
+                Vec::new(),
+            );
             let mut random = random.part("store", index);
             Node {
                 core,

@@ -146,6 +146,7 @@ impl MapStore {
             ReadQuery::Get { key } => {
                 let record = self.records.get(key).cloned();
                 Some(ReadAnswer::Record {
+                    is_pending: false,
                     record,
                     settled: Epoch(0),
                     is_tied: false,
@@ -155,7 +156,7 @@ impl MapStore {
             ReadQuery::Page { .. }
             | ReadQuery::Count { .. }
             | ReadQuery::Sync(_)
-            | ReadQuery::Garbage(_) => None,
+            | ReadQuery::Fetch { .. } | ReadQuery::Garbage(_) => None,
         }
     }
 }

@@ -99,6 +99,7 @@ impl Process {
                 ControlInput::Message(bytes) => lane.control.on_message(mono_ns, bytes),
                 ControlInput::Report(report) => {
                     lane.control.on_acked(report.acked);
+                    lane.control.want_epoch(report.wanted_epoch);
                     if report.is_ready {
                         lane.control.on_ready(report.acked);
                     }

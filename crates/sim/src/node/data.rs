@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use mds_cluster::ClusterView;
 use mds_node::api::{FRONT_HTTP, Op, Request, Tag};
-use mds_node::core::{Core, Direction, LinkId, LongRun};
+use mds_node::core::{Core, Direction, LinkId, LongRun, Run};
 use mds_node::front::Frontend;
 use mds_node::handshake::{Answer, Channel, HANDSHAKE_TIMEOUT, HelloMaker, Pauses, check};
 use mds_node::store_io::{ReadQuery, Ticket, read};
@@ -169,6 +169,13 @@ impl Process {
     pub(super) fn run_long(&mut self, run: LongRun, env: &mut Env) {
         let now = self.clock.at(env.now_ns);
         self.data.core.on_long_run(now, run.run(now));
+        self.schedule_end_of_turn(env);
+    }
+
+    /// A thread for scripts runs commands of a database.
+    pub(super) fn run_sequenced(&mut self, run: Run, env: &mut Env) {
+        let done = run.run(self.store.as_ref().map(|lane| &lane.reader));
+        self.data.core.on_run(self.clock.at(env.now_ns), done);
         self.schedule_end_of_turn(env);
     }
 

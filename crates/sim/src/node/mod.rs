@@ -298,7 +298,11 @@ impl Machine {
             mark,
         );
         if let Some(store) = &store {
-            core.on_store_open(store.ledger(), store.hints_pending());
+            core.on_store_open(
+                store.ledger(),
+                &store.reader.acceptors(),
+                store.hints_pending(),
+            );
         }
         Ok(Process {
             node: self.node,
@@ -445,6 +449,7 @@ impl Process {
             NodeEvent::StoreDone(done) => self.on_store_done(*done, env),
             NodeEvent::StoreIdle { seq } => self.on_store_idle(seq, env),
             NodeEvent::Walk(question) => self.walk(question.0, &question.1, env),
+            NodeEvent::Run(run) => self.run_sequenced(*run, env),
             NodeEvent::LongRun(run) => self.run_long(*run, env),
             NodeEvent::Flush => self.flush(env),
             NodeEvent::ControlTurn | NodeEvent::ControlTimer => self.control_turn(env),

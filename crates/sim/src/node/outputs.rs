@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use mds_cluster::ClusterView;
 use mds_node::api::{FRONT_RESP, MachineTime, Now, Outcome, RequestError, Tag};
-use mds_node::core::{Core, Driver, Inquiry, LinkId, LongRun};
+use mds_node::core::{Core, Driver, Inquiry, LinkId, LongRun, Run};
 use mds_node::front::Frontend;
 use mds_node::store_io::{ReadQuery, StoreBatch, Ticket, read};
 use mds_resp::RespFront;
@@ -61,6 +61,20 @@ impl Driver for Outputs<'_> {
         let delay_ns = self.env.some_ns(100_000, 100 * MILLISECOND_NS);
         self.env
             .node_after(delay_ns, self.name, NodeEvent::LongRun(Box::new(run)));
+    }
+
+    fn sequence(&mut self, core: &mut Core, now: MachineTime, run: Run) {
+        let Some(reader) = self.reader else {
+            return core.on_run(now, run.run(None));
+        };
+        match run.run_briefly(reader) {
+            Ok(done) => core.on_run(now, done),
+            Err(run) => {
+                let delay_ns = self.env.some_ns(10_000, 3 * MILLISECOND_NS);
+                let event = NodeEvent::Run(run);
+                self.env.node_after(delay_ns, self.name, event);
+            }
+        }
     }
 
     fn answer(

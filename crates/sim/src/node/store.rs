@@ -211,8 +211,9 @@ impl Process {
             _ if self.disk.is_stopped() => {}
             Ok(lane) => {
                 let (ledger, pending) = (lane.ledger(), lane.hints_pending());
+                let acceptors = lane.reader.acceptors();
+                self.data.core.on_store_open(ledger, &acceptors, pending);
                 self.store = Some(lane);
-                self.data.core.on_store_open(ledger, pending);
                 self.schedule_end_of_turn(env);
                 self.arm_store(env);
             }

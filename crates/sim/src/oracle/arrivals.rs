@@ -94,7 +94,11 @@ fn settled_for(ledger: &Ledger, partition: PartitionId, purpose: Purpose) -> Epo
     match (&entry.state, purpose) {
         (
             PartitionState::Streaming { settled, .. },
-            Purpose::Write | Purpose::Accept { .. } | Purpose::Hint | Purpose::Repair,
+            Purpose::Write
+            | Purpose::Accept { .. }
+            | Purpose::Batch
+            | Purpose::Hint
+            | Purpose::Repair,
         ) => entry.settled.max(*settled),
         // Brings back what a disk has lost of the settled. That sound disks lose nothing is an
         // invariant of its own.

@@ -300,6 +300,7 @@ impl Tape {
         let how = match purpose {
             Purpose::Write => "write",
             Purpose::Accept { .. } => "vote",
+            Purpose::Batch => "batch",
             Purpose::Hint => "hint",
             Purpose::Repair => "repair",
             Purpose::Sync => "sync",

@@ -2,7 +2,8 @@
 //!
 //! A *position* is a set of requests that have taken effect, and the model's state after them. A
 //! request can be next when all that must precede it have taken effect: those that were answered
-//! before it was sent, and the earlier ones of its connection on one of its keys. The history is
+//! before it was sent, and the earlier ones of its connection (on the Cluster port, on one of its
+//! keys). The history is
 //! correct if a position with all answered requests can be reached (Wing and Gong, 1993).
 //!
 //! Three rules keep the search small without losing an order:
@@ -17,7 +18,7 @@ use std::hash::{Hash, Hasher};
 
 use xxhash_rust::xxh3::Xxh3Default;
 
-use super::history::{Ending, Operation};
+use super::history::{Ending, Operation, Port};
 use super::model::{Rules, State};
 
 /// A set of requests, one bit each.
@@ -43,7 +44,7 @@ pub(super) enum Verdict {
 }
 
 /// Whether the client can be sure that `earlier` took effect before `later`.
-fn must_precede(earlier: &Operation, later: &Operation, was_sent_first: bool) -> bool {
+fn must_precede(earlier: &Operation, later: &Operation, was_sent_first: bool, port: Port) -> bool {
     let Some(replied_ns) = earlier.replied_ns() else {
         return false;
     };
@@ -52,7 +53,9 @@ fn must_precede(earlier: &Operation, later: &Operation, was_sent_first: bool) ->
         keys.any(|key| later.request.keys().any(|other| other == key))
     };
     replied_ns < later.sent_ns
-        || was_sent_first && earlier.connection == later.connection && share_key()
+        || was_sent_first
+            && earlier.connection == later.connection
+            && (port == Port::Single || share_key())
 }
 
 /// Checks a history of at most [`OPERATIONS_MAX`] requests.
@@ -72,7 +75,14 @@ pub(super) fn check(history: &[Operation], rules: Rules) -> Verdict {
     let answered = set_of(&|index| operations[index].replied_ns().is_some());
     let reads = set_of(&|index| operations[index].request.is_read());
     let preceding = |later: usize| {
-        set_of(&|earlier| must_precede(operations[earlier], operations[later], earlier < later))
+        set_of(&|earlier| {
+            must_precede(
+                operations[earlier],
+                operations[later],
+                earlier < later,
+                rules.port,
+            )
+        })
     };
     let preceding: Vec<Set> = all.clone().map(preceding).collect();
     let candidates = |done: Set, among: Set| {
@@ -125,7 +135,7 @@ pub(super) fn check(history: &[Operation], rules: Rules) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::super::history::{Command, Port, Request};
+    use super::super::history::{Command, Request};
     use super::super::reply::Reply;
     use super::*;
 

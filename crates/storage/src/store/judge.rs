@@ -284,6 +284,7 @@ pub(super) fn judge<'a>(
                     .iter()
                     .flatten()
                     .any(|current| is_reserved(current.version(), record.version));
+        let is_barred = is_barred && purpose != Purpose::Batch;
         let verdict = match current {
             Some(current) => {
                 shared.readable(arriving.judge(current, is_barred, &judged.accepted))?
@@ -537,6 +538,7 @@ impl<'a> Arriving<'a, '_> {
             // A rebuild was dealt with above.
             Purpose::Write
             | Purpose::Accept { .. }
+            | Purpose::Batch
             | Purpose::Hint
             | Purpose::Repair
             | Purpose::Rebuild { .. } => entry.no_new_rows(),

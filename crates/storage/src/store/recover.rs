@@ -30,6 +30,7 @@ use super::acceptor::history::{self, History};
 use super::acceptor::intents::{self, Intents};
 use super::acceptor::promises::{self, Promise, Promises};
 use super::replaced::{self, Replaced};
+use super::sequence::Replay;
 use super::shared::Shared;
 use super::{Store, StoreError, StoreOptions, Tables};
 use crate::disk::Disk;
@@ -38,8 +39,9 @@ use crate::epoch_index::EpochIndex;
 use crate::frame::{End, Frame};
 use crate::ledger::LedgerFile;
 use crate::log::{
-    FramedWriter, LOG_DIR, PAST_FRAME, PROMISE_FRAME, RECORD_FRAME, RELEASE_FRAME, REMOVAL_FRAME,
-    ROW_FRAME, SegmentBytes, TIE_FRAME, list_segments, remove_temporaries, segment_path,
+    BATCH_FRAME, FramedWriter, LOG_DIR, PAST_FRAME, PROMISE_FRAME, RECORD_FRAME, RELEASE_FRAME,
+    REMOVAL_FRAME, ROW_FRAME, SEQUENCE_FRAME, SegmentBytes, TIE_FRAME, list_segments,
+    remove_temporaries, segment_path,
 };
 use crate::row::{RowAlone, take_alone};
 use crate::runs::{RUNS_DIR, Runs};
@@ -95,6 +97,7 @@ pub(super) fn open(
         frozen,
         index,
         intents: votes.intents,
+        acceptors: votes.sequences.acceptors,
     };
     let shared = Shared::new(disk, engine, options, tables, runs, ledger);
     let history = History::new(shared.hashing(), votes.greatest, !segments.is_empty());
@@ -118,6 +121,7 @@ struct Votes {
     intents: Intents,
     /// The greatest version that was ever here, since there are votes.
     greatest: Option<Version>,
+    sequences: Replay,
 }
 
 /// The hashes of what was recovered are not known; they are rebuilt when asked for.
@@ -278,6 +282,14 @@ fn replay(
     votes: &mut Votes,
 ) -> Result<Table, StoreError> {
     let mut table = empty_table(segment.header.id, options);
+    let put = |table: &mut Table, votes: &mut Votes, record: &Record, encoded| {
+        let partition = partition_of(&record.key, options.partition_count);
+        votes.promises.meet(&record.key, record.version);
+        if let Some(greatest) = &mut votes.greatest {
+            *greatest = record.version.max(*greatest);
+        }
+        table.put(partition, record, encoded);
+    };
     for frame in frames {
         let encoded = segment.bytes.slice(frame.payload_range());
         // A frame's checksum is right: what has another format was not damaged.
@@ -289,14 +301,15 @@ fn replay(
         };
         let record = |encoded: Bytes| Record::decode(encoded).map_err(unreadable);
         match frame.kind {
-            RECORD_FRAME => {
-                let record = record(encoded.clone())?;
-                let partition = partition_of(&record.key, options.partition_count);
-                votes.promises.meet(&record.key, record.version);
-                if let Some(greatest) = &mut votes.greatest {
-                    *greatest = record.version.max(*greatest);
+            RECORD_FRAME => put(&mut table, votes, &record(encoded.clone())?, encoded),
+            BATCH_FRAME => votes.sequences.on_batch_frame(encoded),
+            SEQUENCE_FRAME => {
+                let applied = votes.sequences.on_sequence_frame(encoded);
+                if let Some(batch) = applied.map_err(unreadable)? {
+                    for (record, encoded) in batch.writes().iter().zip(batch.encoded_writes()) {
+                        put(&mut table, votes, record, encoded);
+                    }
                 }
-                table.put(partition, &record, encoded);
             }
             REMOVAL_FRAME => {
                 let header = record(encoded.clone())?;

@@ -85,9 +85,10 @@ impl Store {
         &mut self,
         targets: &[(PartitionId, Epoch)],
     ) -> Result<(), StoreError> {
+        let reader = self.reader();
+        let closed: Vec<Epoch> = targets.iter().map(|it| reader.closed_in(it.0)).collect();
         self.change_ledger(|ledger| {
-            let closed = ledger.closed;
-            for &(partition, target) in targets {
+            for (&(partition, target), closed) in targets.iter().zip(closed) {
                 if let Some(entry) = ledger.partition_mut(partition)
                     && entry.is_indexed()
                     && entry.no_new_rows() < target
@@ -118,8 +119,11 @@ impl Store {
         is_verifiable: impl Fn(&Ledger, &Settlement) -> bool,
     ) -> Result<Vec<SettleOutcome>, StoreError> {
         let mut outcomes = Vec::with_capacity(settlements.len());
+        let reader = self.reader();
+        let closed = settlements.iter().map(|it| reader.closed_in(it.partition));
+        let closed: Vec<Epoch> = closed.collect();
         self.change_ledger(|ledger| {
-            for settlement in settlements {
+            for (settlement, closed) in settlements.iter().zip(closed) {
                 let Settlement {
                     partition, epoch, ..
                 } = *settlement;
@@ -128,7 +132,7 @@ impl Store {
                     SettleOutcome::NotHeld
                 } else if epoch <= entry.settled {
                     SettleOutcome::Already
-                } else if !has_passed(ledger.closed, epoch) {
+                } else if !has_passed(closed, epoch) {
                     SettleOutcome::NotClosed
                 } else if !is_verifiable(ledger, settlement) {
                     SettleOutcome::LacksRows

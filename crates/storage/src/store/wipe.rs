@@ -49,6 +49,7 @@ impl Store {
     /// # Errors
     /// As [`Store::close_epochs`].
     pub fn begin_wipe(&mut self, partitions: &[PartitionId]) -> Result<(), StoreError> {
+        self.open_gaps(partitions)?;
         self.change_ledger(|ledger| {
             for partition in partitions {
                 if let Some(entry) = ledger.partition_mut(*partition)

@@ -162,6 +162,7 @@ impl Core {
     pub(in crate::core) fn has_drained(&self) -> bool {
         let version = self.rings.version();
         self.proposer.has_drained(version)
+            && self.sequencers.has_drained(version)
             && self.pending.values().all(|op| match op {
                 Pending::Write(op) => op.is_answered || op.ring >= version,
                 Pending::Read(op) => op.ring >= version,

@@ -38,7 +38,7 @@ pub(super) struct RingDuty {
     /// No order is given again before this.
     ordered_until_ns: u64,
     /// What was told to the control part last.
-    told: Option<(TopologyVersion, bool)>,
+    told: Option<RingReport>,
 }
 
 impl RingDuty {
@@ -56,6 +56,8 @@ pub struct RingReport {
     pub acked: TopologyVersion,
     /// Under this version it holds everything that the next ring gives it.
     pub is_ready: bool,
+    /// This epoch would let anti-entropy close a gap in the batches of a database.
+    pub wanted_epoch: Epoch,
 }
 
 impl AntiEntropy {
@@ -76,14 +78,15 @@ impl AntiEntropy {
         &mut self,
         rings: &RingMap,
         me: NodeId,
+        (has_joint_batches, wanted_epoch): (bool, Epoch),
     ) -> Option<RingReport> {
         let acked = self.ledger.as_ref()?.acked;
         let report = RingReport {
             acked,
-            is_ready: acked == rings.version() && self.is_ready(rings, me),
+            is_ready: acked == rings.version() && has_joint_batches && self.is_ready(rings, me),
+            wanted_epoch,
         };
-        let told = Some((report.acked, report.is_ready));
-        (std::mem::replace(&mut self.duty.told, told) != told).then_some(report)
+        (self.duty.told.replace(report) != Some(report)).then_some(report)
     }
 
     /// Does what the ring asks of this node now.

@@ -467,7 +467,7 @@ fn decode_all(encoded: &[Bytes]) -> Option<Vec<Record>> {
 }
 
 /// Whether the replicas of a partition are others in the next ring.
-fn is_moving(rings: &RingMap, partition: PartitionId) -> bool {
+pub(super) fn is_moving(rings: &RingMap, partition: PartitionId) -> bool {
     let sorted = |nodes: &[NodeId]| {
         let mut nodes = nodes.to_vec();
         nodes.sort_unstable();

@@ -8,10 +8,11 @@ use super::blocking::BlockedClients;
 use super::{Context, Job, Keyspace};
 use crate::api::{Now, Op, Outcome, Tag};
 use crate::core::Core;
-use crate::core::paxos::{Caller, Operation, Submission};
+use crate::core::paxos::{self, Caller, Operation, Proposer, Submission};
+use crate::core::sequencer::{Action, Command, Origin};
 
 impl Core {
-    /// Calls a part of the keyspace, and submits its jobs to the proposer.
+    /// Calls a part of the keyspace, and submits its jobs to the proposer or a sequencer.
     pub(in crate::core) fn with_keyspace(
         &mut self,
         now: Now,
@@ -33,15 +34,34 @@ impl Core {
         };
         call(&mut self.keyspace, &mut cx);
         for job in cx.jobs {
-            self.with_proposer(now, |proposer, cx| match job {
-                Job::Run {
-                    caller,
-                    keys,
-                    command,
-                    deadline_ns,
-                } => proposer.submit(cx, caller, keys, *command, deadline_ns),
-                Job::Repair(key) => proposer.repair(cx, key),
-            });
+            self.submit_job(now, job);
+        }
+    }
+
+    fn submit_job(&mut self, now: Now, job: Job) {
+        match job {
+            Job::Repair(key) => match self.sequenced(&key) {
+                Some(database) => self.touch(now, database, key),
+                None => self.with_proposer(now, |proposer, cx| proposer.repair(cx, key)),
+            },
+            Job::Run {
+                caller,
+                keys,
+                command,
+                deadline_ns,
+            } => {
+                let Some(database) = keys.first().and_then(|key| self.sequenced(key)) else {
+                    let submit = |it: &mut Proposer, cx: &mut paxos::Context<'_>| {
+                        it.submit(cx, caller, keys, *command, deadline_ns);
+                    };
+                    return self.with_proposer(now, submit);
+                };
+                let command = Command::new(keys, Action::Run((*command).into()));
+                let request = (database, Origin::Caller(caller, None), command);
+                if let Err(error) = self.sequence(now, request, (deadline_ns, true)) {
+                    self.reply(now, caller, Err(error));
+                }
+            }
         }
     }
 
@@ -51,13 +71,14 @@ impl Core {
             return;
         };
         self.proposer.pin(now, &client.keys);
-        let blocked = &mut self.keyspace.blocked;
         let has_changed = |key: &Bytes| {
-            self.proposer.has_committed_since(key, *seen) || blocked.has_changed(now, key, *seen)
+            self.proposer.has_committed_since(key, *seen)
+                || self.keyspace.blocked.has_changed(now, key, *seen)
+                || self.has_batch_changed(key, *seen)
         };
         if self.is_draining || client.keys.iter().any(has_changed) {
             self.unblock(now, |_| vec![caller]);
-        } else if let Err(error) = blocked.block(client) {
+        } else if let Err(error) = self.keyspace.blocked.block(client) {
             self.reply(now, caller, Err(error));
         }
     }

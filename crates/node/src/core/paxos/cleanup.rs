@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use mds_types::{Hlc, Version};
 
-use super::{Context, Proposer};
+use super::{Context, Output, Proposer};
 use crate::api::Now;
 
 /// A blocked record waits until there has been no round on its key for this long. A round of this
@@ -146,7 +146,9 @@ impl Proposer {
         }
         for key in self.cleanup.abandoned(cx) {
             // Writing the key again under a new ballot ends all earlier promises.
-            if self.queue.hold(&key) {
+            if let Some(database) = cx.sequenced(&key) {
+                self.outputs.push(Output::Sequenced(database));
+            } else if self.queue.hold(&key) {
                 self.start(cx, vec![key], Vec::new(), true);
             }
         }

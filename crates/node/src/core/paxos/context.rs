@@ -19,6 +19,7 @@ use crate::core::exchange::ReplicaRequest;
 use crate::core::links::Links;
 use crate::core::outbox::Outbox;
 use crate::core::rings::{Replicas, RingMap};
+use crate::core::sequencer::sequenced;
 use crate::core::space::Disks;
 use crate::core::timekeeping::Timekeeping;
 use crate::core::{CoreConfig, CoreStats};
@@ -43,6 +44,8 @@ pub(in crate::core) enum Output {
     Write(Submission),
     /// The replicas disagree about expired keys of this partition, so the keys were not deleted.
     ExpiryDisputed(PartitionId),
+    /// A key of this database needs a round, and only its sequencer may write it.
+    Sequenced(u8),
     /// An acceptor has closed this epoch.
     EpochClosed(NodeId, Epoch),
 }
@@ -75,7 +78,7 @@ pub(in crate::core) struct Context<'a> {
 
 impl Context<'_> {
     /// Whether a replica can be asked now.
-    pub(super) fn is_usable(&self, node: NodeId) -> bool {
+    pub(in crate::core) fn is_usable(&self, node: NodeId) -> bool {
         match node == self.view.me {
             true => self.is_serving,
             false => self.links.is_usable(node),
@@ -83,28 +86,33 @@ impl Context<'_> {
     }
 
     /// Whether this node reaches every one of these replicas that the failure detector calls alive.
-    pub(super) fn reaches_live(&self, replicas: &Replicas) -> bool {
+    pub(in crate::core) fn reaches_live(&self, replicas: &Replicas) -> bool {
         let mut nodes = replicas.nodes().iter();
         nodes.all(|node| self.is_usable(*node) || !self.view.is_alive(*node))
     }
 
-    pub(super) fn partition_of(&self, key: &[u8]) -> PartitionId {
+    pub(in crate::core) fn partition_of(&self, key: &[u8]) -> PartitionId {
         partition_of(key, self.rings.partition_count())
     }
 
+    /// The database of a key, if its commands go through a sequencer.
+    pub(super) fn sequenced(&self, key: &[u8]) -> Option<u8> {
+        sequenced(self.view, key)
+    }
+
     /// The replicas of a key in every ring that is written to.
-    pub(super) fn acceptors(&self, key: &[u8]) -> Replicas {
+    pub(in crate::core) fn acceptors(&self, key: &[u8]) -> Replicas {
         self.rings.write_replicas(self.partition_of(key))
     }
 
     /// The replicas that may be the distinguished proposer of a key, in order of preference.
-    pub(super) fn proposers(&self, key: &[u8]) -> Replicas {
+    pub(in crate::core) fn proposers(&self, key: &[u8]) -> Replicas {
         let reads = self.rings.stage().reads();
         self.rings.replicas(self.partition_of(key), reads)
     }
 
     /// A new ballot above `above`, and its epoch. `None` while the clock's mark is not durable.
-    pub(super) fn new_ballot(
+    pub(in crate::core) fn new_ballot(
         &mut self,
         above: Hlc,
     ) -> Result<Option<(Version, Epoch)>, RequestError> {
@@ -116,12 +124,12 @@ impl Context<'_> {
     }
 
     /// Advances the clock to a timestamp of another node, unless that is too far in the future.
-    pub(super) fn observe(&mut self, stamp: Hlc) -> Result<(), HlcError> {
+    pub(in crate::core) fn observe(&mut self, stamp: Hlc) -> Result<(), HlcError> {
         self.clock.observe(self.time.stamping_us(self.now), stamp)
     }
 
     /// Refuses a result whose quorum is met only with replicas that have no space for it.
-    pub(super) fn check_space(
+    pub(in crate::core) fn check_space(
         &self,
         replicas: &Replicas,
         needs: impl FnOnce() -> Needs,
@@ -132,12 +140,12 @@ impl Context<'_> {
     }
 
     /// Whether so many more bytes may be in flight.
-    pub(super) fn has_room_for(&self, bytes: usize) -> bool {
+    pub(in crate::core) fn has_room_for(&self, bytes: usize) -> bool {
         *self.pending_bytes + bytes <= self.config.pending_bytes_max
     }
 
     /// These bytes are no longer in flight.
-    pub(super) fn release(&mut self, bytes: usize) {
+    pub(in crate::core) fn release(&mut self, bytes: usize) {
         *self.pending_bytes = self.pending_bytes.saturating_sub(bytes);
     }
 

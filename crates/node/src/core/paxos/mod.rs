@@ -45,11 +45,11 @@ mod table;
 
 pub(super) use contention::backoff_ns_max;
 pub(super) use context::{Context, Output};
-pub(super) use evaluate::is_evictable;
+pub(super) use evaluate::{DAMAGED, environment_at, is_evictable, script_bytes};
 pub use evaluate::{LongRun, LongRunDone};
 pub(super) use lossy_cache::LossyCache;
 pub(super) use proposer::Proposer;
 pub(super) use recover::Attempt;
-pub(super) use routing::reply_to_peer;
+pub(super) use routing::{completion_of, forward_reply, reply_to_peer};
 pub(super) use submission::{Caller, Completion, Operation, Submission, check_keys};
 pub(super) use table::is_proposer_id;

@@ -130,7 +130,9 @@ impl Proposer {
 
     /// Brings all replicas of a key to the same record, unless a round on it is in flight anyway.
     pub(in crate::core) fn repair(&mut self, cx: &mut Context<'_>, key: Bytes) {
-        if self.queue.hold(&key) {
+        if let Some(database) = cx.sequenced(&key) {
+            self.outputs.push(Output::Sequenced(database));
+        } else if self.queue.hold(&key) {
             self.start(cx, vec![key], Vec::new(), false);
         }
     }

@@ -27,7 +27,7 @@
 use bytes::Bytes;
 use mds_protocol::quorum::{InDoubt, ReplicaSet};
 use mds_types::limits::FRAME_BYTES_MAX;
-use mds_types::{Epoch, Hlc, NodeId, TopologyVersion};
+use mds_types::{Epoch, Hlc, NodeId, TopologyVersion, Version};
 
 use super::evaluate::{Program, Reply};
 use super::provisional::ProvisionalReplies;
@@ -279,33 +279,12 @@ impl Proposer {
         let Some(forwarded) = self.take_forwarded(cx, reply.id, Some(peer)) else {
             return;
         };
-        let result = match status_of(reply.status) {
-            Status::Ok => match decode_reply(reply.reply) {
-                Some(answer) => Ok((answer, version_of(reply.hlc, reply.node))),
-                None => Err(RequestError::Undecided),
-            },
-            ForwardReply::UNKNOWN if forwarded.provisional.are_acked => {
-                return self.take_over(cx, *forwarded);
-            }
-            ForwardReply::UNKNOWN => Err(RequestError::Undecided),
-            Status::Overloaded if reply.is_disk_full => Err(RequestError::DiskFull),
-            Status::Overloaded if reply.is_out_of_memory => Err(RequestError::OutOfMemory),
-            Status::Overloaded => Err(RequestError::Overloaded(
-                "the node that runs the commands on this key is overloaded",
-            )),
-            Status::Malformed => Err(RequestError::BadRequest(match decode_reply(reply.reply) {
-                Some(Reply::Error(why)) => why.into_owned(),
-                _ => {
-                    "the node that runs the commands on this key does not know this one".to_owned()
-                }
-            })),
-            Status::NotServing if reply.needed > 0 => Err(RequestError::Unavailable {
-                needed: reply.needed as u8,
-                got: reply.got as u8,
-                of: reply.of as u8,
-            }),
+        if status_of(reply.status) == ForwardReply::UNKNOWN && forwarded.provisional.are_acked {
+            return self.take_over(cx, *forwarded);
+        }
+        let Some(result) = completion_of(reply) else {
             // The node has done nothing, so the next one may try.
-            _ => return self.forward(cx, *forwarded),
+            return self.forward(cx, *forwarded);
         };
         if let Ok((_, version)) = &result {
             let _ = cx.observe(version.hlc);
@@ -314,21 +293,56 @@ impl Proposer {
     }
 }
 
+/// How a forwarded request has ended. `None` if the node could not take it.
+pub(in crate::core) fn completion_of(reply: ForwardReply) -> Option<Completion> {
+    Some(match status_of(reply.status) {
+        Status::Ok => match decode_reply(reply.reply) {
+            Some(answer) => Ok((answer, version_of(reply.hlc, reply.node))),
+            None => Err(RequestError::Undecided),
+        },
+        ForwardReply::UNKNOWN => Err(RequestError::Undecided),
+        Status::Overloaded if reply.is_disk_full => Err(RequestError::DiskFull),
+        Status::Overloaded if reply.is_out_of_memory => Err(RequestError::OutOfMemory),
+        Status::Overloaded => Err(RequestError::Overloaded(
+            "the node that runs the commands on this key is overloaded",
+        )),
+        Status::Malformed => Err(RequestError::BadRequest(match decode_reply(reply.reply) {
+            Some(Reply::Error(why)) => why.into_owned(),
+            _ => "the node that runs the commands on this key does not know this one".to_owned(),
+        })),
+        Status::NotServing if reply.needed > 0 => Err(RequestError::Unavailable {
+            needed: reply.needed as u8,
+            got: reply.got as u8,
+            of: reply.of as u8,
+        }),
+        _ => return None,
+    })
+}
+
 /// Answers a request that another node has forwarded.
 pub(in crate::core) fn reply_to_peer(links: &mut Links, link: LinkId, id: u64, result: Completion) {
+    let result = result.as_ref().map(|(reply, version)| (reply, *version));
+    links.reply(link, &Message::ForwardReply(forward_reply(id, result)));
+}
+
+/// The message that says how a forwarded request has ended.
+pub(in crate::core) fn forward_reply(
+    id: u64,
+    result: Result<(&Reply, Version), &RequestError>,
+) -> ForwardReply {
     let of_status = |status: Status| ForwardReply {
         id,
         status: status as i32,
         ..ForwardReply::default()
     };
-    let reply = match result {
+    match result {
         Ok((reply, version)) => ForwardReply {
-            reply: encode_reply(&reply),
+            reply: encode_reply(reply),
             hlc: version.hlc.0,
             node: version.node.0,
             ..of_status(Status::Ok)
         },
-        Err(RequestError::Unavailable { needed, got, of }) => ForwardReply {
+        Err(&RequestError::Unavailable { needed, got, of }) => ForwardReply {
             needed: needed.into(),
             got: got.into(),
             of: of.into(),
@@ -353,8 +367,7 @@ pub(in crate::core) fn reply_to_peer(links: &mut Links, link: LinkId, id: u64, r
         Err(
             RequestError::Undecided | RequestError::Unknown { .. } | RequestError::TimedOut { .. },
         ) => of_status(ForwardReply::UNKNOWN),
-    };
-    links.reply(link, &Message::ForwardReply(reply));
+    }
 }
 
 /// The message that forwards a submission, without the id and the clock.

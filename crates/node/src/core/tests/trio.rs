@@ -149,6 +149,12 @@ impl Driver for Outputs<'_> {
         }
     }
 
+    fn sequence(&mut self, core: &mut Core, now: MachineTime, run: Run) {
+        self.is_any = true;
+        let done = run.run_briefly(&self.reader);
+        core.on_run(now, done.unwrap_or_else(|run| run.run(Some(&self.reader))));
+    }
+
     fn publish(&mut self, messages: Vec<wire::Publish>) {
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
         let messages = messages.iter();
@@ -206,7 +212,7 @@ impl Trio {
             let hints = HintStore::open(shared.clone(), HintLimits::default()).unwrap();
             let io = StoreIo::new(shared, store, hints);
             let mut core = Core::new(CoreConfig::default(), view_of(node), Hlc(0));
-            core.on_store_open(io.ledger(), Vec::new());
+            core.on_store_open(io.ledger(), &io.acceptors(), Vec::new());
             trio.nodes.insert(
                 node,
                 TestNode {
@@ -307,7 +313,8 @@ impl Trio {
             .unwrap()
             .unwrap_or_default();
         node.core = Core::new(CoreConfig::default(), view_of(id(number)), mark);
-        node.core.on_store_open(node.io.ledger(), Vec::new());
+        node.core
+            .on_store_open(node.io.ledger(), &node.io.acceptors(), Vec::new());
     }
 
     pub(in super::super) fn revive(&mut self, number: u64) {

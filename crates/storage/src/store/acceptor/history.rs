@@ -156,7 +156,7 @@ impl History {
             return;
         }
         match purpose {
-            Purpose::Write => {}
+            Purpose::Write | Purpose::Batch => {}
             // A copied partition would push all else out.
             Purpose::Sync | Purpose::Rebuild { .. } => self.horizon = self.horizon.max(version),
             Purpose::Hint | Purpose::Repair if planted!(SideForgotten) => {}

@@ -444,8 +444,9 @@ impl Store {
     }
 
     /// A full segment that holds only promises is not worth a flush, and is replaced.
-    fn make_room_for_promises(&mut self, bytes: usize) -> Result<(), StoreError> {
-        if self.make_room(bytes)? || self.log.len() + bytes as u64 <= self.segment_bytes_max() {
+    pub(super) fn make_room_for_promises(&mut self, bytes: usize) -> Result<(), StoreError> {
+        if self.make_room(bytes)? || self.segment_bytes() + bytes as u64 <= self.segment_bytes_max()
+        {
             return Ok(());
         }
         self.drop_settled_promises();

@@ -2,11 +2,12 @@
 //!
 //! A majority is not enough: a newer value may have been acknowledged by one replica alone (`w=1`),
 //! and the tombstone would replace it. Databases with a memory limit are exempt, because any of
-//! their keys may be evicted.
+//! their keys may be evicted. So are databases with a sequencer, whose writes all reach a majority.
 
 use mds_cluster::ClusterView;
 use mds_commands::database::{client_key, database_of};
 use mds_protocol::quorum::Outcome;
+use mds_types::FeatureLevel;
 
 use super::{Context, Maintenance, Operation, Program, Queued, Round};
 use crate::core::paxos::round::Phase;
@@ -18,7 +19,8 @@ const TIMEOUT_PARTS: u64 = 4;
 
 /// Whether an expired key may be deleted without all of its replicas.
 pub(in crate::core) fn is_evictable(view: &ClusterView, key: &[u8]) -> bool {
-    database_of(key).is_some_and(|database| view.bounds.contains_key(&database))
+    let is_sequenced = view.level >= FeatureLevel::SEQUENCER;
+    database_of(key).is_some_and(|database| is_sequenced || view.bounds.contains_key(&database))
 }
 
 impl Proposer {

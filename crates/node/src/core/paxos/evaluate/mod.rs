@@ -37,6 +37,7 @@ pub(in crate::core) use expiry::is_evictable;
 pub(super) use mds_commands::Reply;
 pub(super) use mds_commands::{Events, Published};
 pub(super) use mds_exec::{Maintenance, Program};
+pub(in crate::core) use worker::script_bytes;
 pub use worker::{LongRun, LongRunDone};
 
 /// The most pages that one run reads from the cache, without its round including them.
@@ -51,7 +52,8 @@ const PAGES_MAX: usize = 3_000;
 const TOO_MANY_PAGES: &str =
     "the command reads or changes too much of a long collection at once: do it in smaller steps";
 
-const DAMAGED: &str = "the value at this key is damaged: one of its pages has the wrong content";
+pub(in crate::core) const DAMAGED: &str =
+    "the value at this key is damaged: one of its pages has the wrong content";
 
 /// The state that evaluation keeps between rounds.
 pub(in crate::core) struct Evaluator {
@@ -138,24 +140,36 @@ pub(super) fn has_pages(record: &Record) -> bool {
 }
 
 fn environment_of(cx: &Context<'_>, round: &Round) -> Environment {
+    Environment {
+        tree_name: round.first_ballot.unwrap_or_default(),
+        ..environment_at(cx, &round.keys[0], round.write_quorum())
+    }
+}
+
+/// What commands on the slot of a key see now. The caller has to set the name of new trees.
+pub(in crate::core) fn environment_at(
+    cx: &Context<'_>,
+    key: &[u8],
+    write_quorum: u8,
+) -> Environment {
     let mut sizes = cx.config.collections;
     if cx.view.level < FeatureLevel::LATE_CHANGES {
         sizes.late_bytes_max = 0;
     }
     let is_short_of_space = cx.disks.is_any_low() && {
-        let acceptors = cx.acceptors(&round.keys[0]);
-        let needs = || cx.rings.result_needs(&acceptors, round.write_quorum());
+        let acceptors = cx.acceptors(key);
+        let needs = || cx.rings.result_needs(&acceptors, write_quorum);
         cx.check_space(&acceptors, needs, true).is_err()
     };
     Environment {
-        tree_name: round.first_ballot.unwrap_or_default(),
+        tree_name: Version::default(),
         now_ms: cx.now.wall_ms(),
         value_bytes_max: cx.config.value_bytes_max,
         seed: cx.view.me.0 ^ cx.now.mono_ns ^ cx.stats.votes.rotate_left(32),
         sizes,
         level: cx.view.level,
         // With `expired` events on, every round deletes the expired keys that it finds.
-        events: match crate::core::loading::is_loading(cx.view, &round.keys[0]) {
+        events: match crate::core::loading::is_loading(cx.view, key) {
             true => Events::NONE,
             false => cx.events,
         },

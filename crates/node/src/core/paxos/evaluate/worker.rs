@@ -32,6 +32,18 @@ const LONG_BATCH_MAX: usize = 16;
 /// A script gets this much memory under any pressure.
 const SCRIPT_BYTES_MIN: usize = 1024 * 1024;
 
+/// The memory that a script on a worker thread may take now.
+pub(in crate::core) fn script_bytes(memory: &Memory) -> usize {
+    let budget = memory.budget();
+    if !memory.is_limited() {
+        return budget.script;
+    }
+    // All threads may run a script, and each may have as much garbage as data.
+    memory.measure();
+    let free = memory.reserve() / (2 * budget.script_threads);
+    budget.script.min(free.max(SCRIPT_BYTES_MIN))
+}
+
 /// Commands that take too long for the data thread, with all of their inputs.
 pub struct LongRun {
     id: u64,
@@ -65,11 +77,7 @@ impl LongRun {
             lent_pages_max: LENT_PAGES_MAX,
         };
         let time = Duration::from_nanos(self.deadline_ns.saturating_sub(now.mono_ns) / 2);
-        // All threads may run a script, and each may have as much garbage as data.
-        self.memory.measure();
-        let budget = self.memory.budget();
-        let free = self.memory.reserve() / (2 * budget.script_threads);
-        let bytes = budget.script.min(free.max(SCRIPT_BYTES_MIN));
+        let bytes = script_bytes(&self.memory);
         let [first, others] = [Allowance::full(time), Allowance::MODEST];
         let mut ran = run.within(first.with_memory(bytes), others.with_memory(bytes));
         // Only this thread can release what it has allocated, and it may now be idle for long.

@@ -1,0 +1,372 @@
+//! The forwarder: it gets this node's commands for a database to the sequencer, in their order.
+//!
+//! It asks the last known holder of the ballot, and then the replicas after that one in ring order.
+//! When it loses the sequencer, it searches again and resends all that is unanswered.
+//!
+//! **Invariants**
+//!
+//! 1. A command keeps its number, by which a sequencer recognizes one that has run before.
+//! 2. Commands are addressed to a ballot. A copy that is delayed on its way to an earlier sequencer
+//!    can therefore not take effect after a later one has answered.
+//! 3. Only answers of the current attempt count, and they arrive in order.
+//! 4. A command fails with "nothing was done" only if every copy of it is known not to have run.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use mds_protocol::quorum::ReplicaSet;
+use mds_types::{NodeId, Version};
+
+use super::command::{Action, Answer, Command, Origin};
+use super::post::{Output, Scope, Search, Sent, ToForwarder, ToSequencer};
+use super::round::NS_PER_BYTE;
+use crate::api::{RequestError, Tag};
+use crate::core::write::unavailable;
+
+/// A message takes no further command once it has so many bytes.
+const MESSAGE_BYTES: usize = 1024 * 1024;
+
+/// A replica that has neither taken over nor refused after this long is passed over.
+const ASK_NS_MAX: u64 = 15_000_000_000;
+
+/// A command that is not answered yet.
+struct Request {
+    origin: Origin,
+    command: Arc<Command>,
+    bytes: usize,
+    deadline_ns: u64,
+    /// Its client has chosen no timeout, so it waits as long as the sequencer makes progress.
+    is_patient: bool,
+    /// The copies of it that may have run.
+    doubts: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Route {
+    #[default]
+    Unknown,
+    /// A search has failed. The next one begins with the next tick.
+    Paused,
+    /// This node is being asked, since this time.
+    Asking(NodeId, u64),
+    Known(NodeId, Version),
+}
+
+#[derive(Default)]
+pub(super) struct Forwarder {
+    /// In the order of their numbers. One that has ended out of order leaves a gap.
+    requests: VecDeque<Option<Request>>,
+    /// The number of the first of them.
+    first: u64,
+    /// Those with lower numbers were sent under the current attempt.
+    next_to_send: u64,
+    /// What the sequencer was last told of `first`.
+    confirmed: u64,
+    route: Route,
+    attempt: u64,
+    /// Where a search begins.
+    hint: Option<NodeId>,
+    /// The replicas that the current search has asked, and the most telling refusal.
+    tried: Vec<NodeId>,
+    refusal: Option<RequestError>,
+    is_forced: bool,
+}
+
+impl Forwarder {
+    pub(super) fn is_empty(&self) -> bool {
+        self.requests.is_empty()
+    }
+
+    /// Takes a command. It ends with an [`Output::Answer`].
+    pub(super) fn submit(
+        &mut self,
+        cx: &mut Scope<'_>,
+        (origin, command): (Origin, Command),
+        (deadline_ns, is_patient): (u64, bool),
+    ) {
+        let bytes = command.bytes();
+        *cx.pending_bytes += bytes;
+        cx.post.unanswered += 1;
+        self.requests.push_back(Some(Request {
+            origin,
+            command: Arc::new(command),
+            bytes,
+            deadline_ns: deadline_ns + u64::from(is_patient) * bytes as u64 * NS_PER_BYTE,
+            is_patient,
+            doubts: 0,
+        }));
+        cx.wake_forwarder();
+    }
+
+    /// Has a batch committed, which also ends the pending ones.
+    pub(super) fn submit_barrier(&mut self, cx: &mut Scope<'_>) {
+        let barrier = (Origin::Nobody, Command::new(Vec::new(), Action::Barrier));
+        let deadline_ns = cx.now.mono_ns + cx.config.timeout_ns(None);
+        self.submit(cx, barrier, (deadline_ns, true));
+    }
+
+    /// Sends what is new. `holder`: the sequencer as this node's replica knows it.
+    pub(super) fn flush(&mut self, cx: &mut Scope<'_>, holder: Option<NodeId>) {
+        match self.route {
+            Route::Unknown if !self.is_empty() => {
+                if self.tried.is_empty() {
+                    self.hint = holder.or(self.hint);
+                }
+                self.ask_next(cx);
+            }
+            Route::Known(node, ballot) => {
+                while self.next_to_send < self.end() && self.send(cx, node, ballot) {}
+                if node == cx.view.me {
+                    self.confirm(cx);
+                }
+            }
+            Route::Unknown | Route::Paused | Route::Asking(..) => {}
+        }
+    }
+
+    /// The client's request behind a command.
+    pub(super) fn tag_of(&mut self, number: u64) -> Option<Tag> {
+        match self.request(number)?.origin {
+            Origin::Caller(caller, _) => caller.tag(),
+            Origin::Reader { .. } | Origin::Nobody => None,
+        }
+    }
+
+    /// The number of the next command.
+    fn end(&self) -> u64 {
+        self.first + self.requests.len() as u64
+    }
+
+    fn request(&mut self, number: u64) -> Option<&mut Request> {
+        let index = usize::try_from(number.checked_sub(self.first)?).ok()?;
+        self.requests.get_mut(index)?.as_mut()
+    }
+
+    /// Sends the next commands as one message. False if the link takes nothing now.
+    fn send(&mut self, cx: &mut Scope<'_>, node: NodeId, ballot: Version) -> bool {
+        let from = self.next_to_send.max(self.first);
+        let (mut commands, mut bytes, mut next) = (Vec::new(), 0, from);
+        while next < self.end() && bytes < MESSAGE_BYTES {
+            if let Some(request) = self.request(next) {
+                commands.push((next, Ok(request.command.clone())));
+                bytes += request.bytes;
+            }
+            next += 1;
+        }
+        let sent = Sent {
+            ballot,
+            boot: cx.view.my_boot,
+            attempt: self.attempt,
+            confirmed: self.first,
+            commands,
+        };
+        if !cx.tell_sequencer(node, ToSequencer::Commands(sent)) {
+            return false;
+        }
+        for number in from..next {
+            if let Some(request) = self.request(number) {
+                request.doubts += 1;
+            }
+        }
+        (self.next_to_send, self.confirmed) = (next, self.first);
+        true
+    }
+
+    /// Lets the sequencer forget the answers that have arrived.
+    fn confirm(&mut self, cx: &mut Scope<'_>) {
+        if let Route::Known(node, ballot) = self.route
+            && self.confirmed < self.first
+        {
+            self.send(cx, node, ballot);
+        }
+    }
+
+    /// Asks the next replica to be the sequencer, or ends the search.
+    fn ask_next(&mut self, cx: &mut Scope<'_>) {
+        let candidates = cx.candidates();
+        let nodes = candidates.nodes();
+        let start = self.hint.and_then(|node| candidates.index_of(node));
+        loop {
+            let in_order = nodes.iter().cycle().skip(start.unwrap_or(0));
+            let in_order = in_order.take(nodes.len()).copied();
+            let is_open = |node: &NodeId| cx.is_usable(*node) && !self.tried.contains(node);
+            let (open, avoided): (Vec<NodeId>, Vec<NodeId>) = in_order.partition(is_open);
+            let Some(&node) = open.first() else {
+                if std::mem::replace(&mut self.is_forced, true) {
+                    break;
+                }
+                self.tried.clear();
+                continue;
+            };
+            self.attempt += 1;
+            self.tried.push(node);
+            let search = Search {
+                attempt: self.attempt,
+                avoided,
+                is_forced: self.is_forced,
+            };
+            if cx.tell_sequencer(node, ToSequencer::Find(search)) {
+                self.route = Route::Asking(node, cx.now.mono_ns);
+                return;
+            }
+        }
+        let refusal = self.refusal.take();
+        let refusal = refusal.or_else(|| cx.usable(&candidates).is_empty().then(|| no_quorum(cx)));
+        self.end_search(Route::Paused);
+        if let Some(refusal) = refusal {
+            self.fail(cx, &refusal, |request| request.doubts == 0);
+        }
+    }
+
+    fn end_search(&mut self, route: Route) {
+        self.tried.clear();
+        (self.route, self.refusal, self.is_forced) = (route, None, false);
+    }
+
+    /// The node of the current attempt is of no use. `next` should be asked first.
+    fn leave(&mut self, cx: &mut Scope<'_>, node: NodeId, next: NodeId) {
+        // A sequencer that only needs a new ballot may be asked again.
+        if matches!(self.route, Route::Known(..)) && next != node {
+            self.tried.push(node);
+        }
+        (self.route, self.hint) = (Route::Unknown, Some(next));
+        self.attempt += 1;
+        match self.is_empty() {
+            true => self.end_search(Route::Unknown),
+            false => self.ask_next(cx),
+        }
+    }
+
+    pub(super) fn on_message(&mut self, cx: &mut Scope<'_>, attempt: u64, message: ToForwarder) {
+        let is_current = attempt == self.attempt;
+        match (message, self.route) {
+            (ToForwarder::NotRun(numbers), _) => numbers.iter().for_each(|it| self.acquit(*it)),
+            (ToForwarder::Overloaded(numbers), _) => {
+                let error = RequestError::Overloaded("too many commands wait for the sequencer");
+                for number in numbers {
+                    self.acquit(number);
+                    if is_current {
+                        self.give_up(cx, number, &error);
+                    }
+                }
+            }
+            _ if !is_current => {}
+            (ToForwarder::Answers(answers), _) => {
+                for (number, answer) in answers {
+                    self.finish(cx, number, answer);
+                }
+                cx.wake_forwarder();
+            }
+            (ToForwarder::Working, _) => {
+                let deadline_ns = cx.now.mono_ns + cx.config.timeout_ns(None);
+                let requests = self.requests.iter_mut().flatten();
+                for request in requests.filter(|request| request.is_patient) {
+                    request.deadline_ns = request.deadline_ns.max(deadline_ns);
+                }
+            }
+            (ToForwarder::Leading(ballot), Route::Asking(node, _)) => {
+                self.end_search(Route::Known(node, ballot));
+                (self.hint, self.next_to_send) = (Some(node), self.first);
+                cx.wake_forwarder();
+            }
+            (ToForwarder::Elsewhere(next), Route::Asking(node, _) | Route::Known(node, _)) => {
+                self.leave(cx, node, next);
+            }
+            (ToForwarder::Refused(error), Route::Asking(node, _)) => {
+                if !matches!(self.refusal, Some(RequestError::Unavailable { .. })) {
+                    self.refusal = Some(error);
+                }
+                self.leave(cx, node, node);
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn on_peer_lost(&mut self, cx: &mut Scope<'_>, peer: NodeId) {
+        if let Route::Asking(node, _) | Route::Known(node, _) = self.route
+            && node == peer
+        {
+            self.leave(cx, node, node);
+        }
+    }
+
+    /// Ends the commands whose time is over, and repeats what could not be done before.
+    pub(super) fn tick(&mut self, cx: &mut Scope<'_>) {
+        let now_ns = cx.now.mono_ns;
+        let is_late = |request: &Request| request.deadline_ns <= now_ns;
+        if self.requests.iter().flatten().any(is_late) {
+            let error = self.refusal.clone().unwrap_or_else(|| no_quorum(cx));
+            self.fail(cx, &error, is_late);
+        }
+        match self.route {
+            Route::Paused => self.route = Route::Unknown,
+            Route::Asking(node, since_ns) if now_ns >= since_ns + ASK_NS_MAX => {
+                self.leave(cx, node, node);
+            }
+            _ => self.confirm(cx),
+        }
+        if !self.is_empty() {
+            cx.wake_forwarder();
+        }
+    }
+
+    /// Ends these commands without an answer of the sequencer.
+    pub(super) fn fail_all(&mut self, cx: &mut Scope<'_>, error: &RequestError) {
+        self.fail(cx, error, |_| true);
+    }
+
+    fn fail(
+        &mut self,
+        cx: &mut Scope<'_>,
+        error: &RequestError,
+        is_one: impl Fn(&Request) -> bool,
+    ) {
+        for number in self.first..self.end() {
+            if self.request(number).is_some_and(|request| is_one(request)) {
+                self.give_up(cx, number, error);
+            }
+        }
+    }
+
+    /// One copy of a command is known not to have run.
+    fn acquit(&mut self, number: u64) {
+        if let Some(request) = self.request(number) {
+            request.doubts = request.doubts.saturating_sub(1);
+        }
+    }
+
+    /// `error` says that nothing was done, and is used only if that is certain.
+    fn give_up(&mut self, cx: &mut Scope<'_>, number: u64, error: &RequestError) {
+        let Some(request) = self.request(number) else {
+            return;
+        };
+        let error = match request.doubts == 0 || request.command.only_reads() {
+            true => error.clone(),
+            false => RequestError::Undecided,
+        };
+        self.finish(cx, number, Err(error));
+    }
+
+    fn finish(&mut self, cx: &mut Scope<'_>, number: u64, answer: Answer) {
+        let index = number.checked_sub(self.first).map(|index| index as usize);
+        let slot = index.and_then(|index| self.requests.get_mut(index));
+        if let Some(request) = slot.and_then(Option::take) {
+            cx.release(request.bytes);
+            cx.post.unanswered -= 1;
+            cx.output(Output::Answer(request.origin, answer));
+        }
+        while self.requests.pop_front_if(|it| it.is_none()).is_some() {
+            self.first += 1;
+        }
+    }
+}
+
+/// The error for a command that has found no sequencer.
+fn no_quorum(cx: &Scope<'_>) -> RequestError {
+    let candidates = cx.candidates();
+    let (needs, usable) = (cx.rings.sequence_needs(&candidates), cx.usable(&candidates));
+    match needs.are_met_by(usable) {
+        true => unavailable(needs.shortfall(ReplicaSet::EMPTY)),
+        false => unavailable(needs.shortfall(usable)),
+    }
+}

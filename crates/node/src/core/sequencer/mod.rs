@@ -1,0 +1,227 @@
+//! The sequencer: one order for all commands of a database.
+//!
+//! One replica of a database holds its ballot. It runs commands one after the other, as Redis does,
+//! and replicates their effects in batches ([`mds_protocol::sequence`]). Any replica may take over
+//! at any time with a higher ballot. There is no lease and no election.
+//!
+//! A node has up to three roles for each database:
+//!
+//! - The [`forwarder`] numbers the commands of this node's clients, finds the sequencer, and sends
+//!   them again after a takeover.
+//! - The sequencer exists for one [`term`]. It [takes over](takeover), [runs](run) commands on its
+//!   [`overlay`] and its store, and [replicates](replicate) them in [rounds](round). Its
+//!   [`sessions`] make a command that is sent again run only once, and [`placement`] moves it to a
+//!   better replica.
+//! - The [`replica`] promises ballots and accepts batches.
+//!
+//! They talk through the [`post`], on this node as between nodes. [`requests`] turns the requests
+//! of clients into commands, and [`wiring`] connects the roles to the rest of the core.
+//!
+//! **Invariants**
+//!
+//! 1. Every write of a database goes through its sequencer. A replica that has seen a sequencer's
+//!    ballot refuses plain writes and Paxos rounds on the database's keys.
+//! 2. A reply leaves only after a majority has accepted a batch, or confirmed the ballot, later
+//!    than the command has run.
+//! 3. The commands of one node run in the order in which it submitted them, and each changes the
+//!    database at most once.
+//! 4. Safety depends on no timeout and no clock.
+
+mod command;
+mod forwarder;
+mod overlay;
+mod placement;
+mod post;
+mod replica;
+mod replicate;
+mod requests;
+mod round;
+mod run;
+mod sessions;
+mod takeover;
+mod term;
+mod wiring;
+
+use std::sync::Arc;
+
+use mds_cluster::ClusterView;
+use mds_commands::database::{DATABASE_COUNT, database_of, slot_of_database};
+use mds_storage::store::{Acceptors, Ledger};
+use mds_types::{Epoch, FeatureLevel, NodeId, TopologyVersion, Version};
+
+pub(super) use command::{Action, Command, Origin};
+pub use run::{Run, RunDone};
+
+use crate::store_io::ReplyTo;
+use crate::wire::SequenceRequest;
+use forwarder::Forwarder;
+use post::{Post, Scope, ToForwarder, ToSequencer};
+use replica::Replica;
+use term::Term;
+
+/// This node asks for new epochs to close a gap this often, at most.
+const EPOCHS_WANTED_EVERY_NS: u64 = 20_000_000_000;
+
+/// The database of a key, if its commands go through a sequencer.
+pub(super) fn sequenced(view: &ClusterView, key: &[u8]) -> Option<u8> {
+    database_of(key).filter(|_| view.level >= FeatureLevel::SEQUENCER)
+}
+
+/// The state of all roles for all databases.
+pub(super) struct Sequencers {
+    databases: Vec<Database>,
+    post: Post,
+    ledger: Option<Arc<Ledger>>,
+    scans: Vec<wiring::WaitingScan>,
+    /// The epoch that closes this replica's gaps, and when it was chosen.
+    wanted_epoch: (Epoch, Option<u64>),
+}
+
+#[derive(Default)]
+struct Database {
+    forwarder: Forwarder,
+    term: Option<Box<Term>>,
+    replica: Replica,
+}
+
+impl Default for Sequencers {
+    fn default() -> Sequencers {
+        Sequencers {
+            databases: (0..DATABASE_COUNT).map(|_| Database::default()).collect(),
+            post: Post::default(),
+            ledger: None,
+            scans: Vec::new(),
+            wanted_epoch: (Epoch(0), None),
+        }
+    }
+}
+
+impl Sequencers {
+    pub(super) fn on_store_open(&mut self, ledger: Arc<Ledger>, acceptors: &Acceptors) {
+        self.ledger = Some(ledger);
+        for (number, database) in (0..).zip(&mut self.databases) {
+            if let Some(acceptor) = acceptors.get(&slot_of_database(number)) {
+                database.replica.restore(acceptor.clone());
+            }
+        }
+    }
+
+    pub(super) fn on_ledger(&mut self, ledger: Arc<Ledger>) {
+        self.ledger = Some(ledger);
+    }
+
+    /// The clock, the rings or a deadline may let the sequencers on this node go on.
+    pub(super) fn wake(&mut self) {
+        self.post.wake_terms();
+    }
+
+    /// Commands of this node that are not answered yet.
+    pub(super) fn unanswered(&self) -> usize {
+        self.post.unanswered
+    }
+
+    /// Whether a turn can do more without any input.
+    pub(super) fn has_work(&self) -> bool {
+        self.post.has_work()
+    }
+
+    /// The runs that wait for the driver.
+    pub(super) fn take_runs(&mut self) -> Vec<Run> {
+        std::mem::take(&mut self.post.runs)
+    }
+
+    pub(super) fn has_runs(&self) -> bool {
+        !self.post.runs.is_empty()
+    }
+
+    /// Whether no sequencer on this node goes by an older version of the rings.
+    pub(super) fn has_drained(&self, version: TopologyVersion) -> bool {
+        self.terms().all(|term| term.ring >= version)
+    }
+
+    /// Whether no sequencer on this node has anything in flight.
+    pub(super) fn is_at_rest(&self) -> bool {
+        self.scans.is_empty() && self.terms().all(Term::is_at_rest)
+    }
+
+    pub(super) fn next_deadline_ns(&self) -> Option<u64> {
+        self.terms().filter_map(Term::next_deadline_ns).min()
+    }
+
+    /// The epoch that would let anti-entropy close this replica's gaps.
+    pub(super) fn wanted_epoch(&self) -> Epoch {
+        self.wanted_epoch.0
+    }
+
+    /// The databases whose sequencer is this node.
+    pub(super) fn leading(&self) -> usize {
+        self.terms().filter(|term| term.is_established).count()
+    }
+
+    fn terms(&self) -> impl Iterator<Item = &Term> {
+        self.databases.iter().filter_map(|it| it.term.as_deref())
+    }
+}
+
+impl Database {
+    /// Passes an event to the sequencer, if this node is one, and removes it if its term has ended.
+    fn with_term(&mut self, cx: &mut Scope<'_>, event: impl FnOnce(&mut Term, &mut Scope<'_>)) {
+        let Some(term) = &mut self.term else { return };
+        event(term, cx);
+        if let Some(term) = self.term.take_if(|term| term.has_ended()) {
+            let ballot = term.ballot;
+            let successor = term.close(cx);
+            self.replica.note_successor(ballot, successor);
+        }
+    }
+
+    fn on_message(&mut self, cx: &mut Scope<'_>, from: ReplyTo, message: ToSequencer) {
+        match (message, &mut self.term) {
+            (ToSequencer::Find(search), Some(term)) => term.on_find(cx, from, search.attempt),
+            (ToSequencer::Find(search), None) => {
+                let attempt = search.attempt;
+                match Term::begin(cx, self.replica.holder(), search) {
+                    Ok(mut term) => {
+                        term.on_find(cx, from, attempt);
+                        self.term = Some(Box::new(term));
+                        cx.wake_term();
+                    }
+                    Err(status) => cx.tell_forwarder(from, attempt, status),
+                }
+            }
+            (ToSequencer::Commands(sent), Some(term)) if term.ballot == sent.ballot => {
+                term.on_commands(cx, from, sent);
+            }
+            (ToSequencer::Commands(sent), _) => {
+                let numbers = sent.commands.iter().map(|(number, _)| *number).collect();
+                cx.tell_forwarder(from, sent.attempt, ToForwarder::NotRun(numbers));
+                let holder = self.replica.holder().unwrap_or(cx.view.me);
+                cx.tell_forwarder(from, sent.attempt, ToForwarder::Elsewhere(holder));
+            }
+        }
+    }
+
+    fn on_request(&mut self, cx: &mut Scope<'_>, from: ReplyTo, request: SequenceRequest) {
+        self.replica.serve(cx, from, request);
+        let seen: Version = self.replica.seen();
+        self.with_term(cx, |term, cx| term.on_ballot_seen(cx, seen));
+    }
+
+    fn advance(&mut self, cx: &mut Scope<'_>) {
+        let local = self.replica.local(cx);
+        self.with_term(cx, |term, cx| term.advance(cx, &local));
+    }
+
+    fn on_peer_lost(&mut self, cx: &mut Scope<'_>, peer: NodeId) {
+        self.forwarder.on_peer_lost(cx, peer);
+        self.with_term(cx, |term, cx| term.on_peer_lost(cx, peer));
+    }
+
+    fn tick(&mut self, cx: &mut Scope<'_>) {
+        self.forwarder.tick(cx);
+        self.with_term(cx, Term::tick);
+        if self.replica.tick(cx) && self.forwarder.is_empty() {
+            self.forwarder.submit_barrier(cx);
+        }
+    }
+}

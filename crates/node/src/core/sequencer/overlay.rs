@@ -1,0 +1,88 @@
+//! What a sequencer knows of its database besides its own store.
+//!
+//! The store merges a batch only after its commit, and may have a gap. The overlay has the latest
+//! committed batches, and the records that were fetched from a majority.
+//!
+//! **Invariant**: a record in the overlay is the current one of its key.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mds_protocol::sequence::Batch;
+use mds_types::Record;
+
+/// Committed batches that are kept for a store that is behind, at most. Beyond them it has to be
+/// treated as one with a gap.
+const BATCHES_MAX: usize = 32;
+
+/// The memory of a fetched key besides its record.
+const ENTRY_BYTES: usize = 160;
+
+#[derive(Debug, Default)]
+pub(super) struct Overlay {
+    /// Consecutive, up to the last committed one.
+    batches: VecDeque<Arc<Batch>>,
+    /// The number of the first of them, or of the next batch.
+    first: u64,
+    /// `None`: the key is absent. It is never iterated.
+    fetched: HashMap<Bytes, Option<Record>>,
+    fetched_bytes: usize,
+}
+
+impl Overlay {
+    /// The next batch that is committed will have this number.
+    pub(super) fn new(next: u64) -> Overlay {
+        Overlay {
+            first: next,
+            ..Overlay::default()
+        }
+    }
+
+    /// The record of a key, or that it is absent. `None` if the overlay does not know.
+    pub(super) fn get(&self, key: &[u8]) -> Option<Option<Record>> {
+        let written = self.batches.iter().rev().find_map(|batch| batch.get(key));
+        match written {
+            Some(record) => Some(Some(record.clone())),
+            None if self.fetched.is_empty() => None,
+            None => self.fetched.get(key).cloned(),
+        }
+    }
+
+    pub(super) fn insert_fetched(&mut self, key: Bytes, record: Option<Record>) {
+        self.fetched_bytes += ENTRY_BYTES + record.as_ref().map_or(0, Record::encoded_len);
+        self.fetched.insert(key, record);
+    }
+
+    pub(super) fn push(&mut self, batch: Arc<Batch>) {
+        if !self.fetched.is_empty() {
+            for record in batch.writes() {
+                self.insert_fetched(record.key.clone(), Some(record.clone()));
+            }
+        }
+        self.batches.push_back(batch);
+    }
+
+    /// Drops what is not needed, or exceeds `bytes_max`. `applied`: the store has all batches up to
+    /// this one. Returns whether the store has all that the overlay lacks.
+    pub(super) fn trim(&mut self, applied: Option<u64>, bytes_max: usize) -> bool {
+        let bytes = |batch: &Arc<Batch>| batch.bytes().len();
+        let mut total: usize = self.batches.iter().map(bytes).sum();
+        while let Some(first) = self.batches.front() {
+            // The store merges the last batch only with the next message.
+            let count = self.batches.len();
+            let is_excess = count > BATCHES_MAX || count > 1 && total > bytes_max;
+            if !is_excess && applied.is_none_or(|applied| applied < self.first) {
+                break;
+            }
+            total -= bytes(first);
+            self.batches.pop_front();
+            self.first += 1;
+        }
+        let is_covered = applied.is_some_and(|applied| applied + 1 >= self.first);
+        if is_covered || self.fetched_bytes > bytes_max {
+            (self.fetched, self.fetched_bytes) = Default::default();
+        }
+        is_covered
+    }
+}

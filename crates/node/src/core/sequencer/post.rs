@@ -1,0 +1,357 @@
+//! How the roles reach each other and the rest of the core.
+//!
+//! A message for another node goes onto its link. One for this node waits in a queue, so no role is
+//! entered while another runs.
+
+use std::collections::VecDeque;
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mds_commands::database::prefix;
+use mds_commands::{PageCache, Published};
+use mds_protocol::quorum::ReplicaSet;
+use mds_protocol::sequence::Batch;
+use mds_storage::store::{Ledger, PartitionLedger};
+use mds_types::{Epoch, Hlc, NodeId, PartitionId, Version};
+
+use super::command::{Answer, Command, Origin, answer_from_wire, answer_to_wire};
+use super::run::Run;
+use crate::api::RequestError;
+use crate::core::paxos::Context;
+use crate::core::rings::Replicas;
+use crate::store_io::ReplyTo;
+use crate::wire::{self, Message, SequenceReply, SequenceRequest};
+
+/// A search for the sequencer.
+pub(super) struct Search {
+    pub attempt: u64,
+    /// The replicas that the forwarder cannot use.
+    pub avoided: Vec<NodeId>,
+    pub is_forced: bool,
+}
+
+/// Commands with their numbers. See [`wire::Commands`].
+pub(super) struct Sent {
+    pub ballot: Version,
+    pub boot: u64,
+    pub attempt: u64,
+    pub confirmed: u64,
+    /// One that cannot be parsed has the reason in its place.
+    pub commands: Vec<(u64, Result<Arc<Command>, String>)>,
+}
+
+pub(super) enum ToSequencer {
+    Find(Search),
+    Commands(Sent),
+}
+
+pub(super) enum ToForwarder {
+    /// This node is the sequencer, under this ballot.
+    Leading(Version),
+    /// It is not, or not any more. This node should be asked, which may be the same.
+    Elsewhere(NodeId),
+    /// It cannot take over.
+    Refused(RequestError),
+    /// It is still working on the forwarder's commands.
+    Working,
+    Answers(Vec<(u64, Answer)>),
+    /// These commands have not run under this attempt, and never will.
+    NotRun(Vec<u64>),
+    /// Likewise, because too many commands wait.
+    Overloaded(Vec<u64>),
+}
+
+/// A message from one role to another.
+pub(super) enum Letter {
+    ToSequencer(ToSequencer),
+    /// With the attempt that it belongs to.
+    ToForwarder(u64, ToForwarder),
+    Request(SequenceRequest),
+    Reply(SequenceReply),
+}
+
+/// What the core does after a call into a role.
+pub(super) enum Output {
+    /// A command of this node has ended.
+    Answer(Origin, Answer),
+    /// This replica is about to store a batch, which deletes these streams.
+    Accepting(Arc<Batch>, Vec<Bytes>),
+    /// A batch is committed. If one command of this node has made it, its number is given.
+    Committed(Arc<Batch>, Option<u64>),
+    /// A command has used these keys.
+    Used(Arc<Command>),
+    Publish(Published),
+    /// A replica has closed this epoch.
+    EpochClosed(NodeId, Epoch),
+}
+
+/// What waits to be delivered or done.
+#[derive(Default)]
+pub(super) struct Post {
+    pub letters: VecDeque<(u8, Letter)>,
+    pub outputs: Vec<Output>,
+    pub runs: Vec<Run>,
+    /// One bit for each database whose forwarder, or sequencer, may have something to do.
+    pub woken_forwarders: u16,
+    pub woken_terms: u16,
+    /// Commands in all forwarders.
+    pub unanswered: usize,
+    last_id: u64,
+}
+
+impl Post {
+    pub(super) fn has_work(&self) -> bool {
+        !self.letters.is_empty() || self.woken_forwarders | self.woken_terms != 0
+    }
+
+    pub(super) fn wake_terms(&mut self) {
+        self.woken_terms = u16::MAX;
+    }
+}
+
+/// What a role may use of the node, for one event of one database.
+pub(super) struct Scope<'a> {
+    pub node: Context<'a>,
+    pub database: u8,
+    pub post: &'a mut Post,
+    pub ledger: Option<&'a Ledger>,
+    pub pages: &'a PageCache,
+    /// The node is about to stop.
+    pub is_leaving: bool,
+}
+
+impl<'a> Deref for Scope<'a> {
+    type Target = Context<'a>;
+
+    fn deref(&self) -> &Context<'a> {
+        &self.node
+    }
+}
+
+impl<'a> DerefMut for Scope<'a> {
+    fn deref_mut(&mut self) -> &mut Context<'a> {
+        &mut self.node
+    }
+}
+
+impl Scope<'_> {
+    pub(super) fn partition(&self) -> PartitionId {
+        self.partition_of(&prefix(self.database))
+    }
+
+    /// The ledger's entry of the database's partition, once the store is open.
+    pub(super) fn ledger_entry(&self) -> Option<&PartitionLedger> {
+        Some(self.ledger?.partition(self.partition()))
+    }
+
+    /// The replicas that may be the sequencer, in order of preference: those that are read, unless
+    /// all of them are lost.
+    pub(super) fn candidates(&self) -> Replicas {
+        let readable = self.proposers(&prefix(self.database));
+        let excluded = &self.rings.rings().excluded;
+        match readable.nodes().iter().all(|node| excluded.contains(node)) {
+            true => self.acceptors(&prefix(self.database)),
+            false => readable,
+        }
+    }
+
+    /// Those of these replicas that can be asked now.
+    pub(super) fn usable(&self, replicas: &Replicas) -> ReplicaSet {
+        let excluded = &self.rings.rings().excluded;
+        let nodes = replicas.nodes().iter().enumerate();
+        let usable = nodes.filter(|(_, it)| self.is_usable(**it) && !excluded.contains(it));
+        usable.map(|(index, _)| index).collect()
+    }
+
+    /// The node at the other end.
+    pub(super) fn sender(&self, from: ReplyTo) -> Option<NodeId> {
+        match from {
+            ReplyTo::Link(link) => self.links.peer(link).map(|(node, _)| node),
+            _ => Some(self.view.me),
+        }
+    }
+
+    pub(super) fn new_id(&mut self) -> u64 {
+        self.post.last_id += 1;
+        self.post.last_id
+    }
+
+    /// Has the forwarder look at its commands before the turn ends.
+    pub(super) fn wake_forwarder(&mut self) {
+        self.post.woken_forwarders |= 1 << self.database;
+    }
+
+    /// Has the sequencer take its next step before the turn ends.
+    pub(super) fn wake_term(&mut self) {
+        self.post.woken_terms |= 1 << self.database;
+    }
+
+    pub(super) fn output(&mut self, output: Output) {
+        self.post.outputs.push(output);
+    }
+
+    fn deliver_here(&mut self, letter: Letter) {
+        self.post.letters.push_back((self.database, letter));
+    }
+
+    /// False if it was not sent.
+    pub(super) fn tell_sequencer(&mut self, to: NodeId, message: ToSequencer) -> bool {
+        if to == self.view.me {
+            self.deliver_here(Letter::ToSequencer(message));
+            return true;
+        }
+        let database = self.database.into();
+        let message = match message {
+            ToSequencer::Find(search) => Message::FindSequencer(wire::FindSequencer {
+                database,
+                attempt: search.attempt,
+                avoided: search.avoided.iter().map(|node| node.0).collect(),
+                is_forced: search.is_forced,
+            }),
+            ToSequencer::Commands(sent) => {
+                let commands = sent.commands.iter();
+                let encode = |(number, it): &(u64, Result<Arc<Command>, _>)| {
+                    Some(it.as_ref().ok()?.to_wire(*number))
+                };
+                Message::Commands(wire::Commands {
+                    database,
+                    ballot: Some(sent.ballot.into()),
+                    boot: sent.boot,
+                    attempt: sent.attempt,
+                    confirmed: sent.confirmed,
+                    clock: self.clock.last().0,
+                    commands: commands.filter_map(encode).collect(),
+                })
+            }
+        };
+        self.links.send(to, &message).is_ok()
+    }
+
+    pub(super) fn tell_forwarder(&mut self, to: ReplyTo, attempt: u64, message: ToForwarder) {
+        let ReplyTo::Link(link) = to else {
+            return self.deliver_here(Letter::ToForwarder(attempt, message));
+        };
+        let database = self.database.into();
+        let mut status = wire::SequencerStatus {
+            database,
+            attempt,
+            ..wire::SequencerStatus::default()
+        };
+        let is_overloaded = matches!(message, ToForwarder::Overloaded(_));
+        match message {
+            ToForwarder::Leading(ballot) => status.ballot = Some(ballot.into()),
+            ToForwarder::Elsewhere(node) => status.successor = Some(node.0),
+            ToForwarder::Refused(error) => status.refusal = Some(answer_to_wire(0, &Err(error))),
+            ToForwarder::Working => {}
+            ToForwarder::Answers(answers) => {
+                let answers = answers.iter().map(|(id, it)| answer_to_wire(*id, it));
+                return self.send_answers(to, attempt, answers.collect());
+            }
+            ToForwarder::NotRun(not_run) | ToForwarder::Overloaded(not_run) => {
+                let answers = wire::Answers {
+                    database,
+                    attempt,
+                    answers: Vec::new(),
+                    not_run,
+                    is_overloaded,
+                };
+                return self.links.reply_in_order(link, &Message::Answers(answers));
+            }
+        }
+        let status = Message::SequencerStatus(status);
+        self.links.reply_in_order(link, &status);
+    }
+
+    /// Sends answers that are encoded already to the forwarder of another node.
+    pub(super) fn send_answers(
+        &mut self,
+        to: ReplyTo,
+        attempt: u64,
+        answers: Vec<wire::ForwardReply>,
+    ) {
+        let answers = Message::Answers(wire::Answers {
+            database: self.database.into(),
+            attempt,
+            answers,
+            ..wire::Answers::default()
+        });
+        if let ReplyTo::Link(link) = to {
+            self.links.reply_in_order(link, &answers);
+        }
+    }
+
+    /// False if it was not sent.
+    pub(super) fn ask_replica(&mut self, to: NodeId, request: &SequenceRequest) -> bool {
+        if to == self.view.me {
+            self.deliver_here(Letter::Request(request.clone()));
+            return true;
+        }
+        let message = Message::SequenceRequest(request.clone());
+        self.links.send(to, &message).is_ok()
+    }
+
+    pub(super) fn answer_sequencer(&mut self, to: ReplyTo, mut reply: SequenceReply) {
+        reply.database = self.database.into();
+        match to {
+            ReplyTo::Link(link) => self.links.reply(link, &Message::SequenceReply(reply)),
+            _ => self.deliver_here(Letter::Reply(reply)),
+        }
+    }
+}
+
+impl Letter {
+    /// The letter in a peer's message, with its database and the sender's latest timestamp.
+    pub(super) fn from_wire(message: Message) -> Option<(u32, Letter, Hlc)> {
+        let mut clock = Hlc(0);
+        let (database, letter) = match message {
+            Message::SequenceRequest(request) => (request.database, Letter::Request(request)),
+            Message::SequenceReply(reply) => (reply.database, Letter::Reply(reply)),
+            Message::FindSequencer(find) => {
+                let search = ToSequencer::Find(Search {
+                    attempt: find.attempt,
+                    avoided: find.avoided.into_iter().map(NodeId).collect(),
+                    is_forced: find.is_forced,
+                });
+                (find.database, Letter::ToSequencer(search))
+            }
+            Message::Commands(sent) => {
+                let database = u8::try_from(sent.database).ok()?;
+                let parse = |it: wire::SequencedCommand| {
+                    (it.number, Command::from_wire(database, it).map(Arc::new))
+                };
+                clock = Hlc(sent.clock);
+                let commands = ToSequencer::Commands(Sent {
+                    ballot: sent.ballot?.into(),
+                    boot: sent.boot,
+                    attempt: sent.attempt,
+                    confirmed: sent.confirmed,
+                    commands: sent.commands.into_iter().map(parse).collect(),
+                });
+                (sent.database, Letter::ToSequencer(commands))
+            }
+            Message::SequencerStatus(status) => {
+                let said = match (status.ballot, status.successor, status.refusal) {
+                    (Some(ballot), ..) => ToForwarder::Leading(ballot.into()),
+                    (_, Some(node), _) => ToForwarder::Elsewhere(NodeId(node)),
+                    (.., Some(refusal)) => ToForwarder::Refused(answer_from_wire(refusal).err()?),
+                    (None, None, None) => ToForwarder::Working,
+                };
+                (status.database, Letter::ToForwarder(status.attempt, said))
+            }
+            Message::Answers(sent) => {
+                let decode = |it: wire::ForwardReply| (it.id, answer_from_wire(it));
+                let said = match (sent.not_run.is_empty(), sent.is_overloaded) {
+                    (true, _) => {
+                        ToForwarder::Answers(sent.answers.into_iter().map(decode).collect())
+                    }
+                    (false, true) => ToForwarder::Overloaded(sent.not_run),
+                    (false, false) => ToForwarder::NotRun(sent.not_run),
+                };
+                (sent.database, Letter::ToForwarder(sent.attempt, said))
+            }
+            _ => return None,
+        };
+        Some((database, letter, clock))
+    }
+}

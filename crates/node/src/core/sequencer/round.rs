@@ -1,0 +1,131 @@
+//! A round: one request of the sequencer to the replicas, until a quorum has answered.
+
+use mds_protocol::quorum::{Needs, ReplicaSet};
+
+use super::post::Scope;
+use crate::core::rings::Replicas;
+use crate::wire::{SequenceRequest, Status};
+
+/// A large message gets this much more time for each byte, which allows for 10 MB a second.
+pub(super) const NS_PER_BYTE: u64 = 100;
+
+/// A round that has asked only a quorum asks the other replicas after this long.
+const HEDGE_NS: u64 = 5_000_000;
+
+/// A replica that was busy is asked again after this long.
+const RETRY_NS: u64 = 20_000_000;
+
+#[derive(Debug)]
+pub(super) struct Round {
+    pub request: SequenceRequest,
+    pub needs: Needs,
+    /// By index among the acceptors.
+    pub acked: ReplicaSet,
+    pub waiting: ReplicaSet,
+    /// Those whose refusal will not change.
+    barred: ReplicaSet,
+    /// Those that it does not need unless others are slow.
+    spare: ReplicaSet,
+    pub deadline_ns: u64,
+    retry_ns: Option<u64>,
+}
+
+pub(super) fn only(index: usize) -> ReplicaSet {
+    ReplicaSet::from_iter([index])
+}
+
+impl Round {
+    /// Sends a request to the acceptors: at first only to `preferred`, if these are a quorum.
+    pub(super) fn start(
+        cx: &mut Scope<'_>,
+        (acceptors, needs): (&Replicas, Needs),
+        mut request: SequenceRequest,
+        preferred: ReplicaSet,
+    ) -> Round {
+        request.id = cx.new_id();
+        let (now_ns, usable) = (cx.now.mono_ns, cx.usable(acceptors));
+        let spare = match needs.are_met_by(preferred.intersection(usable)) {
+            true => usable.without(preferred),
+            false => ReplicaSet::EMPTY,
+        };
+        let mut round = Round {
+            deadline_ns: now_ns + cx.config.timeout_ns(None),
+            request,
+            needs,
+            acked: ReplicaSet::EMPTY,
+            waiting: ReplicaSet::EMPTY,
+            barred: ReplicaSet::EMPTY,
+            spare,
+            retry_ns: (!spare.is_empty()).then_some(now_ns + HEDGE_NS),
+        };
+        round.deadline_ns += round.transfer_ns();
+        round.send(cx, acceptors, usable.without(spare));
+        round
+    }
+
+    /// The time that its size adds.
+    pub(super) fn transfer_ns(&self) -> u64 {
+        self.request.payload.len() as u64 * NS_PER_BYTE
+    }
+
+    fn send(&mut self, cx: &mut Scope<'_>, acceptors: &Replicas, to: ReplicaSet) {
+        for index in to.iter() {
+            if cx.ask_replica(acceptors.nodes()[index], &self.request) {
+                self.waiting = self.waiting.union(only(index));
+            }
+        }
+        self.plan_retry(cx.now.mono_ns);
+    }
+
+    fn plan_retry(&mut self, now_ns: u64) {
+        if !self.needs.are_met_by(self.acked.union(self.waiting)) {
+            self.retry_ns = self.retry_ns.or(Some(now_ns + RETRY_NS));
+        }
+    }
+
+    /// A replica has answered. False if it was not waited for.
+    pub(super) fn on_reply(&mut self, now_ns: u64, index: usize, status: Status) -> bool {
+        let was_awaited = self.waiting.contains(index);
+        self.waiting = self.waiting.without(only(index));
+        match status {
+            _ if !was_awaited => return false,
+            Status::Ok => self.acked = self.acked.union(only(index)),
+            Status::Overloaded => {}
+            _ => self.barred = self.barred.union(only(index)),
+        }
+        self.plan_retry(now_ns);
+        true
+    }
+
+    /// Asks the replicas that have not answered, if that is due.
+    pub(super) fn retry(&mut self, cx: &mut Scope<'_>, acceptors: &Replicas) {
+        if self
+            .retry_ns
+            .take_if(|at_ns| *at_ns <= cx.now.mono_ns)
+            .is_some()
+        {
+            let asked = self.acked.union(self.waiting);
+            let rest = match self.needs.are_met_by(asked) {
+                true => std::mem::take(&mut self.spare),
+                false => cx.usable(acceptors),
+            };
+            self.send(cx, acceptors, rest.without(asked).without(self.barred));
+        }
+    }
+
+    pub(super) fn is_met(&self) -> bool {
+        self.needs.are_met_by(self.acked)
+    }
+
+    /// The replicas that have answered or still may.
+    pub(super) fn possible(&self, cx: &Scope<'_>, acceptors: &Replicas) -> ReplicaSet {
+        match cx.now.mono_ns < self.deadline_ns {
+            true => self.acked.union(cx.usable(acceptors).without(self.barred)),
+            false => self.acked,
+        }
+    }
+
+    pub(super) fn next_deadline_ns(&self) -> u64 {
+        self.retry_ns.unwrap_or(u64::MAX).min(self.deadline_ns)
+    }
+}

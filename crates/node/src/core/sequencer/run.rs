@@ -1,0 +1,466 @@
+//! A run: commands executed in their order, on the overlay and this node's store.
+//!
+//! A run owns all of its inputs, so the driver may do it on any thread. It tries the data thread
+//! first, with what is in memory, and moves to a worker thread when a command needs the disk or
+//! takes long. There a command reads each key when it first uses it, and never has to start again.
+//! Only a sequencer with a gap has to stop, and fetch keys from a majority.
+//!
+//! **Invariants**
+//!
+//! 1. A run has no side effects. It ends with the first of its commands done, at least one.
+//! 2. A command that exceeds a limit is refused as a whole, and no other command fails with it.
+//! 3. A command whose client relies on versions has a version of its own.
+
+mod programs;
+mod source;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mds_commands::database::{client_key, prefix, slot_of_database};
+use mds_commands::{Growth, PageCache, Published, Reply};
+use mds_exec::{Environment, Program};
+use mds_storage::store::StoreReader;
+use mds_types::{Body, Collection, Epoch, Hlc, NodeId, Record, Version, planted};
+
+use super::command::{Action, Answer, Command, Done, answer_to_wire};
+use super::overlay::Overlay;
+use super::post::Scope;
+use crate::api::RequestError;
+use crate::core::loading::is_loading;
+use crate::memory::Memory;
+use crate::store_io::ReplyTo;
+use crate::wire::ForwardReply;
+use source::{Known, Source};
+
+/// A run begins no further command once it has read, written or answered so many bytes.
+const RUN_BYTES: usize = 4 * 1024 * 1024;
+
+/// A run that has some answers ends instead of fetching more often than this.
+const FETCHES: u32 = 32;
+
+/// A single command is refused if it needs more fetches, one after the other.
+const FETCHES_MAX: u32 = 1_024;
+
+const TOO_MANY_FETCHES: &str = "the command reads too many keys one after the other while the \
+    sequencer is catching up; retry in a few seconds";
+
+/// Where a command came from.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sender {
+    pub node: NodeId,
+    pub from: ReplyTo,
+    pub boot: u64,
+    pub attempt: u64,
+    pub number: u64,
+}
+
+/// A command that waits at the sequencer.
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub sender: Sender,
+    /// The command, or its answer if it is not to be run.
+    pub work: Result<Arc<Command>, Answer>,
+    /// Its share of the bytes in flight.
+    pub bytes: usize,
+    pub since_ns: u64,
+}
+
+/// A command with its answer.
+#[derive(Debug)]
+pub(super) struct Ran {
+    pub sender: Sender,
+    /// None if it was not run.
+    pub command: Option<Arc<Command>>,
+    pub answer: Answer,
+    /// The answer's form on the wire, if that was needed before.
+    pub encoded: Option<ForwardReply>,
+    pub has_changed: bool,
+}
+
+/// Why a run has stopped.
+#[derive(Debug)]
+pub(super) enum Stop {
+    Finished,
+    NeedsStamp,
+    NeedsRecords(Vec<Bytes>),
+    /// The partition is being wiped, so what was read from the store is not valid.
+    StoreChanged,
+}
+
+/// Why the next command cannot be done here and now.
+enum Obstacle {
+    Stop(Stop),
+    NeedsWorker,
+}
+
+/// Commands of a database, for [`Driver::sequence`](crate::core::Driver::sequence).
+pub struct Run {
+    pub(super) database: u8,
+    pub(super) ballot: Version,
+    /// Why commands that write are refused.
+    pub(super) may_write: Result<(), RequestError>,
+    pub(super) wants_stamp: bool,
+    /// It has to end in a batch, even if it writes nothing.
+    pub(super) is_batch_due: bool,
+    entries: VecDeque<Entry>,
+    results: Vec<Ran>,
+    known: Known,
+    /// The store has all that the overlay lacks.
+    reads_store: bool,
+    /// Keys from before the first batch that are to be written again.
+    rewrites: Vec<Bytes>,
+    /// The greatest version so far, and the next one with its epoch.
+    top: Version,
+    next: Option<(Version, Epoch)>,
+    messages: Vec<Published>,
+    deleted_streams: Vec<Bytes>,
+    bytes: usize,
+    fetches: u32,
+    scripts: usize,
+    /// Commands are executed one by one, because a group of them has exceeded a limit.
+    is_careful: bool,
+    /// An import fills the database, and nothing in it expires.
+    is_loading: bool,
+    environment: Environment,
+    pages: PageCache,
+    memory: Memory,
+}
+
+/// A run that has stopped, for [`Core::on_run`](crate::core::Core::on_run).
+pub struct RunDone(pub(super) Box<Run>, pub(super) Stop);
+
+/// What a run has come to.
+pub(super) struct Effects {
+    pub results: Vec<Ran>,
+    /// The commands that it has left for the next run.
+    pub rest: VecDeque<Entry>,
+    pub writes: Vec<Record>,
+    /// The greatest timestamp and the epoch of its batch. None if it needs no batch.
+    pub stamp: Option<(Hlc, Epoch)>,
+    pub messages: Vec<Published>,
+    pub deleted_streams: Vec<Bytes>,
+    pub overlay: Overlay,
+}
+
+impl Ran {
+    pub(super) fn write_quorum(&self) -> u8 {
+        self.command.as_ref().map_or(0, |it| it.write_quorum)
+    }
+
+    pub(super) fn into_wire(self) -> ForwardReply {
+        let encode = || answer_to_wire(self.sender.number, &self.answer);
+        self.encoded.unwrap_or_else(encode)
+    }
+}
+
+impl Run {
+    pub(super) fn new(
+        cx: &Scope<'_>,
+        (ballot, top): (Version, Hlc),
+        environment: Environment,
+        (overlay, reads_store): (Overlay, bool),
+    ) -> Run {
+        Run {
+            database: cx.database,
+            ballot,
+            may_write: Ok(()),
+            wants_stamp: false,
+            is_batch_due: false,
+            entries: VecDeque::new(),
+            results: Vec::new(),
+            known: Known::new(overlay),
+            reads_store,
+            rewrites: Vec::new(),
+            top: Version { hlc: top, ..ballot },
+            next: None,
+            messages: Vec::new(),
+            deleted_streams: Vec::new(),
+            bytes: 0,
+            fetches: 0,
+            scripts: 0,
+            is_careful: false,
+            is_loading: is_loading(cx.view, &prefix(cx.database)),
+            environment,
+            pages: cx.pages.clone(),
+            memory: cx.config.memory.clone(),
+        }
+    }
+
+    pub(super) fn push(&mut self, entry: Entry) {
+        self.entries.push_back(entry);
+    }
+
+    /// Those of all its commands.
+    pub(super) fn senders(&self) -> impl Iterator<Item = Sender> {
+        let done = self.results.iter().map(|ran| ran.sender);
+        done.chain(self.entries.iter().map(|entry| entry.sender))
+    }
+
+    /// Its next timestamp has to exceed this one.
+    pub(super) fn top(&self) -> Hlc {
+        self.top.hlc
+    }
+
+    pub(super) fn set_stamp(&mut self, stamp: Version, epoch: Epoch) {
+        self.next = Some((stamp, epoch));
+    }
+
+    pub(super) fn add_fetched(&mut self, key: Bytes, record: Option<Record>, is_rewritten: bool) {
+        if let Some(record) = &record {
+            self.bytes += record.encoded_len();
+        }
+        if is_rewritten {
+            let version = record.as_ref().map(|record| record.version);
+            self.top.hlc = self.top.hlc.max(version.unwrap_or_default().hlc);
+            self.rewrites.push(key.clone());
+            self.wants_stamp = true;
+        }
+        self.known.overlay.insert_fetched(key, record);
+    }
+
+    /// Does the run on the data thread, with what is in memory.
+    ///
+    /// # Errors
+    /// The rest of it, for [`Run::run`] on another thread.
+    pub fn run_briefly(self, reader: &StoreReader) -> Result<RunDone, Box<Run>> {
+        let mut run = Box::new(self);
+        match run.advance(Some(reader), true) {
+            Obstacle::Stop(stop) => Ok(RunDone(run, stop)),
+            Obstacle::NeedsWorker => Err(run),
+        }
+    }
+
+    /// Does the run on a thread that may block. Without a reader, all keys are fetched.
+    pub fn run(self, reader: Option<&StoreReader>) -> RunDone {
+        let mut run = Box::new(self);
+        let stop = match run.advance(reader, false) {
+            Obstacle::Stop(stop) => stop,
+            Obstacle::NeedsWorker => Stop::Finished,
+        };
+        RunDone(run, stop)
+    }
+
+    fn advance(&mut self, reader: Option<&StoreReader>, is_brief: bool) -> Obstacle {
+        let reader = reader.filter(|_| self.reads_store);
+        let known = std::mem::take(&mut self.known);
+        let source = Rc::new(Source::new(self.database, known, reader.cloned(), is_brief));
+        let obstacle = self.run_all(&source).err();
+        self.known = source.take_known();
+        if reader.is_some_and(|it| !it.is_complete(slot_of_database(self.database))) {
+            return Obstacle::Stop(Stop::StoreChanged);
+        }
+        obstacle.unwrap_or(Obstacle::Stop(Stop::Finished))
+    }
+
+    fn run_all(&mut self, source: &Rc<Source>) -> Result<(), Obstacle> {
+        if !self.rewrites.is_empty() {
+            let (version, epoch) = self.take_stamp()?;
+            for key in std::mem::take(&mut self.rewrites) {
+                let old = source.get(&key).flatten();
+                source.write(Record {
+                    expires_at_ms: old.as_ref().and_then(|old| old.expires_at_ms),
+                    body: old.map_or(Body::Tombstone, |old| old.body),
+                    key,
+                    version,
+                    epoch,
+                });
+            }
+        }
+        while let Some(entry) = self.entries.front() {
+            if self.bytes + source.bytes_read() >= RUN_BYTES && !self.results.is_empty() {
+                break;
+            }
+            let command = match &entry.work {
+                Ok(command) => command.clone(),
+                Err(answer) => {
+                    self.answer(answer.clone(), false);
+                    continue;
+                }
+            };
+            match &command.action {
+                Action::Run(_) | Action::Touch => self.run_programs(source)?,
+                Action::Get => self.get(source, &command)?,
+                Action::Write { .. } => self.write(source, &command)?,
+                Action::Barrier => {
+                    (self.is_batch_due, _) = (true, self.take_stamp()?);
+                    self.answer(Ok(self.done(Reply::Ok)), false);
+                }
+            }
+        }
+        if self.is_batch_due && self.results.is_empty() {
+            self.take_stamp()?;
+        }
+        Ok(())
+    }
+
+    /// The version of the next change, without using it.
+    fn next_stamp(&self) -> Result<(Version, Epoch), Obstacle> {
+        let next = self.next.filter(|(version, _)| *version > self.top);
+        planted!(OneStampPerBatch => return self.next.ok_or(Obstacle::Stop(Stop::NeedsStamp)));
+        next.ok_or(Obstacle::Stop(Stop::NeedsStamp))
+    }
+
+    fn take_stamp(&mut self) -> Result<(Version, Epoch), Obstacle> {
+        let (version, epoch) = self.next_stamp()?;
+        let hlc = version
+            .hlc
+            .successor()
+            .filter(|_| !planted!(OneStampPerBatch));
+        let hlc = hlc.unwrap_or(version.hlc);
+        (self.top, self.next) = (version, Some((Version { hlc, ..version }, epoch)));
+        Ok((version, epoch))
+    }
+
+    fn done(&self, reply: Reply) -> Done {
+        Done {
+            reply,
+            version: self.top,
+            record: None,
+            found: Vec::new(),
+        }
+    }
+
+    /// Ends the first command that waits.
+    fn answer(&mut self, answer: Answer, has_changed: bool) {
+        if let Some(entry) = self.entries.pop_front() {
+            self.results.push(Ran {
+                sender: entry.sender,
+                command: entry.work.ok(),
+                answer,
+                encoded: None,
+                has_changed,
+            });
+        }
+    }
+
+    /// What is to be done about keys that the source does not know. `Ok`: the first command has
+    /// been refused.
+    fn on_missing(&mut self, source: &Source, missing: Vec<Bytes>) -> Result<(), Obstacle> {
+        if source.has_more_on_worker() {
+            return Err(Obstacle::NeedsWorker);
+        }
+        self.fetches += 1;
+        if self.fetches > FETCHES && !self.results.is_empty() {
+            return Err(Obstacle::Stop(Stop::Finished));
+        }
+        if self.fetches > FETCHES_MAX {
+            self.answer(Err(RequestError::Overloaded(TOO_MANY_FETCHES)), false);
+            return Ok(());
+        }
+        // The keys of the later commands come along.
+        let commands = self.entries.iter().filter_map(|it| it.work.as_ref().ok());
+        let reading = commands.filter(|it| !matches!(it.action, Action::Write { .. }));
+        let later = reading.flat_map(|command| &command.keys);
+        let later = later.filter(|key| !self.reads_store && source.get(key).is_none());
+        let mut seen = BTreeSet::new();
+        let keys = missing.into_iter().chain(later.cloned());
+        let keys = keys.filter(|key| seen.insert(key.clone())).collect();
+        Err(Obstacle::Stop(Stop::NeedsRecords(keys)))
+    }
+
+    fn get(&mut self, source: &Source, command: &Command) -> Result<(), Obstacle> {
+        let key = &command.keys[0];
+        let Some(mut record) = source.get(key) else {
+            return self.on_missing(source, vec![key.clone()]);
+        };
+        let is_paged = record.as_ref().and_then(Record::collection) == Some(Collection::String);
+        if is_paged && command.is_read_command && let Some(entry) = self.entries.front_mut() {
+            let action = Action::Run(Program::builtin(["GET".into(), client_key(key)]));
+            entry.work = Ok(Arc::new(Command { action, ..command.clone() }));
+            return Ok(());
+        }
+        let now_ms = if self.is_loading { 0 } else { self.environment.now_ms };
+        if let Some(record) = record
+            .as_mut()
+            .filter(|it| it.visible_value(now_ms).is_none())
+        {
+            (record.body, record.expires_at_ms) = (Body::Tombstone, None);
+        }
+        let done = self.done(Reply::Nil);
+        self.answer(Ok(Done { record, ..done }), false);
+        Ok(())
+    }
+
+    fn write(&mut self, source: &Source, command: &Command) -> Result<(), Obstacle> {
+        let (
+            Action::Write {
+                value,
+                expires_at_ms,
+                retry_of,
+            },
+            [key],
+        ) = (&command.action, &command.keys[..])
+        else {
+            return Ok(());
+        };
+        if let Some(first) = retry_of {
+            let Some(record) = source.get(key) else {
+                return self.on_missing(source, vec![key.clone()]);
+            };
+            // The first attempt has taken effect, or counts as overwritten.
+            if record.is_some_and(|record| record.version >= *first) {
+                let done = self.done(Reply::Ok);
+                self.answer(
+                    Ok(Done {
+                        version: *first,
+                        ..done
+                    }),
+                    false,
+                );
+                return Ok(());
+            }
+        }
+        let is_full = value.is_some() && self.environment.growth != Growth::Allowed;
+        let refusal = self.may_write.clone().err();
+        if let Some(error) = refusal.or(is_full.then_some(RequestError::DiskFull)) {
+            self.answer(Err(error), false);
+            return Ok(());
+        }
+        let (version, epoch) = self.take_stamp()?;
+        let record = Record {
+            key: key.clone(),
+            version,
+            epoch,
+            expires_at_ms: *expires_at_ms,
+            body: value.clone().map_or(Body::Tombstone, Body::Value),
+        };
+        let events = self.environment.events;
+        if events.is_any() {
+            let (expires, name) = (expires_at_ms.is_some(), client_key(key));
+            let messages = events.of_write(&record.body, expires, self.database, &name);
+            self.messages.extend(messages);
+        }
+        if value.is_none() {
+            self.deleted_streams.push(key.clone());
+        }
+        self.bytes += record.encoded_len();
+        source.write(record);
+        self.answer(Ok(self.done(Reply::Ok)), true);
+        Ok(())
+    }
+
+    pub(super) fn finish(self: Box<Run>) -> Effects {
+        let Known { overlay, writes } = self.known;
+        let needs_batch = self.is_batch_due || !writes.is_empty();
+        let stamp = self.next.map(|(_, epoch)| (self.top.hlc, epoch));
+        Effects {
+            results: self.results,
+            rest: self.entries,
+            writes: writes.into_values().collect(),
+            stamp: stamp.filter(|_| needs_batch),
+            messages: self.messages,
+            deleted_streams: self.deleted_streams,
+            overlay,
+        }
+    }
+}
+
+impl std::fmt::Debug for Run {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let count = self.entries.len();
+        write!(f, "{count} commands of database {}", self.database)
+    }
+}

@@ -1,0 +1,271 @@
+//! Consecutive programs of a run share one execution and one version, so that a collection which
+//! all of them change is decoded and encoded once.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use mds_commands::Reply;
+use mds_exec::{Allowance, Effects, Execution, Program};
+use mds_types::{Body, Collection, Record, Version};
+
+use super::{Action, Command, Done, Obstacle, RUN_BYTES, Run, Source, Stop};
+use crate::api::RequestError;
+use crate::core::paxos::{DAMAGED, script_bytes};
+use crate::core::requests::check_key;
+use crate::memory::LARGE_BYTES;
+
+/// The records that one command, script or transaction may write.
+const WRITTEN_BYTES_MAX: usize = 192 * 1024 * 1024;
+
+/// The reply of one command, script or transaction, as [`reply_bytes`] counts.
+const REPLY_BYTES_MAX: usize = 384 * 1024 * 1024;
+
+/// A batch is in memory this many times while it is replicated.
+const COPIES: usize = 4;
+
+/// The programs of one execution, at most.
+const GROUP_MAX: usize = 128;
+
+/// The scripts of one run, at most, and how many of them may run on the data thread.
+const SCRIPTS_MAX: usize = 256;
+const BRIEF_SCRIPTS_MAX: usize = 32;
+
+/// The words of a program, and the pages of an execution, that the data thread takes on.
+const BRIEF_WORDS_MAX: usize = 2_048;
+const BRIEF_PAGES_MAX: usize = 256;
+
+/// The time that a script may hold up its database.
+const SCRIPT_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// The result of each program of an execution, and whether it has changed anything.
+type Replies = Vec<(Done, bool)>;
+
+fn program_of(command: &Command) -> Option<&Program> {
+    match &command.action {
+        Action::Run(program) => Some(program),
+        _ => None,
+    }
+}
+
+/// The approximate memory of a reply.
+fn reply_bytes(reply: &Reply) -> usize {
+    let both = |(a, b): &(Reply, Reply)| reply_bytes(a) + reply_bytes(b);
+    size_of::<Reply>()
+        + match reply {
+            Reply::Bulk(it) | Reply::Line(it) | Reply::Verbatim(_, it) => it.len(),
+            Reply::Array(all) | Reply::Set(all) => all.iter().map(reply_bytes).sum(),
+            Reply::Map(all) | Reply::Pairs(all) | Reply::ByKey(all) => all.iter().map(both).sum(),
+            _ => 0,
+        }
+}
+
+impl Run {
+    /// Runs the first command that waits, and the programs behind it.
+    pub(super) fn run_programs(&mut self, source: &Rc<Source>) -> Result<(), Obstacle> {
+        let (replies, effects, obstacle) = self.execute(source);
+        if source.is_brief && effects.pages_lent >= BRIEF_PAGES_MAX {
+            return Err(Obstacle::NeedsWorker);
+        }
+        // A page that the store has wrong is fetched. It is damaged if a majority agrees.
+        let pages = effects.pages_wanted.iter();
+        let pages = pages.filter(|page| !source.is_certain(page));
+        let missing: Vec<Bytes> = effects.missing.iter().chain(pages).cloned().collect();
+        let invalid = missing.iter().find_map(|key| check_key(key).err());
+        if !missing.is_empty() && !effects.is_out_of_memory && invalid.is_none() {
+            return self.on_missing(source, missing);
+        }
+        if replies.is_empty() && effects.missing.is_empty() {
+            return obstacle.map_or(Ok(()), Err);
+        }
+        match invalid.map_or_else(|| self.admit(&replies, &effects), Err) {
+            Ok(bytes) => {
+                self.apply(source, replies, effects)?;
+                self.bytes += bytes;
+                obstacle.map_or(Ok(()), Err)
+            }
+            Err(_) if replies.len() > 1 => {
+                self.is_careful = true;
+                Ok(())
+            }
+            Err(error) => {
+                self.answer(Err(error), false);
+                Ok(())
+            }
+        }
+    }
+
+    /// Also returns why the next program could not be run, if it was tried.
+    fn execute(&mut self, source: &Rc<Source>) -> (Replies, Effects, Option<Obstacle>) {
+        let mut environment = self.environment;
+        environment.tree_name = self.next_stamp().map_or(self.top, |(version, _)| version);
+        environment.seed ^= (self.results.len() as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let pages_max = if source.is_brief {
+            BRIEF_PAGES_MAX
+        } else {
+            usize::MAX
+        };
+        let pages = (&self.pages, pages_max);
+        let mut execution =
+            Execution::with_source(environment, self.database, source.clone(), pages);
+        let (mut replies, mut obstacle, mut bytes) = (Replies::new(), None, self.bytes);
+        let commands = self
+            .entries
+            .iter()
+            .map_while(|entry| entry.work.as_ref().ok());
+        let is_program = |it: &&Command| matches!(it.action, Action::Run(_) | Action::Touch);
+        for command in commands
+            .map(|it| &**it)
+            .take_while(is_program)
+            .take(GROUP_MAX)
+        {
+            let program = program_of(command);
+            let is_alone = self.is_careful || program.is_some_and(Program::is_versioned);
+            if !replies.is_empty() && (is_alone || bytes + source.bytes_read() >= RUN_BYTES) {
+                break;
+            }
+            let is_first = self.results.is_empty() && replies.is_empty();
+            let allowance = match self.allowance(source, program, is_first) {
+                Ok(allowance) => allowance,
+                Err(why) => {
+                    obstacle = Some(why);
+                    break;
+                }
+            };
+            execution.load(&command.keys);
+            if execution.lacks_input() && (source.has_more_on_worker() || replies.is_empty()) {
+                break;
+            }
+            self.scripts += usize::from(program.is_some_and(Program::has_scripts));
+            let changes = execution.changes();
+            let Some(reply) = program.map_or(Some(Reply::Ok), |it| execution.run(it, allowance))
+            else {
+                obstacle = Some(match source.is_brief {
+                    true => Obstacle::NeedsWorker,
+                    false => Obstacle::Stop(Stop::Finished),
+                });
+                break;
+            };
+            bytes += reply_bytes(&reply);
+            let keys = command.keys.iter().filter(|_| command.is_read_command);
+            let found = keys.map(|key| execution.expiry_of(key)).collect();
+            let done = Done { found, ..self.done(reply) };
+            replies.push((done, execution.changes() != changes));
+            if is_alone {
+                break;
+            }
+        }
+        (replies, execution.finish(), obstacle)
+    }
+
+    fn allowance(
+        &self,
+        source: &Source,
+        program: Option<&Program>,
+        is_first: bool,
+    ) -> Result<Allowance, Obstacle> {
+        let has_scripts = program.is_some_and(Program::has_scripts);
+        if source.is_brief {
+            // A script that finds its own keys usually looks at an absent one.
+            let is_long = |it: &Program| {
+                it.words().len() > BRIEF_WORDS_MAX
+                    || it.bytes() > LARGE_BYTES
+                    || has_scripts && self.scripts >= BRIEF_SCRIPTS_MAX
+                    || has_scripts && source.has_more_on_worker() && it.finds_keys()
+            };
+            return match program.is_some_and(is_long) {
+                true => Err(Obstacle::NeedsWorker),
+                false => Ok(Allowance::BRIEF),
+            };
+        }
+        let allowance = match (has_scripts, is_first) {
+            (false, _) => return Ok(Allowance::MODEST),
+            (true, true) => Allowance::full(SCRIPT_TIME_MAX),
+            (true, false) if self.scripts < SCRIPTS_MAX => Allowance::MODEST,
+            (true, false) => return Err(Obstacle::Stop(Stop::Finished)),
+        };
+        Ok(allowance.with_memory(script_bytes(&self.memory)))
+    }
+
+    /// The bytes that an execution adds to the run, or why it is refused.
+    fn admit(&self, replies: &Replies, effects: &Effects) -> Result<usize, RequestError> {
+        if effects.is_out_of_memory {
+            self.memory.count_refusal();
+            return Err(RequestError::OutOfMemory);
+        }
+        if effects.is_torn || !effects.pages_wanted.is_empty() {
+            return Err(RequestError::BadRequest(DAMAGED.to_owned()));
+        }
+        let mut written = 0;
+        for (key, stored) in &effects.writes {
+            check_key(key)?;
+            let value = match &stored.body {
+                Body::Value(value) | Body::Collection(_, value) => value.len(),
+                Body::Tombstone => 0,
+            };
+            written += mds_types::record::HEADER_BYTES + key.len() + value;
+        }
+        let answered = replies.iter().map(|(done, _)| reply_bytes(&done.reply)).sum();
+        let limits = [
+            ("what the command writes", written, WRITTEN_BYTES_MAX),
+            ("the reply", answered, REPLY_BYTES_MAX),
+        ];
+        if let Some((what, bytes, limit)) = limits.into_iter().find(|it| it.1 > it.2) {
+            return Err(RequestError::TooLarge { what, bytes, limit });
+        }
+        if replies.iter().any(|(_, has_changed)| *has_changed) {
+            self.may_write.clone()?;
+        }
+        match written + answered <= LARGE_BYTES || self.memory.admits(COPIES * written + answered) {
+            true => Ok(written + answered),
+            false => Err(RequestError::OutOfMemory),
+        }
+    }
+
+    fn apply(
+        &mut self,
+        source: &Source,
+        replies: Replies,
+        mut effects: Effects,
+    ) -> Result<(), Obstacle> {
+        let before = self.top;
+        if self.may_write.is_err() && !effects.writes.is_empty() {
+            // The commands have only found expired keys, which a later one deletes.
+            (effects.writes, effects.messages) = Default::default();
+        }
+        if !effects.writes.is_empty() {
+            let (version, epoch) = self.take_stamp()?;
+            let is_stream = |it: Record| it.collection() == Some(Collection::Stream);
+            for (key, stored) in effects.writes {
+                if stored.body == Body::Tombstone
+                    && source.get(&key).flatten().is_some_and(is_stream)
+                {
+                    self.deleted_streams.push(key.clone());
+                }
+                source.write(Record {
+                    key,
+                    version,
+                    epoch,
+                    expires_at_ms: stored.expires_at_ms,
+                    body: stored.body,
+                });
+            }
+        }
+        self.messages.append(&mut effects.messages);
+        for (done, has_changed) in replies {
+            let version = match has_changed {
+                true => self.top,
+                false => self.version_found(source).unwrap_or(before),
+            };
+            self.answer(Ok(Done { version, ..done }), has_changed);
+        }
+        Ok(())
+    }
+
+    /// The version of the first command's key, if its client relies on that.
+    fn version_found(&self, source: &Source) -> Option<Version> {
+        let command = self.entries.front()?.work.as_ref().ok()?;
+        program_of(command).filter(|program| program.is_versioned())?;
+        Some(source.get(command.keys.first()?)??.version)
+    }
+}

@@ -1,0 +1,209 @@
+//! Sessions: what a sequencer remembers of each forwarder, so that no command takes effect twice.
+//!
+//! A batch carries the answers that their forwarders have not confirmed yet. The next sequencer
+//! repeats such an answer instead of running the command again.
+//!
+//! **Invariants**
+//!
+//! 1. The answer of a command that has changed something is in the batch with that change.
+//! 2. A command that has changed nothing may run again. But if a later command of its connection
+//!    has changed something, its answer is in that batch too: it must not see that change.
+//! 3. Where an answer is too large or too old to be kept, the outcome is reported as unknown.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use mds_types::{NodeId, planted};
+use prost::Message as _;
+
+use super::command::{Answer, answer_from_wire, answer_to_wire};
+use super::run::Ran;
+use crate::api::RequestError;
+use crate::store_io::ReplyTo;
+use crate::wire::{ForwardReply, LoggedSession, LoggedSessions};
+
+/// The bytes of one node's answers in a batch, at most.
+const LOGGED_BYTES_MAX: usize = 512 * 1024;
+
+/// The answers for a node that has been silent for this long are forgotten.
+const SILENCE_NS_MAX: u64 = 15_000_000_000;
+
+/// One start of one forwarder's node.
+#[derive(Debug, Default)]
+pub(super) struct Session {
+    boot: u64,
+    /// The attempt of its latest commands, and where they came from.
+    pub route: Option<(u64, ReplyTo)>,
+    /// Unconfirmed answers, each with whether a batch has to carry it.
+    answers: BTreeMap<u64, (ForwardReply, bool)>,
+    /// Batches carry all answers with lower numbers.
+    logged_below: u64,
+    forgotten_below: u64,
+    confirmed: u64,
+    heard_ns: u64,
+    /// Its commands in the current window of [`placement`](super::placement).
+    pub commands: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Sessions(BTreeMap<NodeId, Session>);
+
+/// What is to be done with a command.
+pub(super) enum Verdict {
+    Run,
+    Repeat(Answer),
+    /// Its forwarder has ended it, or sent it again.
+    Drop,
+}
+
+fn unknown(number: u64) -> ForwardReply {
+    answer_to_wire(number, &Err(RequestError::Undecided))
+}
+
+impl Sessions {
+    /// The sessions in a batch's header. `None` if they are malformed.
+    pub(super) fn decode(bytes: Bytes, now_ns: u64) -> Option<Sessions> {
+        let logged = LoggedSessions::decode(bytes).ok()?.sessions.into_iter();
+        let session = |it: LoggedSession| {
+            let answers = it.answers.into_iter();
+            let session = Session {
+                boot: it.boot,
+                answers: answers.map(|it| (it.id, (it, true))).collect(),
+                forgotten_below: it.forgotten_below,
+                heard_ns: now_ns,
+                ..Session::default()
+            };
+            (NodeId(it.node), session)
+        };
+        Some(Sessions(logged.map(session).collect()))
+    }
+
+    /// What the next batch has to carry.
+    pub(super) fn encode(&self) -> Bytes {
+        let logged = |(node, session): (&NodeId, &Session)| {
+            let mut left = LOGGED_BYTES_MAX;
+            let answers = session.answers.iter();
+            let answers = answers.filter(|(number, it)| it.1 || **number < session.logged_below);
+            let answers = answers.map(|(number, (answer, _))| {
+                let bytes = answer.reply.len() + answer.record.as_ref().map_or(0, Bytes::len);
+                let Some(rest) = left.checked_sub(bytes) else {
+                    return unknown(*number);
+                };
+                left = rest;
+                answer.clone()
+            });
+            let logged = LoggedSession {
+                node: node.0,
+                boot: session.boot,
+                forgotten_below: session.forgotten_below,
+                answers: answers.collect(),
+            };
+            (logged.forgotten_below > 0 || !logged.answers.is_empty()).then_some(logged)
+        };
+        let sessions = self.0.iter().filter_map(logged).collect();
+        LoggedSessions { sessions }.encode_to_vec().into()
+    }
+
+    /// A forwarder has sent commands. `None` if it has begun another attempt since.
+    pub(super) fn hear(
+        &mut self,
+        (node, from): (NodeId, ReplyTo),
+        (boot, attempt, confirmed): (u64, u64, u64),
+        now_ns: u64,
+    ) -> Option<&mut Session> {
+        let session = self.0.entry(node).or_default();
+        if boot > session.boot {
+            *session = Session {
+                boot,
+                ..Session::default()
+            };
+        }
+        if boot < session.boot || session.route.is_some_and(|(known, _)| attempt < known) {
+            return None;
+        }
+        (session.route, session.heard_ns) = (Some((attempt, from)), now_ns);
+        session.confirmed = session.confirmed.max(confirmed);
+        while let Some(first) = session.answers.first_entry()
+            && *first.key() < confirmed
+        {
+            first.remove();
+        }
+        if confirmed >= session.forgotten_below {
+            session.forgotten_below = 0;
+        }
+        Some(session)
+    }
+
+    /// Judges a command just before it would run.
+    pub(super) fn judge(&self, node: NodeId, (boot, attempt, number): (u64, u64, u64)) -> Verdict {
+        let is_current =
+            |it: &&Session| it.boot == boot && it.route.is_some_and(|(known, _)| known == attempt);
+        let Some(session) = self.0.get(&node).filter(is_current) else {
+            return Verdict::Drop;
+        };
+        match session.answers.get(&number) {
+            _ if number < session.confirmed => Verdict::Drop,
+            _ if planted!(ResentRunsAgain) => Verdict::Run,
+            Some((answer, _)) => Verdict::Repeat(answer_from_wire(answer.clone())),
+            None if number < session.forgotten_below => {
+                Verdict::Repeat(Err(RequestError::Undecided))
+            }
+            None => Verdict::Run,
+        }
+    }
+
+    /// Keeps the answers of a run. `is_repeatable`: whether a later sequencer may confirm a change,
+    /// although it knows only that a majority has it.
+    pub(super) fn keep(&mut self, results: &mut [Ran], is_repeatable: impl Fn(&Ran) -> bool) {
+        for ran in results.iter_mut().rev() {
+            let sender = ran.sender;
+            let session = self.0.get_mut(&sender.node);
+            let Some(session) = session.filter(|it| it.boot == sender.boot) else {
+                continue;
+            };
+            let is_pipelined = ran.command.as_ref().is_some_and(|it| it.is_pipelined);
+            if ran.has_changed && is_pipelined && !planted!(ReadReplyNotKept) {
+                session.logged_below = session.logged_below.max(sender.number);
+            }
+            // This node's own forwarder gets its answers before the next run.
+            let is_remote = sender.from != ReplyTo::Me;
+            let is_needed = is_remote || ran.has_changed || sender.number < session.logged_below;
+            if ran.command.is_none() || !is_needed {
+                continue;
+            }
+            let answer = answer_to_wire(sender.number, &ran.answer);
+            let kept = match !ran.has_changed || is_repeatable(ran) {
+                true => answer.clone(),
+                false => unknown(sender.number),
+            };
+            ran.encoded = Some(answer);
+            session
+                .answers
+                .insert(sender.number, (kept, ran.has_changed));
+        }
+    }
+
+    /// Forgets the answers for nodes that have been silent, and the nodes that are no members.
+    pub(super) fn expire(&mut self, now_ns: u64, is_member: impl Fn(&NodeId) -> bool) {
+        self.0.retain(|node, session| {
+            if now_ns < session.heard_ns + SILENCE_NS_MAX {
+                return true;
+            }
+            if let Some((last, _)) = std::mem::take(&mut session.answers).pop_last() {
+                session.forgotten_below = session.forgotten_below.max(last + 1);
+            }
+            is_member(node)
+        });
+    }
+
+    /// A long run is no silence of the nodes that wait for it.
+    pub(super) fn keep_alive(&mut self, node: NodeId, now_ns: u64) {
+        if let Some(session) = self.0.get_mut(&node) {
+            session.heard_ns = now_ns;
+        }
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (NodeId, &mut Session)> {
+        self.0.iter_mut().map(|(node, session)| (*node, session))
+    }
+}

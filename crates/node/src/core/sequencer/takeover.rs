@@ -1,0 +1,255 @@
+//! The takeover: how a replica becomes the sequencer.
+//!
+//! It has a majority promise its ballot, and continues from the highest batch among them
+//! ([`Takeover`]). It serves once a batch is committed under its ballot.
+//!
+//! **The first batch.** Before it, a database may have been written by plain writes and Paxos
+//! rounds, of which some are undecided. The promises stop these. The first batch rewrites all keys
+//! that have a write intent, and until the epochs of that time are verified, each other key is
+//! rewritten when it is first read. What only a minority holds can then never surface.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mds_commands::database::prefix;
+use mds_protocol::quorum::ReplicaSet;
+use mds_protocol::sequence::{Acceptor, Batch, Takeover};
+use mds_types::{Epoch, Hlc, NodeId, Version, planted};
+
+use super::overlay::Overlay;
+use super::placement::Window;
+use super::post::{Scope, Search, ToForwarder};
+use super::replica::Local;
+use super::round::Round;
+use super::sessions::Sessions;
+use super::term::{End, NOT_SERVING, Phase, Term};
+use crate::api::RequestError;
+use crate::core::paxos::backoff_ns_max;
+use crate::core::write::unavailable;
+use crate::wire::{SequenceReply, Status, Step};
+
+/// Beyond a majority, the other reachable replicas are awaited this long. One of them may have a
+/// batch that a majority has lost with its power, if WAL syncs are relaxed.
+const STRAGGLER_NS: u64 = 50_000_000;
+
+/// The same before the first batch, where all replicas together can show that there is no data.
+const FIRST_STRAGGLER_NS: u64 = 500_000_000;
+
+/// The first takeover waits until plain writes and Paxos rounds have paused for this long, so that
+/// it does not interrupt them.
+const QUIET_NS: u64 = 200_000_000;
+
+/// A takeover that has got no ballot after this long is given up.
+const START_NS_MAX: u64 = 1_500_000_000;
+
+/// A takeover that waits for the clock looks again after this long.
+const CLOCK_WAIT_NS: u64 = 10_000_000;
+
+/// The promises for a ballot so far.
+pub(super) struct Promises {
+    /// The epoch in which the ballot was drawn.
+    epoch: Epoch,
+    acceptors: Vec<Acceptor>,
+    /// What they hold from before the first batch.
+    legacy_top: Hlc,
+    intent_keys: BTreeSet<Bytes>,
+    empty: ReplicaSet,
+    /// Until when the last replicas are awaited.
+    until_ns: Option<u64>,
+}
+
+impl Promises {
+    /// Takes a replica's answer, and returns its status.
+    pub(super) fn take(&mut self, index: usize, status: Status, reply: SequenceReply) -> Status {
+        if status != Status::Ok {
+            return status;
+        }
+        let last = Batch::decode(reply.batch).map(Arc::new);
+        let Ok(acceptor) = last.and_then(|last| Acceptor::decode(reply.acceptor, last)) else {
+            return Status::Malformed;
+        };
+        self.acceptors.push(acceptor);
+        self.legacy_top = self.legacy_top.max(Hlc(reply.top.unwrap_or_default().hlc));
+        self.intent_keys.extend(reply.intent_keys);
+        if reply.is_empty {
+            self.empty = self.empty.union(super::round::only(index));
+        }
+        status
+    }
+
+    pub(super) fn are_enough(&mut self, round: &Round, now_ns: u64) -> bool {
+        if !round.is_met() {
+            return false;
+        }
+        let is_first = self.acceptors.iter().all(|it| it.last().id().number == 0);
+        let wait_ns = if is_first {
+            FIRST_STRAGGLER_NS
+        } else {
+            STRAGGLER_NS
+        };
+        let until_ns = *self.until_ns.get_or_insert(now_ns + wait_ns);
+        round.waiting.is_empty() || now_ns >= until_ns.min(round.deadline_ns)
+    }
+
+    pub(super) fn next_deadline_ns(&self, round: &Round) -> u64 {
+        round
+            .next_deadline_ns()
+            .min(self.until_ns.unwrap_or(u64::MAX))
+    }
+}
+
+impl Term {
+    /// Begins a takeover for a forwarder. `holder`: the sequencer as this replica knows it.
+    ///
+    /// # Errors
+    /// What the forwarder is told instead.
+    pub(super) fn begin(
+        cx: &mut Scope<'_>,
+        holder: Option<NodeId>,
+        search: Search,
+    ) -> Result<Term, ToForwarder> {
+        let (me, candidates) = (cx.view.me, cx.candidates());
+        if let Some(holder) = holder.filter(|it| is_alternative(cx, *it, &search.avoided)) {
+            return Err(ToForwarder::Elsewhere(holder));
+        }
+        let acceptors = cx.acceptors(&prefix(cx.database));
+        let needs = cx.rings.sequence_needs(&acceptors);
+        let not_ready = || ToForwarder::Refused(RequestError::NotReady(NOT_SERVING.to_owned()));
+        if !cx.is_serving || candidates.index_of(me).is_none() {
+            return Err(not_ready());
+        }
+        if let Some(short) = needs.unmet_by(cx.usable(&acceptors)) {
+            return Err(ToForwarder::Refused(unavailable(short)));
+        }
+        let is_poor = cx.is_leaving || cx.disks.is_scarce(me) || !cx.reaches_live(&acceptors);
+        if is_poor && !search.is_forced {
+            return Err(ToForwarder::Elsewhere(me));
+        }
+        let now_ns = cx.now.mono_ns;
+        Ok(Term {
+            ballot: Version::default(),
+            ring: cx.rings.version(),
+            acceptors,
+            phase: Phase::Starting(now_ns),
+            started_ns: now_ns,
+            is_established: false,
+            end: None,
+            seekers: BTreeMap::new(),
+            avoided: search.avoided,
+            head: Default::default(),
+            commits: Default::default(),
+            announce_ns: None,
+            late: VecDeque::new(),
+            sessions: Sessions::default(),
+            queue: VecDeque::new(),
+            running: Default::default(),
+            overlay: Overlay::default(),
+            complete: ReplicaSet::EMPTY,
+            fastest: ReplicaSet::EMPTY,
+            now_ms: 0,
+            written_ns: None,
+            has_progressed: false,
+            window: Window::new(now_ns),
+            successor: None,
+        })
+    }
+
+    /// Draws a ballot and asks for promises, if that is due.
+    pub(super) fn prepare(&mut self, cx: &mut Scope<'_>, local: &Local) {
+        let now_ns = cx.now.mono_ns;
+        let give_up_ns = self.started_ns + START_NS_MAX;
+        let quiet_ns = local.legacy_ns.map_or(0, |at_ns| at_ns + QUIET_NS);
+        let Phase::Starting(at_ns) = &mut self.phase else {
+            return;
+        };
+        *at_ns = (*at_ns).max(quiet_ns.min(self.started_ns + START_NS_MAX / 2));
+        if now_ns < *at_ns {
+            return;
+        }
+        if now_ns >= give_up_ns {
+            let why = "no replica could become the sequencer of the database in time";
+            return self.fail(RequestError::Overloaded(why));
+        }
+        let (ballot, epoch) = match cx.new_ballot(self.head.top.max(local.seen.hlc)) {
+            Ok(Some(drawn)) => drawn,
+            Ok(None) => return *at_ns = now_ns + CLOCK_WAIT_NS,
+            Err(error) => return self.fail(error),
+        };
+        (self.ballot, self.ring) = (ballot, cx.rings.version());
+        self.acceptors = cx.acceptors(&prefix(cx.database));
+        let quorum = (&self.acceptors, cx.rings.sequence_needs(&self.acceptors));
+        let request = self.request(cx, Step::Prepare);
+        let promises = Promises {
+            epoch,
+            acceptors: Vec::new(),
+            legacy_top: Hlc(0),
+            intent_keys: BTreeSet::new(),
+            empty: ReplicaSet::EMPTY,
+            until_ns: None,
+        };
+        let round = Round::start(cx, quorum, request, ReplicaSet::EMPTY);
+        self.phase = Phase::Preparing(round, promises);
+    }
+
+    /// A replica has promised a higher ballot, or holds a batch with a greater timestamp.
+    pub(super) fn on_outvoted(&mut self, cx: &mut Scope<'_>, top: Version) {
+        let _ = cx.observe(top.hlc);
+        let is_preparing = matches!(self.phase, Phase::Preparing(..));
+        if !is_preparing || is_alternative(cx, top.node, &self.avoided) {
+            self.end.get_or_insert(End::Successor(top.node));
+            return;
+        }
+        // Two replicas that avoid each other may compete, so they pause for different times.
+        let is_rival = top.node != cx.view.me && cx.is_usable(top.node);
+        let noise = (cx.view.me.0 ^ cx.now.mono_ns).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+        let pause_ns = u64::from(is_rival) * (noise % backoff_ns_max(5));
+        self.head.top = self.head.top.max(top.hlc);
+        self.phase = Phase::Starting(cx.now.mono_ns + pause_ns);
+        cx.wake_term();
+    }
+
+    pub(super) fn on_promised(&mut self, cx: &mut Scope<'_>, round: &Round, promises: Promises) {
+        let takeover = Takeover::of(&promises.acceptors, self.ballot, promises.epoch);
+        let header = match &takeover {
+            Takeover::Committed(header, _) => header,
+            Takeover::Uncertain(batch) => batch.header(),
+        };
+        let Some(sessions) = Sessions::decode(header.sessions.clone(), cx.now.mono_ns) else {
+            let why = "the last batch of the database is malformed";
+            return self.fail(RequestError::NotReady(why.to_owned()));
+        };
+        self.sessions = sessions;
+        let (head, commits) = match takeover {
+            Takeover::Uncertain(batch) => {
+                self.overlay = Overlay::new(batch.id().number);
+                return self.propose_again(cx, batch);
+            }
+            Takeover::Committed(head, commits) => (head, commits),
+        };
+        self.overlay = Overlay::new(head.id.number + 1);
+        (self.head, self.commits) = (head, commits);
+        let mut intent_keys = Vec::new();
+        if self.head.id.number == 0 {
+            let all = ReplicaSet::all(self.acceptors.nodes().len() as u8);
+            self.head.top = promises.legacy_top.max(self.ballot.hlc);
+            if promises.empty != all {
+                // A coordinator may be one epoch ahead of this node.
+                self.head.legacy_epoch = Epoch(promises.epoch.0 + 1);
+                self.head.legacy_stamp = self.head.top;
+            }
+            intent_keys.extend(promises.intent_keys);
+            planted!(IntentsNotRewritten => intent_keys.clear());
+        }
+        self.fastest = round.acked;
+        self.begin_first_run(cx, intent_keys);
+    }
+}
+
+/// Whether a forwarder should be sent to this other node.
+fn is_alternative(cx: &Scope<'_>, node: NodeId, avoided: &[NodeId]) -> bool {
+    node != cx.view.me
+        && cx.is_usable(node)
+        && !avoided.contains(&node)
+        && cx.candidates().index_of(node).is_some()
+}

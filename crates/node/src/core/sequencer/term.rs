@@ -1,0 +1,366 @@
+//! A term: this node as the sequencer of a database, under one ballot and one version of the rings.
+//!
+//! After the [takeover](super::takeover) it repeats one cycle: it runs the commands that wait, has
+//! the result accepted or the ballot confirmed, and answers. Commands that arrive meanwhile form
+//! the next batch.
+//!
+//! **Invariant**: whatever goes wrong ends the term. The forwarders then find a new one, perhaps on
+//! the same node, and that settles the batch that was in flight.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use mds_protocol::quorum::ReplicaSet;
+use mds_protocol::sequence::{Commits, Header};
+use mds_types::{Hlc, NodeId, TopologyVersion, Version};
+
+use super::overlay::Overlay;
+use super::placement::Window;
+use super::post::{Output, Scope, Sent, ToForwarder};
+use super::replica::Local;
+use super::replicate::{Fetch, Late, Proposal};
+use super::round::{Round, only};
+use super::run::{Entry, Run, Sender};
+use super::sessions::Sessions;
+use super::takeover::Promises;
+use crate::api::RequestError;
+use crate::core::exchange::status_of;
+use crate::core::rings::Replicas;
+use crate::core::write::unavailable;
+use crate::store_io::ReplyTo;
+use crate::wire::{SequenceReply, SequenceRequest, Status, Step};
+
+/// Forwarders hear that their commands make progress once these have waited this long.
+const WORKING_AFTER_NS: u64 = 100_000_000;
+
+pub(super) enum Phase {
+    /// It draws its ballot, not before this time.
+    Starting(u64),
+    Preparing(Round, Promises),
+    Idle,
+    /// A run waits for a timestamp, since this time.
+    Stamping(Box<Run>, u64),
+    /// The driver has the run.
+    Running,
+    Fetching(Round, Box<Run>, Fetch),
+    /// A batch is being accepted, or the ballot confirmed.
+    Proposing(Round, Proposal),
+}
+
+/// Why a term has ended.
+pub(super) enum End {
+    /// This node should be asked next, which may be this one.
+    Successor(NodeId),
+    Failed(RequestError),
+}
+
+pub(super) struct Term {
+    pub ballot: Version,
+    pub ring: TopologyVersion,
+    pub acceptors: Replicas,
+    pub phase: Phase,
+    pub started_ns: u64,
+    /// A batch is committed under its ballot.
+    pub is_established: bool,
+    pub end: Option<End>,
+    /// The forwarders that wait for the takeover, with their attempts.
+    pub seekers: BTreeMap<NodeId, (u64, ReplyTo)>,
+    /// The replicas that the first of them cannot use.
+    pub avoided: Vec<NodeId>,
+    /// The last committed batch, and the commits that include it.
+    pub head: Header,
+    pub commits: Commits,
+    /// When the replicas are told of that commit, unless another request tells them first.
+    pub announce_ns: Option<u64>,
+    pub late: VecDeque<Late>,
+    pub sessions: Sessions,
+    pub queue: VecDeque<Entry>,
+    /// The forwarders whose commands are in the current run, and since when.
+    pub running: (Vec<Sender>, u64),
+    pub overlay: Overlay,
+    /// The acceptors without a gap, and the quorum that answered first last time.
+    pub complete: ReplicaSet,
+    pub fastest: ReplicaSet,
+    /// The time that commands see, and when a batch was last committed.
+    pub now_ms: u64,
+    pub written_ns: Option<u64>,
+    pub has_progressed: bool,
+    pub window: Window,
+    /// It begins no further run, and leaves the database to this node.
+    pub successor: Option<NodeId>,
+}
+
+impl Term {
+    pub(super) fn has_ended(&self) -> bool {
+        self.end.is_some()
+    }
+
+    pub(super) fn is_at_rest(&self) -> bool {
+        matches!(self.phase, Phase::Idle) && self.queue.is_empty() && self.late.is_empty()
+    }
+
+    pub(super) fn next_deadline_ns(&self) -> Option<u64> {
+        match &self.phase {
+            Phase::Starting(at_ns) => Some(*at_ns),
+            Phase::Preparing(round, promises) => Some(promises.next_deadline_ns(round)),
+            Phase::Fetching(round, ..) | Phase::Proposing(round, _) => {
+                Some(round.next_deadline_ns())
+            }
+            Phase::Idle | Phase::Running | Phase::Stamping(..) => self.announce_ns,
+        }
+    }
+
+    pub(super) fn fail(&mut self, error: RequestError) {
+        self.end.get_or_insert(End::Failed(error));
+    }
+
+    pub(super) fn request(&self, cx: &Scope<'_>, step: Step) -> SequenceRequest {
+        SequenceRequest {
+            topology: self.ring.0,
+            database: cx.database.into(),
+            step: step as i32,
+            ballot: Some(self.ballot.into()),
+            ..SequenceRequest::default()
+        }
+    }
+
+    pub(super) fn on_find(&mut self, cx: &mut Scope<'_>, from: ReplyTo, attempt: u64) {
+        if self.is_established {
+            cx.tell_forwarder(from, attempt, ToForwarder::Leading(self.ballot));
+        } else if let Some(node) = cx.sender(from) {
+            self.seekers.insert(node, (attempt, from));
+        }
+    }
+
+    pub(super) fn on_commands(&mut self, cx: &mut Scope<'_>, from: ReplyTo, sent: Sent) {
+        let Some(node) = cx.sender(from) else { return };
+        let (boot, attempt) = (sent.boot, sent.attempt);
+        let numbers = (boot, attempt, sent.confirmed);
+        let Some(session) = self.sessions.hear((node, from), numbers, cx.now.mono_ns) else {
+            return;
+        };
+        session.commands += sent.commands.len() as u64;
+        let mut refused = Vec::new();
+        for (number, command) in sent.commands {
+            // This node's own commands are counted by their forwarder.
+            let bytes = match (&command, from) {
+                (Ok(command), ReplyTo::Link(_)) => command.bytes(),
+                _ => 0,
+            };
+            if self.queue.len() >= cx.config.pending_max || bytes > 0 && !cx.has_room_for(bytes) {
+                refused.push(number);
+                continue;
+            }
+            *cx.pending_bytes += bytes;
+            let sender = Sender {
+                node,
+                from,
+                boot,
+                attempt,
+                number,
+            };
+            let work = command.map_err(|why| Err(RequestError::BadRequest(why)));
+            self.queue.push_back(Entry {
+                sender,
+                work,
+                bytes,
+                since_ns: cx.now.mono_ns,
+            });
+        }
+        if !refused.is_empty() {
+            cx.tell_forwarder(from, attempt, ToForwarder::Overloaded(refused));
+        }
+        cx.wake_term();
+    }
+
+    /// This node's replica has seen this ballot.
+    pub(super) fn on_ballot_seen(&mut self, cx: &mut Scope<'_>, ballot: Version) {
+        if ballot > self.ballot && !matches!(self.phase, Phase::Starting(_)) {
+            self.on_outvoted(cx, ballot);
+        }
+    }
+
+    pub(super) fn on_reply(&mut self, cx: &mut Scope<'_>, from: NodeId, reply: SequenceReply) {
+        let Some(index) = self.acceptors.index_of(from) else {
+            return;
+        };
+        let mut status = status_of(reply.status);
+        if status == Status::Ok {
+            self.complete = match reply.is_complete {
+                true => self.complete.union(only(index)),
+                false => self.complete.without(only(index)),
+            };
+        }
+        let is_it = |round: &Round| round.request.id == reply.id;
+        let top = Version::from(reply.top.clone().unwrap_or_default());
+        let round = match &mut self.phase {
+            Phase::Preparing(round, promises) if is_it(round) => {
+                status = promises.take(index, status, reply);
+                round
+            }
+            Phase::Fetching(round, _, fetch) if is_it(round) => {
+                status = fetch.take(&round.request.keys, status, reply);
+                round
+            }
+            Phase::Proposing(round, proposal) if is_it(round) => {
+                if let (Status::EpochClosed, Some(epoch)) = (status, proposal.first_epoch()) {
+                    cx.output(Output::EpochClosed(from, epoch));
+                }
+                round
+            }
+            _ => return self.on_late_reply(cx, reply.id, index, status),
+        };
+        round.on_reply(cx.now.mono_ns, index, status);
+        match status {
+            Status::Outvoted if top.hlc >= self.ballot.hlc && top != self.ballot => {
+                self.on_outvoted(cx, top);
+            }
+            _ => self.check_round(cx),
+        }
+    }
+
+    pub(super) fn on_peer_lost(&mut self, cx: &mut Scope<'_>, peer: NodeId) {
+        let Some(index) = self.acceptors.index_of(peer) else {
+            return;
+        };
+        self.complete = self.complete.without(only(index));
+        let late: Vec<u64> = self.late.iter().map(Late::id).collect();
+        for id in late {
+            self.on_late_reply(cx, id, index, Status::Overloaded);
+        }
+        if let Phase::Preparing(round, _)
+        | Phase::Fetching(round, ..)
+        | Phase::Proposing(round, _) = &mut self.phase
+        {
+            round.on_reply(cx.now.mono_ns, index, Status::Overloaded);
+            self.check_round(cx);
+        }
+    }
+
+    /// Goes on if the current round has its quorum, and ends the term if it cannot get one.
+    fn check_round(&mut self, cx: &mut Scope<'_>) {
+        let is_done = match &mut self.phase {
+            Phase::Preparing(round, promises) => promises.are_enough(round, cx.now.mono_ns),
+            Phase::Fetching(round, ..) => round.is_met(),
+            Phase::Proposing(round, proposal) => proposal.is_decided(round, cx.now.mono_ns),
+            _ => return,
+        };
+        match std::mem::replace(&mut self.phase, Phase::Idle) {
+            Phase::Preparing(round, promises) if is_done => self.on_promised(cx, &round, promises),
+            Phase::Fetching(round, run, fetch) if is_done => self.on_fetched(cx, round, run, fetch),
+            Phase::Proposing(round, proposal) if is_done => self.on_decided(cx, round, proposal),
+            phase => self.phase = phase,
+        }
+        if let Phase::Preparing(round, _) | Phase::Fetching(round, ..) | Phase::Proposing(round, _) =
+            &self.phase
+            && let Some(short) = round.needs.unmet_by(round.possible(cx, &self.acceptors))
+        {
+            self.fail(unavailable(short));
+        }
+    }
+
+    /// Takes the next step that needs no answer of a replica.
+    pub(super) fn advance(&mut self, cx: &mut Scope<'_>, local: &Local) {
+        let is_outdated = self.ring != cx.rings.version();
+        match &mut self.phase {
+            _ if !cx.is_serving => self.fail(RequestError::NotReady(NOT_SERVING.to_owned())),
+            Phase::Starting(_) => self.prepare(cx, local),
+            Phase::Preparing(round, _)
+            | Phase::Fetching(round, ..)
+            | Phase::Proposing(round, _) => {
+                round.retry(cx, &self.acceptors);
+                self.check_round(cx);
+            }
+            Phase::Stamping(..) => self.stamp(cx),
+            Phase::Running => {}
+            Phase::Idle if is_outdated => self.end = Some(End::Successor(cx.view.me)),
+            Phase::Idle => match self.successor {
+                Some(successor) => self.hand_over(cx, successor),
+                None => self.begin_run(cx, local),
+            },
+        }
+        if self
+            .announce_ns
+            .is_some_and(|at_ns| at_ns <= cx.now.mono_ns)
+        {
+            self.announce(cx);
+        }
+    }
+
+    pub(super) fn tick(&mut self, cx: &mut Scope<'_>) {
+        let now_ns = cx.now.mono_ns;
+        let is_working = std::mem::take(&mut self.has_progressed)
+            || match &self.phase {
+                Phase::Running => true,
+                Phase::Proposing(round, _) => now_ns < self.running.1 + round.transfer_ns(),
+                _ => false,
+            };
+        let is_slow = |since_ns: u64| is_working && now_ns >= since_ns + WORKING_AFTER_NS;
+        let queued = self.queue.iter().filter(|entry| is_slow(entry.since_ns));
+        let running = self.running.0.iter().filter(|_| is_slow(self.running.1));
+        let senders = running.chain(queued.map(|entry| &entry.sender));
+        let waiting: BTreeMap<NodeId, Sender> = senders.map(|it| (it.node, *it)).collect();
+        for (node, sender) in waiting {
+            self.sessions.keep_alive(node, now_ns);
+            cx.tell_forwarder(sender.from, sender.attempt, ToForwarder::Working);
+        }
+        let members = &cx.view.members;
+        self.sessions
+            .expire(now_ns, |node| members.contains_key(node));
+        self.expire_late(cx);
+        self.place(cx);
+        cx.wake_term();
+    }
+
+    /// Tells all forwarders that the term has ended. Returns the node that they are sent to.
+    pub(super) fn close(mut self, cx: &mut Scope<'_>) -> NodeId {
+        let successor = match &self.end {
+            Some(End::Successor(node)) => *node,
+            _ => cx.view.me,
+        };
+        if let Some(End::Failed(error)) = &self.end {
+            tracing::debug!(database = cx.database, %error, "the sequencer's term has ended");
+        }
+        if self.announce_ns.is_some() {
+            self.announce(cx);
+        }
+        while let Some(late) = self.late.pop_front() {
+            late.leave_hints(cx, &self.acceptors);
+        }
+        if let Phase::Fetching(_, run, _) | Phase::Stamping(run, _) =
+            std::mem::replace(&mut self.phase, Phase::Idle)
+        {
+            let senders = run.senders().collect();
+            refuse(cx, senders);
+        }
+        cx.release(self.queue.iter().map(|entry| entry.bytes).sum());
+        refuse(cx, self.queue.iter().map(|entry| entry.sender).collect());
+        for (_, session) in self.sessions.iter_mut() {
+            if let Some((attempt, to)) = session.route {
+                cx.tell_forwarder(to, attempt, ToForwarder::Elsewhere(successor));
+            }
+        }
+        for (attempt, to) in self.seekers.into_values() {
+            let status = match &self.end {
+                Some(End::Failed(error)) => ToForwarder::Refused(error.clone()),
+                _ => ToForwarder::Elsewhere(successor),
+            };
+            cx.tell_forwarder(to, attempt, status);
+        }
+        successor
+    }
+
+    /// The greatest timestamp that a new one has to exceed.
+    pub(super) fn top(&self) -> Hlc {
+        self.head.top.max(self.ballot.hlc)
+    }
+}
+
+pub(super) const NOT_SERVING: &str = "this replica of the database does not serve";
+
+/// Tells the forwarders that these commands have not run.
+pub(super) fn refuse(cx: &mut Scope<'_>, senders: Vec<Sender>) {
+    for same in senders.chunk_by(|a, b| (a.from, a.attempt) == (b.from, b.attempt)) {
+        let numbers = same.iter().map(|sender| sender.number).collect();
+        cx.tell_forwarder(same[0].from, same[0].attempt, ToForwarder::NotRun(numbers));
+    }
+}

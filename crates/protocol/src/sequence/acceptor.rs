@@ -1,0 +1,218 @@
+//! What a replica remembers of a sequence. Each step returns the next state, which counts once the
+//! caller has made it durable.
+
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes};
+use mds_types::{DecodeError, Epoch, TopologyVersion, Version, planted};
+
+use super::batch::{put_format, put_version, take_format, take_u64, take_version};
+use super::{Batch, BatchId, Commits};
+
+/// The gap of a replica that does not know what it has missed, until it accepts a batch.
+const UNKNOWN_GAP: Epoch = Epoch(u64::MAX);
+
+/// The durable state of one replica for one sequence.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Acceptor {
+    promise: Version,
+    /// The ballot under which `last` was accepted, and the version of the rings then.
+    accepted: Version,
+    ring: TopologyVersion,
+    last: Arc<Batch>,
+    /// The commits that included `last`. None while that is pending.
+    commits: Option<Commits>,
+    /// The last batch that was merged.
+    applied: BatchId,
+    /// The batches that it has missed have this epoch or an earlier one.
+    gap: Epoch,
+}
+
+impl Default for Acceptor {
+    fn default() -> Acceptor {
+        Acceptor {
+            promise: Version::default(),
+            accepted: Version::default(),
+            ring: TopologyVersion(0),
+            last: Arc::default(),
+            commits: Some(Commits::default()),
+            applied: BatchId::default(),
+            gap: UNKNOWN_GAP,
+        }
+    }
+}
+
+impl Acceptor {
+    /// Promises a ballot.
+    ///
+    /// # Errors
+    /// The version that the ballot has to exceed.
+    pub fn prepare(&self, ballot: Version) -> Result<Acceptor, Version> {
+        let top = Version {
+            hlc: self.last.header().top,
+            node: self.accepted.node,
+        };
+        // The new sequencer's timestamps follow its ballot, and have to win over the last batch.
+        if ballot < self.promise || ballot.hlc <= top.hlc && ballot != self.promise {
+            return Err(self.promise.max(top));
+        }
+        Ok(Acceptor {
+            promise: ballot,
+            ..self.clone()
+        })
+    }
+
+    /// The pending batch, if these commits include it. The caller merges its records, and then
+    /// continues with [`Acceptor::applied_by`].
+    pub fn committed_by(&self, commits: &Commits) -> Option<&Arc<Batch>> {
+        self.pending().filter(|it| commits.include(it.id()))
+    }
+
+    /// As [`Acceptor::committed_by`], for the commits in a batch that will replace the pending one.
+    pub fn committed_before(&self, next: &Batch) -> Option<&Arc<Batch>> {
+        let is_of_older_ballot = self.last.id().origin != next.id().origin;
+        planted!(PendingAlwaysDropped => if is_of_older_ballot {
+            return None;
+        });
+        planted!(PendingAlwaysApplied => return self.pending());
+        self.committed_by(&next.header().commits)
+    }
+
+    /// The state after the pending batch was merged.
+    #[must_use]
+    pub fn applied_by(&self, commits: &Commits) -> Acceptor {
+        Acceptor {
+            last: Arc::new(self.last.without_writes()),
+            commits: Some(commits.clone()),
+            applied: self.last.id(),
+            ..self.clone()
+        }
+    }
+
+    /// Accepts a batch in place of the pending one, which is dropped unless it was merged before.
+    /// `None` if it has accepted this one already.
+    ///
+    /// # Errors
+    /// Its promise, if the ballot is below it or the batch is older than the last.
+    pub fn accept(
+        &self,
+        ballot: Version,
+        ring: TopologyVersion,
+        batch: &Arc<Batch>,
+    ) -> Result<Option<Acceptor>, Version> {
+        let (header, position) = (batch.header(), (ballot, batch.id().number));
+        if ballot < self.promise && !planted!(BatchPassesPromise) {
+            return Err(self.promise);
+        }
+        if position == self.position() {
+            return Ok(None);
+        }
+        if position < self.position() && !planted!(LateBatchReplaces) {
+            return Err(self.promise);
+        }
+        let follows = [header.previous, header.id].contains(&self.applied);
+        Ok(Some(Acceptor {
+            promise: ballot.max(self.promise),
+            accepted: ballot,
+            ring,
+            last: batch.clone(),
+            commits: None,
+            applied: self.applied,
+            gap: match follows && self.gap != UNKNOWN_GAP {
+                true => self.gap,
+                false => header.previous_epoch.max(header.legacy_epoch),
+            },
+        }))
+    }
+
+    /// The state of a replica that has lost records. Its promise and its last batch stay.
+    #[must_use]
+    pub fn with_gap(&self) -> Acceptor {
+        Acceptor {
+            gap: UNKNOWN_GAP,
+            ..self.clone()
+        }
+    }
+
+    /// Whether a replica with this watermark has the records of all batches up to
+    /// [`Acceptor::applied`].
+    pub fn is_complete(&self, settled: Epoch) -> bool {
+        self.gap <= settled || planted!(GapIgnored)
+    }
+
+    /// The epoch that has to be verified before it is complete, if that is known.
+    pub fn gap(&self) -> Option<Epoch> {
+        Some(self.gap).filter(|gap| *gap != UNKNOWN_GAP)
+    }
+
+    /// The highest ballot that it has promised.
+    pub fn promise(&self) -> Version {
+        self.promise
+    }
+
+    /// The ballot and the number of its last batch. Of two batches, the higher one counts.
+    pub fn position(&self) -> (Version, u64) {
+        (self.accepted, self.last.id().number)
+    }
+
+    /// The version of the rings under which it accepted its last batch.
+    pub fn ring(&self) -> TopologyVersion {
+        self.ring
+    }
+
+    /// Its last batch: with its records only while that is pending.
+    pub fn last(&self) -> &Arc<Batch> {
+        &self.last
+    }
+
+    /// Its last batch, unless that is known to be committed.
+    pub fn pending(&self) -> Option<&Arc<Batch>> {
+        self.commits.is_none().then_some(&self.last)
+    }
+
+    /// The commits that included its last batch.
+    pub fn commits(&self) -> Option<&Commits> {
+        self.commits.as_ref()
+    }
+
+    /// The last batch that it has merged.
+    pub fn applied(&self) -> BatchId {
+        self.applied
+    }
+
+    /// Appends the binary form of all but its last batch.
+    pub fn put(&self, out: &mut impl BufMut) {
+        put_format(out);
+        put_version(self.promise, out);
+        put_version(self.accepted, out);
+        out.put_u64_le(self.ring.0);
+        self.applied.put(out);
+        out.put_u64_le(self.gap.0);
+        if let Some(commits) = &self.commits {
+            commits.put(out);
+        }
+    }
+
+    /// Reads what [`Acceptor::put`] has written.
+    ///
+    /// # Errors
+    /// If it is truncated, or of a newer format.
+    pub fn decode(mut bytes: Bytes, last: Arc<Batch>) -> Result<Acceptor, DecodeError> {
+        let bytes = &mut bytes;
+        take_format(bytes)?;
+        let mut acceptor = Acceptor {
+            promise: take_version(bytes)?,
+            accepted: take_version(bytes)?,
+            ring: TopologyVersion(take_u64(bytes)?),
+            applied: BatchId::take(bytes)?,
+            gap: Epoch(take_u64(bytes)?),
+            commits: None,
+            last,
+        };
+        if bytes.has_remaining() {
+            acceptor.commits = Some(Commits::take(bytes)?);
+            acceptor.last = Arc::new(acceptor.last.without_writes());
+        }
+        Ok(acceptor)
+    }
+}

@@ -1,0 +1,295 @@
+//! A batch, and its binary form on the wire and in the WAL. Numbers are little-endian.
+//!
+//! ```text
+//! batch     format 1 | id | previous | previous epoch 8 | epoch 8 | top 8 | legacy epoch 8 |
+//!           legacy stamp 8 | commits | length 4 | sessions | (length 4 | record)*
+//! id        origin's timestamp 8 | origin's node 8 | number 8
+//! commits   count 4 | (node 8 | id)*
+//! ```
+
+use bytes::{Buf, BufMut, Bytes};
+use mds_types::{DecodeError, Epoch, Hlc, NodeId, Record, Version};
+
+const FORMAT_1: u8 = 1;
+
+const TRUNCATED: DecodeError = DecodeError::Truncated("batch");
+
+/// The name of a batch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct BatchId {
+    /// The ballot under which it was made. Proposing it again does not change this.
+    pub origin: Version,
+    /// Its place in the sequence, from 1.
+    pub number: u64,
+}
+
+/// For each acceptor, the last committed batch whose quorum included it.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Commits(Vec<(NodeId, BatchId)>);
+
+/// A batch without its records.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Header {
+    /// Its name.
+    pub id: BatchId,
+    /// The batch before it.
+    pub previous: BatchId,
+    /// No earlier batch has a later epoch.
+    pub previous_epoch: Epoch,
+    /// None of its records has a later epoch.
+    pub epoch: Epoch,
+    /// No record of this or an earlier batch has a greater timestamp.
+    pub top: Hlc,
+    /// No record from before the first batch has a later epoch. Zero if there are none.
+    pub legacy_epoch: Epoch,
+    /// The records of all batches have greater timestamps.
+    pub legacy_stamp: Hlc,
+    /// What was committed before it.
+    pub commits: Commits,
+    /// The replies that a later sequencer needs, so that no command runs twice.
+    pub sessions: Bytes,
+}
+
+/// The effects of some commands, which are committed together or not at all.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Batch {
+    header: Header,
+    /// Sorted by key, one for each.
+    writes: Vec<Record>,
+    bytes: Bytes,
+    header_bytes: usize,
+}
+
+pub(super) fn put_version(version: Version, out: &mut impl BufMut) {
+    out.put_u64_le(version.hlc.0);
+    out.put_u64_le(version.node.0);
+}
+
+pub(super) fn take_u64(bytes: &mut Bytes) -> Result<u64, DecodeError> {
+    bytes.try_get_u64_le().map_err(|_| TRUNCATED)
+}
+
+pub(super) fn take_version(bytes: &mut Bytes) -> Result<Version, DecodeError> {
+    Ok(Version {
+        hlc: Hlc(take_u64(bytes)?),
+        node: NodeId(take_u64(bytes)?),
+    })
+}
+
+pub(super) fn take_format(bytes: &mut Bytes) -> Result<(), DecodeError> {
+    match bytes.try_get_u8().map_err(|_| TRUNCATED)? {
+        FORMAT_1 => Ok(()),
+        other => Err(DecodeError::UnknownFormat(other)),
+    }
+}
+
+pub(super) fn put_format(out: &mut impl BufMut) {
+    out.put_u8(FORMAT_1);
+}
+
+fn take_sized(bytes: &mut Bytes) -> Result<Bytes, DecodeError> {
+    match bytes.try_get_u32_le() {
+        Ok(length) if length as usize <= bytes.len() => Ok(bytes.split_to(length as usize)),
+        _ => Err(TRUNCATED),
+    }
+}
+
+impl BatchId {
+    pub(super) fn put(self, out: &mut impl BufMut) {
+        put_version(self.origin, out);
+        out.put_u64_le(self.number);
+    }
+
+    pub(super) fn take(bytes: &mut Bytes) -> Result<BatchId, DecodeError> {
+        Ok(BatchId {
+            origin: take_version(bytes)?,
+            number: take_u64(bytes)?,
+        })
+    }
+}
+
+impl Commits {
+    /// Whether they show that this batch is committed.
+    pub fn include(&self, id: BatchId) -> bool {
+        let mut known = self.0.iter();
+        known.any(|(_, it)| it.origin == id.origin && it.number >= id.number)
+    }
+
+    /// These commits, and that of a batch by this quorum.
+    #[must_use]
+    pub fn with(&self, quorum: impl IntoIterator<Item = NodeId>, id: BatchId) -> Commits {
+        let mut commits = self.0.clone();
+        for node in quorum {
+            commits.retain(|(other, _)| *other != node);
+            commits.push((node, id));
+        }
+        Commits(commits)
+    }
+
+    /// Forgets the nodes that are no acceptors any more.
+    pub fn retain(&mut self, acceptors: &[NodeId]) {
+        self.0.retain(|(node, _)| acceptors.contains(node));
+    }
+
+    /// Appends the binary form.
+    pub fn put(&self, out: &mut impl BufMut) {
+        out.put_u32_le(self.0.len() as u32);
+        for (node, id) in &self.0 {
+            out.put_u64_le(node.0);
+            id.put(out);
+        }
+    }
+
+    /// Takes the binary form off the front of `bytes`.
+    ///
+    /// # Errors
+    /// If it is truncated.
+    pub fn take(bytes: &mut Bytes) -> Result<Commits, DecodeError> {
+        let count = bytes.try_get_u32_le().map_err(|_| TRUNCATED)?;
+        let one = |_| Ok((NodeId(take_u64(bytes)?), BatchId::take(bytes)?));
+        (0..count).map(one).collect::<Result<_, _>>().map(Commits)
+    }
+}
+
+impl Header {
+    /// The header of the next batch, made under `ballot` after these commits.
+    #[must_use]
+    pub fn next(&self, ballot: Version, commits: Commits, sessions: Bytes) -> Header {
+        Header {
+            id: BatchId {
+                origin: ballot,
+                number: self.id.number + 1,
+            },
+            previous: self.id,
+            previous_epoch: self.epoch,
+            commits,
+            sessions,
+            ..*self
+        }
+    }
+}
+
+impl Default for Batch {
+    /// The batch with number 0, which precedes every sequence.
+    fn default() -> Batch {
+        Batch::new(Header::default(), Vec::new())
+    }
+}
+
+impl Batch {
+    /// `writes` are sorted by key, one for each.
+    pub fn new(header: Header, writes: Vec<Record>) -> Batch {
+        let lengths = writes.iter().map(|record| 4 + record.encoded_len());
+        let mut out = Vec::with_capacity(256 + header.sessions.len() + lengths.sum::<usize>());
+        put_format(&mut out);
+        header.id.put(&mut out);
+        header.previous.put(&mut out);
+        for number in [header.previous_epoch.0, header.epoch.0, header.top.0] {
+            out.put_u64_le(number);
+        }
+        out.put_u64_le(header.legacy_epoch.0);
+        out.put_u64_le(header.legacy_stamp.0);
+        header.commits.put(&mut out);
+        out.put_u32_le(header.sessions.len() as u32);
+        out.put_slice(&header.sessions);
+        let header_bytes = out.len();
+        for record in &writes {
+            out.put_u32_le(record.encoded_len() as u32);
+            record.encode(&mut out);
+        }
+        Batch {
+            header,
+            writes,
+            bytes: out.into(),
+            header_bytes,
+        }
+    }
+
+    /// Reads the binary form. The records share its memory.
+    ///
+    /// # Errors
+    /// If it is truncated, malformed, or of a newer format.
+    pub fn decode(bytes: Bytes) -> Result<Batch, DecodeError> {
+        let rest = &mut bytes.clone();
+        take_format(rest)?;
+        let header = Header {
+            id: BatchId::take(rest)?,
+            previous: BatchId::take(rest)?,
+            previous_epoch: Epoch(take_u64(rest)?),
+            epoch: Epoch(take_u64(rest)?),
+            top: Hlc(take_u64(rest)?),
+            legacy_epoch: Epoch(take_u64(rest)?),
+            legacy_stamp: Hlc(take_u64(rest)?),
+            commits: Commits::take(rest)?,
+            sessions: take_sized(rest)?,
+        };
+        let header_bytes = bytes.len() - rest.len();
+        let mut writes = Vec::new();
+        while !rest.is_empty() {
+            writes.push(Record::decode(take_sized(rest)?)?);
+        }
+        let is_covered = |it: &Record| it.version.hlc <= header.top && it.epoch <= header.epoch;
+        if !writes.is_sorted_by(|a, b| a.key < b.key) || !writes.iter().all(is_covered) {
+            return Err(DecodeError::Malformed("batch"));
+        }
+        Ok(Batch {
+            header,
+            writes,
+            bytes,
+            header_bytes,
+        })
+    }
+
+    /// Its name.
+    pub fn id(&self) -> BatchId {
+        self.header.id
+    }
+
+    /// All but its records.
+    pub fn header(&self) -> &Header {
+        &self.header
+    }
+
+    /// Its records, sorted by key.
+    pub fn writes(&self) -> &[Record] {
+        &self.writes
+    }
+
+    /// Its record of a key.
+    pub fn get(&self, key: &[u8]) -> Option<&Record> {
+        let found = self.writes.binary_search_by(|it| it.key[..].cmp(key));
+        found.ok().map(|index| &self.writes[index])
+    }
+
+    /// The binary form.
+    pub fn bytes(&self) -> &Bytes {
+        &self.bytes
+    }
+
+    /// The binary form of each record, in order.
+    pub fn encoded_writes(&self) -> impl Iterator<Item = Bytes> {
+        let mut rest = self.bytes.slice(self.header_bytes..);
+        std::iter::from_fn(move || take_sized(&mut rest).ok())
+    }
+
+    /// The earliest epoch of its records, if it has any.
+    pub fn first_epoch(&self) -> Option<Epoch> {
+        self.writes.iter().map(|record| record.epoch).min()
+    }
+
+    /// The same batch without its records, in memory of its own.
+    pub(super) fn without_writes(&self) -> Batch {
+        let bytes = Bytes::copy_from_slice(&self.bytes[..self.header_bytes]);
+        let sessions = bytes.slice(bytes.len() - self.header.sessions.len()..);
+        Batch {
+            header: Header {
+                commits: self.header.commits.clone(),
+                sessions,
+                ..self.header
+            },
+            writes: Vec::new(),
+            bytes,
+            header_bytes: self.header_bytes,
+        }
+    }
+}
