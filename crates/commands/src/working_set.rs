@@ -478,6 +478,11 @@ impl WorkingSet {
         }
     }
 
+    /// Whether a key exists, and when it expires.
+    pub fn expiry_of(&mut self, key: &Bytes) -> Option<Option<u64>> {
+        self.value(key).map(|value| value.expires_at_ms)
+    }
+
     /// Whether commands have changed anything.
     pub fn is_changed(&self) -> bool {
         self.changes > 0

@@ -58,7 +58,10 @@ pub(super) fn through_sequencer(conn: &Conn, database: u8, action: Action) -> Ac
 fn read(keys: Vec<Bytes>, program: Program, access: Access) -> Action {
     Action::Ask {
         key: keys[0].clone(),
-        op: Op::Update { keys: keys.clone(), program },
+        op: Op::Update {
+            keys: keys.clone(),
+            program,
+        },
         access,
         then: Then::Read(keys),
     }

@@ -59,6 +59,11 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         Mutation::FateByFirstKey
         | Mutation::PipelinedWritesRace
         | Mutation::PipelinedReadsRace
+        | Mutation::GapIgnored
+        | Mutation::PendingFlagIgnored
+        | Mutation::ResentRunsAgain
+        | Mutation::WeakWritePassesSequencer
+        | Mutation::PipelineOrderedByKey
         | Mutation::FrontOnMachineClock => Settings::resp(),
         Mutation::SilentNodeIsWell => Settings::checking_health(),
         Mutation::FullRepairUnconfirmed => Settings {

@@ -322,6 +322,10 @@ impl Store {
                 .filter(|one| one.what == What::Record);
             self.note_kept(merges, &judged.outcomes, records.map(|one| one.replaced));
         }
+        if self.shared.options.fsync == FsyncPolicy::Always && !planted!(AckBeforeSync) {
+            // What a record was found equal to may come from a batch whose commit is not synced.
+            self.sync()?;
+        }
         self.shared.count_merges(&judged.outcomes);
         Ok(judged.outcomes)
     }

@@ -432,6 +432,27 @@ impl Mutation {
                 | Mutation::FailedScriptKept
                 | Mutation::DatabasesMixed
                 | Mutation::ServedTwice
+                // `crates/protocol/src/sequence/tests.rs` has these.
+                | Mutation::BatchPassesPromise
+                | Mutation::HeadNotAdopted
+                | Mutation::BareHeadProposed
+                | Mutation::PendingAlwaysDropped
+                | Mutation::PendingAlwaysApplied
+                | Mutation::HeadRenamed
+                | Mutation::LateBatchReplaces
+                // `crates/storage/src/store/tests/sequence.rs` has these.
+                | Mutation::BatchVisibleAtOnce
+                | Mutation::SequencePromiseForgotten
+                | Mutation::FetchIgnoresPending
+                | Mutation::BatchInClosedEpoch
+                | Mutation::PendingBatchSettled
+                | Mutation::WipeLeavesNoGap
+                // `crates/node/src/core/tests/sequencer.rs` has these.
+                | Mutation::ReadReplyNotKept
+                | Mutation::ReadsUnconfirmed
+                | Mutation::OneStampPerBatch
+                | Mutation::IntentsNotRewritten
+                | Mutation::ReadyWithoutBatch
         )
     }
 }

@@ -16,6 +16,7 @@ mod pages;
 mod planted;
 mod retries;
 mod scripts;
+mod sequencer;
 mod space;
 mod survey;
 mod trace;

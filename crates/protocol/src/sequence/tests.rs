@@ -1,1 +1,276 @@
+//! Rival sequencers over acceptors, with lost, delayed and duplicated messages. Each batch appends
+//! its name to one key, so the key shows the whole sequence.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mds_types::random::SplitMix64;
+use mds_types::{Body, Hlc, NodeId, TopologyVersion};
+
+use super::*;
+
+const NODES: usize = 3;
+const MAJORITY: usize = 2;
+const EPOCH: Epoch = Epoch(1);
+
+fn version(hlc: u64, node: usize) -> Version {
+    Version {
+        hlc: Hlc(hlc),
+        node: NodeId(node as u64),
+    }
+}
+
+fn record(key: &str, version: Version, value: &str) -> Record {
+    Record {
+        key: Bytes::copy_from_slice(key.as_bytes()),
+        version,
+        epoch: EPOCH,
+        expires_at_ms: None,
+        body: Body::Value(Bytes::copy_from_slice(value.as_bytes())),
+    }
+}
+
+#[derive(Default)]
+struct Replica {
+    acceptor: Acceptor,
+    /// The keys that it has merged. Every batch writes one of its own.
+    merged: Vec<Bytes>,
+}
+
+impl Replica {
+    fn apply(&mut self, commits: &Commits) {
+        let keys = self.acceptor.last().writes().iter();
+        self.merged.extend(keys.map(|record| record.key.clone()));
+        self.acceptor = self.acceptor.applied_by(commits);
+    }
+
+    fn has(&self, key: &Bytes, commits: &Commits) -> bool {
+        let pending = self.acceptor.committed_by(commits);
+        self.merged.contains(key) || pending.is_some_and(|batch| batch.get(key).is_some())
+    }
+}
+
+#[derive(Clone)]
+enum Request {
+    Prepare,
+    Accept(Arc<Batch>),
+    Commit(Commits),
+}
+
+/// What a sequencer waits for.
+enum Round {
+    Preparing(BTreeMap<usize, Acceptor>),
+    Accepting(Arc<Batch>, Vec<usize>),
+}
+
+#[derive(Default)]
+struct World {
+    replicas: [Replica; NODES],
+    rounds: BTreeMap<Version, Round>,
+    messages: Vec<(usize, Version, Request)>,
+    clock: u64,
+    /// The key of each committed batch, by number, and the latest commits.
+    committed: BTreeMap<u64, Option<Bytes>>,
+    commits: Commits,
+    wrong: usize,
+}
+
+impl World {
+    fn send(&mut self, ballot: Version, request: &Request) {
+        let all = (0..NODES).map(|to| (to, ballot, request.clone()));
+        self.messages.extend(all);
+    }
+
+    fn propose(&mut self, ballot: Version, batch: Batch) {
+        let batch = Arc::new(Batch::decode(batch.bytes().clone()).unwrap());
+        self.send(ballot, &Request::Accept(batch.clone()));
+        self.rounds.insert(ballot, Round::Accepting(batch, vec![]));
+    }
+
+    fn propose_next(&mut self, ballot: Version, head: &Header, commits: Commits) {
+        self.clock += 1;
+        let mut header = head.next(ballot, commits, Bytes::new());
+        (header.top, header.epoch) = (Hlc(self.clock), EPOCH);
+        let write = record(&format!("k{}", self.clock), version(self.clock, 0), "");
+        self.propose(ballot, Batch::new(header, vec![write]));
+    }
+
+    fn on_committed(&mut self, ballot: Version, batch: &Batch, quorum: &[usize]) {
+        let key = batch.writes().first().map(|record| record.key.clone());
+        let known = self
+            .committed
+            .entry(batch.id().number)
+            .or_insert(key.clone());
+        self.wrong += usize::from(key.is_some() && *known != key);
+        let quorum = quorum.iter().map(|node| NodeId(*node as u64));
+        let commits = batch.header().commits.with(quorum, batch.id());
+        if self.committed.last_key_value().map(|it| *it.0) == Some(batch.id().number) {
+            self.commits = commits.clone();
+        }
+        self.send(ballot, &Request::Commit(commits.clone()));
+        self.propose_next(ballot, batch.header(), commits);
+    }
+
+    fn deliver(&mut self, (to, ballot, request): (usize, Version, Request)) {
+        let replica = &mut self.replicas[to];
+        match request {
+            Request::Commit(commits) => {
+                if replica.acceptor.committed_by(&commits).is_some() {
+                    replica.apply(&commits);
+                }
+            }
+            Request::Prepare => {
+                let Ok(next) = replica.acceptor.prepare(ballot) else {
+                    return;
+                };
+                replica.acceptor = next.clone();
+                let Some(Round::Preparing(promises)) = self.rounds.get_mut(&ballot) else {
+                    return;
+                };
+                promises.insert(to, next);
+                if promises.len() == MAJORITY {
+                    let promises: Vec<Acceptor> = promises.values().cloned().collect();
+                    match Takeover::of(&promises, ballot, EPOCH) {
+                        Takeover::Committed(head, all) => self.propose_next(ballot, &head, all),
+                        Takeover::Uncertain(batch) => self.propose(ballot, batch),
+                    }
+                }
+            }
+            Request::Accept(batch) => {
+                if replica.acceptor.committed_before(&batch).is_some() {
+                    replica.apply(&batch.header().commits);
+                }
+                let Ok(next) = replica.acceptor.accept(ballot, TopologyVersion(1), &batch) else {
+                    return;
+                };
+                replica.acceptor = next.unwrap_or(replica.acceptor.clone());
+                if let Some(Round::Accepting(awaited, acks)) = self.rounds.get_mut(&ballot)
+                    && *awaited == batch
+                    && !acks.contains(&to)
+                {
+                    acks.push(to);
+                    let acks = acks.clone();
+                    if acks.len() == MAJORITY {
+                        self.on_committed(ballot, &batch, &acks);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Counts violations of invariants 2, 3 and 4.
+    fn check(&mut self) {
+        let keys = || self.committed.values().flatten();
+        for key in keys() {
+            let holders = self.replicas.iter().filter(|it| it.has(key, &self.commits));
+            self.wrong += usize::from(holders.count() < MAJORITY);
+        }
+        for Replica { acceptor, merged } in &self.replicas {
+            let is_invented = |key: &&Bytes| !keys().any(|it| it == *key);
+            self.wrong += merged.iter().filter(is_invented).count();
+            if acceptor.is_complete(Epoch(0)) {
+                let before = self.committed.range(..=acceptor.applied().number);
+                let before = before.filter_map(|(_, key)| key.as_ref());
+                self.wrong += before.filter(|key| !merged.contains(key)).count();
+            }
+        }
+    }
+}
+
+/// The violations and the committed batches of one run.
+fn run(seed: u64) -> (usize, usize) {
+    let (mut world, mut random) = (World::default(), SplitMix64::new(seed));
+    let takeover_one_in = [6, 12, 30][random.below(3) as usize];
+    for _ in 0..120 {
+        if world.messages.is_empty() || random.below(takeover_one_in) == 0 {
+            world.clock += 1;
+            let ballot = version(world.clock, random.below(NODES as u64) as usize);
+            world
+                .rounds
+                .insert(ballot, Round::Preparing(BTreeMap::new()));
+            world.send(ballot, &Request::Prepare);
+        }
+        let count = world.messages.len() as u64;
+        let among = if random.below(4) == 0 {
+            count
+        } else {
+            count.min(5)
+        };
+        let index = (count - 1 - random.below(among)) as usize;
+        let message = match random.below(10) {
+            0 => world.messages[index].clone(),
+            _ => world.messages.remove(index),
+        };
+        if random.below(8) > 0 {
+            world.deliver(message);
+        }
+        world.check();
+    }
+    (world.wrong, world.committed.len())
+}
+
+fn violations() -> usize {
+    (0..400).map(|seed| run(seed).0).sum()
+}
+
+#[test]
+fn committed_batches_form_one_sequence_that_a_majority_holds() {
+    assert_eq!(violations(), 0);
+    assert!((0..20).map(|seed| run(seed).1).sum::<usize>() > 100);
+}
+
+#[cfg(feature = "mutations")]
+#[test]
+fn every_rule_is_needed() {
+    use mds_types::mutation::{Mutation, assert_noticed};
+    for bug in [
+        Mutation::BatchPassesPromise,
+        Mutation::HeadNotAdopted,
+        Mutation::BareHeadProposed,
+        Mutation::PendingAlwaysDropped,
+        Mutation::PendingAlwaysApplied,
+        Mutation::HeadRenamed,
+        Mutation::LateBatchReplaces,
+        Mutation::GapIgnored,
+    ] {
+        assert_noticed(bug, violations);
+    }
+}
+
+#[test]
+fn a_truncated_batch_or_acceptor_is_refused() {
+    let commits = Commits::default().with([NodeId(1)], BatchId::default());
+    let mut header = Header::default().next(version(5, 1), commits.clone(), "sessions".into());
+    (header.top, header.epoch) = (Hlc(9), EPOCH);
+    let batch = Batch::new(header, vec![record("a", version(9, 1), "value")]);
+    assert_eq!(Batch::decode(batch.bytes().clone()).as_ref(), Ok(&batch));
+    let whole =
+        (0..batch.bytes().len()).filter_map(|end| Batch::decode(batch.bytes().slice(..end)).ok());
+    assert_eq!(whole.collect::<Vec<_>>(), [batch.without_writes()]);
+
+    let batch = Arc::new(batch);
+    let pending = Acceptor::default().accept(version(5, 1), TopologyVersion(3), &batch);
+    let pending = pending.unwrap().unwrap();
+    for acceptor in [pending.applied_by(&commits), pending] {
+        let mut bytes = Vec::new();
+        acceptor.put(&mut bytes);
+        let decode = |end| Acceptor::decode(Bytes::copy_from_slice(&bytes[..end]), batch.clone());
+        assert_eq!(decode(bytes.len()), Ok(acceptor));
+        assert!(decode(bytes.len() - 1).is_err());
+    }
+}
+
+#[test]
+fn a_record_is_obsolete_where_its_epoch_is_settled_without_it() {
+    let (old, new) = (
+        record("k", version(1, 1), ""),
+        record("k", version(2, 1), ""),
+    );
+    let of = |answers: [(Option<&Record>, u64); 2]| {
+        newest(answers.iter().map(|(it, settled)| (*it, Epoch(*settled)))).cloned()
+    };
+    assert_eq!(of([(Some(&old), 0), (Some(&new), 0)]), Some(new));
+    assert_eq!(of([(Some(&old), 0), (None, 0)]), Some(old.clone()));
+    assert_eq!(of([(Some(&old), 0), (None, 1)]), None);
+}

@@ -290,7 +290,7 @@ impl Clients {
         let is_read = operation.kind == Kind::Get;
         let options = RequestOptions {
             is_pipelined: false,
-is_read_command: false,
+            is_read_command: false,
             read_quorum: Some(operation.read_quorum),
             write_quorum: Some(operation.write_quorum),
             timeout_ms: Some(timeout_ms),

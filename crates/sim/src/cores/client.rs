@@ -132,7 +132,7 @@ impl Clients {
         };
         let options = RequestOptions {
             is_pipelined: false,
-is_read_command: false,
+            is_read_command: false,
             read_quorum: Some(operation.read_quorum),
             write_quorum: Some(operation.write_quorum),
             timeout_ms: Some(timeout_ms as u32),

@@ -156,7 +156,8 @@ impl MapStore {
             ReadQuery::Page { .. }
             | ReadQuery::Count { .. }
             | ReadQuery::Sync(_)
-            | ReadQuery::Fetch { .. } | ReadQuery::Garbage(_) => None,
+            | ReadQuery::Fetch { .. }
+            | ReadQuery::Garbage(_) => None,
         }
     }
 }

@@ -18,6 +18,7 @@ mod order;
 mod replaced;
 mod scan;
 mod scrub;
+mod sequence;
 mod ties;
 mod votes;
 

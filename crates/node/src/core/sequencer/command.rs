@@ -1,8 +1,8 @@
 //! A command for a sequencer, its answer, and their forms on the wire.
 
 use bytes::Bytes;
-use mds_commands::database::database_of;
 use mds_commands::Reply;
+use mds_commands::database::database_of;
 use mds_exec::{Maintenance, Program};
 use mds_types::{Record, Version};
 
@@ -184,7 +184,9 @@ pub(super) fn answer_to_wire(number: u64, answer: &Answer) -> ForwardReply {
     let record = answer.as_ref().ok().and_then(|done| done.record.as_ref());
     let found = answer.iter().flat_map(|done| &done.found);
     ForwardReply {
-        found: found.map(|it| it.map_or(0, |at_ms| at_ms.unwrap_or(u64::MAX))).collect(),
+        found: found
+            .map(|it| it.map_or(0, |at_ms| at_ms.unwrap_or(u64::MAX)))
+            .collect(),
         record: record.map(encode),
         ..forward_reply(number, answer.as_ref().map(|it| (&it.reply, it.version)))
     }

@@ -367,12 +367,22 @@ impl Run {
             return self.on_missing(source, vec![key.clone()]);
         };
         let is_paged = record.as_ref().and_then(Record::collection) == Some(Collection::String);
-        if is_paged && command.is_read_command && let Some(entry) = self.entries.front_mut() {
+        if is_paged
+            && command.is_read_command
+            && let Some(entry) = self.entries.front_mut()
+        {
             let action = Action::Run(Program::builtin(["GET".into(), client_key(key)]));
-            entry.work = Ok(Arc::new(Command { action, ..command.clone() }));
+            entry.work = Ok(Arc::new(Command {
+                action,
+                ..command.clone()
+            }));
             return Ok(());
         }
-        let now_ms = if self.is_loading { 0 } else { self.environment.now_ms };
+        let now_ms = if self.is_loading {
+            0
+        } else {
+            self.environment.now_ms
+        };
         if let Some(record) = record
             .as_mut()
             .filter(|it| it.visible_value(now_ms).is_none())

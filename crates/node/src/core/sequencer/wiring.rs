@@ -122,10 +122,17 @@ impl Core {
                     ),
                     error => error,
                 });
-                let result = answer.and_then(|Done { reply, record, found, .. }| match found.is_empty() {
-                    true => self.show(started, now, record.as_ref()),
-                    false => Ok(Outcome::Evaluated { reply, found }),
-                });
+                let result = answer.and_then(
+                    |Done {
+                         reply,
+                         record,
+                         found,
+                         ..
+                     }| match found.is_empty() {
+                        true => self.show(started, now, record.as_ref()),
+                        false => Ok(Outcome::Evaluated { reply, found }),
+                    },
+                );
                 self.finish_kind(now, started.mono_ns, OpKind::Get, tag, result);
             }
             Origin::Caller(caller, stamp) => {

@@ -149,7 +149,10 @@ impl Run {
             bytes += reply_bytes(&reply);
             let keys = command.keys.iter().filter(|_| command.is_read_command);
             let found = keys.map(|key| execution.expiry_of(key)).collect();
-            let done = Done { found, ..self.done(reply) };
+            let done = Done {
+                found,
+                ..self.done(reply)
+            };
             replies.push((done, execution.changes() != changes));
             if is_alone {
                 break;
@@ -205,7 +208,10 @@ impl Run {
             };
             written += mds_types::record::HEADER_BYTES + key.len() + value;
         }
-        let answered = replies.iter().map(|(done, _)| reply_bytes(&done.reply)).sum();
+        let answered = replies
+            .iter()
+            .map(|(done, _)| reply_bytes(&done.reply))
+            .sum();
         let limits = [
             ("what the command writes", written, WRITTEN_BYTES_MAX),
             ("the reply", answered, REPLY_BYTES_MAX),

@@ -1,0 +1,333 @@
+//! The sequencer of a database, with a failure at each step of its messages. Functions that return
+//! a number count what clients must not see.
+
+use mds_commands::Reply;
+use mds_commands::database::key_in;
+use mds_exec::{Program, Transaction};
+use mds_types::limits::FRAME_BYTES_MAX;
+
+use super::*;
+
+/// More steps than any request needs.
+const STEPS_MAX: usize = 10;
+
+fn key(name: &str) -> Bytes {
+    key_in(0, name.as_bytes())
+}
+
+fn program(text: &str) -> Program {
+    Program::builtin(text.split(' ').map(str::to_owned))
+}
+
+/// A command whose second word is its key.
+fn command(text: &str) -> Op {
+    let keys = vec![key(text.split(' ').nth(1).unwrap())];
+    let program = program(text);
+    Op::Update { keys, program }
+}
+
+fn transaction(names: &[&str], text: &str) -> Op {
+    Op::Update {
+        keys: names.iter().map(|name| key(name)).collect(),
+        program: Transaction::new(text.split(';').map(program).collect(), vec![]).into(),
+    }
+}
+
+fn pipelined() -> RequestOptions {
+    RequestOptions {
+        is_pipelined: true,
+        ..RequestOptions::default()
+    }
+}
+
+/// The reply, or what a read has found.
+fn text_of(result: Result<Outcome, RequestError>) -> String {
+    let text = |reply: &Reply| match reply {
+        Reply::Integer(number) => number.to_string(),
+        Reply::Bulk(bytes) => bytes.escape_ascii().to_string(),
+        other => format!("{other:?}"),
+    };
+    match result {
+        Ok(Outcome::Updated { reply, .. }) => match &reply {
+            Reply::Array(all) => all.iter().map(text).collect::<Vec<_>>().join(" "),
+            reply => text(reply),
+        },
+        Ok(read @ Outcome::Read { .. }) => value_of(read).unwrap_or("Nil".into()),
+        other => format!("{other:?}"),
+    }
+}
+
+fn wait(trio: &mut Trio, tag: u64) -> Result<Outcome, RequestError> {
+    for _ in 0..400 {
+        match trio.answer(tag) {
+            Some(answer) => return answer,
+            None => trio.pass_ms(10),
+        }
+    }
+    panic!("no answer");
+}
+
+fn ask(trio: &mut Trio, node: u64, op: Op) -> String {
+    let tag = trio.submit(node, op, RequestOptions::default());
+    text_of(wait(trio, tag))
+}
+
+/// The replicas of database 0, in ring order.
+fn replicas(trio: &mut Trio) -> [u64; 3] {
+    let core = &trio.node(1).core;
+    let replicas = core.rings.write_replicas(core.partition_of(&key("k")));
+    [0, 1, 2].map(|index| replicas.nodes()[index].0)
+}
+
+/// A cluster whose first replica is the sequencer, and known to all.
+fn sequenced() -> (Trio, [u64; 3]) {
+    let mut trio = Trio::knowing(FeatureLevel::SEQUENCER);
+    let nodes = replicas(&mut trio);
+    for node in nodes {
+        ask(&mut trio, node, command("INCR warm"));
+    }
+    assert_eq!(trio.node(nodes[0]).core.stats().sequenced_databases, 1);
+    (trio, nodes)
+}
+
+fn pipelines_broken_by_a_failover() -> usize {
+    let is_broken = |(steps, is_frozen): &(usize, bool)| {
+        let (mut trio, [first, _, third]) = sequenced();
+        let ops = [
+            Op::Get { key: key("k") },
+            command("INCR k"),
+            command("INCR k"),
+        ];
+        let tags = ops.map(|op| trio.submit(third, op, pipelined()));
+        (0..*steps).for_each(|_| drop(trio.step()));
+        match is_frozen {
+            true => drop(trio.frozen.insert(id(first))),
+            false => trio.kill(first),
+        }
+        let answers = tags.map(|tag| text_of(wait(&mut trio, tag)));
+        // Its copies of the commands must have no effect any more.
+        trio.frozen.clear();
+        trio.pass_ms(100);
+        answers != ["Nil", "1", "2"] || ask(&mut trio, third, command("INCR k")) != "3"
+    };
+    let cases = (0..STEPS_MAX).flat_map(|steps| [(steps, false), (steps, true)]);
+    cases.filter(is_broken).count()
+}
+
+fn stale_reads_of_a_deposed_sequencer() -> usize {
+    let (mut trio, [first, second, third]) = sequenced();
+    trio.frozen.insert(id(first));
+    for other in [second, third] {
+        trio.lost
+            .extend([(id(first), id(other)), (id(other), id(first))]);
+    }
+    assert_eq!(ask(&mut trio, second, command("INCR warm")), "4");
+    trio.frozen.clear();
+    usize::from(ask(&mut trio, first, command("GET warm")) == "3")
+}
+
+fn stale_quorum_reads() -> usize {
+    let (mut trio, [first, second, _]) = sequenced();
+    assert_eq!(ask(&mut trio, first, command("INCR k")), "1");
+    usize::from(ask(&mut trio, second, Op::Get { key: key("k") }) != "1")
+}
+
+fn changes_hidden_from_watch() -> usize {
+    let (mut trio, [first, ..]) = sequenced();
+    let read = || Op::Get { key: key("k") };
+    let ops = [command("INCR k"), read(), command("INCR k"), read()];
+    let tags = ops.map(|op| trio.submit(first, op, pipelined()));
+    let versions = tags.map(|tag| match wait(&mut trio, tag) {
+        Ok(Outcome::Read { version, .. }) => version,
+        _ => None,
+    });
+    usize::from(versions[1] == versions[3])
+}
+
+/// A transaction is under way in Paxos when its proposer dies and the feature level rises.
+fn transactions_torn_by_the_switch() -> usize {
+    let is_torn = |steps: &usize| {
+        let mut trio = Trio::knowing(FeatureLevel(FeatureLevel::SEQUENCER.0 - 1));
+        trio.pass_ms(100);
+        let [first, second, third] = replicas(&mut trio);
+        let both = || transaction(&["a", "b"], "INCR a;INCR b");
+        assert_eq!(ask(&mut trio, first, both()), "1 1");
+        trio.submit(first, both(), RequestOptions::default());
+        for _ in 0..*steps {
+            trio.step();
+        }
+        // What it sends from now on reaches only its own store.
+        trio.kill(first);
+        trio.run();
+        (1..=3).for_each(|node| trio.learn_of(node, FeatureLevel::SEQUENCER));
+        let a = ask(&mut trio, second, command("GET a"));
+        trio.revive(first);
+        trio.kill(third);
+        a != ask(&mut trio, second, command("GET b"))
+    };
+    (0..STEPS_MAX).filter(is_torn).count()
+}
+
+/// Node 3 replaces a member of a ring of two while the database is idle.
+fn replicas_ready_without_a_batch() -> usize {
+    let (mut trio, _) = sequenced();
+    for node in trio.nodes.values_mut() {
+        let mut view = (*node.core.view).clone();
+        let mut rings = (*view.rings).clone();
+        rings.next = Some(rings.current.clone());
+        let mut topology = (*rings.current.topology).clone();
+        topology.members.pop();
+        (rings.current.topology, rings.version) = (Arc::new(topology), TopologyVersion(2));
+        rings.stage = mds_types::RingStage::Stream;
+        view.rings = Arc::new(rings);
+        node.core.on_view(Arc::new(view));
+    }
+    let was_ready = trio.node(3).core.has_joint_batches();
+    trio.pass_ms(1_000);
+    assert!(trio.node(3).core.has_joint_batches());
+    usize::from(was_ready)
+}
+
+#[test]
+fn a_pipeline_runs_once_and_in_order_whenever_the_sequencer_fails() {
+    assert_eq!(pipelines_broken_by_a_failover(), 0);
+}
+
+#[test]
+fn reads_see_all_acknowledged_writes() {
+    assert_eq!(stale_reads_of_a_deposed_sequencer(), 0);
+    assert_eq!(stale_quorum_reads(), 0);
+    assert_eq!(changes_hidden_from_watch(), 0);
+}
+
+#[test]
+fn the_switch_keeps_an_undecided_transaction_whole() {
+    assert_eq!(transactions_torn_by_the_switch(), 0);
+}
+
+#[test]
+fn a_new_replica_is_ready_only_with_a_batch_of_both_rings() {
+    assert_eq!(replicas_ready_without_a_batch(), 0);
+}
+
+#[cfg(feature = "mutations")]
+#[test]
+fn planted_bugs_of_the_sequencer_are_noticed() {
+    use mds_types::mutation::{Mutation, assert_noticed};
+    assert_noticed(Mutation::ResentRunsAgain, pipelines_broken_by_a_failover);
+    assert_noticed(Mutation::ReadReplyNotKept, pipelines_broken_by_a_failover);
+    assert_noticed(
+        Mutation::ReadsUnconfirmed,
+        stale_reads_of_a_deposed_sequencer,
+    );
+    assert_noticed(Mutation::PendingFlagIgnored, stale_quorum_reads);
+    assert_noticed(Mutation::OneStampPerBatch, changes_hidden_from_watch);
+    assert_noticed(
+        Mutation::IntentsNotRewritten,
+        transactions_torn_by_the_switch,
+    );
+    assert_noticed(Mutation::ReadyWithoutBatch, replicas_ready_without_a_batch);
+}
+
+#[test]
+fn without_a_majority_a_command_is_refused_and_has_no_effect() {
+    let (mut trio, [first, second, third]) = sequenced();
+    trio.kill(second);
+    trio.kill(third);
+    let tag = trio.submit(first, command("INCR k"), RequestOptions::default());
+    let (needed, got, of) = (2, 1, 3);
+    let refusal = RequestError::Unavailable { needed, got, of };
+    assert_eq!(trio.answer(tag), Some(Err(refusal)));
+    trio.revive(second);
+    assert_eq!(ask(&mut trio, first, command("INCR k")), "1");
+}
+
+#[test]
+fn a_sequencer_with_a_gap_reads_from_a_majority_and_asks_for_epochs() {
+    let (mut trio, [first, second, third]) = sequenced();
+    trio.kill(second);
+    for _ in 0..3 {
+        ask(&mut trio, first, command("INCR k"));
+    }
+    ask(&mut trio, first, command("INCR other"));
+    trio.revive(second);
+    trio.kill(first);
+    assert_eq!(ask(&mut trio, third, command("INCR k")), "4");
+    assert_eq!(trio.node(second).core.stats().sequencer_fetches, 1);
+    trio.revive(first);
+    trio.pass_ms(300);
+    let report = trio.node(second).core.take_ring_report().unwrap();
+    assert_eq!(report.wanted_epoch, Epoch(1 + CLOSED_BEHIND));
+}
+
+#[test]
+fn the_sequencer_moves_to_the_node_of_the_clients() {
+    let (mut trio, [first, _, third]) = sequenced();
+    for count in 1..=150 {
+        assert_eq!(ask(&mut trio, third, command("INCR k")), count.to_string());
+        trio.pass_ms(10);
+    }
+    assert_eq!(trio.node(first).core.stats().sequenced_databases, 0);
+    let stats = trio.node(third).core.stats();
+    assert_eq!((stats.sequenced_databases, stats.sequencer_fetches), (1, 0));
+}
+
+#[test]
+fn a_command_that_changes_nothing_writes_nothing() {
+    let (mut trio, [first, second, _]) = sequenced();
+    let before = trio.node(first).core.stats().sequencer_batches;
+    assert_eq!(ask(&mut trio, second, command("LPOP queue")), "Nil");
+    assert_eq!(trio.node(first).core.stats().sequencer_batches, before);
+}
+
+#[test]
+fn a_scan_sees_a_batch_that_is_committed_and_still_pending() {
+    let (mut trio, [first, second, _]) = sequenced();
+    ask(&mut trio, first, command("INCR k"));
+    let scan = Op::Scan {
+        partition: trio.node(1).core.partition_of(&key("k")),
+        after: None,
+        limit: 10,
+    };
+    let tag = trio.submit(second, scan, RequestOptions::default());
+    let Ok(Outcome::Page { records, .. }) = wait(&mut trio, tag) else {
+        panic!("no page");
+    };
+    assert!(records.iter().any(|record| record.key == key("k")));
+}
+
+#[test]
+fn a_command_a_batch_and_a_reply_may_exceed_a_frame() {
+    let (mut trio, [_, second, _]) = sequenced();
+    let (names, value) = (["a", "b"], "v".repeat(FRAME_BYTES_MAX / 2 + 1));
+    let set = transaction(&names, &format!("SET a {value};SET b {value}"));
+    assert_eq!(ask(&mut trio, second, set), "Ok Ok");
+    let tag = trio.submit(second, transaction(&names, "GET a;GET b"), pipelined());
+    let Ok(Outcome::Updated { reply, .. }) = wait(&mut trio, tag) else {
+        panic!("no reply");
+    };
+    assert!(reply == Reply::Array(vec![Reply::Bulk(value.into()); 2]));
+}
+
+#[test]
+fn a_repeated_write_does_not_overwrite_a_later_one() {
+    let (mut trio, [_, second, third]) = sequenced();
+    let put = |value: &'static str| Op::Put {
+        key: key("k"),
+        value: value.into(),
+        expires_at_ms: None,
+    };
+    let named = || RequestOptions {
+        request_id: Some(7),
+        ..RequestOptions::default()
+    };
+    for (node, op, options) in [
+        (second, put("first"), named()),
+        (third, put("later"), RequestOptions::default()),
+        (second, put("first"), named()),
+    ] {
+        let tag = trio.submit(node, op, options);
+        wait(&mut trio, tag).unwrap();
+    }
+    assert_eq!(ask(&mut trio, second, command("GET k")), "later");
+}
