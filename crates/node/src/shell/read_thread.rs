@@ -298,6 +298,7 @@ mod tests {
             for ((ticket, query), answer) in threads.take_answers() {
                 let expected = match query {
                     ReadQuery::Get { .. } => ReadAnswer::Record {
+                        is_pending: false,
                         record: None,
                         settled: mds_types::Epoch(0),
                         is_tied: false,

@@ -50,6 +50,7 @@ fn any_message() -> impl Strategy<Value = Message> {
         )
             .prop_map(|(id, status, record, settled, is_tied)| {
                 Message::GetReply(GetReply {
+                    is_pending: false,
                     id,
                     status,
                     record,
@@ -214,6 +215,7 @@ fn one_of_each() -> Vec<Message> {
             is_traced: false,
         }),
         Message::GetReply(GetReply {
+            is_pending: false,
             id: 1,
             status: Status::NotReplica as i32,
             record: Some(bytes("r")),
@@ -477,6 +479,8 @@ fn one_of_each() -> Vec<Message> {
             requests: vec![traced()],
         }),
         Message::ForwardReply(ForwardReply {
+            record: None,
+            found: Vec::new(),
             id: 1,
             status: Status::StorageFailed as i32,
             reply: bytes("r"),

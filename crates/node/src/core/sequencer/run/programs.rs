@@ -2,11 +2,10 @@
 //! all of them change is decoded and encoded once.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use mds_commands::Reply;
-use mds_exec::{Allowance, Effects, Execution, Program};
+use mds_exec::{Allowance, DATABASE_TIME_MAX, Effects, Execution, Program};
 use mds_types::{Body, Collection, Record, Version};
 
 use super::{Action, Command, Done, Obstacle, RUN_BYTES, Run, Source, Stop};
@@ -34,9 +33,6 @@ const BRIEF_SCRIPTS_MAX: usize = 32;
 /// The words of a program, and the pages of an execution, that the data thread takes on.
 const BRIEF_WORDS_MAX: usize = 2_048;
 const BRIEF_PAGES_MAX: usize = 256;
-
-/// The time that a script may hold up its database.
-const SCRIPT_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The result of each program of an execution, and whether it has changed anything.
 type Replies = Vec<(Done, bool)>;
@@ -181,13 +177,15 @@ impl Run {
                 false => Ok(Allowance::BRIEF),
             };
         }
-        let allowance = match (has_scripts, is_first) {
-            (false, _) => return Ok(Allowance::MODEST),
-            (true, true) => Allowance::full(SCRIPT_TIME_MAX),
-            (true, false) if self.scripts < SCRIPTS_MAX => Allowance::MODEST,
-            (true, false) => return Err(Obstacle::Stop(Stop::Finished)),
+        let allowance = match is_first {
+            true => Allowance::for_database(DATABASE_TIME_MAX),
+            false if self.scripts < SCRIPTS_MAX => Allowance::MODEST,
+            false => return Err(Obstacle::Stop(Stop::Finished)),
         };
-        Ok(allowance.with_memory(script_bytes(&self.memory)))
+        Ok(match has_scripts {
+            true => allowance.with_memory(script_bytes(&self.memory)),
+            false => allowance,
+        })
     }
 
     /// The bytes that an execution adds to the run, or why it is refused.
