@@ -191,8 +191,11 @@ impl FakeCore {
             return Some((tag, Ok(Outcome::Updated { reply, version })));
         }
         let pick = pick % self.waiting.len().max(1);
+        // As in the core, requests take effect in any order, except those of one sequencer.
+        let database = self.sequencer_of(&self.waiting.get(pick)?.1);
+        let is_before = |(_, it): &(Tag, Request)| database.is_some() && self.sequencer_of(it) == database;
+        let pick = self.waiting.iter().position(is_before).unwrap_or(pick);
         let (tag, request) = self.waiting.remove(pick)?;
-        // As in the core, requests in flight take effect in any order.
         self.stamp += 1;
         let version = Version {
             hlc: Hlc(self.stamp),
@@ -200,12 +203,43 @@ impl FakeCore {
         };
         let result = match self.failures.pop_front() {
             Some(error) => Err(error),
+            None if database.is_some() && request.options.is_read_command => {
+                self.evaluate(request.op, version, now)
+            }
             None => self.execute(request.op, version, now),
         };
         for change in &mut self.changes {
             change.writer = Some(tag);
         }
         Some((tag, result))
+    }
+
+    fn sequencer_of(&self, request: &Request) -> Option<u8> {
+        let key = match &request.op {
+            Op::Put { key, .. } | Op::Delete { key } => key,
+            Op::Get { key } if request.options.is_pipelined => key,
+            Op::Update { keys, .. } => keys.first()?,
+            _ => return None,
+        };
+        database_of(key).filter(|_| self.view.level >= mds_types::FeatureLevel::SEQUENCER)
+    }
+
+    /// Answers a read command as a sequencer does.
+    fn evaluate(&mut self, op: Op, version: Version, now: Now) -> Result<Outcome, RequestError> {
+        let (keys, program) = match op {
+            Op::Get { key } => {
+                let program = Program::builtin(["GET".into(), client_key(&key)]);
+                (vec![key], program)
+            }
+            Op::Update { keys, program } => (keys, program),
+            other => panic!("{other:?} is no read command"),
+        };
+        let live = |key| self.records.get(key).filter(|it| it.visible_value(now.wall_ms()).is_some());
+        let found = keys.iter().map(|key| live(key).map(|it| it.expires_at_ms)).collect();
+        match self.execute(Op::Update { keys, program }, version, now)? {
+            Outcome::Updated { reply, .. } => Ok(Outcome::Evaluated { reply, found }),
+            other => Ok(other),
+        }
     }
 
     fn execute(&mut self, op: Op, version: Version, now: Now) -> Result<Outcome, RequestError> {

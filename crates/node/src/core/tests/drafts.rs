@@ -3,7 +3,7 @@
 use mds_commands::Reply;
 use mds_exec::Program;
 
-use super::collections::knowing_all;
+use super::sequencer::before_sequencer;
 use super::votes::{KEYS, STEPS_MAX, replicas, reply_of, transaction, update, voting};
 use super::*;
 
@@ -69,7 +69,7 @@ pub(super) enum Mishap {
 /// Whether a transaction that counts on these keys is answered, and done once, if its drafts are
 /// confirmed and something goes wrong after so many steps.
 pub(super) fn is_done_once(keys: &[&'static str], mishap: Mishap, steps: usize) -> bool {
-    let mut trio = knowing_all();
+    let mut trio = before_sequencer();
     let [first, second, third] = replicas(&mut trio, keys[0]);
     let commands: Vec<String> = keys.iter().map(|key| format!("INCR {key}")).collect();
     let count = || transaction(keys, &commands.join(";"));
@@ -115,7 +115,7 @@ fn a_command_with_confirmed_drafts_is_done_once_whenever_its_node_is_lost() {
 
 #[test]
 fn in_a_database_nothing_is_popped_for_a_node_that_stands_still() {
-    let mut trio = knowing_all();
+    let mut trio = before_sequencer();
     let key = mds_commands::database::key_in(0, b"jobs");
     let on_jobs = |words: &'static str| Op::Update {
         keys: vec![key.clone()],

@@ -79,6 +79,13 @@ fn replicas(trio: &mut Trio) -> [u64; 3] {
     [0, 1, 2].map(|index| replicas.nodes()[index].0)
 }
 
+/// A cluster whose databases are still written by plain writes and Paxos rounds.
+pub(super) fn before_sequencer() -> Trio {
+    let mut trio = Trio::knowing(FeatureLevel(FeatureLevel::SEQUENCER.0 - 1));
+    trio.pass_ms(200);
+    trio
+}
+
 /// A cluster whose first replica is the sequencer, and known to all.
 fn sequenced() -> (Trio, [u64; 3]) {
     let mut trio = Trio::knowing(FeatureLevel::SEQUENCER);
@@ -99,7 +106,7 @@ fn pipelines_broken_by_a_failover() -> usize {
             command("INCR k"),
         ];
         let tags = ops.map(|op| trio.submit(third, op, pipelined()));
-        (0..*steps).for_each(|_| drop(trio.step()));
+        for _ in 0..*steps { trio.step(); }
         match is_frozen {
             true => drop(trio.frozen.insert(id(first))),
             false => trio.kill(first),
@@ -147,8 +154,7 @@ fn changes_hidden_from_watch() -> usize {
 /// A transaction is under way in Paxos when its proposer dies and the feature level rises.
 fn transactions_torn_by_the_switch() -> usize {
     let is_torn = |steps: &usize| {
-        let mut trio = Trio::knowing(FeatureLevel(FeatureLevel::SEQUENCER.0 - 1));
-        trio.pass_ms(100);
+        let mut trio = before_sequencer();
         let [first, second, third] = replicas(&mut trio);
         let both = || transaction(&["a", "b"], "INCR a;INCR b");
         assert_eq!(ask(&mut trio, first, both()), "1 1");
@@ -156,8 +162,11 @@ fn transactions_torn_by_the_switch() -> usize {
         for _ in 0..*steps {
             trio.step();
         }
-        // What it sends from now on reaches only its own store.
+        // What it has decided so far reaches only its own store.
+        trio.lost.extend([(id(first), id(second)), (id(first), id(third))]);
+        trio.step();
         trio.kill(first);
+        trio.lost.clear();
         trio.run();
         (1..=3).for_each(|node| trio.learn_of(node, FeatureLevel::SEQUENCER));
         let a = ask(&mut trio, second, command("GET a"));
