@@ -36,7 +36,7 @@ fn reads_that_find_a_paged_string_keep_their_order_and_precede_later_writes() {
 
 #[test]
 fn commands_that_arrive_together_share_a_request_for_each_key() {
-    let mut client = Client::single();
+    let mut client = Client::before_sequencer();
     for (pipeline, replies, requests) in [
         (
             "set a 1;set b 2;set a 33 ex 100;set a 444",

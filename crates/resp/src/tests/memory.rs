@@ -23,7 +23,17 @@ struct Limited {
 
 impl Limited {
     fn with(change: impl FnOnce(&mut Budget)) -> Limited {
-        let (mut client, gauge) = (Client::single(), Arc::new(AtomicU64::new(0)));
+        Limited::around(Client::single(), change)
+    }
+
+    /// Its front-end collects the values of a read of several keys, up to 500,000 bytes.
+    fn collecting() -> Limited {
+        let limit = |budget: &mut Budget| budget.collected = 500_000;
+        Limited::around(Client::before_sequencer(), limit)
+    }
+
+    fn around(mut client: Client, change: impl FnOnce(&mut Budget)) -> Limited {
+        let gauge = Arc::new(AtomicU64::new(0));
         let mut budget = Budget::new(Some(256 << 20));
         change(&mut budget);
         client.front = client.front.with_memory(Memory::new(budget, gauge.clone()));
@@ -80,7 +90,7 @@ fn a_transaction_that_does_not_fit_is_aborted() {
 
 #[test]
 fn many_values_are_collected_only_while_there_is_room() {
-    let mut limited = Limited::with(|budget| budget.collected = 500_000);
+    let mut limited = Limited::collecting();
     let client = limited.using(LOW_MIB);
     for key in ["a", "b", "c", "d", "e", "f"] {
         set(client, key, 100_000);
@@ -93,7 +103,7 @@ fn many_values_are_collected_only_while_there_is_room() {
 
 #[test]
 fn of_readers_that_do_not_fit_together_one_is_served() {
-    let mut limited = Limited::with(|budget| budget.collected = 500_000);
+    let mut limited = Limited::collecting();
     let client = limited.using(LOW_MIB);
     for key in ["a", "b", "c", "d"] {
         set(client, key, 100_000);

@@ -56,6 +56,14 @@ impl Client {
         client
     }
 
+    /// The same, at the last feature level at which databases have no sequencer.
+    fn before_sequencer() -> Client {
+        let mut client = Client::single();
+        std::sync::Arc::make_mut(&mut client.core.view).level =
+            mds_types::FeatureLevel(mds_types::FeatureLevel::SEQUENCER.0 - 1);
+        client
+    }
+
     fn with_settings(settings: ClientSettings) -> Client {
         let sentinel = SentinelSettings {
             address: format!(":{}", settings.single_port),

@@ -30,7 +30,7 @@ fn transactions_scripts_and_databases_keep_apart_what_they_must() {
 #[test]
 fn no_write_comes_between_the_keys_of_a_read() {
     assert_noticed(Mutation::LooksOnce, || {
-        let mut client = Client::single();
+        let mut client = Client::before_sequencer();
         client.text("mset a old b old");
         client.send(b"mget a b\r\n");
         client.answer_one(0);

@@ -24,7 +24,7 @@ impl Client {
 
 #[test]
 fn changes_of_one_key_in_a_row_share_a_vote_and_each_has_its_answer() {
-    let mut client = Client::single();
+    let mut client = Client::before_sequencer();
     let said =
         client.pipeline("hset h a x;hincrby h a 1;hincrby h b 5;select 1;hincrby h b 1;hlen h");
     assert_eq!(said, ":1 -ERR hash value is not an integer :5 +OK :1 :1");
@@ -121,4 +121,23 @@ fn info_does_not_wait_for_the_count_of_a_large_database() {
     client.front.on_time(client.now, &client.core);
     assert!(client.output().starts_with(b"$"));
     assert_eq!(client.text("ping"), "+PONG\r\n");
+}
+
+#[test]
+fn a_pipeline_goes_to_the_sequencer_at_once_and_in_order() {
+    let mut client = Client::single();
+    client.send(b"set a 1\r\nincr b\r\nget a\r\nmget a b\r\nset a 2\r\n");
+    assert_eq!(client.front.in_flight(), 5);
+    for pick in (0..5).rev() {
+        client.answer_one(pick);
+    }
+    let replies = "+OK\r\n:1\r\n$1\r\n1\r\n*2\r\n$1\r\n1\r\n$1\r\n1\r\n+OK\r\n";
+    assert_eq!(client.output(), replies.as_bytes());
+}
+
+#[test]
+fn a_command_for_another_database_waits_for_the_earlier_ones() {
+    let mut client = Client::single();
+    client.send(b"set a 1\r\nset b 1\r\nselect 1\r\nset a 2\r\n");
+    assert_eq!(client.front.in_flight(), 2);
 }

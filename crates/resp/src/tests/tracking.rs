@@ -68,7 +68,8 @@ fn a_change_during_a_read_is_told_after_the_reply() {
 
 #[test]
 fn a_read_that_waits_in_a_pipeline_is_tracked_from_its_start() {
-    let mut client = Client::tracking("");
+    let mut client = Client::before_sequencer();
+    client.text("hello 3\r\nclient tracking on");
     client.text("set k 1\r\nget k");
     assert_eq!(client.after_change(&["k"]), KEY_K);
 }
@@ -95,7 +96,8 @@ fn noloop_omits_only_the_clients_own_writes() {
 #[test]
 fn a_key_is_invalidated_when_it_expires_or_has_to_make_room() {
     let mut client = Client::tracking("");
-    client.text("set k 1 px 400\r\nget k");
+    client.text("set k 1 px 400");
+    client.text("get k");
     assert_eq!([client.next_round(), client.next_round()], ["", KEY_K]);
     client.text("config set tracking-table-max-keys 1\r\nget k");
     assert_eq!(client.text("get l"), format!("_\r\n{KEY_K}"));

@@ -125,7 +125,7 @@ fn functions_run_in_their_turn() {
 
 #[test]
 fn a_job_is_not_in_its_queue_before_what_was_written_for_it() {
-    let mut client = Client::single();
+    let mut client = Client::before_sequencer();
     client.send(b"set job:1 a\r\nlpush jobs 1\r\nhset job:2 b c\r\nlpush jobs 2\r\n");
     for replies in ["+OK\r\n", ":1\r\n:1\r\n:2\r\n"] {
         assert_eq!(client.front.in_flight(), 1);
@@ -136,7 +136,7 @@ fn a_job_is_not_in_its_queue_before_what_was_written_for_it() {
 
 #[test]
 fn commands_that_are_too_much_together_are_done_in_parts() {
-    let mut client = Client::single();
+    let mut client = Client::before_sequencer();
     let refusal = RequestError::BadRequest("too long".to_owned());
     client.core.failures.push_back(refusal);
     assert_eq!(

@@ -462,7 +462,16 @@ impl Trio {
         value: &str,
     ) -> Result<Version, RequestError> {
         let tag = self.submit(number, put(key, value), RequestOptions::default());
-        match self.answer(tag).expect("answered without waiting")? {
+        // The first write of a database waits for the takeover.
+        let is_sequenced = mds_commands::database::database_of(key.as_bytes()).is_some();
+        let mut answer = self.answer(tag);
+        for _ in (0..100).take_while(|_| is_sequenced) {
+            if answer.is_none() {
+                self.pass_ms(10);
+                answer = self.answer(tag);
+            }
+        }
+        match answer.expect("answered without waiting")? {
             Outcome::Written { version, .. } => Ok(version),
             other => panic!("{other:?}"),
         }
