@@ -23,6 +23,14 @@ pub(super) fn core_samples(core: &CoreStats) -> Vec<Sample> {
     samples.extend(samples! {
         gauge "pending_requests" = core.pending, "Requests that this node is coordinating now.";
         counter "votes" = core.votes, "Paxos rounds that this node ran as the proposer.";
+        gauge "sequencer_databases" = core.sequenced_databases,
+            "Databases whose sequencer is this node.";
+        counter "sequencer_takeovers" = core.sequencer_takeovers,
+            "Times that this node became the sequencer of a database.";
+        counter "sequencer_batches" = core.sequencer_batches,
+            "Batches that this node committed as a sequencer.";
+        counter "sequencer_fetches" = core.sequencer_fetches,
+            "Rounds in which a sequencer with a gap read keys from a majority.";
         counter "evicted_keys" = core.evicted_keys,
             "Keys evicted from databases that have a size limit.";
         counter "gc_expired_keys" = core.gc_expired_keys, "Expired keys deleted by this node.";
