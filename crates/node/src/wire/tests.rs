@@ -525,6 +525,85 @@ fn one_of_each() -> Vec<Message> {
     ]
 }
 
+/// One of each message of the sequencer.
+fn one_of_each_of_sequencer() -> Vec<Message> {
+    let bytes = |text: &'static str| Bytes::from_static(text.as_bytes());
+    let ballot = || Some(Seen { hlc: 8, node: 9 });
+    let answer = || ForwardReply {
+        id: 1,
+        found: vec![2],
+        ..ForwardReply::default()
+    };
+    vec![
+        Message::FindSequencer(FindSequencer {
+            database: 1,
+            attempt: 2,
+            avoided: vec![3],
+            is_forced: true,
+        }),
+        Message::SequencerStatus(SequencerStatus {
+            database: 1,
+            attempt: 2,
+            ballot: ballot(),
+            successor: Some(4),
+            refusal: Some(answer()),
+        }),
+        Message::Commands(Commands {
+            database: 1,
+            ballot: ballot(),
+            boot: 3,
+            attempt: 4,
+            confirmed: 5,
+            clock: 6,
+            commands: vec![SequencedCommand {
+                number: 1,
+                kind: CommandKind::Barrier as i32,
+                keys: vec![bytes("k")],
+                words: vec![bytes("w")],
+                write: Some(PlainWrite::default()),
+                retry_of: ballot(),
+                write_quorum: 7,
+                is_pipelined: true,
+                is_read_command: true,
+            }],
+        }),
+        Message::Answers(Answers {
+            database: 1,
+            attempt: 2,
+            answers: vec![answer()],
+            not_run: vec![4],
+            is_overloaded: true,
+        }),
+        Message::SequenceRequest(SequenceRequest {
+            id: 1,
+            topology: 2,
+            database: 3,
+            step: Step::Fetch as i32,
+            ballot: ballot(),
+            payload: bytes("p"),
+            keys: vec![bytes("k")],
+            bytes_max: 8,
+        }),
+        Message::SequenceReply(SequenceReply {
+            id: 1,
+            database: 2,
+            status: 3,
+            top: ballot(),
+            acceptor: bytes("a"),
+            batch: bytes("b"),
+            is_empty: true,
+            intent_keys: vec![bytes("k")],
+            is_complete: true,
+            records: vec![bytes("r")],
+            settled: 11,
+        }),
+        Message::Part(Part {
+            bytes: bytes("b"),
+            is_last: true,
+        }),
+    ]
+}
+
 #[test]
 fn an_answer_to_a_client_survives_the_way_and_garbage_is_refused() {
     let text = || Bytes::from_static(b"text");
@@ -558,7 +637,8 @@ fn an_answer_to_a_client_survives_the_way_and_garbage_is_refused() {
 /// is, byte by byte, and a message keeps its number.
 #[test]
 fn every_message_keeps_its_bytes() {
-    let payloads = one_of_each().into_iter().map(|message| {
+    let messages = one_of_each().into_iter().chain(one_of_each_of_sequencer());
+    let payloads = messages.map(|message| {
         let mut stream = BytesMut::new();
         encode(&message, &mut stream);
         assert_eq!(stream.len(), encoded_len(&message));
@@ -569,8 +649,8 @@ fn every_message_keeps_its_bytes() {
     assert_eq!(payloads.collect::<Vec<String>>(), PAYLOADS);
 }
 
-/// Kind and body of each message in [`one_of_each`].
-const PAYLOADS: [&str; 39] = [
+/// Kind and body of each message in [`one_of_each`] and [`one_of_each_of_sequencer`].
+const PAYLOADS: [&str; 46] = [
     "0108011002180320022a0172",
     "02080110011802",
     "0308011002180322016b",
@@ -614,4 +694,11 @@ const PAYLOADS: [&str; 39] = [
     "280801120f080210011803220163280430053801",
     "29080110021a01612201752a0172",
     "2a080118012202080228013003",
+    "32080110021a01032001",
+    "33080110021a040808100920042a050801620102",
+    "34080112040808100918032004280530063a18080110051a016b2201772a00320408081009380740014801",
+    "35080110021a0508016201022201042801",
+    "3608011002180320042a04080810093201703a016b4008",
+    "370801100218032204080810092a0161320162380142016b4801520172580b",
+    "380a01621001",
 ];
