@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_node::core::ScrubStats;
 use mds_node::store_io::{
-    Begun, Flushed, LedgerOrder, MergeResult, StoreBatch, StoreDone, StoreIo, StoreQueue, flush,
+    Begun, Flushed, LedgerOrder, MergeResult, SequenceStep, StoreBatch, StoreDone, StoreIo, StoreQueue, flush,
     row_seed,
 };
 use mds_node::sync_io::RootOf;
@@ -29,7 +29,7 @@ use super::{Origin, Process};
 use crate::env::Env;
 use crate::event::NodeEvent;
 use crate::faults::MILLISECOND_NS;
-use crate::oracle::arrivals::{self, Arrival};
+use crate::oracle::arrivals;
 use crate::oracle::settled_is_equal::Held;
 use crate::oracle::settled_is_final::SettledIsFinal;
 use crate::oracle::{closed_takes_nothing, settled_takes_nothing};
@@ -143,6 +143,7 @@ impl StoreLane {
                 records.len()
             )
         });
+        env.watch.pending_at_start(node, &pending_records(&lane.reader));
         // An old copy shows what was; it may as long as nobody asks it. Damage is looked at
         // elsewhere.
         if is_true_to_its_past {
@@ -275,6 +276,7 @@ impl Process {
         let mut arrivals = arrivals::before(&group, &lane.seen, lane.partitions, held);
         let roots = roots_to_settle(&group);
         let mut recorded = env.tape.as_ref().map(|tape| tape.group(&group));
+        let batched = keys_of_batches(&group, reader);
         let mut begun = lane.io.begin(group);
         if self.disk.is_stopped() {
             return;
@@ -292,7 +294,7 @@ impl Process {
         if done.merges.iter().any(is_refused) {
             env.reached.count("write refused for lack of disk space");
         }
-        for Arrival { key, .. } in arrivals {
+        for key in arrivals.into_iter().map(|it| it.key).chain(batched) {
             // What is left of a partition that is being wiped is shown to nobody.
             let partition = partition_of(&key, lane.partitions);
             if lane.seen.partition(partition).state == PartitionState::Wiping {
@@ -596,4 +598,24 @@ fn roots_to_settle(group: &StoreBatch) -> Vec<RootOf> {
         _ => None,
     });
     roots.flatten().copied().collect()
+}
+
+/// The records of the batches that a store has accepted and not merged.
+fn pending_records(reader: &StoreReader) -> Vec<Record> {
+    let acceptors = reader.acceptors().into_values();
+    acceptors.flat_map(|it| it.last().writes().to_vec()).collect()
+}
+
+/// The keys that the sequencers' steps in a group may merge.
+fn keys_of_batches(group: &StoreBatch, reader: &StoreReader) -> BTreeSet<Bytes> {
+    if group.sequences.is_empty() {
+        return BTreeSet::new();
+    }
+    let mut records = pending_records(reader);
+    for op in &group.sequences {
+        if let SequenceStep::Accept(.., batch) = &op.step {
+            records.extend_from_slice(batch.writes());
+        }
+    }
+    records.into_iter().map(|record| record.key).collect()
 }

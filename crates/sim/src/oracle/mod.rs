@@ -407,6 +407,17 @@ impl Watch {
         }
     }
 
+    /// The records of a replica's pending batches when its store is opened. It may have shown them
+    /// before, because a commit is not synced. It answers no read of their keys until it has merged
+    /// them again.
+    pub(crate) fn pending_at_start(&mut self, node: usize, records: &[Record]) {
+        for record in records {
+            if self.versions.of(node, &record.key) == Some(record.version) {
+                self.versions.take(node, &record.key);
+            }
+        }
+    }
+
     /// All that a replica shows when its store is opened.
     pub(crate) fn node_recovered(
         &mut self,
