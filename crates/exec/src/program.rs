@@ -14,7 +14,9 @@ use bytes::Bytes;
 use mds_commands::{Flags, Growth, Reply, Spec, WorkingSet, find};
 
 use crate::load::BRIEF_WORDS_MAX;
-use crate::{Allowance, Answers, LoadBatch, Maintenance, Needs, Script, TIME_MAX, Trace, Transaction};
+use crate::{
+    Allowance, Answers, LoadBatch, Maintenance, Needs, Script, TIME_MAX, Trace, Transaction,
+};
 
 /// The word before those of a [traced](Program::traced) program.
 const TRACED: &str = "mds.traced";

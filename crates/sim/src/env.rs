@@ -8,7 +8,7 @@ use bytes::Bytes;
 use mds_cluster::{ClusterView, Overheard};
 use mds_node::api::{Described, Request};
 use mds_node::sync_io::RootOf;
-use mds_types::{Epoch, NodeId, PartitionId, TopologyVersion};
+use mds_types::{Epoch, FeatureLevel, NodeId, PartitionId, TopologyVersion};
 
 use crate::event::{Asker, ClientEvent, Event, NodeEvent, Part, Undo};
 use crate::faults::{Counts, Traffic};
@@ -84,6 +84,8 @@ pub(crate) struct Env {
     pub(crate) acknowledged_at_ns: BTreeMap<usize, u64>,
     /// Nodes know votes, and clients count.
     pub(crate) votes: bool,
+    /// Until this time the nodes hold the feature level below that of the sequencer.
+    pub(crate) sequencer_from_ns: u64,
     /// All nodes had heard of votes when the clients began.
     pub(crate) votes_from_start: bool,
     /// The greatest N that any ring had, or was to have: smaller quorums need not have met.
@@ -102,6 +104,14 @@ pub(crate) struct Env {
 const FAR_US: u64 = 1_000_000;
 
 impl Env {
+    /// The feature level that the nodes allow now.
+    pub(crate) fn level_max(&self) -> FeatureLevel {
+        match self.now_ns < self.sequencer_from_ns {
+            true => FeatureLevel(FeatureLevel::SEQUENCER.0 - 1),
+            false => FeatureLevel::KNOWN,
+        }
+    }
+
     /// A machine's wall clock is made wrong, by so much.
     pub(crate) fn clock_is_wrong(&mut self, node: usize, by_us: i64) {
         self.wrong_clocks.insert(node);
@@ -160,6 +170,7 @@ impl Env {
             run_files_max: None,
             acknowledged_at_ns: BTreeMap::new(),
             votes: false,
+            sequencer_from_ns: 0,
             votes_from_start: false,
             replicas_max: 0,
             lost_record: None,

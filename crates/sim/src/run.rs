@@ -270,6 +270,9 @@ fn live(seed: u64, settings: &Settings) -> Report {
         world.env.votes = true;
         world.env.watch.expect_votes();
     }
+    if settings.is_resp && redis::draw_upgrade(&random) {
+        world.env.sequencer_from_ns = u64::MAX;
+    }
     if world.machines.len() > usize::from(world.config.replicas) {
         world.env.reached.count("more nodes than replicas");
     }

@@ -167,7 +167,7 @@ impl Control {
     }
 
     /// Keeps the cluster's feature level from rising above `max`. A higher level that is in force
-    /// already is used all the same. To be called before the first turn, and after [`Self::know`].
+    /// already is used all the same. To be called after [`Self::know`].
     pub fn hold_level(&mut self, max: FeatureLevel) {
         self.knowledge.hold(max);
     }
@@ -223,7 +223,7 @@ impl Control {
         self.reports.ready(version);
     }
 
-    /// Asks the leader to reach this epoch ahead of its schedule, so that earlier ones are verified.
+    /// Asks the leader to reach this epoch ahead of its schedule, to have earlier ones verified.
     pub fn want_epoch(&mut self, epoch: Epoch) {
         self.reports.want_epoch(epoch);
     }

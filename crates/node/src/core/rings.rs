@@ -250,8 +250,8 @@ impl RingMap {
         needs
     }
 
-    /// What the result of a vote needs in each ring that writes go to: a majority, and W. `asked` is the greatest W that a request
-    /// asked for by itself; a smaller one than the majority means nothing to a vote.
+    /// What the result of a vote needs in each ring that writes go to: a majority, and W. `asked`
+    /// is the greatest W that a request asked for; one below the majority has no effect.
     pub(super) fn result_needs(&self, replicas: &Replicas, asked: u8) -> Needs {
         let needed = |config: &ClusterConfig| {
             let majority = config.replicas / 2 + 1;

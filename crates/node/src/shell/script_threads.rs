@@ -1,11 +1,13 @@
 //! The threads for scripts that take long. They are started when the first one comes.
 //!
-//! What waits for them is bounded by the votes in flight. A run whose time is over by then ends at
-//! its first look at the meter.
+//! Paxos rounds share a pool. What waits for it is bounded by the rounds in flight, and a run whose
+//! time is over by then ends at its first look at the meter. Each database has a thread of its own,
+//! so that its scripts delay no other database.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{Receiver, SendError, Sender, channel};
 use std::time::Duration;
 
 use mds_storage::store::StoreReader;
@@ -20,6 +22,15 @@ use crate::core::{Core, LongRun, LongRunDone, Run, RunDone};
 pub(super) enum Work {
     Round(Box<LongRun>),
     Sequence(Box<Run>, StoreReader),
+}
+
+impl Work {
+    fn run(self) -> WorkDone {
+        match self {
+            Work::Round(run) => WorkDone::Round(Box::new(run.run(clock::machine()))),
+            Work::Sequence(run, reader) => WorkDone::Sequence(run.run(Some(&reader))),
+        }
+    }
 }
 
 pub(super) enum WorkDone {
@@ -46,7 +57,8 @@ const SLICE_NS: u64 = 200_000;
 pub(super) struct ScriptThreads {
     /// So many scripts that never end leave no room for one that would.
     threads: usize,
-    runs: Option<Sender<Work>>,
+    /// The queue of each database's thread, and under `None` that of the pool.
+    queues: BTreeMap<Option<u8>, Sender<Work>>,
     done: UnboundedSender<WorkDone>,
 }
 
@@ -54,18 +66,25 @@ impl ScriptThreads {
     pub(super) fn new(threads: usize, done: UnboundedSender<WorkDone>) -> ScriptThreads {
         ScriptThreads {
             threads,
-            runs: None,
+            queues: BTreeMap::new(),
             done,
         }
     }
 
-    /// Hands a run over. Where there is no thread for it, its vote ends at its deadline.
+    /// Hands a run over. If no thread can be started, a Paxos round ends at its deadline. A
+    /// sequencer has no deadline, so its run is done on the calling thread.
     pub(super) fn run(&mut self, run: Work) {
-        let runs = self
-            .runs
-            .get_or_insert_with(|| spawn(self.threads, &self.done));
-        if runs.send(run).is_err() {
-            self.runs = None;
+        let (database, threads) = match &run {
+            Work::Round(_) => (None, self.threads),
+            Work::Sequence(run, _) => (Some(run.database()), 1),
+        };
+        let queue = self.queues.entry(database);
+        let queue = queue.or_insert_with(|| spawn(threads, &self.done));
+        if let Err(SendError(run)) = queue.send(run) {
+            self.queues.remove(&database);
+            if database.is_some() {
+                let _ = self.done.send(run.run());
+            }
         }
     }
 }
@@ -92,11 +111,7 @@ fn work(waiting: &Mutex<Receiver<Work>>, done: &UnboundedSender<WorkDone>) {
         let Ok(run) = waiting.lock().recv() else {
             return;
         };
-        let result = match run {
-            Work::Round(run) => WorkDone::Round(Box::new(run.run(clock::machine()))),
-            Work::Sequence(run, reader) => WorkDone::Sequence(run.run(Some(&reader))),
-        };
-        if done.send(result).is_err() {
+        if done.send(run.run()).is_err() {
             return;
         }
     }

@@ -15,8 +15,8 @@
 //! Every request carries its asker's number, echoed in the reply, the topology version it was
 //! routed by, and the time that is left for it.
 //!
-//! A message is a struct in `data`, `sync`, `paxos` or `sequencer` and a line in the table below; what it
-//! means to the core is said in `core::exchange`.
+//! A message is a struct in `data`, `sync`, `paxos` or `sequencer` and a line in the table below;
+//! what it means to the core is said in `core::exchange`.
 //!
 //! **Invariant**: whatever bytes arrive, decoding gives messages or a [`WireError`], never a panic,
 //! and never allocates more than [`FRAME_BYTES_MAX`] for one frame.

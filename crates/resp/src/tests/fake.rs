@@ -193,7 +193,8 @@ impl FakeCore {
         let pick = pick % self.waiting.len().max(1);
         // As in the core, requests take effect in any order, except those of one sequencer.
         let database = self.sequencer_of(&self.waiting.get(pick)?.1);
-        let is_before = |(_, it): &(Tag, Request)| database.is_some() && self.sequencer_of(it) == database;
+        let is_before =
+            |(_, it): &(Tag, Request)| database.is_some() && self.sequencer_of(it) == database;
         let pick = self.waiting.iter().position(is_before).unwrap_or(pick);
         let (tag, request) = self.waiting.remove(pick)?;
         self.stamp += 1;
@@ -234,8 +235,15 @@ impl FakeCore {
             Op::Update { keys, program } => (keys, program),
             other => panic!("{other:?} is no read command"),
         };
-        let live = |key| self.records.get(key).filter(|it| it.visible_value(now.wall_ms()).is_some());
-        let found = keys.iter().map(|key| live(key).map(|it| it.expires_at_ms)).collect();
+        let live = |key| {
+            self.records
+                .get(key)
+                .filter(|it| it.visible_value(now.wall_ms()).is_some())
+        };
+        let found = keys
+            .iter()
+            .map(|key| live(key).map(|it| it.expires_at_ms))
+            .collect();
         match self.execute(Op::Update { keys, program }, version, now)? {
             Outcome::Updated { reply, .. } => Ok(Outcome::Evaluated { reply, found }),
             other => Ok(other),

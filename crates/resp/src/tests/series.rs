@@ -16,7 +16,10 @@ fn at_level(mut client: Client, level: FeatureLevel) -> Client {
 #[test]
 fn scripts_in_a_row_share_votes_once_all_nodes_can_hold_these() {
     let counts: Vec<String> = (1..=40).map(|count| format!(":{count}")).collect();
-    for (level, votes) in [(FeatureLevel::PENDING_PAGES, 40), (FeatureLevel::LOADING, 3)] {
+    for (level, votes) in [
+        (FeatureLevel::PENDING_PAGES, 40),
+        (FeatureLevel::LOADING, 3),
+    ] {
         for client in [Client::new(), Client::single()] {
             let mut client = at_level(client, level);
             assert_eq!(client.pipeline(&[COUNT; 40].join(";")), counts.join(" "));

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_node::core::ScrubStats;
 use mds_node::store_io::{
-    Begun, Flushed, LedgerOrder, MergeResult, SequenceStep, StoreBatch, StoreDone, StoreIo, StoreQueue, flush,
-    row_seed,
+    Begun, Flushed, LedgerOrder, MergeResult, SequenceStep, StoreBatch, StoreDone, StoreIo,
+    StoreQueue, flush, row_seed,
 };
 use mds_node::sync_io::RootOf;
 use mds_storage::engine::MemoryEngine;
@@ -143,7 +143,8 @@ impl StoreLane {
                 records.len()
             )
         });
-        env.watch.pending_at_start(node, &pending_records(&lane.reader));
+        env.watch
+            .pending_at_start(node, &pending_records(&lane.reader));
         // An old copy shows what was; it may as long as nobody asks it. Damage is looked at
         // elsewhere.
         if is_true_to_its_past {
@@ -603,7 +604,9 @@ fn roots_to_settle(group: &StoreBatch) -> Vec<RootOf> {
 /// The records of the batches that a store has accepted and not merged.
 fn pending_records(reader: &StoreReader) -> Vec<Record> {
     let acceptors = reader.acceptors().into_values();
-    acceptors.flat_map(|it| it.last().writes().to_vec()).collect()
+    acceptors
+        .flat_map(|it| it.last().writes().to_vec())
+        .collect()
 }
 
 /// The keys that the sequencers' steps in a group may merge.

@@ -9,7 +9,8 @@
 //!
 //! 1. The history of each group is strictly serializable: a sequential Redis ([`model`]) gives the
 //!    same replies in some order of the requests that respects real time.
-//! 2. In that order, the requests of one connection on one key are in the order they were sent.
+//! 2. In that order, the requests of one connection to a database are in the order they were sent.
+//!    On the Cluster port, and in runs that begin without sequencers, this holds for each key.
 //! 3. A request that was refused has no effect. One without a reply has effect at most once.
 //! 4. After the faults, every key can be read.
 //! 5. Once all keys are deleted, garbage collection deletes all pages.
@@ -26,4 +27,4 @@ mod search;
 mod workload;
 
 pub(crate) use clients::{ClientInput, Connection, RedisClients, ServerInput};
-pub(crate) use run::{draw_nodes, heal, suffer};
+pub(crate) use run::{draw_nodes, draw_upgrade, heal, suffer};

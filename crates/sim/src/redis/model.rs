@@ -17,6 +17,8 @@ use super::reply::Reply;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rules {
     pub(super) port: Port,
+    /// A connection's requests take effect in order even if they share no key.
+    pub(super) keeps_order: bool,
     /// How far the clocks that nodes go by can be apart, nanoseconds.
     pub(super) clock_error_ns: u64,
 }

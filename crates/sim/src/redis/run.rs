@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use mds_commands::database::key_in;
+use mds_types::Collection;
 use mds_types::limits::CLOCK_SKEW_US_MAX;
-use mds_types::{Collection, FeatureLevel};
 
 use super::history::{Ending, Group, Operation, Port, Request};
 use super::model::Rules;
@@ -22,7 +22,7 @@ use crate::run::{Settings, bounded, draw_faults, plan_faults};
 use crate::world::World;
 
 const SERIALIZABLE: &str =
-    "each slot is strictly serializable, and keeps the order of a connection's commands on a key";
+    "each slot is strictly serializable, and keeps the order of a connection's commands";
 
 /// A new cluster reaches the newest feature level within this time.
 const LEVEL_NS_MAX: u64 = 30 * SECOND_NS;
@@ -35,6 +35,9 @@ const DUEL_ONE_IN: u64 = 3;
 
 /// One clock is wrong by an hour throughout one run in this many.
 const WRONG_CLOCK_ONE_IN: u64 = 6;
+
+/// In one run in this many, the databases get their sequencers during the faults.
+const UPGRADE_ONE_IN: u64 = 4;
 
 /// One run in this many ends by deleting all keys.
 const EMPTIED_ONE_IN: u64 = 8;
@@ -50,6 +53,11 @@ const HOUR_US: i64 = 3_600_000_000;
 /// With four or five nodes, some coordinators are not replicas.
 pub(crate) fn draw_nodes(random: &Random) -> usize {
     [3, 3, 4, 4, 5][random.part("nodes", 0).index(5)]
+}
+
+/// Whether a run begins at the feature level before the sequencer.
+pub(crate) fn draw_upgrade(random: &Random) -> bool {
+    random.part("upgrade", 0).below(UPGRADE_ONE_IN) == 0
 }
 
 /// Chooses a slot's first replica, and a node that is no replica of it if there is one.
@@ -98,11 +106,17 @@ fn draw_lasting_faults(world: &mut World, random: &mut Random, for_ns: u64) -> S
 
 /// The clients work while the faults happen.
 pub(crate) fn suffer(world: &mut World, random: &Random, settings: &Settings, rings: &RingConfig) {
-    let is_current = |process: &Process| process.view().level == FeatureLevel::KNOWN;
+    let level = world.env.level_max();
+    let is_current = |process: &Process| process.view().level == level;
     let invariant = "a new cluster reaches the newest feature level";
     bounded(world, LEVEL_NS_MAX, invariant, |world| {
         world.processes().all(is_current)
     });
+    if world.env.sequencer_from_ns > 0 {
+        let after_ns = random.part("upgrade", 1).below(settings.faults_ns.max(1));
+        world.env.sequencer_from_ns = world.env.now_ns + after_ns;
+        world.env.reached.count("switch to the sequencer");
+    }
     let mut drawn = draw_faults(world, random, settings, rings);
     // Keys are linearizable only while R and W are majorities.
     drawn.retain(|(_, action)| !matches!(action, Action::Ring(act) if act.ends_majorities()));
@@ -184,6 +198,7 @@ fn clock_error_ns(env: &Env) -> u64 {
 fn judge(group: &Group, env: &mut Env) {
     let rules = Rules {
         port: group.port,
+        keeps_order: group.port == Port::Single && env.sequencer_from_ns == 0,
         clock_error_ns: clock_error_ns(env),
     };
     match (check(&group.operations, rules), group.port) {

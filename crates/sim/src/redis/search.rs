@@ -2,9 +2,9 @@
 //!
 //! A *position* is a set of requests that have taken effect, and the model's state after them. A
 //! request can be next when all that must precede it have taken effect: those that were answered
-//! before it was sent, and the earlier ones of its connection (on the Cluster port, on one of its
-//! keys). The history is
-//! correct if a position with all answered requests can be reached (Wing and Gong, 1993).
+//! before it was sent, and the earlier ones of its connection (without a sequencer, on one of its
+//! keys). The history is correct if a position with all answered requests can be reached (Wing and
+//! Gong, 1993).
 //!
 //! Three rules keep the search small without losing an order:
 //!
@@ -18,7 +18,7 @@ use std::hash::{Hash, Hasher};
 
 use xxhash_rust::xxh3::Xxh3Default;
 
-use super::history::{Ending, Operation, Port};
+use super::history::{Ending, Operation};
 use super::model::{Rules, State};
 
 /// A set of requests, one bit each.
@@ -44,7 +44,12 @@ pub(super) enum Verdict {
 }
 
 /// Whether the client can be sure that `earlier` took effect before `later`.
-fn must_precede(earlier: &Operation, later: &Operation, was_sent_first: bool, port: Port) -> bool {
+fn must_precede(
+    earlier: &Operation,
+    later: &Operation,
+    was_sent_first: bool,
+    rules: Rules,
+) -> bool {
     let Some(replied_ns) = earlier.replied_ns() else {
         return false;
     };
@@ -55,7 +60,7 @@ fn must_precede(earlier: &Operation, later: &Operation, was_sent_first: bool, po
     replied_ns < later.sent_ns
         || was_sent_first
             && earlier.connection == later.connection
-            && (port == Port::Single || share_key())
+            && (rules.keeps_order || share_key())
 }
 
 /// Checks a history of at most [`OPERATIONS_MAX`] requests.
@@ -80,7 +85,7 @@ pub(super) fn check(history: &[Operation], rules: Rules) -> Verdict {
                 operations[earlier],
                 operations[later],
                 earlier < later,
-                rules.port,
+                rules,
             )
         })
     };
@@ -135,7 +140,7 @@ pub(super) fn check(history: &[Operation], rules: Rules) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::super::history::{Command, Request};
+    use super::super::history::{Command, Port, Request};
     use super::super::reply::Reply;
     use super::*;
 
@@ -172,6 +177,7 @@ mod tests {
         };
         let rules = Rules {
             port: Port::Single,
+            keeps_order: true,
             clock_error_ns: 5 * MS,
         };
         let history: Vec<Operation> = lines.iter().map(operation).collect();

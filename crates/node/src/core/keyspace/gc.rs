@@ -13,10 +13,10 @@
 //!
 //! **Invariants**
 //!
-//! 1. Only Paxos rounds delete, and each checks under its own ballot that its target is garbage. A
-//!    candidate that is stale or wrong costs a round and nothing else.
-//! 2. A key or field is deleted only if it has expired on the slowest known clock of the cluster,
-//!    and all of its replicas hold its record (see `paxos/evaluate/expiry.rs`).
+//! 1. Only Paxos rounds and sequencers delete, and each checks under its own ballot that its target
+//!    is garbage. A candidate that is stale or wrong costs a round and nothing else.
+//! 2. A key or field is deleted only if it has expired on the slowest known clock of the cluster.
+//!    A Paxos round also requires that all replicas hold its record (`paxos/evaluate/expiry.rs`).
 //! 3. A page is deleted only if its tree's owner does not name the tree
 //!    ([`Sweep`](mds_commands::Sweep)), or if it is on an [`OrphanList`].
 //! 4. No candidate is lost: it is in the index, in a deletion, or its partition will be scanned.

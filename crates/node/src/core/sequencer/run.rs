@@ -221,6 +221,11 @@ impl Run {
         self.known.overlay.insert_fetched(key, record);
     }
 
+    /// The database whose commands these are.
+    pub fn database(&self) -> u8 {
+        self.database
+    }
+
     /// Does the run on the data thread, with what is in memory.
     ///
     /// # Errors

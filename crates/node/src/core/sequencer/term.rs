@@ -250,9 +250,9 @@ impl Term {
             Phase::Proposing(round, proposal) if is_done => self.on_decided(cx, round, proposal),
             phase => self.phase = phase,
         }
-        if let Phase::Preparing(round, _) | Phase::Fetching(round, ..) | Phase::Proposing(round, _) =
+        if let Phase::Preparing(it, _) | Phase::Fetching(it, ..) | Phase::Proposing(it, _) =
             &self.phase
-            && let Some(short) = round.needs.unmet_by(round.possible(cx, &self.acceptors))
+            && let Some(short) = it.needs.unmet_by(it.possible(cx, &self.acceptors))
         {
             self.fail(unavailable(short));
         }

@@ -106,7 +106,9 @@ fn pipelines_broken_by_a_failover() -> usize {
             command("INCR k"),
         ];
         let tags = ops.map(|op| trio.submit(third, op, pipelined()));
-        for _ in 0..*steps { trio.step(); }
+        for _ in 0..*steps {
+            trio.step();
+        }
         match is_frozen {
             true => drop(trio.frozen.insert(id(first))),
             false => trio.kill(first),
@@ -163,7 +165,8 @@ fn transactions_torn_by_the_switch() -> usize {
             trio.step();
         }
         // What it has decided so far reaches only its own store.
-        trio.lost.extend([(id(first), id(second)), (id(first), id(third))]);
+        trio.lost
+            .extend([(id(first), id(second)), (id(first), id(third))]);
         trio.step();
         trio.kill(first);
         trio.lost.clear();
