@@ -63,7 +63,6 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         | Mutation::PendingFlagIgnored
         | Mutation::ResentRunsAgain
         | Mutation::WeakWritePassesSequencer
-        | Mutation::PipelineOrderedByKey
         | Mutation::FrontOnMachineClock => Settings::resp(),
         Mutation::SilentNodeIsWell => Settings::checking_health(),
         Mutation::FullRepairUnconfirmed => Settings {

@@ -432,6 +432,7 @@ impl Mutation {
                 | Mutation::FailedScriptKept
                 | Mutation::DatabasesMixed
                 | Mutation::ServedTwice
+                | Mutation::PipelineOrderedByKey
                 // `crates/protocol/src/sequence/tests.rs` has these.
                 | Mutation::BatchPassesPromise
                 | Mutation::HeadNotAdopted

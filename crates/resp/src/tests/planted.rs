@@ -50,3 +50,18 @@ fn who_has_waited_is_served_once() {
         usize::from(client.text("llen jobs").lines().last() != Some(":1"))
     });
 }
+
+#[test]
+fn a_read_does_not_pass_an_earlier_write_of_another_key() {
+    assert_noticed(Mutation::PipelineOrderedByKey, || {
+        let mut client = Client::single();
+        client.send(b"set a 1\r\nget b\r\n");
+        client.answer_one(1);
+        // Another client finds that a is absent, and then writes b.
+        let is_a_absent = client.core.records.is_empty();
+        client.send_as_other("set b 1");
+        client.answer_one(1);
+        client.answer_all();
+        usize::from(is_a_absent && client.output().ends_with(b"$-1\r\n"))
+    });
+}
