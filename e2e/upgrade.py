@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
 """Upgrades a cluster of three real nodes one by one under load, and shows that nothing fails or is lost.
 
-    python3 e2e/upgrade.py OLD NEW [--seconds 8]
+    python3 e2e/upgrade.py OLD NEW [--seconds 8] [--queues]
 
 OLD and NEW are binaries `mydatastore` of two versions. Clients write and read through all nodes by the Redis
 protocol meanwhile, each with keys of its own, and go to another node when theirs closes the connection, as
 client libraries do. The end: every key has its last value, all nodes have agreed on the newer version's
-features, and what the older one could not do is done. Needs nothing but Python.
+features, and what the older one could not do is done. With --queues, further clients push and pop jobs on the
+single-Redis port, and no job may be lost or repeated. Needs nothing but Python.
 """
 
 from __future__ import annotations
@@ -32,6 +33,17 @@ CLIENTS = 12
 KEYS = 200
 START_S = 30.0
 FIRST_PORT = 17100
+FIRST_SINGLE_PORT = FIRST_PORT + 30
+QUEUES = 6
+#: Pushes the next job and pops the one that is 300 older. It returns the number of the new job.
+PUSH_AND_POP = """
+local job = redis.call('INCR', KEYS[1])
+if redis.call('RPUSH', KEYS[2], job .. string.rep(' ', 100)) > 300 then
+    local oldest = tonumber(redis.call('LPOP', KEYS[2]))
+    if oldest ~= job - 300 then return redis.error_reply('ERR job ' .. oldest .. ' is out of order') end
+end
+return job
+"""
 
 
 class AnsweredError(Exception):
@@ -119,6 +131,13 @@ class Node:
         return True
 
 
+class NodeWithDatabases(Node):
+    """A node that also serves the single-Redis port."""
+
+    def arguments(self) -> list[str]:
+        return ["--single-listen", f"127.0.0.1:{FIRST_SINGLE_PORT + self.number}"]
+
+
 class Client(threading.Thread):
     """Sets keys of its own to growing numbers, and reads each one back through whatever node it is at."""
 
@@ -177,6 +196,38 @@ class Client(threading.Thread):
             self.slowest_s = max(self.slowest_s, time.monotonic() - began)
 
 
+class QueueClient(Client):
+    """Pushes and pops the jobs of its own queue in database 0."""
+
+    def run(self) -> None:
+        keys = (f"last-job-{self.number}", f"jobs-{self.number}")
+        connection: Connection | None = None
+        # The last acknowledged job, and the pushes since then whose outcome is unknown.
+        last, unknown = 0, 0
+        while not self.is_over.is_set():
+            began = time.monotonic()
+            try:
+                connection = connection or Connection(self.port - FIRST_PORT + FIRST_SINGLE_PORT)
+                unknown += 1
+                job = int(connection.call("EVAL", PUSH_AND_POP, "2", *keys) or 0)
+                if not last < job <= last + unknown:
+                    self.failures.append(f"{keys[1]} got job {job} after job {last}")
+                last, unknown = job, 0
+                self.requests += 1
+            except AnsweredError as answer:
+                unknown -= 1
+                if str(answer).startswith("LOADING"):
+                    self.refusals += 1
+                    self.move_on(connection)
+                    connection = None
+                else:
+                    self.failures.append(f"{keys[1]}: {answer}")
+            except OSError:
+                self.move_on(connection)
+                connection = None
+            self.slowest_s = max(self.slowest_s, time.monotonic() - began)
+
+
 def wait_for(what: str, is_so: Callable[[], bool], timeout_s: float = START_S) -> None:
     """Waits until `is_so` says yes."""
     deadline = time.monotonic() + timeout_s
@@ -196,9 +247,11 @@ def main() -> None:
     parser.add_argument("old", type=Path, help="the binary that the nodes run first")
     parser.add_argument("new", type=Path, help="the one that they are upgraded to")
     parser.add_argument("--seconds", type=float, default=8, help="load before, between and after (default: 8)")
+    parser.add_argument("--queues", action="store_true", help="also run queues; OLD needs the single-Redis port")
     options = parser.parse_args()
+    kind = NodeWithDatabases if options.queues else Node
     with tempfile.TemporaryDirectory(prefix="upgrade-") as directory:
-        nodes = [Node(number, Path(directory)) for number in range(NODES)]
+        nodes = [kind(number, Path(directory)) for number in range(NODES)]
         try:
             upgrade(nodes, options.old, options.new, options.seconds)
         finally:
@@ -233,6 +286,8 @@ def upgrade(nodes: list[Node], old: Path, new: Path, load_s: float) -> None:
     wait_for("all nodes serve", lambda: settled(nodes))
     is_over = threading.Event()
     clients = [Client(number, is_over) for number in range(CLIENTS)]
+    if isinstance(nodes[0], NodeWithDatabases):
+        clients += [QueueClient(number, is_over) for number in range(QUEUES)]
     for client in clients:
         client.start()
     time.sleep(load_s)
@@ -244,6 +299,9 @@ def upgrade(nodes: list[Node], old: Path, new: Path, load_s: float) -> None:
         time.sleep(load_s)
     level = "mydatastore_feature_level"
     wait_for("the features are agreed on", lambda: all(node.metric(level) > 0 for node in nodes))
+    if isinstance(nodes[0], NodeWithDatabases):
+        sequenced = "mydatastore_sequencer_databases"
+        wait_for("the queues have a sequencer", lambda: any(node.metric(sequenced) for node in nodes))
     time.sleep(load_s)
     is_over.set()
     for client in clients:
