@@ -2,9 +2,10 @@
 """When scripts are stopped that would never end, and how long other clients wait meanwhile.
 
     cargo run --release -- lab          # in one terminal
-    benches/long-scripts.py [PORT]      # in another; 6101 unless it is said
+    benches/long-scripts.py [PORT]      # in another; the default is the Cluster port, 7101
 
-The other client reads a key of the same database all the time, so it needs the node that runs the script.
+The other client reads a key all the time, through the same node. On the single-Redis port a script holds up the writes
+of its database, as in Redis.
 """
 
 import select
@@ -47,7 +48,7 @@ def measure(port: int, name: str, *words: str) -> None:
 def main() -> None:
     if not all(word.isdigit() for word in sys.argv[1:]):
         sys.exit(__doc__)
-    port = int(sys.argv[1]) if sys.argv[1:] else 6101
+    port = int(sys.argv[1]) if sys.argv[1:] else 7101
     print("script       ended, ms  others: p99 ms  longest")
     measure(port, "none", "BLPOP", "long-scripts:key", "1")
     for name, script in SCRIPTS.items():

@@ -286,7 +286,9 @@ def upgrade(nodes: list[Node], old: Path, new: Path, load_s: float) -> None:
     wait_for("all nodes serve", lambda: settled(nodes))
     is_over = threading.Event()
     clients = [Client(number, is_over) for number in range(CLIENTS)]
+    level = "mydatastore_feature_level"
     if isinstance(nodes[0], NodeWithDatabases):
+        wait_for("scripts are available", lambda: all(node.metric(level) > 0 for node in nodes))
         clients += [QueueClient(number, is_over) for number in range(QUEUES)]
     for client in clients:
         client.start()
@@ -297,7 +299,6 @@ def upgrade(nodes: list[Node], old: Path, new: Path, load_s: float) -> None:
         wait_for(f"node-{node.number} is back and has all writes", lambda: settled(nodes))
         print(f"node-{node.number} is upgraded", flush=True)
         time.sleep(load_s)
-    level = "mydatastore_feature_level"
     wait_for("the features are agreed on", lambda: all(node.metric(level) > 0 for node in nodes))
     if isinstance(nodes[0], NodeWithDatabases):
         sequenced = "mydatastore_sequencer_databases"
