@@ -56,7 +56,7 @@ impl Client {
         client
     }
 
-    /// The same, at the last feature level at which databases have no sequencer.
+    /// At the single-Redis port, at the last feature level without sequencers.
     fn before_sequencer() -> Client {
         let mut client = Client::single();
         std::sync::Arc::make_mut(&mut client.core.view).level =

@@ -58,7 +58,7 @@ pub(super) enum ToForwarder {
     Answers(Vec<(u64, Answer)>),
     /// These commands have not run under this attempt, and never will.
     NotRun(Vec<u64>),
-    /// Likewise, because too many commands wait.
+    /// These commands have not run, because too many wait.
     Overloaded(Vec<u64>),
 }
 
@@ -72,6 +72,10 @@ pub(super) enum Letter {
 }
 
 /// What the core does after a call into a role.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost each command an allocation"
+)]
 pub(super) enum Output {
     /// A command of this node has ended.
     Answer(Origin, Answer),
