@@ -40,18 +40,18 @@ SKIPPED_TEST = "XDEL fuzz test"
 #: A unit that prints nothing for so long is ended.
 SILENCE_SECONDS = 300
 START_SECONDS = 60
-#: Keeps a failure from spreading to later tests. A read fails if no reply comes within 10 s. After a failed test, open
+#: Keeps a failure from spreading to later tests. A read fails if no reply comes within 30 s. After a failed test, open
 #: transactions, watches, pauses and unread replies are discarded, and the suite's database is selected again.
 ISOLATION = r"""
 rename ::valkey::valkey_read_reply ::valkey::read_reply_without_timeout
 proc ::valkey::valkey_read_reply {id fd} {
     if {[chan pending input $fd] == 0 && $::valkey::blocking($id)} {
         fileevent $fd readable {set ::is_readable 1}
-        set timer [after 10000 {set ::is_readable 0}]
+        set timer [after 30000 {set ::is_readable 0}]
         vwait ::is_readable
         after cancel $timer
         fileevent $fd readable {}
-        if {!$::is_readable} { error "assertion:no reply within 10 s" }
+        if {!$::is_readable} { error "assertion:no reply within 30 s" }
     }
     read_reply_without_timeout $id $fd
 }

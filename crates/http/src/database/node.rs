@@ -63,6 +63,10 @@ impl RunningNode {
     }
 
     async fn is_unused(&self) -> bool {
+        // A node that has only just started cannot tell yet.
+        if self.handle.view().members.len() == 1 {
+            let _ = tokio::time::timeout(SERVING_TIMEOUT, until_serving(self.handle.clone())).await;
+        }
         let handle = self.handle.clone();
         let checked = tokio::task::spawn_blocking(move || handle.is_unused());
         checked.await.unwrap_or(false)

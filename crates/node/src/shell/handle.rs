@@ -307,6 +307,8 @@ impl NodeHandle {
             && view.members.len() == 1
             && view.access.users.is_empty()
             && view.bounds.is_empty()
+            // A pending batch may be acknowledged. It is checked first, since it may be merged now.
+            && (reader.acceptors().values()).all(|it| it.last().writes().is_empty())
             && (0..config.partition_count).all(is_empty)
     }
 
