@@ -289,3 +289,18 @@ fn iterators_and_cached_scripts_leave_room_for_arguments_and_replies() {
     let lists = [Reply::text("b"), Reply::Integer(7_997)].map(|it| Reply::Array(vec![it]));
     assert_eq!(reply(text), Reply::Array(lists.into()));
 }
+
+#[test]
+fn a_pause_while_lua_starts_fails_no_script() {
+    /// It advances by an hour at each of its first reads, and then stands still.
+    fn stalling() -> Duration {
+        thread_local!(static READS: Cell<u64> = const { Cell::new(0) });
+        READS.set(READS.get() + 1);
+        Duration::from_secs(3_600 * READS.get().min(2))
+    }
+    let on_new_thread = std::thread::spawn(|| {
+        limit_time(stalling);
+        reply("return 1")
+    });
+    assert_eq!(on_new_thread.join().unwrap(), Reply::Integer(1));
+}

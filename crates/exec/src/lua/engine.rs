@@ -101,7 +101,7 @@ impl Engine {
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
         let lua = Lua::new_with(libraries, LuaOptions::new())?;
         let host = Host::default();
-        host.meter.begin(Allowance::MODEST);
+        host.meter.begin(Allowance::UNTIMED);
         let globals = lua.globals();
         let libraries = lua.create_table()?;
         for name in ["table", "string", "math"] {

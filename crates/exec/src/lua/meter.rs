@@ -94,6 +94,12 @@ impl Allowance {
         ..Allowance::BRIEF
     };
 
+    /// For the start of a Lua state, which a pause of the thread must not fail.
+    pub(crate) const UNTIMED: Allowance = Allowance {
+        ends_at: Some(Duration::MAX),
+        ..Allowance::MODEST
+    };
+
     /// All that a script can get, if it has to end within so much time.
     pub fn full(time: Duration) -> Allowance {
         Allowance::last(time.min(TIME_MAX))
