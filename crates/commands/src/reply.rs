@@ -53,6 +53,22 @@ fn on_one_line(text: &[u8]) -> Bytes {
 }
 
 impl Reply {
+    /// The bytes of its strings, plus `element_bytes` for itself and for each element in it.
+    pub fn approximate_bytes(&self, element_bytes: usize) -> usize {
+        let of = |reply: &Reply| reply.approximate_bytes(element_bytes);
+        element_bytes
+            + match self {
+                Reply::Bulk(bytes) | Reply::Verbatim(_, bytes) | Reply::Line(bytes) => bytes.len(),
+                Reply::Array(items) | Reply::Push(items) | Reply::Set(items) => {
+                    items.iter().map(of).sum()
+                }
+                Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::ByKey(pairs) => {
+                    pairs.iter().map(|(key, value)| of(key) + of(value)).sum()
+                }
+                _ => 0,
+            }
+    }
+
     /// A floating-point number.
     pub fn double(number: f64) -> Reply {
         Reply::Double(double_text(number).into())

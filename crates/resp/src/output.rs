@@ -56,17 +56,7 @@ pub(super) struct Output {
 /// The approximate length of a reply's encoding. That of an aggregate is the sum of its elements'
 /// and [`ELEMENT_BYTES`].
 pub(super) fn weight(reply: &Reply) -> usize {
-    ELEMENT_BYTES
-        + match reply {
-            Reply::Bulk(bytes) | Reply::Verbatim(_, bytes) | Reply::Line(bytes) => bytes.len(),
-            Reply::Array(items) | Reply::Push(items) | Reply::Set(items) => {
-                items.iter().map(weight).sum()
-            }
-            Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::ByKey(pairs) => {
-                pairs.iter().map(|it| weight(&it.0) + weight(&it.1)).sum()
-            }
-            _ => 0,
-        }
+    reply.approximate_bytes(ELEMENT_BYTES)
 }
 
 impl Output {

@@ -46,14 +46,7 @@ fn program_of(command: &Command) -> Option<&Program> {
 
 /// The approximate memory of a reply.
 fn reply_bytes(reply: &Reply) -> usize {
-    let both = |(a, b): &(Reply, Reply)| reply_bytes(a) + reply_bytes(b);
-    size_of::<Reply>()
-        + match reply {
-            Reply::Bulk(it) | Reply::Line(it) | Reply::Verbatim(_, it) => it.len(),
-            Reply::Array(all) | Reply::Set(all) => all.iter().map(reply_bytes).sum(),
-            Reply::Map(all) | Reply::Pairs(all) | Reply::ByKey(all) => all.iter().map(both).sum(),
-            _ => 0,
-        }
+    reply.approximate_bytes(size_of::<Reply>())
 }
 
 impl Run {
