@@ -208,7 +208,7 @@ impl Program {
     }
 
     /// The same script or transaction, whose reply also holds the [`Trace`] of its scripts. It
-    /// cannot be part of a transaction, and needs [`Trace::LEVEL`].
+    /// cannot be part of a transaction, and needs the feature level `TRACED_SCRIPTS`.
     #[must_use]
     pub fn traced(&self) -> Program {
         let words = self.words.iter().cloned();

@@ -75,6 +75,12 @@ impl FeatureLevel {
     /// Large strings are stored in pages, and small changes of collections write fewer bytes.
     pub const PAGED_STRINGS: FeatureLevel = FeatureLevel(9);
 
+    /// `HSETEX` takes `NX` and `XX`.
+    pub const HSETEX_CONDITIONS: FeatureLevel = FeatureLevel(9);
+
+    /// A script can report its calls, for monitors and client-side caching.
+    pub const TRACED_SCRIPTS: FeatureLevel = FeatureLevel(9);
+
     /// A sequencer orders all commands of a database.
     pub const SEQUENCER: FeatureLevel = FeatureLevel(10);
 

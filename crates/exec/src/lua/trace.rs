@@ -11,7 +11,6 @@
 
 use bytes::Bytes;
 use mds_commands::{Args, Flags, Reply, Spec};
-use mds_types::FeatureLevel;
 
 use super::redis::WORD_BYTES;
 
@@ -32,9 +31,6 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// The feature level from which all nodes can run a traced program.
-    pub const LEVEL: FeatureLevel = FeatureLevel(9);
-
     pub(crate) fn note(&mut self, spec: &Spec, command: &[Bytes]) {
         if self.omitted > 0 {
             self.omitted += 1;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use mds_commands::{Args, Flags, Handler, Reply, Spec, find_public};
-use mds_exec::{Program, SAMPLE_KEYS, Script, Trace};
+use mds_exec::{Program, SAMPLE_KEYS, Script};
 use mds_node::wire::{News, Publish};
 
 use super::strings::words_of;
@@ -58,7 +58,8 @@ pub(super) fn script_of(
 /// client caches what they read.
 pub(super) fn is_traced(call: &Call<'_>) -> bool {
     let is_cached = (call.conn.tracking.as_ref()).is_some_and(|tracking| tracking.tracks_next());
-    (is_cached || !call.shared.monitors.ids.is_empty()) && call.view.level >= Trace::LEVEL
+    (is_cached || !call.shared.monitors.ids.is_empty())
+        && call.view.level >= mds_types::FeatureLevel::TRACED_SCRIPTS
 }
 
 /// Runs a script: in a vote on its keys, or, if it does not write, on what is read there.

@@ -19,9 +19,6 @@ const EXPIRY_MS_MAX: u64 = (1 << 46) - 1;
 /// The expired fields that a command purges for each field whose expiry it sets.
 const PURGED_PER_FIELD: usize = 2;
 
-/// The feature level from which all nodes know `NX` and `XX` of `HSETEX`.
-const KEY_CONDITIONS: FeatureLevel = FeatureLevel(9);
-
 // The replies for one field.
 const NO_FIELD: i64 = -2;
 const NO_EXPIRY: i64 = -1;
@@ -288,7 +285,8 @@ impl<'a> Options<'a> {
                     return Err("ERR Only one of FXX or FNX arguments can be specified".into());
                 }
             } else if is_set && (call.is(index, "XX") || call.is(index, "NX")) {
-                call.db.require(KEY_CONDITIONS, "HSETEX with NX or XX")?;
+                call.db
+                    .require(FeatureLevel::HSETEX_CONDITIONS, "HSETEX with NX or XX")?;
                 if key_must_exist.replace(call.is(index, "XX")).is_some() {
                     return Err("ERR Only one of NX or XX arguments can be specified".into());
                 }
