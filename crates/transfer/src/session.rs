@@ -291,7 +291,7 @@ impl<'a> Session<'a> {
         loader.delete_markers(loader.lanes().collect())
     }
 
-    /// Deletes all that was loaded, for a source that has to be read anew.
+    /// Deletes the imported keys, so that the import can restart from a new snapshot.
     ///
     /// # Errors
     /// The cluster is unavailable, or another command has changed the import.
