@@ -407,8 +407,9 @@ fn plant(name: &str) -> Result<(), String> {
     use mds_types::mutation::{Mutation, switch};
 
     let named = |mutation: &Mutation| format!("{mutation:?}") == name;
-    let Some(mutation) = Mutation::ALL.into_iter().find(named) else {
-        let names = Mutation::ALL.map(|it| format!("{it:?}")).join(", ");
+    let Some(mutation) = Mutation::ALL.iter().copied().find(named) else {
+        let names: Vec<_> = Mutation::ALL.iter().map(|it| format!("{it:?}")).collect();
+        let names = names.join(", ");
         return Err(format!("unknown planted bug {name}; choose from {names}"));
     };
     switch(Some(mutation));
@@ -435,7 +436,7 @@ fn run_mutations(start: u64, seeds: u64, only: &[String]) -> ExitCode {
         true => mutation.shows_in_runs(),
         false => only.contains(&name(mutation)),
     };
-    let asked: Vec<Mutation> = Mutation::ALL.into_iter().filter(is_asked_for).collect();
+    let asked: Vec<Mutation> = Mutation::ALL.iter().copied().filter(is_asked_for).collect();
     let mut caught = 0;
     for &mutation in &asked {
         let result = hunt(mutation, start, seeds, &settings_for(mutation));

@@ -84,8 +84,20 @@ impl FeatureLevel {
     /// A sequencer orders all commands of a database.
     pub const SEQUENCER: FeatureLevel = FeatureLevel(10);
 
+    /// One record flushes a database, and batches count its keys.
+    pub const FLUSH_MARKS: FeatureLevel = FeatureLevel(11);
+
+    /// Replicas pin a cut for a backup, and the cluster records its last backup.
+    pub const BACKUPS: FeatureLevel = FeatureLevel(11);
+
+    /// A node can ask for the repair of its damaged store.
+    pub const SELF_REPAIR: FeatureLevel = FeatureLevel(11);
+
+    /// A load into the Cluster port can span the slots of a partition.
+    pub const LOADS_ACROSS_SLOTS: FeatureLevel = FeatureLevel(11);
+
     /// What this version knows.
-    pub const KNOWN: FeatureLevel = FeatureLevel(10);
+    pub const KNOWN: FeatureLevel = FeatureLevel(11);
 }
 
 impl fmt::Display for FeatureLevel {

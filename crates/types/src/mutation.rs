@@ -5,12 +5,25 @@
 //! is a constant false and nothing of them is compiled. With it, one mutation at a time can be
 //! switched on, for one thread, by the simulator's `mutations` command and by tests.
 
-/// A planted bug.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(u8)]
-pub enum Mutation {
+/// Declares the enum and the list of its variants.
+macro_rules! mutations {
+    ($($(#[$doc:meta])* $name:ident,)*) => {
+        /// A planted bug.
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub enum Mutation {
+            $($(#[$doc])* $name,)*
+        }
+
+        impl Mutation {
+            /// All planted bugs.
+            pub const ALL: &[Mutation] = &[$(Mutation::$name),*];
+        }
+    };
+}
+
+mutations! {
     /// Writes are stamped with whole seconds of the wall clock.
-    StampInSeconds = 1,
+    StampInSeconds,
     /// A started clock begins at the wall clock, not at its durable mark.
     ClockMarkForgotten,
     /// What arrives last wins, whatever its version.
@@ -262,128 +275,73 @@ pub enum Mutation {
     IntentsNotRewritten,
     /// A connection to a database orders only its commands on one key.
     PipelineOrderedByKey,
+    /// A quorum read ignores the flush of its database that one of its replicas reports.
+    FlushIgnored,
+    /// A quorum read ignores a pending batch that flushes the database.
+    PendingFlushIgnored,
+    /// A flushed record is removed before the epoch of the flush is settled.
+    FlushedRemovedEarly,
+    /// A sequencer proposes a batch of an earlier epoch than the batch before it.
+    BatchEpochFalls,
+    /// A forwarded command runs although the one before it has not arrived.
+    CommandSkipped,
+    /// The commands of a restarted node are mistaken for those of its earlier run.
+    BootIgnored,
+    /// A partition copy starts while its source has a pending batch.
+    CopyIgnoresPending,
+    /// A replica that may have lost unsynced batches starts without a gap.
+    UncleanStopLeavesNoGap,
+
+    /// A cut is read although a replica's hold had ended before the release.
+    HoldUnconfirmed,
+    /// A replica goes on storing writes during a hold.
+    StoresWhileHeld,
+    /// A cut pins fewer replicas than a majority.
+    CutOfMinority,
+    /// A cut counts a replica that is still copying its partition.
+    CutOfStreamingReplica,
+    /// A cut pins only the old ring during a ring change.
+    CutOfOneRing,
+    /// A pin takes the engine's snapshot before the memtables.
+    EnginePinnedFirst,
+    /// A page of a cut is read from the store, not from the pin.
+    CutReadsStore,
+    /// A cut drops tombstones before it merges the replicas.
+    CutDropsTombstones,
+    /// A cut skips the records that have a write intent.
+    CutSkipsIntents,
+    /// A cut of a database lacks the pending batch.
+    CutLacksHead,
+
+    /// A partition of a backup is continued from another cut.
+    CutsMixed,
+    /// An incremental backup lacks the deleted keys.
+    IncrementLacksDeletion,
+    /// The manifest of a backup is written before its files.
+    ManifestFirst,
+    /// Pruning deletes a file that a remaining backup needs.
+    PruneTakesSharedFile,
+
+    /// A batch of an import and its marker are written separately.
+    MarkerWrittenApart,
+    /// Garbage collection runs in a keyspace that is loading.
+    SweepWhileLoading,
+    /// Keys expire in a keyspace that is loading.
+    ExpiryWhileLoading,
+    /// Loading starts without closing the earlier epochs.
+    LoadKeepsOldEpochs,
+
+    /// A refilled partition counts in quorums before its epochs are verified.
+    RefillCountsEarly,
+    /// A lost partition is refilled from one replica only.
+    RefillFromOneSource,
+    /// The salvaged engine replaces the damaged one before the ledger marks the lost partitions.
+    SwapBeforeMark,
+    /// Recovery skips a damaged WAL frame.
+    DamagedFrameSkipped,
 }
 
 impl Mutation {
-    /// All planted bugs.
-    pub const ALL: [Mutation; 115] = [
-        Mutation::StampInSeconds,
-        Mutation::ClockMarkForgotten,
-        Mutation::MergeByArrival,
-        Mutation::AckBeforeSync,
-        Mutation::WriteQuorumShort,
-        Mutation::ReadQuorumShort,
-        Mutation::NoBlockingRepair,
-        Mutation::ClaimsUndone,
-        Mutation::HintCounts,
-        Mutation::RetryRestamped,
-        Mutation::RetryOtherEpoch,
-        Mutation::CopyAccepted,
-        Mutation::LeaderRestored,
-        Mutation::EpochInOrder,
-        Mutation::TombstoneDropped,
-        Mutation::FreshOnRing,
-        Mutation::VoteNotSynced,
-        Mutation::RaftAckBeforeSync,
-        Mutation::HintRestamped,
-        Mutation::RepairRestamped,
-        Mutation::DeadLeaveQuorum,
-        Mutation::SelfBootstrap,
-        Mutation::NotFoundIsFailure,
-        Mutation::FailureIsNotFound,
-        Mutation::KeyDelimited,
-        Mutation::TornTailKept,
-        Mutation::SegmentDroppedFirst,
-        Mutation::FlushNewestFirst,
-        Mutation::FailedSyncRetried,
-        Mutation::ReadBackBelieved,
-        Mutation::SessionIgnored,
-        Mutation::UnionQuorum,
-        Mutation::StageWithoutAcks,
-        Mutation::VerifiedWithoutOne,
-        Mutation::ValidByDisagreeing,
-        Mutation::VerifiedAcrossTopologies,
-        Mutation::DismissesNothing,
-        Mutation::FloorIgnored,
-        Mutation::StaleRingServed,
-        Mutation::RowHashOfKeyOnly,
-        Mutation::ClosedEpochOpen,
-        Mutation::CollectsAboveFloor,
-        Mutation::CollectsUnsettled,
-        Mutation::MergesBelowWatermark,
-        Mutation::RowGoesWithRecord,
-        Mutation::SupersededNotLogged,
-        Mutation::RebuildResurrects,
-        Mutation::ScrubComparesNothing,
-        Mutation::CacheKeepsOld,
-        Mutation::CopiedTombstoneStays,
-        Mutation::FullRepairUnconfirmed,
-        Mutation::FullRepairKeepsDeleted,
-        Mutation::PromisePassed,
-        Mutation::PromiseForgotten,
-        Mutation::NothingReserved,
-        Mutation::NewerCounts,
-        Mutation::NewerCountsForRead,
-        Mutation::RestampBlind,
-        Mutation::SideForgotten,
-        Mutation::BuiltUponForgotten,
-        Mutation::MinorityIgnored,
-        Mutation::UnmetNotStored,
-        Mutation::DraftBelieved,
-        Mutation::PlainPassesTie,
-        Mutation::OneKeyPassesTie,
-        Mutation::SideSpreadsTied,
-        Mutation::TieForgotten,
-        Mutation::BatchTorn,
-        Mutation::OnlyWrittenStored,
-        Mutation::TieEndsAtStore,
-        Mutation::ReleaseForgetsPromise,
-        Mutation::EmptiedStays,
-        Mutation::WrongClockBelieved,
-        Mutation::PageBelieved,
-        Mutation::PassedOverByKey,
-        Mutation::LooksOnce,
-        Mutation::PublishedBeforeStored,
-        Mutation::FailedScriptKept,
-        Mutation::WatchSeesNoVersion,
-        Mutation::LivingTreeSwept,
-        Mutation::TrialBelieved,
-        Mutation::DatabasesMixed,
-        Mutation::PagesLeftOut,
-        Mutation::SecondRunCounts,
-        Mutation::ServedTwice,
-        Mutation::DraftNotAwaited,
-        Mutation::FateByFirstKey,
-        Mutation::ReplacedTieErased,
-        Mutation::PipelinedWritesRace,
-        Mutation::PipelinedReadsRace,
-        Mutation::FrontOnMachineClock,
-        Mutation::SilentNodeIsWell,
-        Mutation::BatchPassesPromise,
-        Mutation::SequencePromiseForgotten,
-        Mutation::BatchVisibleAtOnce,
-        Mutation::HeadNotAdopted,
-        Mutation::BareHeadProposed,
-        Mutation::PendingAlwaysDropped,
-        Mutation::PendingAlwaysApplied,
-        Mutation::HeadRenamed,
-        Mutation::LateBatchReplaces,
-        Mutation::GapIgnored,
-        Mutation::FetchIgnoresPending,
-        Mutation::PendingFlagIgnored,
-        Mutation::ReadsUnconfirmed,
-        Mutation::ResentRunsAgain,
-        Mutation::ReadReplyNotKept,
-        Mutation::WeakWritePassesSequencer,
-        Mutation::ReadyWithoutBatch,
-        Mutation::BatchInClosedEpoch,
-        Mutation::PendingBatchSettled,
-        Mutation::OneStampPerBatch,
-        Mutation::WipeLeavesNoGap,
-        Mutation::IntentsNotRewritten,
-        Mutation::PipelineOrderedByKey,
-    ];
-
     /// Whether a run of the simulator can show it. What cannot be shown there is caught by a test
     /// beside the part that it is planted in.
     pub fn shows_in_runs(self) -> bool {
@@ -460,13 +418,13 @@ impl Mutation {
 
 #[cfg(feature = "mutations")]
 thread_local! {
-    static ON: std::cell::Cell<u8> = const { std::cell::Cell::new(0) };
+    static ON: std::cell::Cell<Option<Mutation>> = const { std::cell::Cell::new(None) };
 }
 
 /// Whether this bug is switched on.
 #[cfg(feature = "mutations")]
 pub fn is_on(mutation: Mutation) -> bool {
-    ON.get() == mutation as u8
+    ON.get() == Some(mutation)
 }
 
 /// Never: planted bugs are not part of this build.
@@ -513,8 +471,7 @@ macro_rules! planted {
 /// Switches one bug on, for this thread, or all off.
 #[cfg(feature = "mutations")]
 pub fn switch(mutation: Option<Mutation>) {
-    let number = mutation.map_or(0, |mutation| mutation as u8);
-    ON.set(number);
+    ON.set(mutation);
 }
 
 /// For tests. `harm` counts what clients must not see.
