@@ -1,4 +1,4 @@
-//! The markers of a load: hidden records that say how much of a source a slot has received.
+//! The markers of a load: hidden records that say how much of a source has been loaded.
 //!
 //! ```text
 //! key      00 l o a d { tag 2 } number 2

@@ -1,7 +1,7 @@
 //! A batch of a load: commands that take effect exactly once, however often the batch is sent.
 //!
 //! The commands of a source have increasing positions. A hidden [marker](mds_commands::marker_key)
-//! in their slot holds the position of the last one that was applied.
+//! in their partition holds the position of the last one that was applied.
 //!
 //! **Invariants**
 //!
@@ -13,17 +13,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_commands::{Reply, WorkingSet, is_marker};
+use mds_types::planted;
 
 use crate::Program;
 use crate::words::{number, number_of};
 
-/// The first word on the wire. It needs [`mds_types::FeatureLevel::LOADING`].
+/// The first word on the wire. It needs [`mds_types::FeatureLevel::LOADS_ACROSS_SLOTS`].
 const NAME: &str = "mds.load";
 
 /// A batch with more words is too long for a thread that serves other requests too.
 pub(crate) const BRIEF_WORDS_MAX: usize = 512;
 
-/// Commands on the keys of one slot.
+/// Commands on the keys of one database, or of one partition of the Cluster port. The keys of each
+/// command are in one slot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LoadBatch {
     /// The ID of the load.
@@ -119,7 +121,7 @@ impl LoadBatch {
         if self.step.is_some_and(|(from, _)| from != found) {
             return Loaded::Elsewhere(found).into_reply();
         }
-        let failure = db.without_expiry(|db| {
+        let run = |db: &mut WorkingSet| {
             db.begin_step();
             let mut replies = self.commands.iter().map(|it| it.run(db)).enumerate();
             let failure = replies.find_map(|(at, reply)| match reply {
@@ -128,8 +130,9 @@ impl LoadBatch {
             });
             db.end_step(failure.is_none());
             failure
-        });
-        if failure.is_none() {
+        };
+        let failure = planted!(ExpiryWhileLoading => run(db), else db.without_expiry(run));
+        if failure.is_none() && (!planted!(MarkerWrittenApart) || self.commands.is_empty()) {
             db.set_marker(&self.marker, self.load, self.step.map(|(_, to)| to));
         }
         failure.unwrap_or(Loaded::Applied).into_reply()

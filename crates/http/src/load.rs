@@ -14,6 +14,7 @@ use futures_util::{StreamExt as _, stream};
 use mds_cluster::state::Load;
 use mds_cluster::{ClusterView, RingRequest};
 use mds_commands::database::DATABASE_COUNT;
+use mds_commands::marker_key;
 use mds_exec::{Loaded, Program};
 use mds_node::api::{Op, Outcome, RequestError, RequestOptions};
 use mds_transfer::wire;
@@ -33,6 +34,10 @@ const BATCH_TIMEOUT_MS: u32 = 10_000;
 /// How long, and how often, a node looks for a change that the leader has made.
 const VIEW_WAIT: Duration = Duration::from_secs(2);
 const VIEW_POLL: Duration = Duration::from_millis(2);
+
+/// The same for the two epochs that begin before a new load is served.
+const FENCE_WAIT: Duration = Duration::from_secs(8);
+const FENCE_POLL: Duration = Duration::from_millis(100);
 
 fn body_of(load: &Load) -> wire::Load {
     wire::Load {
@@ -123,10 +128,10 @@ async fn change_asked(app: &App, asker: &Asker, body: &[u8]) -> Result<Response,
         .map_err(|error| bad_request(format!("the body is not a change of the load: {error}")))?;
     let was = change.was.clone().map(load_of).transpose()?;
     let becomes = change.becomes.clone().map(load_of).transpose()?;
-    // A leader of an older version could not even read the request.
-    if !learns(app, |view| view.level >= FeatureLevel::LOADING).await {
+    // Older nodes would neither run its batches, nor report which epochs they have closed.
+    if !learns(app, |view| view.level >= FeatureLevel::LOADS_ACROSS_SLOTS).await {
         return Err(conflict(
-            "an import needs feature level 9: finish the upgrade first",
+            "an import needs feature level 11: finish the upgrade first",
         ));
     }
     let request = RingRequest::SetLoad {
@@ -136,7 +141,29 @@ async fn change_asked(app: &App, asker: &Asker, body: &[u8]) -> Result<Response,
     let changed = app.database.change_ring(RequestId(0), request).await;
     changed.map_err(|error| Box::new(reply::admin_refused(&error)))?;
     learns(app, |view| view.load == becomes).await;
+    if let (None, Some(load)) = (&change.was, &becomes) {
+        wait_for_fence(app, load.id).await;
+    }
     Ok(reply::json(StatusCode::OK, &change.becomes))
+}
+
+/// Waits a while for this node to serve a new load, so that the first requests need no retries.
+async fn wait_for_fence(app: &App, id: u64) {
+    let is_refused = async || {
+        let options = RequestOptions {
+            load: Some(id),
+            ..RequestOptions::default()
+        };
+        let key = marker_key(0, 0);
+        let outcome = app.ask(Op::Get { key }, options).await;
+        matches!(outcome, Err(AskError::Request(RequestError::NotReady(_))))
+    };
+    let served = async {
+        while is_refused().await {
+            tokio::time::sleep(FENCE_POLL).await;
+        }
+    };
+    let _ = tokio::time::timeout(FENCE_WAIT, served).await;
 }
 
 pub(super) async fn batches(

@@ -47,4 +47,4 @@ pub use value::{Key, Kind, Piece, Sink};
 
 /// Changes whenever the same source would give other commands or positions. An import is resumed
 /// only by a program with the same number.
-pub const COMMANDS_FORMAT: u32 = 1;
+pub const COMMANDS_FORMAT: u32 = 2;

@@ -2,7 +2,8 @@
 //!
 //! Every command has a position: the number of the source's command in the high half, and its
 //! number among the commands made of that in the low half. A snapshot is the source's command zero.
-//! The commands for one slot form a lane, with one marker and at most one batch in flight.
+//! A loader's commands for one database, or for one partition of the Cluster port, form a lane. A
+//! lane has one marker, and at most one batch in flight.
 //!
 //! **Invariants**
 //!
@@ -20,7 +21,8 @@ use bytes::Bytes;
 use mds_commands::database::client_key;
 use mds_commands::marker_key;
 use mds_exec::{LoadBatch, Program};
-use mds_types::slot::slot_of;
+use mds_types::planted;
+use mds_types::slot::{partition_of, slots_of};
 
 use crate::builder::Command;
 use crate::cluster::scan_keyspace;
@@ -36,17 +38,19 @@ const BATCH_BYTES_MAX: usize = 512 * 1024;
 /// Failures do not make batches smaller than this: a small one does not fail because of its size.
 const RETRIED_COMMANDS_MIN: usize = 128;
 
-/// A request gets no further batch once it has this many bytes.
+/// A request gets no further batch once it has this many bytes or commands. Each key of a batch
+/// takes one of the 16,384 promises that a replica can hold.
 const REQUEST_BYTES: usize = 4 * 1024 * 1024;
+const REQUEST_COMMANDS: usize = 2_000;
 
-/// The bytes that all lanes of all loaders hold. The 16,384 lanes of the Cluster port need this
-/// much for batches of several commands.
-const BUFFER_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The bytes that all lanes of all loaders hold. With 256 partitions and short values, that makes
+/// batches of over a hundred commands.
+const BUFFER_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The memory that a word takes beside its bytes.
 const WORD_BYTES: usize = 64;
 
-/// A keyspace, a slot in it, and the number of one of the slot's markers.
+/// A keyspace, the slot of a marker in it, and the number of that marker.
 pub(crate) type LaneId = (Keyspace, u16, u16);
 
 struct Step {
@@ -86,7 +90,7 @@ pub struct Loader<'a> {
     pub(crate) records: Live<'a>,
     load: u64,
     pub(crate) keyspaces: Vec<Keyspace>,
-    /// Its number among the loaders that share a database.
+    /// Its number among the loaders of an import. No two of them have the same keys.
     number: u16,
     buffer_bytes_max: usize,
     lanes: BTreeMap<LaneId, Lane>,
@@ -132,11 +136,12 @@ impl<'a> Loader<'a> {
     }
 
     fn lane_of(&self, keyspace: Keyspace, key: &[u8]) -> LaneId {
-        match keyspace {
-            Some(_) => (keyspace, 0, self.number),
-            // Each slot has one source.
-            None => (keyspace, slot_of(key), 0),
-        }
+        let count = self.records.partition_count;
+        let slot = match keyspace {
+            Some(_) => 0,
+            None => slots_of(partition_of(key, count), count).0,
+        };
+        (keyspace, slot, self.number)
     }
 
     /// Adds a command whose keys are in the slot of `key`.
@@ -188,6 +193,7 @@ impl<'a> Loader<'a> {
         let mut attempts = 0;
         loop {
             let (mut sent, mut batches, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let mut commands = 0;
             let ids = match only {
                 Some(id) => self.waiting.range(id..=id),
                 None => self.waiting.range(..),
@@ -196,8 +202,8 @@ impl<'a> Loader<'a> {
                 let (batch, count, its_bytes) = self.batch(*id);
                 sent.push((*id, count));
                 batches.push((id.0, batch));
-                bytes += its_bytes;
-                if bytes >= REQUEST_BYTES {
+                (bytes, commands) = (bytes + its_bytes, commands + count);
+                if bytes >= REQUEST_BYTES || commands >= REQUEST_COMMANDS {
                     break;
                 }
             }
@@ -215,6 +221,13 @@ impl<'a> Loader<'a> {
 
     fn run(&self, batches: &[(Keyspace, LoadBatch)]) -> Result<Vec<Outcome>> {
         let outcomes = self.records.cluster.run(self.load, batches)?;
+        planted!(MarkerWrittenApart => for (sent, outcome) in batches.iter().zip(&outcomes) {
+            let marker = LoadBatch { commands: Vec::new(), ..sent.1.clone() };
+            let marker = [(sent.0, marker)];
+            while *outcome == Outcome::Applied
+                && matches!(self.records.cluster.run(self.load, &marker)?[..], [Outcome::Retry(_)])
+            {}
+        });
         match outcomes.len() == batches.len() {
             true => Ok(outcomes),
             false => Err(Error::Unavailable(
@@ -336,7 +349,8 @@ impl<'a> Loader<'a> {
         self.lanes.keys().copied()
     }
 
-    /// Deletes markers. Batches that are still on their way then find them elsewhere.
+    /// Deletes markers. A first batch that is still on its way could then run again, so the load
+    /// needs a new ID before any other key is written.
     pub(crate) fn delete_markers(&self, mut ids: Vec<LaneId>) -> Result<()> {
         let mut attempts = 0;
         while !ids.is_empty() {

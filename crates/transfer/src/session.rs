@@ -13,10 +13,15 @@
 //! 1. Keys are deleted only after the keyspaces were found empty while closed, or the user has
 //!    asked to replace them.
 //! 2. The keyspaces open only when they hold the whole source, or nothing.
-//! 3. A stage that must not meet a running loader begins with a new ID, which refuses that loader.
+//! 3. A stage that must not meet a running loader, or a delayed batch, begins with a new ID, which
+//!    refuses them. It is the next number: nodes tell by that that the keyspaces have stayed closed.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use mds_types::PartitionId;
 use mds_types::limits::SLOT_COUNT;
+use mds_types::slot::slots_of;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -63,9 +68,12 @@ impl Slots {
             return true;
         }
         let slot = mds_types::slot::slot_of(key);
-        self.0
-            .iter()
-            .any(|(first, last)| (*first..=*last).contains(&slot))
+        self.overlap((slot, slot))
+    }
+
+    fn overlap(&self, (from, to): (u16, u16)) -> bool {
+        let mut ranges = self.0.iter();
+        ranges.any(|(first, last)| *first <= to && from <= *last)
     }
 }
 
@@ -100,6 +108,9 @@ pub struct Note {
     pub stage: Stage,
     /// The masters, while they are followed.
     pub links: Vec<Link>,
+    /// The number of loaders that may have left markers.
+    #[serde(default)]
+    pub loaders: u16,
 }
 
 /// What a command wants to import.
@@ -132,7 +143,7 @@ pub struct Session<'a> {
 
 /// IDs fit the numbers of every JSON parser.
 fn id_from(number: u64) -> u64 {
-    xxh3_64(&number.to_be_bytes()) >> 11
+    xxh3_64(&number.to_be_bytes()) >> 12
 }
 
 impl<'a> Session<'a> {
@@ -192,8 +203,7 @@ impl<'a> Session<'a> {
             session.enter(Stage::Emptying, false)?;
         }
         if session.note.stage == Stage::Emptying {
-            session.empty()?;
-            session.enter(Stage::Loading, false)?;
+            session.start_loading()?;
         }
         Ok(session)
     }
@@ -212,6 +222,7 @@ impl<'a> Session<'a> {
             mapping: plan.mapping,
             stage: Stage::Closed,
             links: Vec::new(),
+            loaders: 0,
         };
         let mut databases: Vec<u8> = plan.keyspaces.iter().flatten().copied().collect();
         databases.sort_unstable();
@@ -261,14 +272,22 @@ impl<'a> Session<'a> {
         Loader::new(self.records(), self.keyspaces(), (number, count))
     }
 
+    /// Records that this many loaders are going to work, so that all their markers get deleted.
+    ///
+    /// # Errors
+    /// As [`Session::restart`].
+    pub fn expect_loaders(&mut self, count: u16) -> Result<()> {
+        if count <= self.note.loaders {
+            return Ok(());
+        }
+        self.note.loaders = count;
+        self.enter(self.note.stage, false)
+    }
+
     fn enter(&mut self, stage: Stage, has_new_id: bool) -> Result<()> {
         self.note.stage = stage;
         let load = Load {
-            id: if has_new_id {
-                id_from(self.load.id)
-            } else {
-                self.load.id
-            },
+            id: self.load.id + u64::from(has_new_id),
             note: serde_json::json!(self.note).to_string(),
             ..self.load.clone()
         };
@@ -288,7 +307,13 @@ impl<'a> Session<'a> {
         for keyspace in self.keyspaces() {
             loader.clear(keyspace, |_| true)?;
         }
-        loader.delete_markers(loader.lanes().collect())
+        loader.delete_markers(self.all_lanes(loader.lanes()))
+    }
+
+    fn start_loading(&mut self) -> Result<()> {
+        self.empty()?;
+        (self.note.links, self.note.loaders) = (Vec::new(), 1);
+        self.enter(Stage::Loading, true)
     }
 
     /// Deletes the imported keys, so that the import can restart from a new snapshot.
@@ -296,10 +321,8 @@ impl<'a> Session<'a> {
     /// # Errors
     /// The cluster is unavailable, or another command has changed the import.
     pub fn restart(&mut self) -> Result<()> {
-        self.note.links.clear();
         self.enter(Stage::Emptying, true)?;
-        self.empty()?;
-        self.enter(Stage::Loading, false)
+        self.start_loading()
     }
 
     /// Records that the snapshots of these masters are loaded.
@@ -312,11 +335,8 @@ impl<'a> Session<'a> {
     }
 
     fn checkpoint_lane(&self, link: u16) -> LaneId {
-        (
-            self.keyspaces().first().copied().flatten(),
-            0,
-            CHECKPOINTS + link,
-        )
+        let keyspace = self.keyspaces().first().copied().flatten();
+        (keyspace, 0, CHECKPOINTS + link)
     }
 
     /// The checkpoint of a master. `None` until its snapshot is loaded.
@@ -352,24 +372,28 @@ impl<'a> Session<'a> {
                 .try_for_each(|text| self.cluster.install_library(text))?;
             self.enter(Stage::Loaded, true)?;
         }
-        let mut lanes: Vec<LaneId> = loaders.iter().flat_map(Loader::lanes).collect();
-        if loaders.is_empty() {
-            lanes = self.all_lanes();
-        }
+        let lanes = self.all_lanes(loaders.iter().flat_map(Loader::lanes));
         self.loader(0, 1).delete_markers(lanes)?;
         self.open()
     }
 
-    fn all_lanes(&self) -> Vec<LaneId> {
-        let links = 0..self.note.links.len().max(1) as u16;
-        let mut lanes: Vec<LaneId> = links.clone().map(|it| self.checkpoint_lane(it)).collect();
-        for keyspace in self.keyspaces() {
-            match keyspace {
-                Some(_) => lanes.extend(links.clone().map(|link| (keyspace, 0, link))),
-                None => lanes.extend((0..SLOT_COUNT).map(|slot| (None, slot, 0))),
+    /// These lanes, and all others that may have a marker.
+    fn all_lanes(&self, known: impl Iterator<Item = LaneId>) -> Vec<LaneId> {
+        let (mut lanes, count) = (BTreeSet::from_iter(known), self.partition_count);
+        // An empty file closes no keyspace.
+        for number in (0..self.note.loaders).filter(|_| !self.keyspaces().is_empty()) {
+            lanes.insert(self.checkpoint_lane(number));
+            let link = self.note.links.get(usize::from(number));
+            let ranges = (0..count).map(|partition| slots_of(PartitionId(partition), count));
+            let ranges = ranges.filter(|range| link.is_none_or(|it| it.slots.overlap(*range)));
+            for keyspace in self.keyspaces() {
+                match keyspace {
+                    Some(_) => lanes.extend([(keyspace, 0, number)]),
+                    None => lanes.extend(ranges.clone().map(|(first, _)| (None, first, number))),
+                }
             }
         }
-        lanes
+        lanes.into_iter().collect()
     }
 
     /// Deletes all that was loaded, and opens the keyspaces.
@@ -379,7 +403,6 @@ impl<'a> Session<'a> {
     pub fn abort(mut self) -> Result<()> {
         if self.note.stage != Stage::Closed {
             self.enter(Stage::Aborting, true)?;
-            self.loader(0, 1).delete_markers(self.all_lanes())?;
             self.empty()?;
         }
         self.open()

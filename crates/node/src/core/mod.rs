@@ -173,6 +173,7 @@ pub struct Core {
     traces: Traces,
     pulse: Pulse,
     readiness: Readiness,
+    fence: loading::Fence,
     disks: Disks,
     stats: CoreStats,
 }
@@ -190,6 +191,7 @@ impl Core {
         Core {
             config,
             rings,
+            fence: loading::Fence::default().after(&view),
             view,
             clock,
             time,
@@ -250,6 +252,7 @@ impl Core {
         let epoch_before = self.view.epoch;
         let floors_before = std::mem::replace(&mut self.view, view).floors.clone();
         self.rings.adopt(self.view.rings.clone());
+        self.fence = self.fence.after(&self.view);
         self.time.on_ring(&self.rings, self.view.me);
         // The clocks of as many as agree on an epoch had reached its floor.
         self.time.note_stored(self.view.floors.latest());
@@ -398,8 +401,12 @@ impl Core {
             self.sequencers.on_ledger(ledger.clone());
         }
         self.on_sequenced(now, std::mem::take(&mut done.sequenced));
+        let closed = self.closed_epoch();
         let (sync, mut desk) = self.anti_entropy(now);
         sync.on_store_done(&mut desk, &mut done);
+        if self.view.load.is_some() && self.closed_epoch() > closed {
+            self.send_pongs(now);
+        }
         let cleanup = &mut self.proposer.cleanup;
         cleanup.on_blocked(now, std::mem::take(&mut done.kept_out));
         if let Some(left_over) = done.left_over.take() {
@@ -625,7 +632,11 @@ impl Core {
 
     /// What there is to tell those that lead a change of the ring, if it is something new.
     pub fn take_ring_report(&mut self) -> Option<RingReport> {
-        let sequences = (self.has_joint_batches(), self.sequencers.wanted_epoch());
+        let wanted = self.sequencers.wanted_epoch();
+        let sequences = (
+            self.has_joint_batches(),
+            wanted.max(self.fence.wanted_epoch()),
+        );
         self.sync
             .take_ring_report(&self.rings, self.view.me, sequences)
     }

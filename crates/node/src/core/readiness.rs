@@ -53,6 +53,8 @@ pub(super) struct Readiness {
 struct Reported {
     /// The latest epoch that the peer is known to be in.
     epoch: Epoch,
+    /// The latest epoch that it is known to have closed.
+    closed: Epoch,
     /// False until it has said so on the current link.
     is_ready: bool,
 }
@@ -255,11 +257,33 @@ impl Core {
         }
     }
 
+    /// The latest epoch that this node has durably closed.
+    pub(super) fn closed_epoch(&self) -> Epoch {
+        self.sync.ledger().map_or(Epoch(0), |ledger| ledger.closed)
+    }
+
+    /// Whether every reachable member has left this epoch, and the replicas that have closed it
+    /// form a read quorum and a write quorum of every partition.
+    pub(super) fn is_epoch_over(&self, epoch: Epoch) -> bool {
+        let reported = |node| self.readiness.peers.get(&node).copied().unwrap_or_default();
+        let has_closed = |node| match node == self.view.me {
+            true => self.closed_epoch() >= epoch,
+            false => reported(node).closed >= epoch,
+        };
+        let mut reachable = self.links.usable();
+        reachable.all(|it| reported(it).epoch > epoch || !self.view.members.contains_key(&it)) && {
+            let (rings, here) = (&self.rings, self.view.epoch);
+            let lacking = unserved(rings, &self.readiness.reaches(rings, here, has_closed));
+            lacking.reads == 0 && lacking.writes == 0
+        }
+    }
+
     /// What this node reports about itself.
     pub(super) fn pong(&self, now: Now, id: u64) -> Pong {
         Pong {
             id,
             epoch: self.view.epoch.0,
+            closed_epoch: self.closed_epoch().0,
             is_unfit: !self.readiness.is_ready,
             disk_level: self.disks.number(self.view.me),
             reply_delay_us: self.keyspace.delayed.delay_us(self.view.me),
@@ -278,7 +302,9 @@ impl Core {
     pub(super) fn on_pong(&mut self, now: Now, from: NodeId, pong: &Pong) {
         self.links.answered(from);
         self.readiness.heard_epoch(from, Epoch(pong.epoch));
-        self.readiness.peers.entry(from).or_default().is_ready = !pong.is_unfit;
+        let reported = self.readiness.peers.entry(from).or_default();
+        reported.is_ready = !pong.is_unfit;
+        reported.closed = reported.closed.max(Epoch(pong.closed_epoch));
         self.disks.hear(from, pong.disk_level);
         self.keyspace.delayed.set_delay(from, pong.reply_delay_us);
         self.time.on_pong(now, from, pong, &mut self.clock);

@@ -142,7 +142,8 @@ impl Submit for Core {
 
 impl Core {
     pub(super) fn resubmit(&mut self, now: Now, request: Request, tag: Tag, deadline_ns: u64) {
-        if let Some(error) = super::loading::refusal(&self.view, &request) {
+        let refusal = super::loading::refusal(&self.view, &request);
+        if let Some(error) = refusal.or_else(|| request.options.load.and_then(|_| self.fenced())) {
             return self.finish(now, now.mono_ns, &request.op, tag, Err(error));
         }
         // A replica that is slow to acknowledge must not fill the table with writes that are long
@@ -163,7 +164,8 @@ impl Core {
                 return self.begin_write(now, request, tag, deadline_ns);
             }
             Op::Update { keys, program } => {
-                let submitted = check_keys(keys, self.view.level).and_then(|keys| {
+                let partitions = program.load().map(|_| self.rings.partition_count());
+                let submitted = check_keys(keys, level, partitions).and_then(|keys| {
                     self.coordinating()?;
                     self.with_proposer(now, |proposer, cx| {
                         proposer.submit_for_client(cx, keys, program, tag, deadline_ns)
@@ -190,7 +192,7 @@ impl Core {
                     }
                     Ok(())
                 };
-                check_keys(keys, level).and_then(block).err()
+                check_keys(keys, level, None).and_then(block).err()
             }
             Op::Get { key } => self
                 .begin_read(now, key, &request.options, tag, deadline_ns)

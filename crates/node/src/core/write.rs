@@ -328,6 +328,9 @@ impl Core {
         else {
             return self.with_proposer(now, |it, cx| it.run_in_round(cx, submission));
         };
+        if let Some(error) = super::loading::refusal_to_write(&self.view, &key, None) {
+            return self.reply(now, submission.caller, Err(error));
+        }
         let asked_w = Some(submission.write_quorum).filter(|asked| *asked > 0);
         let options = RequestOptions {
             write_quorum: asked_w,

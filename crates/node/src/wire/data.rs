@@ -235,6 +235,9 @@ pub struct Pong {
     /// Its garbage collection is behind: replies to writes in its partitions should wait this long.
     #[prost(uint32, tag = "8")]
     pub reply_delay_us: u32,
+    /// The latest epoch that it has durably closed; 0 if it does not say.
+    #[prost(uint64, tag = "9")]
+    pub closed_epoch: u64,
 }
 
 /// Hand a message to the clients of yours that listen. It has no answer.

@@ -144,6 +144,7 @@ fn a_message_of_a_newer_node_is_skipped() {
         stamping_us: 7,
         disk_level: 2,
         reply_delay_us: 0,
+        closed_epoch: 2,
     };
     encode(&Message::Pong(pong), &mut stream);
     assert_eq!(decode_all(&mut stream).unwrap(), [Message::Pong(pong)]);
@@ -252,6 +253,7 @@ fn one_of_each() -> Vec<Message> {
             stamping_us: 5,
             disk_level: 0,
             reply_delay_us: 0,
+            closed_epoch: 0,
         }),
         Message::Roots(Roots {
             id: 1,

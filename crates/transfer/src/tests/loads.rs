@@ -32,7 +32,7 @@ fn every_command_takes_effect_once_however_often_an_import_is_interrupted() {
     let mut crashes = 0;
     for seed in 0..40 {
         let mut random = SplitMix64::new(seed);
-        let mapping = if seed % 20 == 0 {
+        let mapping = if seed % 4 == 0 {
             Mapping::Into(None)
         } else {
             Mapping::All
@@ -56,13 +56,6 @@ fn every_command_takes_effect_once_however_often_an_import_is_interrupted() {
         while let Err(error) = import(&troubled, &rules, &file) {
             assert_eq!(error, Error::Unavailable("crash".to_owned()), "seed {seed}");
             crashes += 1;
-            // Deleting the markers of all slots takes too many calls to get past the crashes.
-            if Session::current(&troubled)
-                .unwrap()
-                .is_some_and(|it| it.note().stage == Stage::Loaded)
-            {
-                troubled.lock().faults = None;
-            }
         }
         assert_eq!(
             as_json_lines(&troubled),

@@ -22,7 +22,7 @@ use mds_types::{Body, NodeId, Record, TopologyVersion, Version};
 
 use super::evaluate::has_pages;
 use super::round::Round;
-use super::submission::Queued;
+use super::submission::{Queued, refusal_by_load};
 use super::{Context, Proposer};
 
 /// The approximate size of an entry besides its key and value.
@@ -201,7 +201,7 @@ impl Proposer {
         let Some(hlc) = last.record.version.hlc.successor() else {
             return false;
         };
-        if !may_stamp || !is_current || !are_new {
+        if !may_stamp || !is_current || !are_new || refusal_by_load(cx, &round.commands).is_some() {
             return false;
         }
         // A batch that changes nothing needs a prepare, to read what a majority holds now.

@@ -11,7 +11,7 @@ use mds_types::{Epoch, NodeId, Version, planted};
 use super::decide::Decision;
 use super::evaluate::Ran;
 use super::round::{Phase, Round};
-use super::submission::bytes_of;
+use super::submission::{bytes_of, refusal_by_load};
 use super::{Context, Proposer};
 use crate::api::RequestError;
 use crate::core::exchange::{Promises, Rejection, ReplicaRequest};
@@ -93,6 +93,9 @@ impl Round {
 impl Proposer {
     /// Sends a prepare with a new ballot to all acceptors.
     pub(super) fn prepare(&mut self, cx: &mut Context<'_>, round: &mut Round) {
+        if let Some(error) = refusal_by_load(cx, &round.commands) {
+            return self.finish(cx, round, Err(error));
+        }
         // A ballot below an earlier attempt would find it lost, and then lose against it.
         let attempted = round.newest_attempt();
         let above = attempted.unwrap_or_default().max(round.preempted_by);

@@ -1,13 +1,15 @@
 //! A request to the proposer: what is to be done on which keys, and who gets the reply.
 
 use bytes::Bytes;
-use mds_types::slot::slot_of;
+use mds_types::limits::SLOT_COUNT;
+use mds_types::slot::partition_of;
 use mds_types::{FeatureLevel, Version};
 
 use super::evaluate::{Program, Reply};
 use super::{Attempt, Context, Output, Proposer, reply_to_peer};
 use crate::api::{Now, RequestError, Tag};
 use crate::core::LinkId;
+use crate::core::loading::refusal_to_write;
 use crate::core::requests::{OpKind, check_key};
 
 /// The most keys in one round.
@@ -149,18 +151,29 @@ impl Queued {
     }
 }
 
+/// Why a load keeps one of these commands from getting a version.
+pub(super) fn refusal_by_load(cx: &Context<'_>, commands: &[Queued]) -> Option<RequestError> {
+    let refusal = |it: &Queued| match it.submission.operation {
+        Operation::Recover => None,
+        _ => refusal_to_write(cx.view, it.submission.keys.first()?, it.program()),
+    };
+    commands.iter().find_map(refusal)
+}
+
 /// The share of these commands of the bytes in flight.
 pub(super) fn bytes_of(commands: &[Queued]) -> usize {
     commands.iter().map(|queued| queued.bytes).sum()
 }
 
-/// Sorts the keys of a command and removes duplicates.
+/// Sorts the keys of a command and removes duplicates. They must be in one slot, or if the number
+/// of `partitions` is given, in one partition.
 ///
 /// # Errors
 /// If one round cannot have these keys, or the cluster's feature level has no Paxos.
 pub(in crate::core) fn check_keys(
     keys: &[Bytes],
     level: FeatureLevel,
+    partitions: Option<u16>,
 ) -> Result<Vec<Bytes>, RequestError> {
     keys.iter().try_for_each(check_key)?;
     let mut keys = keys.to_vec();
@@ -173,7 +186,8 @@ pub(in crate::core) fn check_keys(
     if keys.len() > KEYS_MAX {
         return Err(too_many_keys());
     }
-    if keys[1..].iter().any(|key| slot_of(key) != slot_of(first)) {
+    let group_of = |key| partition_of(key, partitions.unwrap_or(SLOT_COUNT));
+    if keys[1..].iter().any(|key| group_of(key) != group_of(first)) {
         return refuse("all keys of a command must be in the same hash slot");
     }
     if level < FeatureLevel::VOTES {

@@ -17,7 +17,9 @@ use super::run::{Effects, Ran, Run, RunDone, Stop};
 use super::sessions::Verdict;
 use super::term::{End, Phase, Term, refuse};
 use crate::api::RequestError;
+use crate::core::CLOSED_BEHIND;
 use crate::core::hinting::keep_hint;
+use crate::core::loading::{is_loading, refusal_to_write};
 use crate::core::paxos::environment_at;
 use crate::core::rings::Replicas;
 use crate::core::write::unavailable;
@@ -113,6 +115,16 @@ impl Late {
     }
 }
 
+/// Why a load keeps a command from running.
+fn refusal_by_load(cx: &Scope<'_>, command: &Command) -> Option<RequestError> {
+    let program = match &command.action {
+        Action::Run(program) => Some(program),
+        Action::Write { .. } => None,
+        Action::Get | Action::Touch | Action::Barrier => return None,
+    };
+    refusal_to_write(cx.view, command.keys.first()?, program)
+}
+
 impl Term {
     /// Runs the commands that wait.
     pub(super) fn begin_run(&mut self, cx: &mut Scope<'_>, local: &Local) {
@@ -160,6 +172,7 @@ impl Term {
                 }
                 Verdict::Repeat(answer) => entry.work = Err(answer),
                 Verdict::Run => {
+                    let refusal = |it| refusal_by_load(cx, it).or_else(|| refusal(it));
                     if let Some(error) = entry.work.as_deref().ok().and_then(refusal) {
                         entry.work = Err(Err(error));
                     }
@@ -212,6 +225,14 @@ impl Term {
             return;
         };
         if run.wants_stamp {
+            // The run must not be stamped with an epoch in which its database is closed by a load.
+            if !run.is_loading && is_loading(cx.view, &prefix(cx.database)) {
+                return self.end = Some(End::Successor(cx.view.me));
+            }
+            if self.head.epoch.0 >= cx.view.epoch.0 + CLOSED_BEHIND {
+                let why = "the sequencer of the database does not know the current epoch yet";
+                return self.fail(RequestError::NotReady(why.to_owned()));
+            }
             match cx.new_ballot(run.top()) {
                 Ok(Some((stamp, epoch))) => run.set_stamp(stamp, epoch.max(self.head.epoch)),
                 Ok(None) if cx.now.mono_ns < *since_ns + STAMP_NS_MAX => return,

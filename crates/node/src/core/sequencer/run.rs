@@ -123,7 +123,7 @@ pub struct Run {
     /// Commands are executed one by one, because a group of them has exceeded a limit.
     is_careful: bool,
     /// An import fills the database, and nothing in it expires.
-    is_loading: bool,
+    pub(super) is_loading: bool,
     environment: Environment,
     pages: PageCache,
     memory: Memory,

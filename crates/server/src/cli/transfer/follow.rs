@@ -157,6 +157,7 @@ fn follow(
     if !session.is_resumed {
         directory.clear()?;
     }
+    session.expect_loaders(masters.len() as u16)?;
     let (is_stopped, mut followers) = (AtomicBool::new(false), Vec::new());
     for (number, master) in (0..).zip(masters) {
         followers.push(Follower::new(

@@ -15,6 +15,7 @@ mod dry_run;
 mod expiry;
 mod worker;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -302,11 +303,12 @@ impl Ran {
             return Some(Decision::ReadPages(unread));
         }
         // Garbage collection may have brought keys of other slots of the partition into the round.
-        let named = round
-            .commands
-            .iter()
-            .flat_map(|it| it.submission.keys.first());
-        let slots: Vec<u16> = named.map(|key| slot_of(key)).collect();
+        let named = round.commands.iter().flat_map(|it| {
+            let is_load = it.program().and_then(Program::load).is_some();
+            let keys = it.submission.keys.iter();
+            keys.take(if is_load { usize::MAX } else { 1 })
+        });
+        let slots: BTreeSet<u16> = named.map(|key| slot_of(key)).collect();
         if missing.iter().any(|key| !slots.contains(&slot_of(key))) {
             return refuse("Script attempted to access a non local key in a cluster node");
         }
