@@ -187,7 +187,11 @@ fn a_value_that_changes_while_it_is_exported_is_whole_or_reported() {
 fn an_outage_does_not_leave_the_batches_tiny() {
     let cluster = Fake::default();
     cluster.lock().outages = 20;
-    import(&cluster, &Rules::default(), &aof(&"INCR n;".repeat(1_000))).unwrap();
+    let rules = Rules {
+        mapping: Mapping::Into(Some(0)),
+        ..Rules::default()
+    };
+    import(&cluster, &rules, &aof(&"INCR n;".repeat(1_000))).unwrap();
     assert_eq!(cluster.ask(Some(0), "GET n"), Reply::text("1000"));
     assert!(cluster.lock().rounds < 12);
 }
