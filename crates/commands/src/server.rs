@@ -280,11 +280,11 @@ const CLIENT: &[Spec] = commands! { Connection:
 };
 
 pub(crate) const SERVER: &[Spec] = commands! { Server:
-    "DBSIZE" 1 [READONLY FAST DEFERRED] NO_KEYS, "Counts the keys; reads every partition",
+    "DBSIZE" 1 [READONLY FAST DEFERRED] NO_KEYS, "Counts the keys",
         handler: Handler::DbSize, categories: &[Acl::KEYSPACE];
-    "FLUSHDB" -1 [WRITE DEFERRED] NO_KEYS, "Deletes the keys of the database; not atomic",
+    "FLUSHDB" -1 [WRITE DEFERRED] NO_KEYS, "Deletes the keys of the database",
         handler: Handler::FlushDb, categories: &[Acl::KEYSPACE, Acl::DANGEROUS];
-    "FLUSHALL" -1 [WRITE DEFERRED] NO_KEYS, "Deletes the keys of all databases; not atomic",
+    "FLUSHALL" -1 [WRITE DEFERRED] NO_KEYS, "Deletes the keys of all databases",
         handler: Handler::FlushAll, categories: &[Acl::KEYSPACE, Acl::DANGEROUS];
     "TIME" 1 [ANYTIME FAST] NO_KEYS => time, "Returns the Unix time in seconds and microseconds",
         handler: Handler::Time;

@@ -176,6 +176,8 @@ impl App {
             | Op::Await { .. }
             | Op::Scan { .. }
             | Op::Count { .. }
+            | Op::Flush { .. }
+            | Op::Size { .. }
             | Op::Survey(_) => Duration::ZERO,
         };
         let patience = turn_wait + Duration::from_millis(timeout_ms.into()) + limits::ANSWER_GRACE;

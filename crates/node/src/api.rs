@@ -123,6 +123,17 @@ pub enum Op {
         /// Only keys that begin so.
         prefix: Bytes,
     },
+    /// Delete all keys of a database in one step. It needs feature level 11.
+    Flush {
+        /// The database.
+        database: u8,
+    },
+    /// The number of keys in a database, as its sequencer counts them. The reply is nil while that
+    /// number is unknown. It needs feature level 11.
+    Size {
+        /// The database.
+        database: u8,
+    },
     /// Only look: there is no quorum, nothing is repaired, and nobody counts it.
     Survey(Survey),
 }

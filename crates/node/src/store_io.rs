@@ -19,6 +19,7 @@
 
 mod batch;
 mod flush;
+mod flushes;
 mod garbage;
 mod hints;
 mod orders;
@@ -41,6 +42,7 @@ use mds_types::{ClusterId, Epoch, EpochFloors, Hlc, PartitionId, Record};
 
 pub use batch::{EndedVote, Merge, MergeResult, ReplyTo, StoreBatch, StoreDone, Ticket};
 pub use flush::{Flushed, flush};
+pub use flushes::Flushes;
 pub use garbage::{Candidate, Cost, GarbageAnswer, GarbageQuery, Orphans};
 pub use hints::{HINT_BATCH_BYTES_MAX, HINT_SYNC_EVERY_MS};
 pub use orders::{LedgerOrder, ROWS_JOINED_MAX};

@@ -59,7 +59,12 @@ impl RespFront {
             Op::Get { key } => (std::slice::from_ref(key), false),
             Op::Put { key, .. } | Op::Delete { key } => (std::slice::from_ref(key), true),
             Op::Update { keys, .. } => (&keys[..], true),
-            Op::Await { .. } | Op::Scan { .. } | Op::Count { .. } | Op::Survey(_) => return,
+            Op::Await { .. }
+            | Op::Scan { .. }
+            | Op::Count { .. }
+            | Op::Flush { .. }
+            | Op::Size { .. }
+            | Op::Survey(_) => return,
         };
         if self.shared.hot_keys.takes_next() {
             let keys = keys.iter().map(|key| (&key[..], is_write));

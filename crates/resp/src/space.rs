@@ -89,8 +89,7 @@ impl Space {
                 partition: partition_of(&prefix(number), partition_count),
                 prefix: Bytes::copy_from_slice(&prefix(number)),
             },
-            // No client of Redis' protocol can ask for one.
-            survey @ Op::Survey(_) => survey,
+            Op::Flush { .. } | Op::Size { .. } | Op::Survey(_) => op,
         }
     }
 

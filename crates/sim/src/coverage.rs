@@ -127,7 +127,7 @@ const OPERATOR_STATES: [&str; 1] = ["node replaced"];
 
 /// What every such batch with Redis clients reaches. Its runs are short, so it is not asked for
 /// the lists above.
-const RESP_STATES: [&str; 15] = [
+const RESP_STATES: [&str; 16] = [
     "Cluster port serializable",
     "single port serializable",
     "transaction committed",
@@ -135,6 +135,7 @@ const RESP_STATES: [&str; 15] = [
     "watched transaction aborted",
     "script run",
     "blocking pop served",
+    "database flushed",
     "stream entry delivered",
     "expired key collected",
     "orphaned page collected",

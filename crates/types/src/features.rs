@@ -84,7 +84,7 @@ impl FeatureLevel {
     /// A sequencer orders all commands of a database.
     pub const SEQUENCER: FeatureLevel = FeatureLevel(10);
 
-    /// One record flushes a database, and batches count its keys.
+    /// One batch flushes a database, and batches carry the number of its keys.
     pub const FLUSH_MARKS: FeatureLevel = FeatureLevel(11);
 
     /// Replicas pin a cut for a backup, and the cluster records its last backup.

@@ -279,18 +279,12 @@ mutations! {
     FlushIgnored,
     /// A quorum read ignores a pending batch that flushes the database.
     PendingFlushIgnored,
-    /// A flushed record is removed before the epoch of the flush is settled.
-    FlushedRemovedEarly,
     /// A sequencer proposes a batch of an earlier epoch than the batch before it.
     BatchEpochFalls,
-    /// A forwarded command runs although the one before it has not arrived.
-    CommandSkipped,
     /// The commands of a restarted node are mistaken for those of its earlier run.
     BootIgnored,
     /// A partition copy starts while its source has a pending batch.
     CopyIgnoresPending,
-    /// A replica that may have lost unsynced batches starts without a gap.
-    UncleanStopLeavesNoGap,
 
     /// A cut is read although a replica's hold had ended before the release.
     HoldUnconfirmed,
@@ -412,6 +406,11 @@ impl Mutation {
                 | Mutation::OneStampPerBatch
                 | Mutation::IntentsNotRewritten
                 | Mutation::ReadyWithoutBatch
+| Mutation::BatchEpochFalls
+| Mutation::BootIgnored
+                // `crates/node/src/core/tests/flushes.rs` has these.
+| Mutation::FlushIgnored
+| Mutation::PendingFlushIgnored
         )
     }
 }

@@ -44,9 +44,6 @@ bitflags! {
         /// It is quick and changes only its key, so it can share a Paxos round with its neighbours
         /// in a pipeline.
         const BATCH = 1 << 16;
-        /// It adds to a queue, so it waits for the earlier writes of its pipeline: a consumer must
-        /// find the data that the element refers to.
-        const HANDOVER = 1 << 17;
         /// Its `BY` and `GET` patterns may read keys that it does not name.
         const KEY_PATTERNS = 1 << 18;
         /// After `MULTI` it runs at once and is not queued.

@@ -479,11 +479,11 @@ fn lpos(call: &mut Call<'_>) -> Outcome {
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { List:
-    "LPUSH" -3 [WRITE DENYOOM FAST BATCH HANDOVER] key(W) => lpush, "Adds elements at the head";
-    "RPUSH" -3 [WRITE DENYOOM FAST BATCH HANDOVER] key(W) => rpush, "Adds elements at the tail";
-    "LPUSHX" -3 [WRITE DENYOOM FAST BATCH HANDOVER] key(W) => lpushx,
+    "LPUSH" -3 [WRITE DENYOOM FAST BATCH] key(W) => lpush, "Adds elements at the head";
+    "RPUSH" -3 [WRITE DENYOOM FAST BATCH] key(W) => rpush, "Adds elements at the tail";
+    "LPUSHX" -3 [WRITE DENYOOM FAST BATCH] key(W) => lpushx,
         "Adds elements at the head of an existing list";
-    "RPUSHX" -3 [WRITE DENYOOM FAST BATCH HANDOVER] key(W) => rpushx,
+    "RPUSHX" -3 [WRITE DENYOOM FAST BATCH] key(W) => rpushx,
         "Adds elements at the tail of an existing list";
     "LPOP" -2 [WRITE FAST BATCH] key(RW) => lpop, "Pops elements from the head";
     "RPOP" -2 [WRITE FAST BATCH] key(RW) => rpop, "Pops elements from the tail";

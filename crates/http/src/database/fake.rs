@@ -370,6 +370,9 @@ impl State {
                 });
                 Outcome::Requests(told.collect())
             }
+            Op::Flush { .. } | Op::Size { .. } => {
+                panic!("only Redis clients ask for {:?}", request.op)
+            }
             Op::Count { partition, prefix } => {
                 let count = self.partition_count();
                 let is_meant = |key: &&Bytes| {

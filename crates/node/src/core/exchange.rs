@@ -13,7 +13,7 @@ use mds_types::{Census, Epoch, Hlc, NodeId, PartitionId, Record, TopologyVersion
 use super::survey::{Inquiry, SurveyAnswer};
 use super::{Core, Direction, LinkId};
 use crate::api::Now;
-use crate::store_io::ReplyTo;
+use crate::store_io::{Flushes, ReplyTo};
 use crate::wire::{
     Accept, AcceptedRecord, Ballot, BallotAction, Descent, Get, GetReply, Message, Promise,
     PromisedKey, Purpose, Put, PutReply, Scan, ScanReply, Status, Trace, TraceReply,
@@ -93,6 +93,8 @@ pub(crate) struct Reading {
     pub(super) is_tied: bool,
     /// Only the sequencer of its database knows whether the record is current.
     pub(super) is_pending: bool,
+    /// The last flush of its database.
+    pub(super) flushed: Hlc,
 }
 
 impl ReplicaRequest {
@@ -220,6 +222,7 @@ pub(crate) struct ReplicaPage {
     pub(super) more: bool,
     /// The replica's watermark of the partition, from before it read the page.
     pub(super) settled: Epoch,
+    pub(super) flushes: Flushes,
 }
 
 /// The binary form of a record, made at most once for all the replicas it goes to.
@@ -523,6 +526,7 @@ impl Core {
                     settled: Epoch(reply.settled),
                     is_tied: reply.is_tied,
                     is_pending: reply.is_pending,
+                    flushed: Hlc(reply.flushed),
                 };
                 let reading = match reply.record.map(record) {
                     None => ReplicaReply::Get(status_of(reply.status), reading),
@@ -552,6 +556,7 @@ impl Core {
                     let page = ReplicaPage {
                         records,
                         more: reply.more,
+                        flushes: Flushes::from_wire(reply.flushes),
                         settled: Epoch(reply.settled),
                     };
                     (reply.id, ReplicaReply::Page(status, page))
@@ -678,6 +683,7 @@ fn to_wire(id: u64, reply: ReplicaReply) -> Message {
             settled: reading.settled.0,
             is_tied: reading.is_tied,
             is_pending: reading.is_pending,
+            flushed: reading.flushed.0,
             moments: None,
         }),
         ReplicaReply::Page(status, page) => Message::ScanReply(ScanReply {
@@ -685,6 +691,7 @@ fn to_wire(id: u64, reply: ReplicaReply) -> Message {
             status: status as i32,
             records: page.records.iter().map(encode).collect(),
             more: page.more,
+            flushes: page.flushes.to_wire(),
             settled: page.settled.0,
             ..ScanReply::default()
         }),

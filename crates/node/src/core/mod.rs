@@ -74,6 +74,7 @@ mod tests;
 mod timekeeping;
 mod trace;
 mod turns;
+mod upgrade;
 mod write;
 
 use std::collections::VecDeque;

@@ -14,7 +14,8 @@
 //! again; if that vote does not come to an end, it holds one itself.
 //!
 //! A read of a key that a pending batch writes goes to the [sequencer](super::sequencer), which
-//! alone knows whether the batch is committed.
+//! alone knows whether the batch is committed. So does a read that finds a record from before a
+//! flush, because the sequencer replaces that with a tombstone, whose version `WATCH` can rely on.
 //!
 //! "Absent" is an answer. An expired or deleted key is a record like any other here; only the
 //! client sees it as absent.
@@ -23,8 +24,9 @@ use bytes::Bytes;
 use mds_commands::FieldTimes;
 use mds_commands::database::database_of;
 use mds_protocol::quorum::{Outcome as Quorum, ReadQuorum, ReplicaSet, check_quorum};
+use mds_protocol::sequence::is_flushed;
 use mds_types::planted;
-use mds_types::{ClusterConfig, FeatureLevel, NodeId, Record, TopologyVersion, Version};
+use mds_types::{ClusterConfig, FeatureLevel, Hlc, NodeId, Record, TopologyVersion, Version};
 
 use super::exchange::{Encoded, Reading, ReplicaRequest};
 use super::loading::{before_any_expiry, is_loading};
@@ -76,6 +78,8 @@ pub(super) struct ReadOp {
     refused_future: Option<usize>,
     /// A replica is not certain that what it has shown is decided.
     is_tied: bool,
+    /// The last flush of its database that one of its replicas knows of.
+    flushed: Hlc,
     /// From then on, who shows something from the future counts as failed.
     passes_future_over: bool,
     /// What it answers has to be the newest of a majority.
@@ -175,6 +179,7 @@ impl Core {
             kept_out: None,
             refused_future: None,
             is_tied: false,
+            flushed: Hlc(0),
             passes_future_over: false,
             is_strict: self.view.level >= FeatureLevel::VOTES
                 && self.rings.is_majority(|config| {
@@ -306,6 +311,7 @@ impl Core {
             settled,
             is_tied,
             is_pending,
+            flushed,
         } = reading;
         if (is_pending || is_tied) && self.leave_to_sequencer(now, id, is_pending) {
             return;
@@ -338,6 +344,9 @@ impl Core {
             self.stats.clock_skew_refusals += 1;
         }
         op.is_tied |= is_tied;
+        op.flushed = op
+            .flushed
+            .max(planted!(FlushIgnored => Hlc(0), else flushed));
         op.quorum.answer_settled(index, record, settled);
         if from != me {
             let (mean_us, deviation_us) = self.hedging.latency_us;
@@ -485,6 +494,17 @@ impl Core {
                     let short = op.quorum.hopeless().unwrap_or(op.quorum.shortfall());
                     return self.end_read(now, id, Err(unavailable(short)));
                 }
+                Quorum::Met
+                    if op
+                        .quorum
+                        .newest()
+                        .is_some_and(|it| is_flushed(it, op.flushed)) =>
+                {
+                    if !self.leave_to_sequencer(now, id, true) {
+                        self.end_read(now, id, Ok(visible(None, now)));
+                    }
+                    return;
+                }
                 Quorum::Met if op.quorum.may_answer(op.write_quorum) => {
                     let (started, newest) = (op.started, op.quorum.newest().cloned());
                     let is_stale = op.repairing.is_none() && !op.quorum.stale().is_empty();
@@ -540,8 +560,8 @@ impl Core {
         Ok(visible(record, now))
     }
 
-    /// Leaves a read to the sequencer of its key's database, because a replica has a pending batch
-    /// or a write intent on the key. False if there is none, or if a weak read could not reach it.
+    /// Leaves a read to the sequencer of its key's database, because a batch or a write intent
+    /// concerns the key. False if there is none, or if a weak read could not reach it.
     fn leave_to_sequencer(&mut self, now: Now, id: u64, is_pending: bool) -> bool {
         let Some(Pending::Read(op)) = self.pending.get(id) else {
             return false;

@@ -416,6 +416,7 @@ impl Core {
                     settled,
                     is_tied,
                     is_pending,
+                    flushed,
                 }),
             ) => {
                 if let Some(record) = &record {
@@ -426,6 +427,7 @@ impl Core {
                     settled,
                     is_tied,
                     is_pending,
+                    flushed,
                 };
                 ReplicaReply::Get(Status::Ok, reading)
             }
@@ -435,12 +437,14 @@ impl Core {
                     records,
                     more,
                     settled,
+                    flushes,
                 }),
             ) => {
                 let page = ReplicaPage {
                     records,
                     more,
                     settled,
+                    flushes,
                 };
                 ReplicaReply::Page(Status::Ok, page)
             }

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_commands::{Events, PageCache};
 use mds_protocol::Placement;
-use mds_types::NodeId;
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::planted;
+use mds_types::{FeatureLevel, NodeId};
 
 use super::paxos::{Operation, Submission, check_keys};
 use super::turns::TURN_WAIT_MS_MAX;
@@ -42,8 +42,8 @@ impl OpKind {
             Op::Get { .. } => Some(OpKind::Get),
             Op::Put { .. } => Some(OpKind::Put),
             Op::Delete { .. } => Some(OpKind::Delete),
-            Op::Update { .. } | Op::Await { .. } => Some(OpKind::Update),
-            Op::Scan { .. } | Op::Count { .. } => Some(OpKind::Scan),
+            Op::Update { .. } | Op::Await { .. } | Op::Flush { .. } => Some(OpKind::Update),
+            Op::Scan { .. } | Op::Count { .. } | Op::Size { .. } => Some(OpKind::Scan),
             Op::Survey(_) => None,
         }
     }
@@ -218,6 +218,10 @@ impl Core {
                 let prefix = prefix.clone();
                 self.begin_count(now, *partition, prefix, tag, deadline_ns)
                     .err()
+            }
+            Op::Flush { .. } | Op::Size { .. } => {
+                let why = format!("this needs feature level {}", FeatureLevel::FLUSH_MARKS);
+                Some(RequestError::NotReady(why))
             }
             Op::Survey(survey) => self.begin_survey(now, survey, tag, deadline_ns).err(),
         };

@@ -24,6 +24,7 @@ use super::requests::OpKind;
 use super::write::unavailable;
 use super::{Core, Pending, Replicas};
 use crate::api::{Now, Outcome, RequestError, RequestOptions, Tag};
+use crate::store_io::Flushes;
 use crate::wire::Status;
 
 /// A scan or count in flight.
@@ -262,6 +263,8 @@ fn merge_pages(pages: Vec<ReplicaPage>, limit: usize, now: Now) -> Outcome {
         .filter_map(|page| page.records.last());
     let end = ends.map(|record| record.key.clone()).min();
     let settled: Vec<Epoch> = pages.iter().map(|page| page.settled).collect();
+    let mut flushes = Flushes::default();
+    pages.iter().for_each(|page| flushes.merge(&page.flushes));
     let mut held: BTreeMap<Bytes, Vec<(usize, Record)>> = BTreeMap::new();
     for (at, page) in pages.into_iter().enumerate() {
         for record in page.records {
@@ -282,7 +285,7 @@ fn merge_pages(pages: Vec<ReplicaPage>, limit: usize, now: Now) -> Outcome {
     } else {
         end
     };
-    records.retain(|record| record.is_visible_key(now.wall_ms()));
+    records.retain(|record| record.is_visible_key(now.wall_ms()) && !flushes.hide(record));
     Outcome::Page { records, next }
 }
 
@@ -336,6 +339,7 @@ mod tests {
         let page = |(records, settled): &(&[Record], u64)| ReplicaPage {
             records: records.to_vec(),
             more: false,
+            flushes: Flushes::default(),
             settled: Epoch(*settled),
         };
         let now = Now {

@@ -86,6 +86,8 @@ pub struct CoreStats {
     pub sequencer_batches: u64,
     /// Rounds in which it has read keys from a majority, because its own replica had a gap.
     pub sequencer_fetches: u64,
+    /// Times that it has counted the keys of a database, and found the number in its batches wrong.
+    pub sequencer_count_corrections: u64,
     /// Keys evicted from databases with a bound.
     pub evicted_keys: u64,
     /// Expired keys that garbage collection has deleted.

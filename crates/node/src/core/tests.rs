@@ -6,6 +6,7 @@ mod collections;
 mod condition;
 mod damage;
 mod drafts;
+mod flushes;
 mod gc;
 mod homes;
 mod loading;

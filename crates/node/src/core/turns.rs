@@ -120,6 +120,8 @@ fn counter(op: &Op) -> Option<usize> {
         | Op::Await { .. }
         | Op::Scan { .. }
         | Op::Count { .. }
+        | Op::Flush { .. }
+        | Op::Size { .. }
         | Op::Survey(_) => None,
     }
 }

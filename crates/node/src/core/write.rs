@@ -193,6 +193,8 @@ impl Core {
             | Op::Await { .. }
             | Op::Scan { .. }
             | Op::Count { .. }
+            | Op::Flush { .. }
+            | Op::Size { .. }
             | Op::Survey(_) => return,
         };
         let kind = if value.is_some() {
@@ -449,6 +451,8 @@ impl Core {
             | Op::Await { .. }
             | Op::Scan { .. }
             | Op::Count { .. }
+            | Op::Flush { .. }
+            | Op::Size { .. }
             | Op::Survey(_) => return Ok(None),
         };
         if let Some(mut stamp) = planted!(RetryRestamped => None, else options.stamp) {

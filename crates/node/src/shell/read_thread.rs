@@ -299,6 +299,7 @@ mod tests {
                 let expected = match query {
                     ReadQuery::Get { .. } => ReadAnswer::Record {
                         is_pending: false,
+                        flushed: mds_types::Hlc(0),
                         record: None,
                         settled: mds_types::Epoch(0),
                         is_tied: false,

@@ -8,6 +8,8 @@ use mds_commands::{FieldTimes, OrphanList, Sweep, TreeName, is_in_pages};
 use mds_storage::store::{Purpose, StoreError, StoreReader};
 use mds_types::{Collection, PartitionId, Record};
 
+use super::Flushes;
+
 /// Records and bytes that one step of a scan reads, at most.
 const SCAN_STEP: (usize, usize) = (1_024, 1024 * 1024);
 
@@ -43,6 +45,13 @@ pub enum Candidate {
         key: Bytes,
         /// Which of the two it is.
         is_page: bool,
+    },
+    /// A flush of its database has deleted a key.
+    Flushed {
+        /// Its key.
+        key: Bytes,
+        /// The length of its record.
+        bytes: usize,
     },
     /// The owner page of a tree that may be orphaned, or an [`OrphanList`].
     Orphans(Bytes),
@@ -207,11 +216,16 @@ fn scan(
     after: Option<&[u8]>,
 ) -> Result<GarbageAnswer, StoreError> {
     let (records, more) = reader.scan_page(partition, after, SCAN_STEP.0, SCAN_STEP.1)?;
-    let mut candidates = Vec::new();
+    let (flushes, mut candidates) = (Flushes::in_partition(reader, partition), Vec::new());
     // The rest of a tree that was judged is skipped, up to this key.
     let mut skipped_to = Bytes::new();
     for record in &records {
         let key = &record.key;
+        if flushes.hide(record) {
+            let (key, bytes) = (key.clone(), record.encoded_len());
+            candidates.push(Candidate::Flushed { key, bytes });
+            continue;
+        }
         let Some(tree) = tree_of(record) else {
             of_record(record, &mut candidates);
             continue;

@@ -5,8 +5,9 @@ use mds_commands::database::{database_of, prefix, slot_of_database};
 use mds_protocol::sequence::Commits;
 use mds_storage::pace::Pace;
 use mds_storage::store::{Lookup, StoreError, StoreReader};
-use mds_types::{Census, Epoch, PartitionId, Record, planted};
+use mds_types::{Census, Epoch, Hlc, PartitionId, Record, planted};
 
+use super::Flushes;
 use super::garbage::{self, GarbageAnswer, GarbageQuery};
 use crate::sync_io::{self, SyncAnswer, SyncQuery};
 
@@ -69,6 +70,8 @@ pub enum ReadAnswer {
         is_tied: bool,
         /// Only the sequencer of its database knows whether it is current.
         is_pending: bool,
+        /// The last flush of its database.
+        flushed: Hlc,
     },
     /// To `Fetch`.
     Records {
@@ -89,6 +92,8 @@ pub enum ReadAnswer {
         more: bool,
         /// The watermark of the partition, from before the page was read.
         settled: Epoch,
+        /// The flushes of its databases. The page includes the records that they hide.
+        flushes: Flushes,
     },
     /// To `Count`.
     Count(Census),
@@ -115,12 +120,14 @@ pub fn read(
 ) -> Result<ReadAnswer, StoreError> {
     match query {
         ReadQuery::Get { key } => {
-            let (settled, is_pending) = (settled_of(reader, key), needs_sequencer(reader, key));
+            let settled = settled_of(reader, key);
+            let (is_pending, flushed) = needs_sequencer(reader, key);
             Ok(ReadAnswer::Record {
                 record: reader.get(key)?,
                 settled,
                 is_tied: reader.is_tied(key),
                 is_pending,
+                flushed,
             })
         }
         ReadQuery::Fetch {
@@ -149,6 +156,7 @@ pub fn read(
                 records,
                 more,
                 settled,
+                flushes: Flushes::in_partition(reader, *partition),
             })
         }
         ReadQuery::Count {
@@ -156,7 +164,8 @@ pub fn read(
             prefix,
             wall_ms,
         } => {
-            let census = reader.census(*partition, prefix, *wall_ms)?;
+            let flushes = Flushes::in_partition(reader, *partition);
+            let census = reader.census(*partition, prefix, *wall_ms, &|it| flushes.hide(it))?;
             Ok(ReadAnswer::Count(census))
         }
     }
@@ -167,22 +176,25 @@ pub fn read_in_memory(reader: &StoreReader, query: &ReadQuery) -> Option<ReadAns
     let ReadQuery::Get { key } = query else {
         return None;
     };
-    let (settled, is_pending) = (settled_of(reader, key), needs_sequencer(reader, key));
+    let settled = settled_of(reader, key);
+    let (is_pending, flushed) = needs_sequencer(reader, key);
     match reader.get_in_memory(key) {
         Lookup::Found(record) => Some(ReadAnswer::Record {
             record: Some(record),
             settled,
             is_tied: reader.is_tied(key),
             is_pending,
+            flushed,
         }),
         Lookup::Ask => None,
     }
 }
 
 /// To be asked *before* the key is read: a batch that is merged in between is not pending any more.
-fn needs_sequencer(reader: &StoreReader, key: &[u8]) -> bool {
-    let slot = database_of(key).map(slot_of_database);
-    slot.is_some_and(|slot| reader.needs_sequencer(slot, key)) && !planted!(PendingFlagIgnored)
+fn needs_sequencer(reader: &StoreReader, key: &[u8]) -> (bool, Hlc) {
+    let ask = |database| reader.needs_sequencer(slot_of_database(database), key);
+    let (is_pending, flushed) = database_of(key).map(ask).unwrap_or_default();
+    (is_pending && !planted!(PendingFlagIgnored), flushed)
 }
 
 /// The watermark of a key's partition, to be asked for *before* the key: what is absent then

@@ -160,12 +160,12 @@ impl StoreIo {
 
     fn legacy_of(&self, database: u8) -> Result<Legacy, StoreError> {
         let (reader, prefix) = (self.store.reader(), prefix(database));
-        let (top, intent_keys) = self.store.rounds_at(&prefix);
         let partition = reader.partition_of(&prefix);
         let (first, _) = reader.scan_page(partition, Some(&before_keys(database)), 1, 1)?;
         let has_none = first
             .first()
             .is_none_or(|it| it.key[..4.min(it.key.len())] > prefix[..]);
+        let (top, intent_keys) = self.store.rounds_at(&prefix, !has_none);
         Ok(Legacy {
             is_empty: has_none && intent_keys.is_empty(),
             top,

@@ -143,6 +143,9 @@ pub struct GetReply {
     /// Only the sequencer of the key's database knows whether the record is current.
     #[prost(bool, tag = "7")]
     pub is_pending: bool,
+    /// The timestamp of the last flush of the key's database.
+    #[prost(uint64, tag = "8")]
+    pub flushed: u64,
 }
 
 /// A page of a partition, or its count.
@@ -195,6 +198,9 @@ pub struct ScanReply {
     /// Milliseconds that are left to them, all together.
     #[prost(uint64, tag = "8")]
     pub left_ms: u64,
+    /// For each database in the partition, by its number: the timestamp of its last flush.
+    #[prost(uint64, repeated, tag = "9")]
+    pub flushes: Vec<u64>,
 }
 
 /// Are you there? Answered by the core itself, without the store: it tells a slow disk from a dead

@@ -59,6 +59,10 @@ pub enum CommandKind {
     Touch = 4,
     /// Has a batch committed, even an empty one.
     Barrier = 5,
+    /// Deletes all keys.
+    Flush = 6,
+    /// Returns the number of keys.
+    Size = 7,
 }
 
 /// One of [`Commands`].

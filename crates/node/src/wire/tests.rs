@@ -51,6 +51,7 @@ fn any_message() -> impl Strategy<Value = Message> {
             .prop_map(|(id, status, record, settled, is_tied)| {
                 Message::GetReply(GetReply {
                     is_pending: false,
+                    flushed: 0,
                     id,
                     status,
                     record,
@@ -69,6 +70,7 @@ fn any_message() -> impl Strategy<Value = Message> {
             any::<bool>()
         )
             .prop_map(|(id, records, more)| Message::ScanReply(ScanReply {
+                flushes: Vec::new(),
                 id,
                 status: 0,
                 records,
@@ -217,6 +219,7 @@ fn one_of_each() -> Vec<Message> {
         }),
         Message::GetReply(GetReply {
             is_pending: false,
+            flushed: 0,
             id: 1,
             status: Status::NotReplica as i32,
             record: Some(bytes("r")),
@@ -234,6 +237,7 @@ fn one_of_each() -> Vec<Message> {
             limit: 5,
         }),
         Message::ScanReply(ScanReply {
+            flushes: Vec::new(),
             id: 1,
             status: Status::NotServing as i32,
             records: vec![bytes("r"), bytes("s")],

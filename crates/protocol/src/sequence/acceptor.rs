@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use mds_types::{DecodeError, Epoch, TopologyVersion, Version, planted};
+use mds_types::{DecodeError, Epoch, Hlc, TopologyVersion, Version, planted};
 
 use super::batch::{put_format, put_version, take_format, take_u64, take_version};
 use super::{Batch, BatchId, Commits};
@@ -168,6 +168,14 @@ impl Acceptor {
     /// Its last batch, unless that is known to be committed.
     pub fn pending(&self) -> Option<&Arc<Batch>> {
         self.commits.is_none().then_some(&self.last)
+    }
+
+    /// The timestamp of the last flush that it knows to be committed.
+    pub fn flushed(&self) -> Hlc {
+        match self.pending() {
+            Some(batch) => batch.header().flushed,
+            None => self.last.header().flushed_after(),
+        }
     }
 
     /// The commits that included its last batch.

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! batch     format 1 | id | previous | previous epoch 8 | epoch 8 | top 8 | legacy epoch 8 |
-//!           legacy stamp 8 | commits | length 4 | sessions | (length 4 | record)*
+//!           legacy stamp 8 | database | commits | length 4 | sessions | (length 4 | record)*
+//! database  flushed 8 | is flush 1 | keys 8, all ones if unknown            only in format 2
 //! id        origin's timestamp 8 | origin's node 8 | number 8
 //! commits   count 4 | (node 8 | id)*
 //! ```
@@ -11,6 +12,9 @@ use bytes::{Buf, BufMut, Bytes};
 use mds_types::{DecodeError, Epoch, Hlc, NodeId, Record, Version};
 
 const FORMAT_1: u8 = 1;
+
+/// It needs feature level 11, and is written only for a header that format 1 cannot hold.
+const FORMAT_2: u8 = 2;
 
 const TRUNCATED: DecodeError = DecodeError::Truncated("batch");
 
@@ -44,6 +48,12 @@ pub struct Header {
     pub legacy_epoch: Epoch,
     /// The records of all batches have greater timestamps.
     pub legacy_stamp: Hlc,
+    /// The timestamp of the last flush before it, or zero.
+    pub flushed: Hlc,
+    /// It deletes all keys whose timestamps are below `top`, and has no records.
+    pub is_flush: bool,
+    /// The number of keys after it, if that is known.
+    pub keys: Option<u64>,
     /// What was committed before it.
     pub commits: Commits,
     /// The replies that a later sequencer needs, so that no command runs twice.
@@ -162,9 +172,20 @@ impl Header {
             },
             previous: self.id,
             previous_epoch: self.epoch,
+            flushed: self.flushed_after(),
+            is_flush: false,
             commits,
             sessions,
             ..*self
+        }
+    }
+
+    /// The timestamp of the last flush, once this batch is committed.
+    pub fn flushed_after(&self) -> Hlc {
+        if self.is_flush {
+            self.top
+        } else {
+            self.flushed
         }
     }
 }
@@ -181,7 +202,8 @@ impl Batch {
     pub fn new(header: Header, writes: Vec<Record>) -> Batch {
         let lengths = writes.iter().map(|record| 4 + record.encoded_len());
         let mut out = Vec::with_capacity(256 + header.sessions.len() + lengths.sum::<usize>());
-        put_format(&mut out);
+        let is_format_2 = header.flushed_after() > Hlc(0) || header.keys.is_some();
+        out.put_u8(if is_format_2 { FORMAT_2 } else { FORMAT_1 });
         header.id.put(&mut out);
         header.previous.put(&mut out);
         for number in [header.previous_epoch.0, header.epoch.0, header.top.0] {
@@ -189,6 +211,11 @@ impl Batch {
         }
         out.put_u64_le(header.legacy_epoch.0);
         out.put_u64_le(header.legacy_stamp.0);
+        if is_format_2 {
+            out.put_u64_le(header.flushed.0);
+            out.put_u8(header.is_flush.into());
+            out.put_u64_le(header.keys.unwrap_or(u64::MAX));
+        }
         header.commits.put(&mut out);
         out.put_u32_le(header.sessions.len() as u32);
         out.put_slice(&header.sessions);
@@ -211,8 +238,12 @@ impl Batch {
     /// If it is truncated, malformed, or of a newer format.
     pub fn decode(bytes: Bytes) -> Result<Batch, DecodeError> {
         let rest = &mut bytes.clone();
-        take_format(rest)?;
-        let header = Header {
+        let is_format_2 = rest.first() == Some(&FORMAT_2);
+        match is_format_2 {
+            true => rest.advance(1),
+            false => take_format(rest)?,
+        }
+        let mut header = Header {
             id: BatchId::take(rest)?,
             previous: BatchId::take(rest)?,
             previous_epoch: Epoch(take_u64(rest)?),
@@ -220,9 +251,14 @@ impl Batch {
             top: Hlc(take_u64(rest)?),
             legacy_epoch: Epoch(take_u64(rest)?),
             legacy_stamp: Hlc(take_u64(rest)?),
-            commits: Commits::take(rest)?,
-            sessions: take_sized(rest)?,
+            ..Header::default()
         };
+        if is_format_2 {
+            header.flushed = Hlc(take_u64(rest)?);
+            header.is_flush = rest.try_get_u8().map_err(|_| TRUNCATED)? != 0;
+            header.keys = Some(take_u64(rest)?).filter(|keys| *keys != u64::MAX);
+        }
+        (header.commits, header.sessions) = (Commits::take(rest)?, take_sized(rest)?);
         let header_bytes = bytes.len() - rest.len();
         let mut writes = Vec::new();
         while !rest.is_empty() {
@@ -253,6 +289,11 @@ impl Batch {
     /// Its records, sorted by key.
     pub fn writes(&self) -> &[Record] {
         &self.writes
+    }
+
+    /// Whether it has records, or is a flush.
+    pub fn changes_keys(&self) -> bool {
+        !self.writes.is_empty() || self.header.is_flush
     }
 
     /// Its record of a key.

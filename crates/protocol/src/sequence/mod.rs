@@ -15,13 +15,15 @@
 //! 4. An acceptor that has missed batches still accepts the next one. It has a *gap* until
 //!    anti-entropy has verified the epochs of those batches.
 //! 5. Epochs and timestamps never decrease from one batch to the next.
+//! 6. Every batch names the last flush. So a majority always knows of a committed flush, and the
+//!    latest flush in its answers decides which records [are deleted](is_flushed).
 
 mod acceptor;
 mod batch;
 #[cfg(test)]
 mod tests;
 
-use mds_types::{Epoch, Record, Version, planted};
+use mds_types::{Collection, Epoch, Hlc, Record, Version, planted};
 
 pub use acceptor::Acceptor;
 pub use batch::{Batch, BatchId, Commits, Header};
@@ -78,4 +80,15 @@ pub fn newest<'a>(
     let records = answers.filter_map(|(record, _)| record);
     let current = records.filter(|record| Some(record.epoch) > settled);
     current.max_by_key(|record| record.version)
+}
+
+/// Whether a flush with this timestamp has deleted a record. Pages are left to garbage collection,
+/// as after any deletion.
+pub fn is_flushed(record: &Record, flushed: Hlc) -> bool {
+    record.version.hlc < flushed && is_key(record)
+}
+
+/// Whether a record counts as a key, which it does even after it has expired.
+pub fn is_key(record: &Record) -> bool {
+    record.value().is_some() && record.collection() != Some(Collection::Page)
 }

@@ -53,9 +53,10 @@ pub(super) fn run(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
         return Ok(read(keys, program));
     }
     let mut action = update(keys, program, call.view.replicas_of_vote());
-    // A Redis Cluster keeps no order among keys either.
+    // Only a database without a sequencer needs this. A Redis Cluster keeps no order among keys.
     if !call.is_cluster()
-        && spec.has(Flags::HANDOVER)
+        && spec.has(Flags::BATCH)
+        && spec.may_unblock()
         && let Action::Ask { access, .. } = &mut action
     {
         *access = Access::Handover;

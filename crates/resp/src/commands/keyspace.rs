@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use mds_commands::database::DATABASE_COUNT;
 use mds_commands::{Args, Handler, Spec};
-use mds_types::PartitionId;
+use mds_types::{FeatureLevel, PartitionId};
 
 use super::{Action, Call, Planned, SYNTAX_ERROR, Then, acl, gather, gather_writes, keyed, read};
 use crate::cursors::Position;
@@ -54,21 +55,38 @@ pub(super) fn walk_slot(kind: WalkKind, partition: PartitionId) -> Planned {
     run(Job::Walk(Walk::new(kind, first, first + 1)))
 }
 
+/// The connection's database, if its sequencer can count and flush it.
+fn counted_database(call: &Call<'_>) -> Option<u32> {
+    let database = call.conn.space.database().map(u32::from);
+    database.filter(|_| call.view.level >= FeatureLevel::FLUSH_MARKS)
+}
+
+/// A connection with an R of its own asks one replica, which needs no majority.
 pub(super) fn dbsize(call: &mut Call<'_>) -> Planned {
-    walk_all(call, WalkKind::Size)
+    match counted_database(call).filter(|_| call.conn.consistency.read_quorum.is_none()) {
+        Some(it) => run(Job::Walk(Walk::new(WalkKind::SequencedSize, it, it + 1))),
+        None => walk_all(call, WalkKind::Size),
+    }
 }
 
 pub(super) fn keys(call: &mut Call<'_>) -> Planned {
     walk_all(call, WalkKind::Keys(Bytes::copy_from_slice(call.arg(1))))
 }
 
-/// With or without `ASYNC`, the reply comes when all deletions are done.
+/// With or without `ASYNC`, the reply comes when no key can be read any more.
 pub(super) fn flush(call: &mut Call<'_>, spec: &Spec) -> Planned {
     acl::audit(call, spec.name);
     match call.len() {
         1 => {}
         2 if call.is(1, "ASYNC") || call.is(1, "SYNC") => {}
         _ => return Err(SYNTAX_ERROR.into()),
+    }
+    if let Some(database) = counted_database(call) {
+        let (first, end) = match spec.handler {
+            Handler::FlushAll => (0, DATABASE_COUNT.into()),
+            _ => (database, database + 1),
+        };
+        return run(Job::Walk(Walk::new(WalkKind::SequencedFlush, first, end)));
     }
     call.shared.trackers.is_flush_due = true;
     if call.conn.space.database().is_some() && spec.handler == Handler::FlushAll {

@@ -1,6 +1,7 @@
 //! `DBSIZE`, `KEYS`, `FLUSHALL` and the keys of a slot: all partitions, a few at a time.
 //!
-//! A walk sees each partition at another moment. It is no snapshot.
+//! A walk sees each partition at another moment. It is no snapshot. From feature level 11 on, the
+//! sequencer of a database counts or flushes it in one step, and only `KEYS` reads its partition.
 
 use bytes::Bytes;
 use mds_node::api::{Op, Outcome, RequestError};
@@ -32,6 +33,10 @@ pub(crate) enum WalkKind {
     Delete,
     /// Delete the keys of all databases that are seen.
     DeleteDatabases,
+    /// Ask the sequencers of databases for their sizes. The databases take the place of partitions.
+    SequencedSize,
+    /// Have the sequencers flush their databases, which take the place of partitions.
+    SequencedFlush,
     /// Count the keys of a slot.
     CountInSlot(u16),
     /// Collect keys of a slot, at most this many.
@@ -105,11 +110,14 @@ impl Walk {
 
     fn question(&mut self, lane: u32) -> Op {
         let lane = &mut self.lanes[lane as usize];
+        let database = lane.partition.0 as u8;
         match self.kind {
             WalkKind::Size => Op::Count {
                 partition: lane.partition,
                 prefix: Bytes::new(),
             },
+            WalkKind::SequencedSize => Op::Size { database },
+            WalkKind::SequencedFlush => Op::Flush { database },
             _ => Op::Scan {
                 partition: lane.partition,
                 after: lane.next.take(),
@@ -134,6 +142,18 @@ impl Walk {
     ) {
         match result {
             Ok(Outcome::Count(census)) => self.count += census.keys,
+            // The sequencer is still counting, so one replica estimates the size.
+            Ok(Outcome::Updated {
+                reply: Reply::Nil, ..
+            }) => {
+                self.kind = WalkKind::Size;
+                return wanted.push((part, self.question(part)));
+            }
+            Ok(Outcome::Updated { reply, .. }) => {
+                if let Reply::Integer(keys) = reply {
+                    self.count += keys.unsigned_abs();
+                }
+            }
             Ok(Outcome::Page { records, next }) => {
                 self.lanes[part as usize].next = next;
                 self.take_page(part, records, wanted);
@@ -163,7 +183,7 @@ impl Walk {
     fn take_page(&mut self, part: u32, records: Vec<Record>, wanted: &mut Vec<(u32, Op)>) {
         for record in records {
             match &self.kind {
-                WalkKind::Size => {}
+                WalkKind::Size | WalkKind::SequencedSize | WalkKind::SequencedFlush => {}
                 WalkKind::Keys(pattern) => {
                     if glob::matches(pattern, &record.key) {
                         self.collect(&record.key);
@@ -216,13 +236,15 @@ impl Walk {
     pub(super) fn finish(self) -> Reply {
         match (self.error, self.kind) {
             (Some(error), _) => error,
-            (None, WalkKind::Size | WalkKind::CountInSlot(_)) => {
+            (None, WalkKind::Size | WalkKind::SequencedSize | WalkKind::CountInSlot(_)) => {
                 Reply::Integer(i64::try_from(self.count).unwrap_or(i64::MAX))
             }
             (None, WalkKind::Keys(_) | WalkKind::Sample(..) | WalkKind::KeysInSlot(..)) => {
                 Reply::Array(self.keys.into_iter().map(Reply::Bulk).collect())
             }
-            (None, WalkKind::Delete | WalkKind::DeleteDatabases) => Reply::Ok,
+            (None, WalkKind::Delete | WalkKind::DeleteDatabases | WalkKind::SequencedFlush) => {
+                Reply::Ok
+            }
         }
     }
 }

@@ -352,6 +352,19 @@ impl FakeCore {
                 live.for_each(|record| census.count(now_ms, record.expires_at_ms));
                 Ok(Outcome::Count(census))
             }
+            Op::Flush { database } => {
+                self.records
+                    .retain(|key, _| database_of(key) != Some(database));
+                self.is_reporting = false;
+                let reply = Reply::Ok;
+                Ok(Outcome::Updated { reply, version })
+            }
+            Op::Size { database } => {
+                let all = self.records.values();
+                let its = all.filter(|record| database_of(&record.key) == Some(database));
+                let reply = Reply::length(its.filter(|it| it.is_visible_key(now_ms)).count());
+                Ok(Outcome::Updated { reply, version })
+            }
             Op::Survey(_) => panic!("this front-end surveys nothing"),
         }
     }

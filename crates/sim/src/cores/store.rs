@@ -147,6 +147,7 @@ impl MapStore {
                 let record = self.records.get(key).cloned();
                 Some(ReadAnswer::Record {
                     is_pending: false,
+                    flushed: mds_types::Hlc(0),
                     record,
                     settled: Epoch(0),
                     is_tied: false,

@@ -102,6 +102,8 @@ impl Process {
             | Op::Await { .. }
             | Op::Scan { .. }
             | Op::Count { .. }
+            | Op::Flush { .. }
+            | Op::Size { .. }
             | Op::Survey(_) => None,
         };
         self.data.calls.insert(tag.id, Call { asker: from, asked });
@@ -196,6 +198,10 @@ impl Process {
         let stats = self.data.core.stats();
         if let Some(broken) = queues_are_bounded::check(self.node, &stats) {
             env.violated(broken.0, broken.1);
+        }
+        if stats.sequencer_count_corrections > 0 {
+            let invariant = "batches carry the exact number of keys";
+            env.violated(invariant, format!("node {} has corrected it", self.node));
         }
         let is_loss_planted = env.counts.0.contains_key("record silently lost");
         // What a disk that is damaged just now says is looked at elsewhere.

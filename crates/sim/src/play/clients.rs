@@ -29,7 +29,12 @@ impl Tape {
                 (Some(key), _) => ("update", key, None),
                 (None, _) => return,
             },
-            Op::Await { .. } | Op::Scan { .. } | Op::Count { .. } | Op::Survey(_) => return,
+            Op::Await { .. }
+            | Op::Scan { .. }
+            | Op::Count { .. }
+            | Op::Flush { .. }
+            | Op::Size { .. }
+            | Op::Survey(_) => return,
         };
         if !self.follows(key) {
             return;

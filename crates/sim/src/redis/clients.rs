@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::history::{Ending, Group, Operation, Port, Request};
 use super::reply::Reply;
 use super::search::OPERATIONS_MAX;
-use super::workload::{Duel, PIPELINE_MAX, Workload, draw_group};
+use super::workload::{Duel, PIPELINE_MAX, Workload, draw_group, in_database, own_database};
 use crate::env::Env;
 use crate::event::Event;
 use crate::faults::{MILLISECOND_NS, SECOND_NS};
@@ -103,6 +103,8 @@ pub(crate) struct RedisClients {
     clients: Vec<Client>,
     pub(super) groups: Vec<Group>,
     pub(super) duel: Option<Duel>,
+    /// Some groups get a database of their own.
+    pub(super) has_databases: bool,
     /// When the newest group begins.
     begins_ns: u64,
     connections: u64,
@@ -122,6 +124,7 @@ impl RedisClients {
             clients: (0..CLIENTS).map(|_| Client::default()).collect(),
             groups: Vec::new(),
             duel: None,
+            has_databases: false,
             begins_ns: 0,
             connections: 0,
             values: 0,
@@ -149,6 +152,14 @@ impl RedisClients {
         self.finals = Some(self.groups.iter().map(request).enumerate().collect());
         self.repeats = true;
         self.start(env);
+    }
+
+    /// Forgets the groups, so that the clients can start again.
+    pub(super) fn reset(&mut self) {
+        (self.groups, self.finals, self.repeats) = (Vec::new(), None, false);
+        for client in &mut self.clients {
+            client.group = usize::MAX;
+        }
     }
 
     pub(super) fn are_idle(&self) -> bool {
@@ -191,7 +202,9 @@ impl RedisClients {
         let is_full = |group: &Group| group.operations.len() >= GROUP_OPERATIONS;
         if self.groups.last().is_none_or(is_full) {
             let group = draw_group(&mut self.random, self.groups.len(), self.duel);
-            self.groups.push(group);
+            let database = own_database(self.groups.len()).filter(|_| self.has_databases);
+            self.groups
+                .push(database.into_iter().fold(group, in_database));
             self.begins_ns = env.now_ns + self.random.below(PAUSE_NS_MAX);
         }
         if env.now_ns < self.begins_ns {
@@ -238,12 +251,19 @@ impl RedisClients {
     }
 
     fn send(&mut self, index: usize, group: usize, pipeline: Vec<Request>, env: &mut Env) {
+        let opened = self.connections;
         let connection = self.connect(index, group, env);
+        let database = self.groups[group].database;
+        let mut selects = database > 0 && connection.id > opened;
         let (client, operations) = (&mut self.clients[index], &mut self.groups[group].operations);
         let (mut delay_ns, mut bytes) = (0, String::new());
         let last = pipeline.len() - 1;
         for (place, request) in pipeline.into_iter().enumerate() {
-            let (encoded, replies) = request.encode();
+            let (encoded, mut replies) = request.encode();
+            if std::mem::take(&mut selects) {
+                bytes += &format!("SELECT {database}\r\n");
+                replies += 1;
+            }
             bytes += &encoded;
             client.awaited.push_back((operations.len(), replies));
             operations.push(Operation {

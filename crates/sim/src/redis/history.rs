@@ -14,8 +14,9 @@ const SCRIPT: &str = "local replies, at = {}, 1 \
     return replies";
 
 /// The commands of the workload that only read.
-const READS: [&str; 10] = [
-    "EXISTS", "GET", "HLEN", "HMGET", "LLEN", "LRANGE", "MGET", "STRLEN", "XLEN", "XRANGE",
+const READS: [&str; 11] = [
+    "DBSIZE", "EXISTS", "GET", "HLEN", "HMGET", "LLEN", "LRANGE", "MGET", "STRLEN", "XLEN",
+    "XRANGE",
 ];
 
 /// One command. Keys, and only keys, begin with a hash tag.
@@ -183,6 +184,8 @@ pub(crate) enum Port {
 #[derive(Debug)]
 pub(super) struct Group {
     pub(super) port: Port,
+    /// The group has this database to itself, unless it is database 0.
+    pub(super) database: u8,
     /// The last letter of each key tells the type that most commands expect there.
     pub(super) keys: Vec<String>,
     /// The only key that is given a time to live.

@@ -14,6 +14,7 @@
 //! 3. A request that was refused has no effect. One without a reply has effect at most once.
 //! 4. After the faults, every key can be read.
 //! 5. Once all keys are deleted, garbage collection deletes all pages.
+//! 6. No sequencer finds the number of keys in its batches wrong.
 //!
 //! [`workload`] draws the requests, [`clients`] sends them and records the [`history`], [`reply`]
 //! parses the replies, [`search`] looks for the order, and [`run`] holds the phases of a run.

@@ -215,6 +215,11 @@ impl Execution<'_> {
 
     fn words(&mut self, words: &[&str]) -> Result<Reply, Reply> {
         Ok(match *words {
+            ["DBSIZE"] => Reply::count(self.state.keys.len()),
+            ["FLUSHDB"] => {
+                self.state.keys.clear();
+                Reply::text("OK")
+            }
             ["EXISTS", key] => Reply::count(self.peek(key).iter().count()),
             ["DEL", key] => Reply::count(self.state.keys.remove(key).iter().count()),
             ["PEXPIRE", key, ttl_ms] => Reply::count(self.expire(key, ttl_ms)?),

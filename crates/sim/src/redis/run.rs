@@ -1,6 +1,7 @@
 //! The phases of a run with Redis clients, after the cluster is formed.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use mds_commands::database::key_in;
@@ -11,7 +12,7 @@ use super::history::{Ending, Group, Operation, Port, Request};
 use super::model::Rules;
 use super::reply::Reply;
 use super::search::{Verdict, check};
-use super::workload::{DUEL_TAG, Duel, delete_all, draw_port, read_all};
+use super::workload::{DUEL_TAG, Duel, OWN_DATABASES, count_all, delete_all, draw_port, read_all};
 use crate::clock::wall_error_us_max;
 use crate::env::Env;
 use crate::faults::{Action, SECOND_NS, Schedule, Traffic};
@@ -104,6 +105,25 @@ fn draw_lasting_faults(world: &mut World, random: &mut Random, for_ns: u64) -> S
     schedule
 }
 
+/// Asks for the sizes of databases, outside of any history. The sequencer of an unused database
+/// learns from all of its replicas that it is empty. That of a used one checks its number.
+fn count_databases(world: &mut World, databases: RangeInclusive<u8>) {
+    let group = |database| Group {
+        port: Port::Single,
+        database,
+        keys: Vec::new(),
+        expiring: None,
+        operations: Vec::new(),
+    };
+    let groups = std::mem::replace(&mut world.redis.groups, databases.map(group).collect());
+    world.redis.finish(count_all, &mut world.env);
+    bounded(world, READ_NS_MAX, "a healthy cluster answers", |world| {
+        world.redis.are_idle()
+    });
+    world.redis.reset();
+    world.redis.groups = groups;
+}
+
 /// The clients work while the faults happen.
 pub(crate) fn suffer(world: &mut World, random: &Random, settings: &Settings, rings: &RingConfig) {
     let level = world.env.level_max();
@@ -116,6 +136,9 @@ pub(crate) fn suffer(world: &mut World, random: &Random, settings: &Settings, ri
         let after_ns = random.part("upgrade", 1).below(settings.faults_ns.max(1));
         world.env.sequencer_from_ns = world.env.now_ns + after_ns;
         world.env.reached.count("switch to the sequencer");
+    } else {
+        count_databases(world, 1..=OWN_DATABASES);
+        world.redis.has_databases = true;
     }
     let mut drawn = draw_faults(world, random, settings, rings);
     // Keys are linearizable only while R and W are majorities.
@@ -138,6 +161,9 @@ pub(crate) fn heal(world: &mut World, random: &Random) {
     if world.env.violations.is_empty() {
         let groups = world.redis.groups.iter();
         groups.for_each(|group| judge(group, &mut world.env));
+    }
+    if world.env.violations.is_empty() {
+        count_databases(world, 0..=0);
     }
     if random.part("page collection", 0).below(EMPTIED_ONE_IN) == 0 {
         delete_and_collect(world);
@@ -234,6 +260,7 @@ fn kind_of(operation: &Operation) -> &'static str {
         (Request::Single(command), Reply::Array(_)) if command.0.starts_with("XREADGROUP") => {
             "stream entry delivered"
         }
+        (Request::Single(command), _) if command.0 == "FLUSHDB" => "database flushed",
         (Request::Single(_) | Request::Watch(_), _) => "command answered",
     }
 }

@@ -18,6 +18,12 @@ const FIELDS: u64 = 10;
 /// Times to live, milliseconds: one that ends within a run, and one that never does.
 const TTLS_MS: [u64; 2] = [600, 600_000];
 
+/// So many groups get a database of their own, which they also flush and count.
+pub(super) const OWN_DATABASES: u8 = 3;
+
+/// That is one group in this many.
+const OWN_DATABASE_EVERY: usize = 5;
+
 /// Two nodes that cannot reach each other, so that their clients' commands on one slot go to
 /// different proposers.
 #[derive(Clone, Copy, Debug)]
@@ -45,10 +51,32 @@ pub(super) fn draw_group(random: &mut Random, number: usize, duel: Option<Duel>)
     let keys: Vec<String> = shape.map(key).collect();
     Group {
         port,
+        database: 0,
         expiring: keys.get(random.index(2 * keys.len())).cloned(),
         keys,
         operations: Vec::new(),
     }
+}
+
+/// The database that the group with this number has to itself, if any.
+pub(super) fn own_database(number: usize) -> Option<u8> {
+    let database = u8::try_from(number / OWN_DATABASE_EVERY + 1).ok();
+    database.filter(|it| number % OWN_DATABASE_EVERY == 2 && *it <= OWN_DATABASES)
+}
+
+/// Moves a group into a database of its own. No key expires there, so that its size is exact.
+pub(super) fn in_database(group: Group, database: u8) -> Group {
+    Group {
+        port: Port::Single,
+        database,
+        expiring: None,
+        ..group
+    }
+}
+
+/// A request for the size of a group's database.
+pub(super) fn count_all(_: &Group) -> Request {
+    Request::Single(Command("DBSIZE".to_owned()))
 }
 
 /// A transaction that reads all that the keys of a group hold.
@@ -57,8 +85,11 @@ pub(super) fn read_all(group: &Group) -> Request {
     Request::Transaction(group.keys.iter().flat_map(reads).collect(), None)
 }
 
-/// A transaction that deletes all keys of a group.
+/// A request that deletes all keys of a group.
 pub(super) fn delete_all(group: &Group) -> Request {
+    if group.database > 0 {
+        return Request::Single(Command("FLUSHDB".to_owned()));
+    }
     let delete = |key: &String| Command(format!("DEL {key}"));
     Request::Transaction(group.keys.iter().map(delete).collect(), None)
 }
@@ -121,6 +152,8 @@ impl Workload<'_> {
         let key = self.key();
         let single = |command| Request::Single(Command(command));
         match self.random.below(12) {
+            9 if self.group.database > 0 => single("FLUSHDB".to_owned()),
+            10 if self.group.database > 0 => count_all(self.group),
             0..=3 => Request::Transaction(self.commands(), None),
             4 => Request::Script(self.commands(), self.random.below(2) == 0),
             5 if key.ends_with(['l', 'm']) => single(format!("BLPOP {key} 0.02")),

@@ -12,6 +12,7 @@
 //!
 //! Expired values likewise, once they have been expired for longer than clocks may differ: the
 //! scrub finds them, because when a value expires follows from nothing that the index holds.
+//! Those of a database stay until its sequencer deletes them, because that counts its keys.
 //!
 //! A removal is written like a record: a frame in the log, an entry in the table that hides what
 //! the engine still holds, and the key's removal in the next run. So order is kept through every
@@ -218,7 +219,8 @@ impl Store {
             };
             let expired = current
                 .expires_at_ms
-                .is_some_and(|at_ms| at_ms <= dead_by_ms);
+                .is_some_and(|at_ms| at_ms <= dead_by_ms)
+                && !self.reader().is_sequenced(&dead.key);
             if current.kind() != Kind::Tombstone && !expired {
                 continue;
             }

@@ -178,10 +178,10 @@ impl StoreReader {
     /// # Errors
     /// As [`StoreReader::get`].
     pub fn count_live(&self, partition: PartitionId, wall_ms: u64) -> Result<u64, StoreError> {
-        Ok(self.census(partition, &[], wall_ms)?.keys)
+        Ok(self.census(partition, &[], wall_ms, &|_| false)?.keys)
     }
 
-    /// Counts those of them that begin with `prefix`, and how many may expire.
+    /// Counts those of them that begin with `prefix` and are not hidden, and how many may expire.
     ///
     /// # Errors
     /// As [`StoreReader::get`].
@@ -190,13 +190,16 @@ impl StoreReader {
         partition: PartitionId,
         prefix: &[u8],
         wall_ms: u64,
+        is_hidden: &dyn Fn(&Record) -> bool,
     ) -> Result<Census, StoreError> {
+        let is_meant = |record: &Record| record.key.starts_with(prefix) && !is_hidden(record);
         let mut census = Census::default();
         // No key that begins with it comes before what is one byte shorter.
         let front = prefix.split_last().map(|(_, front)| front);
         let mut after = front.map(Bytes::copy_from_slice);
         loop {
-            let (counted, end) = self.count_step(partition, after.as_deref(), prefix, wall_ms)?;
+            let (counted, end) =
+                self.count_step(partition, after.as_deref(), &is_meant, wall_ms)?;
             census.add(counted);
             match end {
                 Some(end) if end[..] <= *prefix || end.starts_with(prefix) => after = Some(end),
@@ -211,7 +214,7 @@ impl StoreReader {
         &self,
         partition: PartitionId,
         after: Option<&[u8]>,
-        prefix: &[u8],
+        is_meant: &dyn Fn(&Record) -> bool,
         wall_ms: u64,
     ) -> Result<(Census, Option<Bytes>), StoreError> {
         self.shared.check_sound()?;
@@ -219,7 +222,7 @@ impl StoreReader {
         let (from, to) = range_up_to(partition, after, tables.horizon.as_deref());
         let mut census = Census::default();
         let mut count = |record: &Record| {
-            if record.key.starts_with(prefix) && record.is_visible_key(wall_ms) {
+            if is_meant(record) && record.is_visible_key(wall_ms) {
                 census.count(wall_ms, record.expires_at_ms);
             }
         };

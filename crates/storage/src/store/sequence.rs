@@ -22,8 +22,8 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use mds_protocol::sequence::{Acceptor, Batch, Commits};
-use mds_types::slot::partition_of_slot;
-use mds_types::{DecodeError, Epoch, PartitionId, Record, TopologyVersion, Version, planted};
+use mds_types::slot::{partition_of_slot, slot_of};
+use mds_types::{DecodeError, Epoch, Hlc, PartitionId, Record, TopologyVersion, Version, planted};
 
 use super::judge::What;
 use super::{Merged, PartitionState, Purpose, Store, StoreError, StoreReader};
@@ -279,7 +279,10 @@ impl Store {
 
     /// What Paxos on single keys and plain writes have left at the keys with this prefix: a version
     /// that none of them exceeds, and the keys that have a write intent.
-    pub fn rounds_at(&self, prefix: &[u8]) -> (Version, BTreeSet<Bytes>) {
+    ///
+    /// For records the store knows only a bound, which may lie seconds in the future. It counts
+    /// only if there are any, because the sequencer's timestamps continue from the result.
+    pub fn rounds_at(&self, prefix: &[u8], has_records: bool) -> (Version, BTreeSet<Bytes>) {
         let promised = self
             .promises
             .iter()
@@ -288,7 +291,9 @@ impl Store {
         let tables = self.shared.tables.read();
         let keys = tables.intents.iter().flat_map(|intent| &intent.keys);
         let keys = keys.filter(|key| key.starts_with(prefix)).cloned();
-        let top = top.max(self.history.greatest()).unwrap_or_default();
+        let top = top
+            .max(self.history.greatest().filter(|_| has_records))
+            .unwrap_or_default();
         (top, keys.collect())
     }
 
@@ -308,18 +313,40 @@ impl StoreReader {
     }
 
     /// Whether the record of a key may be older than its last committed write: the pending batch
-    /// writes the key, or records from before the first batch are not verified yet. Ask this
-    /// *before* reading the key.
-    pub fn needs_sequencer(&self, slot: u16, key: &[u8]) -> bool {
+    /// changes the key, or records from before the first batch are not verified yet. Ask this
+    /// *before* reading the key. It also returns [`StoreReader::flushed`] of the same moment.
+    pub fn needs_sequencer(&self, slot: u16, key: &[u8]) -> (bool, Hlc) {
         let settled = self
             .ledger()
             .partition(self.partition_of_slot(slot))
             .settled;
         let tables = self.shared.tables.read();
-        tables.acceptors.get(&slot).is_some_and(|acceptor| {
-            let last = acceptor.last();
-            last.get(key).is_some() || last.header().legacy_epoch > settled
-        })
+        let Some(acceptor) = tables.acceptors.get(&slot) else {
+            return (false, Hlc(0));
+        };
+        let is_changed = acceptor.pending().is_some_and(|it| {
+            it.get(key).is_some() || it.header().is_flush && !planted!(PendingFlushIgnored)
+        });
+        let has_legacy = acceptor.last().header().legacy_epoch > settled;
+        (is_changed || has_legacy, acceptor.flushed())
+    }
+
+    /// The timestamp of the last flush of a sequence that this replica knows to be committed.
+    pub fn flushed(&self, slot: u16) -> Hlc {
+        let tables = self.shared.tables.read();
+        tables
+            .acceptors
+            .get(&slot)
+            .map_or(Hlc(0), Acceptor::flushed)
+    }
+
+    /// Whether a sequencer may count this key, so that only a batch may delete it.
+    pub(super) fn is_sequenced(&self, key: &[u8]) -> bool {
+        self.shared
+            .tables
+            .read()
+            .acceptors
+            .contains_key(&slot_of(key))
     }
 
     /// The records of these keys, with those of the pending batch if these commits include it. It

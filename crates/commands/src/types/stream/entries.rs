@@ -552,7 +552,7 @@ fn xread(call: &mut Call<'_>) -> Outcome {
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Stream:
-    "XADD" -5 [WRITE DENYOOM FAST BATCH HANDOVER] key(W) => xadd, "Appends an entry",
+    "XADD" -5 [WRITE DENYOOM FAST BATCH] key(W) => xadd, "Appends an entry",
         new_option: Some(new_option);
     "XTRIM" -4 [WRITE] key(W) => xtrim, "Removes the oldest entries",
         new_option: Some(new_option);

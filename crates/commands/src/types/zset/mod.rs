@@ -744,7 +744,7 @@ fn number_or(call: &Call<'_>, index: usize, why: &'static str) -> Result<f64, Re
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { SortedSet:
-    "ZADD" -4 [WRITE DENYOOM FAST BATCH HANDOVER] key(W) => zadd,
+    "ZADD" -4 [WRITE DENYOOM FAST BATCH] key(W) => zadd,
         "Adds members or sets their scores";
     "ZINCRBY" 4 [WRITE DENYOOM FAST BATCH] key(RW) => zincrby, "Adds to a member's score";
     "ZREM" -3 [WRITE FAST BATCH] key(W) => zrem, "Removes members";

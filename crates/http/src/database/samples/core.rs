@@ -31,6 +31,8 @@ pub(super) fn core_samples(core: &CoreStats) -> Vec<Sample> {
             "Batches that this node committed as a sequencer.";
         counter "sequencer_fetches" = core.sequencer_fetches,
             "Rounds in which a sequencer with a gap read keys from a majority.";
+        counter "sequencer_count_corrections" = core.sequencer_count_corrections,
+            "Times that a sequencer counted its keys, and corrected the number for DBSIZE.";
         counter "evicted_keys" = core.evicted_keys,
             "Keys evicted from databases that have a size limit.";
         counter "gc_expired_keys" = core.gc_expired_keys, "Expired keys deleted by this node.";

@@ -77,6 +77,15 @@ impl BlockedClients {
         self.unblock(key, BLOCKED_MAX)
     }
 
+    /// All keys with this prefix are deleted.
+    pub(in crate::core) fn unblock_prefix(&mut self, prefix: &[u8]) -> Vec<Caller> {
+        let waiting = self
+            .by_key
+            .iter()
+            .filter(|(key, _)| key.starts_with(prefix));
+        self.remove(waiting.map(|(_, serial)| *serial).collect())
+    }
+
     /// Another proposer stores a record here.
     pub(in crate::core) fn on_accept(&mut self, now: Now, record: &Record) -> Vec<Caller> {
         let most = match record.body {

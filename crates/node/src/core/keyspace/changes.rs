@@ -73,6 +73,15 @@ impl ChangeFeed {
         }
     }
 
+    /// Any key may have changed. The subscribers learn that from a gap in their reports.
+    pub(in crate::core) fn note_flush(&mut self) {
+        self.report.has_gap |= self.is_wanted;
+        self.next_heartbeat_ns = 0;
+        for stream in self.subscribers.values_mut() {
+            stream.sequence = stream.sequence.wrapping_add(1);
+        }
+    }
+
     pub(in crate::core) fn on_message(&mut self, now: Now, from: NodeId, message: Changes) {
         let heard_ns = now.mono_ns;
         if message.subscribes {

@@ -1,4 +1,4 @@
-//! Garbage collection: deleting expired keys and hash fields, and orphaned pages.
+//! Garbage collection: deleting expired and flushed keys, expired hash fields, and orphaned pages.
 //!
 //! Deleting, overwriting or trimming a long collection writes one small record and orphans its
 //! pages. Expiry writes nothing at all. The first reachable replica of a partition, its
@@ -31,7 +31,7 @@ mod scans;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_commands::database::{client_key, database_of};
+use mds_commands::database::{client_key, database_of, prefix};
 use mds_commands::{Expiry, OrphanList, Reply};
 use mds_exec::Maintenance;
 use mds_types::slot::slot_of;
@@ -41,7 +41,7 @@ use super::{Context, Job};
 use crate::core::loading::holds_load;
 use crate::core::paxos::{Caller, Completion, is_evictable};
 use crate::store_io::{
-    Candidate, GarbageAnswer, GarbageQuery, ReadAnswer, ReadQuery, ReplyTo, Ticket,
+    Candidate, Cost, GarbageAnswer, GarbageQuery, ReadAnswer, ReadQuery, ReplyTo, Ticket,
 };
 use backpressure::Controller;
 pub(super) use backpressure::DelayedReplies;
@@ -196,14 +196,13 @@ impl Collector {
                     };
                     self.backpressure.flows[kind as usize].created += i64::from(is_mine(&key));
                 }
-                Candidate::Expiring { key, at_ms, cost } if is_mine(&key) => {
-                    self.expiring.insert(at_ms, &key, cost);
-                    while let Some((at_ms, key)) = self.expiring.pop_excess(config.index_bytes_max)
-                    {
-                        self.leave_to_scan(cx, &key, at_ms);
-                    }
+                Candidate::Expiring { key, at_ms, cost } => self.expire_at(cx, &key, at_ms, cost),
+                // It is due at once. The sequencer deletes a flushed key when a command names it.
+                Candidate::Flushed { key, bytes } => {
+                    let at_ms = cx.now.wall_ms().saturating_sub(config.delay_ms);
+                    let has_pages = false;
+                    self.expire_at(cx, &key, at_ms, Cost { bytes, has_pages });
                 }
-                Candidate::Expiring { key, at_ms, .. } => self.leave_to_scan(cx, &key, at_ms),
                 Candidate::Orphans(page) => {
                     let due_ns = cx.now.mono_ns + config.delay_ms * NS_PER_MS;
                     if !is_mine(&page) || !self.orphans.push(due_ns, &page, config.index_bytes_max)
@@ -213,6 +212,22 @@ impl Collector {
                 }
             }
         }
+    }
+
+    fn expire_at(&mut self, cx: &Context<'_>, key: &Bytes, at_ms: u64, cost: Cost) {
+        if !is_collector_of(cx, cx.partition_of(key)) {
+            return self.leave_to_scan(cx, key, at_ms);
+        }
+        self.expiring.insert(at_ms, key, cost);
+        while let Some((at_ms, key)) = self.expiring.pop_excess(cx.config.gc.index_bytes_max) {
+            self.leave_to_scan(cx, &key, at_ms);
+        }
+    }
+
+    /// A database is flushed, so a scan has to find its keys.
+    pub(in crate::core) fn note_flush(&mut self, cx: &Context<'_>, database: u8) {
+        let partition = cx.partition_of(&prefix(database));
+        self.scans.missed(partition, cx.now.mono_ns);
     }
 
     /// A key that expires at `at_ms` is not in the index.

@@ -80,7 +80,8 @@ pub(super) fn refusal(view: &ClusterView, request: &Request) -> Option<RequestEr
             };
             load.includes(database).then_some(database)?
         }
-        Op::Count { .. } | Op::Survey(_) => return None,
+        Op::Flush { database } => of_key(&prefix(*database))?,
+        Op::Count { .. } | Op::Size { .. } | Op::Survey(_) => return None,
     };
     Some(closed(database))
 }

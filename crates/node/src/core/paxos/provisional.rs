@@ -5,10 +5,7 @@
 //! client's node what the reply will be if the result is chosen. If the proposer then fails, the
 //! client's node starts a round that finds out whether it was.
 //!
-//! Software written for a single Redis loses jobs when the outcome of a command is unknown. So for
-//! the keys of a database, the accept phase waits until the client's node has *acknowledged* the
-//! provisional reply. That node then knows every result that can contain its command, and withdraws
-//! the command by acknowledging no more. If all of those results are lost, it runs it again.
+//! For a database without a sequencer, the client's node also [acknowledges](acks) that reply.
 //!
 //! **Invariants**
 //!
@@ -16,15 +13,9 @@
 //! 2. It becomes the final reply only if that result was chosen.
 //! 3. Without acknowledgements a command is never run again: a proposer that is cut off from the
 //!    client's node, but alive, may still be working on it.
-//! 4. A node acknowledges only provisional replies that it keeps, and drops none that it has
-//!    acknowledged.
-//! 5. A result that lacks an acknowledgement is never sent, and no other result gets its version.
 
-use std::collections::BTreeMap;
-
-use mds_commands::database::database_of;
 use mds_protocol::quorum::{InDoubt, ReplicaSet};
-use mds_types::{Epoch, FeatureLevel, Hlc, NodeId, Version, planted};
+use mds_types::{Epoch, Hlc, NodeId, Version, planted};
 
 use super::accept::Proposal;
 use super::evaluate::Reply;
@@ -34,20 +25,16 @@ use super::table::Entry;
 use super::{Attempt, Caller, Context, Operation, Proposer, Submission};
 use crate::api::RequestError;
 use crate::core::LinkId;
+use crate::core::upgrade::acks::{self, MissingAcks};
 use crate::wire::{Message, Provisional, ProvisionalAck, decode_reply, encode_reply};
 
 /// The most provisional replies that are kept for a command: one for each rejected result.
 const KEPT_MAX: usize = 8;
 
-/// How long a round waits for acknowledgements: as long as a peer has to answer a ping.
-const ACK_WAIT_NS: u64 = 300_000_000;
-
 /// A result that waits for acknowledgements.
 pub(super) struct AwaitingAcks {
     proposal: Proposal,
-    /// The indexes of commands in the round, by their links and request ids.
-    missing: BTreeMap<(LinkId, u64), usize>,
-    wait_until_ns: u64,
+    missing: MissingAcks,
 }
 
 /// The provisional replies for a forwarded command.
@@ -64,11 +51,8 @@ pub(super) struct ProvisionalReplies {
 impl ProvisionalReplies {
     /// For a submission that is about to be forwarded.
     pub(super) fn new(cx: &Context<'_>, submission: &Submission) -> ProvisionalReplies {
-        let is_wanted = cx.config.confirms_all_drafts || database_of(&submission.keys[0]).is_some();
         ProvisionalReplies {
-            are_acked: is_wanted
-                && matches!(submission.operation, Operation::Run(_))
-                && cx.view.level >= FeatureLevel::CONFIRMED_DRAFTS,
+            are_acked: acks::are_given(cx, submission),
             ..ProvisionalReplies::default()
         }
     }
@@ -84,7 +68,7 @@ impl Proposer {
         proposal: Proposal,
     ) {
         let result = &proposal.records[0];
-        let mut missing = BTreeMap::new();
+        let mut missing = MissingAcks::new(cx.now.mono_ns);
         let replies = round.commands.iter().zip(&proposal.replies.each);
         for (index, (queued, reply)) in replies.enumerate() {
             let (
@@ -101,7 +85,7 @@ impl Proposer {
             };
             let is_withdrawn = matches!(queued.submission.operation, Operation::Recover);
             if acks_provisional && !is_withdrawn && !planted!(DraftNotAwaited) {
-                missing.insert((link, id), index);
+                missing.expect(link, id, index);
             }
             let provisional = Provisional {
                 id,
@@ -118,13 +102,8 @@ impl Proposer {
         if missing.is_empty() {
             return self.accept(cx, round, proposal);
         }
-        let wait_until_ns = cx.now.mono_ns + ACK_WAIT_NS;
-        round.phase = Phase::AwaitingAcks(Box::new(AwaitingAcks {
-            proposal,
-            missing,
-            wait_until_ns,
-        }));
-        self.table.wakeups.insert(wait_until_ns, round.id);
+        self.table.wakeups.insert(missing.deadline_ns, round.id);
+        round.phase = Phase::AwaitingAcks(Box::new(AwaitingAcks { proposal, missing }));
         self.check_acks(cx, round, None);
     }
 
@@ -139,7 +118,7 @@ impl Proposer {
             let Phase::AwaitingAcks(awaiting) = &mut round.phase else {
                 return;
             };
-            awaiting.missing.remove(&(link, ack.id));
+            awaiting.missing.on_ack(link, ack.id);
             if !awaiting.missing.is_empty() {
                 return;
             }
@@ -162,16 +141,12 @@ impl Proposer {
         let Phase::AwaitingAcks(awaiting) = &round.phase else {
             return;
         };
-        let mut is_void = false;
-        for ((link, _), index) in &awaiting.missing {
-            let origin = cx.links.peer(*link).map(|(node, _)| node);
-            if origin.is_none() || origin == lost || cx.now.mono_ns >= awaiting.wait_until_ns {
-                // The command keeps its index, because the replies of earlier attempts use it.
-                round.commands[*index].submission.operation = Operation::Recover;
-                is_void = true;
-            }
+        let withdrawn = awaiting.missing.withdrawn(cx, lost);
+        for index in &withdrawn {
+            // The command keeps its index, because the replies of earlier attempts use it.
+            round.commands[*index].submission.operation = Operation::Recover;
         }
-        if is_void {
+        if !withdrawn.is_empty() {
             self.back_off(cx, round);
         }
     }

@@ -36,6 +36,10 @@ pub(in crate::core) enum Action {
     Touch,
     /// Has a batch committed, even an empty one.
     Barrier,
+    /// Deletes all keys.
+    Flush,
+    /// Returns the number of keys.
+    Size,
 }
 
 /// Something to be done in a database.
@@ -97,15 +101,15 @@ impl Command {
             + match &self.action {
                 Action::Write { value, .. } => value.as_ref().map_or(0, Bytes::len),
                 Action::Run(it) => it.bytes() + it.words().len() * WORD_OVERHEAD_BYTES,
-                Action::Get | Action::Touch | Action::Barrier => 0,
+                Action::Get | Action::Touch | Action::Barrier | Action::Flush | Action::Size => 0,
             }
     }
 
     /// Whether it certainly changes nothing that a client could see.
     pub(super) fn only_reads(&self) -> bool {
         match &self.action {
-            Action::Get | Action::Touch | Action::Barrier => true,
-            Action::Write { .. } => false,
+            Action::Get | Action::Touch | Action::Barrier | Action::Size => true,
+            Action::Write { .. } | Action::Flush => false,
             Action::Run(_) => self.is_read_command,
         }
     }
@@ -123,6 +127,8 @@ impl Command {
             Action::Get => CommandKind::Get,
             Action::Touch => CommandKind::Touch,
             Action::Barrier => CommandKind::Barrier,
+            Action::Flush => CommandKind::Flush,
+            Action::Size => CommandKind::Size,
             Action::Write {
                 value,
                 expires_at_ms,
@@ -168,6 +174,8 @@ impl Command {
             ),
             (Some(CommandKind::Touch), ..) => Action::Touch,
             (Some(CommandKind::Barrier), ..) => Action::Barrier,
+            (Some(CommandKind::Flush), ..) => Action::Flush,
+            (Some(CommandKind::Size), ..) => Action::Size,
             _ => return Err(malformed()),
         };
         Ok(Command {

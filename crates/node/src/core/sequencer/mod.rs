@@ -11,7 +11,7 @@
 //! - The sequencer exists for one [`term`]. It [takes over](takeover), [runs](run) commands on its
 //!   [`overlay`] and its store, and [replicates](replicate) them in [rounds](round). Its
 //!   [`sessions`] make a command that is sent again run only once, and [`placement`] moves it to a
-//!   better replica.
+//!   better replica. It also keeps the [`count`] of the keys.
 //! - The [`replica`] promises ballots and accepts batches.
 //!
 //! They talk through the [`post`], on this node as between nodes. [`requests`] turns the requests
@@ -28,6 +28,7 @@
 //! 4. Safety depends on no timeout and no clock.
 
 mod command;
+mod count;
 mod forwarder;
 mod overlay;
 mod placement;

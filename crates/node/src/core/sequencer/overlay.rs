@@ -49,6 +49,14 @@ impl Overlay {
         }
     }
 
+    /// The records of its batches whose keys follow `after`, the older batches first.
+    pub(super) fn written_after(&self, after: &[u8]) -> impl Iterator<Item = &[Record]> {
+        self.batches.iter().map(move |batch| {
+            let writes = batch.writes();
+            &writes[writes.partition_point(|record| record.key[..] <= *after)..]
+        })
+    }
+
     pub(super) fn insert_fetched(&mut self, key: Bytes, record: Option<Record>) {
         self.fetched_bytes += ENTRY_BYTES + record.as_ref().map_or(0, Record::encoded_len);
         self.fetched.insert(key, record);

@@ -83,6 +83,8 @@ pub(super) enum Output {
     Accepting(Arc<Batch>, Vec<Bytes>),
     /// A batch is committed. If one command of this node has made it, its number is given.
     Committed(Arc<Batch>, Option<u64>),
+    /// This replica has learned of a committed flush.
+    Flushed,
     /// A command has used these keys.
     Used(Arc<Command>),
     Publish(Published),

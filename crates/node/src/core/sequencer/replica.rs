@@ -55,7 +55,7 @@ pub(super) struct Replica {
     seen: Version,
     /// The node to which this one has left the database under that ballot.
     successor: Option<(Version, NodeId)>,
-    /// The batches with records that the store has still to answer.
+    /// The batches that change keys, and that the store has still to answer.
     in_store: VecDeque<BatchId>,
     /// The batch for which a commit was last handed to the store.
     committing: Option<(Version, u64)>,
@@ -121,21 +121,20 @@ impl Replica {
         (are_all_here && cx.rings.stage() == RingStage::Stable).then_some(gap)
     }
 
-    /// The latest batch with records that is not known to be merged or dropped.
+    /// The latest batch that changes keys, and is not known to be merged or dropped.
     pub(super) fn undecided(&self) -> Option<BatchId> {
-        let last = self.acceptor.last();
-        let pending = Some(last.id()).filter(|_| !last.writes().is_empty());
-        self.in_store.back().copied().or(pending)
+        let pending = self.acceptor.pending().filter(|it| it.changes_keys());
+        self.in_store.back().copied().or(pending.map(|it| it.id()))
     }
 
     pub(super) fn is_undecided(&self, id: BatchId) -> bool {
         self.in_store.contains(&id) || self.acceptor.pending().is_some_and(|it| it.id() == id)
     }
 
-    /// Whether a key may have got elements after a command found none under this version.
+    /// Whether a key may have changed after a command found no elements under this version.
     pub(super) fn has_changed_since(&self, key: &[u8], seen: Version) -> bool {
         let slot = self.changes.get(xxh3_64(key) as usize % CHANGE_SLOTS);
-        slot.is_some_and(|changed| *changed > seen.hlc)
+        slot.is_some_and(|changed| *changed > seen.hlc) || self.acceptor.flushed() > seen.hlc
     }
 
     /// Whether it is in the next ring for this database, and has no batch of both rings yet.
@@ -151,7 +150,7 @@ impl Replica {
 
     /// Returns whether it needs a new batch.
     pub(super) fn tick(&mut self, cx: &Scope<'_>) -> bool {
-        let is_stuck = !self.acceptor.last().writes().is_empty()
+        let is_stuck = self.acceptor.pending().is_some_and(|it| it.changes_keys())
             && cx.rings.is_holder(cx.partition(), cx.view.me);
         let is_due = cx.is_serving
             && cx.now.mono_ns >= self.stirred_ns + PENDING_NS_MAX
@@ -288,7 +287,7 @@ impl Replica {
     }
 
     fn note_accepting(&mut self, batch: &Batch) {
-        if !batch.writes().is_empty() {
+        if batch.changes_keys() {
             self.in_store.push_back(batch.id());
         }
         for record in batch.writes() {
@@ -334,6 +333,9 @@ impl Replica {
         if done.acceptor.position() != self.acceptor.position() {
             self.stirred_ns = cx.now.mono_ns;
         }
+        if done.acceptor.flushed() > self.acceptor.flushed() {
+            cx.output(Output::Flushed);
+        }
         self.acceptor = done.acceptor;
         let Ticket { reply_to, id, .. } = done.op.ticket;
         let (status, top) = match done.result {
@@ -347,7 +349,7 @@ impl Replica {
         match done.op.step {
             SequenceStep::Commit(_) => return self.committing = None,
             SequenceStep::Accept(_, _, batch) => {
-                self.in_store.pop_front_if(|_| !batch.writes().is_empty());
+                self.in_store.pop_front_if(|_| batch.changes_keys());
                 cx.time.note_stored(batch.header().top);
             }
             SequenceStep::Prepare(_) if status == Status::Ok => {

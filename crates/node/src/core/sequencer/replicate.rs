@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::database::{client_key, prefix};
-use mds_commands::{Published, is_page};
+use mds_commands::Published;
+use mds_commands::database::prefix;
 use mds_protocol::quorum::{Needs, ReplicaSet};
 use mds_protocol::sequence::{Batch, newest};
-use mds_types::{Epoch, Record, planted};
+use mds_types::{Epoch, FeatureLevel, Record, planted};
 
 use super::command::{Action, Command};
 use super::post::{Output, Scope, ToForwarder};
 use super::replica::Local;
 use super::round::Round;
-use super::run::{Effects, Ran, Run, RunDone, Stop};
+use super::run::{Effects, Known, Ran, Run, RunDone, Stop};
 use super::sessions::Verdict;
 use super::term::{End, Phase, Term, refuse};
 use crate::api::RequestError;
@@ -22,6 +22,7 @@ use crate::core::hinting::keep_hint;
 use crate::core::loading::{is_loading, refusal_to_write};
 use crate::core::paxos::environment_at;
 use crate::core::rings::Replicas;
+use crate::core::upgrade::first_batch::needs_rewrite;
 use crate::core::write::unavailable;
 use crate::store_io::ReplyTo;
 use crate::wire::{SequenceReply, Status, Step};
@@ -131,7 +132,13 @@ impl Term {
         let applied = local.applied.filter(|(ballot, _)| *ballot == self.ballot);
         let bytes_max = cx.config.memory.budget().recent_results;
         let reads_store = self.overlay.trim(applied.map(|it| it.1), bytes_max);
-        if self.queue.is_empty() {
+        let (may_count, now_ns) = (
+            reads_store && cx.view.level >= FeatureLevel::FLUSH_MARKS,
+            cx.now.mono_ns,
+        );
+        let count_ns = self.count.next_step_ns(now_ns).filter(|_| may_count);
+        if self.queue.is_empty() && count_ns.is_none_or(|at_ns| at_ns > now_ns) {
+            self.count_ns = count_ns;
             return;
         }
         match cx.node.time.may_stamp(cx.node.links) {
@@ -147,7 +154,9 @@ impl Term {
         }
         // While lost replicas are being replaced, the others may commit only empty batches.
         let no_majority = short_of(cx.rings.vote_needs(&self.acceptors));
+        let count_after = may_count.then(|| self.count.begin_step(cx.database, now_ns));
         let mut run = self.new_run(cx, reads_store);
+        run.count_after = count_after.flatten();
         let needs = cx.rings.result_needs(&self.acceptors, 0);
         run.may_write = short_of(needs).map_or(Ok(()), Err);
         run.may_write = run
@@ -205,12 +214,16 @@ impl Term {
             environment.now_ms += behind_ms;
         }
         self.now_ms = environment.now_ms;
-        let overlay = std::mem::take(&mut self.overlay);
+        let (overlay, count) = (
+            std::mem::take(&mut self.overlay),
+            std::mem::take(&mut self.count),
+        );
+        let known = Known::new(overlay, self.head.flushed_after(), count);
         Run::new(
             cx,
             (self.ballot, self.top()),
             environment,
-            (overlay, reads_store),
+            (known, reads_store),
         )
     }
 
@@ -234,7 +247,10 @@ impl Term {
                 return self.fail(RequestError::NotReady(why.to_owned()));
             }
             match cx.new_ballot(run.top()) {
-                Ok(Some((stamp, epoch))) => run.set_stamp(stamp, epoch.max(self.head.epoch)),
+                Ok(Some((stamp, epoch))) => {
+                    let epoch = planted!(BatchEpochFalls => epoch, else epoch.max(self.head.epoch));
+                    run.set_stamp(stamp, epoch);
+                }
                 Ok(None) if cx.now.mono_ns < *since_ns + STAMP_NS_MAX => return,
                 Ok(None) => {
                     let why = "the clock's upper bound cannot be synced to disk";
@@ -292,7 +308,6 @@ impl Term {
         fetch: Fetch,
     ) {
         let settled = cx.ledger_entry().map(|entry| entry.settled);
-        let has_legacy = Some(self.head.legacy_epoch) > settled;
         let read = fetch.answers.iter().map(|(records, _)| records.len()).min();
         let keys = round
             .request
@@ -303,13 +318,9 @@ impl Term {
             let answers = fetch.answers.iter();
             let answers = answers.map(|(records, settled)| (records[index].as_ref(), *settled));
             let record = newest(answers.clone()).cloned();
-            let version = record.as_ref().map(|record| record.version);
-            let is_stable = version.is_some_and(|it| it.hlc > self.head.legacy_stamp)
-                && answers
-                    .clone()
-                    .all(|(it, _)| it.map(|it| it.version) == version);
+            let versions = answers.map(|(record, _)| record.map(|it| it.version));
             let is_rewritten =
-                fetch.is_of_intents || has_legacy && !is_stable && !is_page(&client_key(&key));
+                fetch.is_of_intents || needs_rewrite((&self.head, settled), &key, versions);
             run.add_fetched(key, record, is_rewritten);
         }
         (self.fastest, self.has_progressed) = (round.acked, true);
@@ -325,9 +336,15 @@ impl Term {
 
     /// Has the effects of a run accepted, or the ballot confirmed if there are none.
     fn propose(&mut self, cx: &mut Scope<'_>, mut effects: Effects) {
-        self.overlay = effects.overlay;
+        (self.overlay, self.count) = (effects.overlay, effects.count);
+        cx.stats.sequencer_count_corrections += std::mem::take(&mut self.count.corrections);
         for entry in effects.rest.into_iter().rev() {
             self.queue.push_front(entry);
+        }
+        if effects.results.is_empty() && effects.stamp.is_none() {
+            // The run has only counted keys.
+            self.phase = Phase::Idle;
+            return cx.wake_term();
         }
         let (acceptors, rings) = (self.acceptors, cx.rings);
         let majority = rings.vote_needs(&acceptors);
@@ -359,6 +376,7 @@ impl Term {
         commits.retain(acceptors.nodes());
         let mut header = self.head.next(self.ballot, commits, self.sessions.encode());
         (header.top, header.epoch) = (top, epoch);
+        (header.is_flush, header.keys) = (effects.is_flush, self.count.keys);
         proposal.batch = Some(Arc::new(Batch::new(header, effects.writes)));
         self.send_batch(cx, proposal, effects.deleted_streams);
     }

@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use mds_commands::Reply;
+use mds_commands::database::DATABASE_COUNT;
 use mds_protocol::quorum::check_quorum;
-use mds_types::planted;
+use mds_types::{FeatureLevel, planted};
 
 use super::{Action, Command, Origin};
 use crate::api::{FRONT_RESP, Now, Op, Request, RequestError, Tag};
@@ -19,6 +20,10 @@ impl Core {
             Op::Put { key, .. } | Op::Delete { key } => key,
             Op::Get { key } if request.options.is_pipelined => key,
             Op::Update { keys, .. } => keys.first()?,
+            Op::Flush { database } | Op::Size { database } => {
+                let is_known = self.view.level >= FeatureLevel::FLUSH_MARKS;
+                return Some(*database).filter(|it| is_known && *it < DATABASE_COUNT);
+            }
             _ => return None,
         })
     }
@@ -37,6 +42,7 @@ impl Core {
         );
         let is_read_command = request.options.is_read_command;
         let kind = OpKind::of(&request.op).unwrap_or(OpKind::Update);
+        let client = Origin::Caller(Caller::Client { tag, started_ns }, None);
         let prepared = self.coordinating().and_then(|()| match request.op {
             Op::Get { key } => {
                 let origin = Origin::Reader { tag, started: now };
@@ -45,10 +51,12 @@ impl Core {
             Op::Update { keys, program } => {
                 let origin = match is_read_command {
                     true => Origin::Reader { tag, started: now },
-                    false => Origin::Caller(Caller::Client { tag, started_ns }, None),
+                    false => client,
                 };
                 Ok(Some((origin, Command::new(keys, Action::Run(program)))))
             }
+            Op::Flush { .. } => Ok(Some((client, Command::new(Vec::new(), Action::Flush)))),
+            Op::Size { .. } => Ok(Some((client, Command::new(Vec::new(), Action::Size)))),
             _ => self.plain_write(now, request, (tag, kind), deadline_ns),
         });
         let submitted = prepared.and_then(|prepared| {

@@ -11,6 +11,7 @@
 //! 2. A command that exceeds a limit is refused as a whole, and no other command fails with it.
 //! 3. A command whose client relies on versions has a version of its own.
 
+mod database;
 mod programs;
 mod source;
 
@@ -22,10 +23,12 @@ use bytes::Bytes;
 use mds_commands::database::{client_key, prefix, slot_of_database};
 use mds_commands::{Growth, PageCache, Published, Reply};
 use mds_exec::{Environment, Program};
+use mds_protocol::sequence::is_key;
 use mds_storage::store::StoreReader;
 use mds_types::{Body, Collection, Epoch, Hlc, NodeId, Record, Version, planted};
 
 use super::command::{Action, Answer, Command, Done, answer_to_wire};
+use super::count::KeyCount;
 use super::overlay::Overlay;
 use super::post::Scope;
 use crate::api::RequestError;
@@ -33,7 +36,8 @@ use crate::core::loading::is_loading;
 use crate::memory::Memory;
 use crate::store_io::ReplyTo;
 use crate::wire::ForwardReply;
-use source::{Known, Source};
+pub(super) use source::Known;
+use source::Source;
 
 /// A run begins no further command once it has read, written or answered so many bytes.
 const RUN_BYTES: usize = 4 * 1024 * 1024;
@@ -105,6 +109,9 @@ pub struct Run {
     pub(super) wants_stamp: bool,
     /// It has to end in a batch, even if it writes nothing.
     pub(super) is_batch_due: bool,
+    /// It begins with a step of counting the store, after this key.
+    pub(super) count_after: Option<Bytes>,
+    is_flush: bool,
     entries: VecDeque<Entry>,
     results: Vec<Ran>,
     known: Known,
@@ -142,7 +149,9 @@ pub(super) struct Effects {
     pub stamp: Option<(Hlc, Epoch)>,
     pub messages: Vec<Published>,
     pub deleted_streams: Vec<Bytes>,
+    pub is_flush: bool,
     pub overlay: Overlay,
+    pub count: KeyCount,
 }
 
 impl Ran {
@@ -161,7 +170,7 @@ impl Run {
         cx: &Scope<'_>,
         (ballot, top): (Version, Hlc),
         environment: Environment,
-        (overlay, reads_store): (Overlay, bool),
+        (known, reads_store): (Known, bool),
     ) -> Run {
         Run {
             database: cx.database,
@@ -171,7 +180,9 @@ impl Run {
             is_batch_due: false,
             entries: VecDeque::new(),
             results: Vec::new(),
-            known: Known::new(overlay),
+            known,
+            count_after: None,
+            is_flush: false,
             reads_store,
             rewrites: Vec::new(),
             top: Version { hlc: top, ..ballot },
@@ -252,7 +263,10 @@ impl Run {
         let reader = reader.filter(|_| self.reads_store);
         let known = std::mem::take(&mut self.known);
         let source = Rc::new(Source::new(self.database, known, reader.cloned(), is_brief));
-        let obstacle = self.run_all(&source).err();
+        let obstacle = match self.run_all(&source) {
+            Ok(()) | Err(Obstacle::Stop(Stop::Finished)) => self.conclude(&source).err(),
+            Err(obstacle) => Some(obstacle),
+        };
         self.known = source.take_known();
         if reader.is_some_and(|it| !it.is_complete(slot_of_database(self.database))) {
             return Obstacle::Stop(Stop::StoreChanged);
@@ -261,20 +275,25 @@ impl Run {
     }
 
     fn run_all(&mut self, source: &Rc<Source>) -> Result<(), Obstacle> {
+        if let Some(after) = self.count_after.clone() {
+            self.count(source, &after)?;
+        }
         if !self.rewrites.is_empty() {
             let (version, epoch) = self.take_stamp()?;
             for key in std::mem::take(&mut self.rewrites) {
                 let old = source.get(&key).flatten();
-                source.write(Record {
+                let existed = old.as_ref().is_some_and(is_key);
+                let record = Record {
                     expires_at_ms: old.as_ref().and_then(|old| old.expires_at_ms),
                     body: old.map_or(Body::Tombstone, |old| old.body),
                     key,
                     version,
                     epoch,
-                });
+                };
+                source.write(record, existed);
             }
         }
-        while let Some(entry) = self.entries.front() {
+        while let Some(entry) = self.entries.front().filter(|_| !self.is_flush) {
             if self.bytes + source.bytes_read() >= RUN_BYTES && !self.results.is_empty() {
                 break;
             }
@@ -289,16 +308,32 @@ impl Run {
                 Action::Run(_) | Action::Touch => self.run_programs(source)?,
                 Action::Get => self.get(source, &command)?,
                 Action::Write { .. } => self.write(source, &command)?,
+                Action::Flush => self.flush(source)?,
+                Action::Size => self.size(source)?,
                 Action::Barrier => {
-                    (self.is_batch_due, _) = (true, self.take_stamp()?);
+                    self.is_batch_due = true;
                     self.answer(Ok(self.done(Reply::Ok)), false);
                 }
             }
         }
-        if self.is_batch_due && self.results.is_empty() {
+        Ok(())
+    }
+
+    fn conclude(&mut self, source: &Source) -> Result<(), Obstacle> {
+        self.delete_flushed(source)?;
+        if self.is_batch_due && !self.is_flush {
             self.take_stamp()?;
         }
         Ok(())
+    }
+
+    /// The time by which keys have expired.
+    fn now_ms(&self) -> u64 {
+        if self.is_loading {
+            0
+        } else {
+            self.environment.now_ms
+        }
     }
 
     /// The version of the next change, without using it.
@@ -357,7 +392,9 @@ impl Run {
         }
         // The keys of the later commands come along.
         let commands = self.entries.iter().filter_map(|it| it.work.as_ref().ok());
-        let reading = commands.filter(|it| !matches!(it.action, Action::Write { .. }));
+        let is_counted = source.count().is_kept();
+        let reading =
+            commands.filter(|it| is_counted || !matches!(it.action, Action::Write { .. }));
         let later = reading.flat_map(|command| &command.keys);
         let later = later.filter(|key| !self.reads_store && source.get(key).is_none());
         let mut seen = BTreeSet::new();
@@ -371,6 +408,10 @@ impl Run {
         let Some(mut record) = source.get(key) else {
             return self.on_missing(source, vec![key.clone()]);
         };
+        if source.has_met_flushed() && self.may_write.is_ok() {
+            // `WATCH` needs the version of the tombstone, so the key is read again.
+            return self.delete_flushed(source);
+        }
         let is_paged = record.as_ref().and_then(Record::collection) == Some(Collection::String);
         if is_paged
             && command.is_read_command
@@ -383,11 +424,7 @@ impl Run {
             }));
             return Ok(());
         }
-        let now_ms = if self.is_loading {
-            0
-        } else {
-            self.environment.now_ms
-        };
+        let now_ms = self.now_ms();
         if let Some(record) = record
             .as_mut()
             .filter(|it| it.visible_value(now_ms).is_none())
@@ -434,6 +471,9 @@ impl Run {
             self.answer(Err(error), false);
             return Ok(());
         }
+        let Some(existed) = source.counts(key) else {
+            return self.on_missing(source, vec![key.clone()]);
+        };
         let (version, epoch) = self.take_stamp()?;
         let record = Record {
             key: key.clone(),
@@ -452,13 +492,18 @@ impl Run {
             self.deleted_streams.push(key.clone());
         }
         self.bytes += record.encoded_len();
-        source.write(record);
+        source.write(record, existed);
         self.answer(Ok(self.done(Reply::Ok)), true);
         Ok(())
     }
 
     pub(super) fn finish(self: Box<Run>) -> Effects {
-        let Known { overlay, writes } = self.known;
+        let Known {
+            overlay,
+            writes,
+            count,
+            ..
+        } = self.known;
         let needs_batch = self.is_batch_due || !writes.is_empty();
         let stamp = self.next.map(|(_, epoch)| (self.top.hlc, epoch));
         Effects {
@@ -468,7 +513,9 @@ impl Run {
             stamp: stamp.filter(|_| needs_batch),
             messages: self.messages,
             deleted_streams: self.deleted_streams,
+            is_flush: self.is_flush,
             overlay,
+            count,
         }
     }
 }

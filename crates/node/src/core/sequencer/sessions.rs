@@ -112,6 +112,7 @@ impl Sessions {
         now_ns: u64,
     ) -> Option<&mut Session> {
         let session = self.0.entry(node).or_default();
+        planted!(BootIgnored => session.boot = boot);
         if boot > session.boot {
             *session = Session {
                 boot,

@@ -2,20 +2,15 @@
 //!
 //! It has a majority promise its ballot, and continues from the highest batch among them
 //! ([`Takeover`]). It serves once a batch is committed under its ballot.
-//!
-//! **The first batch.** Before it, a database may have been written by plain writes and Paxos
-//! rounds, of which some are undecided. The promises stop these. The first batch rewrites all keys
-//! that have a write intent, and until the epochs of that time are verified, each other key is
-//! rewritten when it is first read. What only a minority holds can then never surface.
+//! The [first batch](first_batch) of a database has further duties.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use mds_commands::database::prefix;
 use mds_protocol::quorum::ReplicaSet;
 use mds_protocol::sequence::{Acceptor, Batch, Takeover};
-use mds_types::{Epoch, Hlc, NodeId, Version, planted};
+use mds_types::{Epoch, FeatureLevel, NodeId, Version};
 
 use super::overlay::Overlay;
 use super::placement::Window;
@@ -26,6 +21,7 @@ use super::sessions::Sessions;
 use super::term::{End, NOT_SERVING, Phase, Term};
 use crate::api::RequestError;
 use crate::core::paxos::backoff_ns_max;
+use crate::core::upgrade::first_batch::{self, Leftovers};
 use crate::core::write::unavailable;
 use crate::wire::{SequenceReply, Status, Step};
 
@@ -35,10 +31,6 @@ const STRAGGLER_NS: u64 = 50_000_000;
 
 /// The same before the first batch, where all replicas together can show that there is no data.
 const FIRST_STRAGGLER_NS: u64 = 500_000_000;
-
-/// The first takeover waits until plain writes and Paxos rounds have paused for this long, so that
-/// it does not interrupt them.
-const QUIET_NS: u64 = 200_000_000;
 
 /// A takeover that has got no ballot after this long is given up.
 const START_NS_MAX: u64 = 1_500_000_000;
@@ -51,30 +43,29 @@ pub(super) struct Promises {
     /// The epoch in which the ballot was drawn.
     epoch: Epoch,
     acceptors: Vec<Acceptor>,
-    /// What they hold from before the first batch.
-    legacy_top: Hlc,
-    intent_keys: BTreeSet<Bytes>,
-    empty: ReplicaSet,
+    leftovers: Leftovers,
     /// Until when the last replicas are awaited.
     until_ns: Option<u64>,
 }
 
 impl Promises {
     /// Takes a replica's answer, and returns its status.
-    pub(super) fn take(&mut self, index: usize, status: Status, reply: SequenceReply) -> Status {
+    pub(super) fn take(
+        &mut self,
+        index: usize,
+        status: Status,
+        mut reply: SequenceReply,
+    ) -> Status {
         if status != Status::Ok {
             return status;
         }
-        let last = Batch::decode(reply.batch).map(Arc::new);
-        let Ok(acceptor) = last.and_then(|last| Acceptor::decode(reply.acceptor, last)) else {
+        let last = Batch::decode(std::mem::take(&mut reply.batch)).map(Arc::new);
+        let Ok(acceptor) = last.and_then(|last| Acceptor::decode(reply.acceptor.clone(), last))
+        else {
             return Status::Malformed;
         };
         self.acceptors.push(acceptor);
-        self.legacy_top = self.legacy_top.max(Hlc(reply.top.unwrap_or_default().hlc));
-        self.intent_keys.extend(reply.intent_keys);
-        if reply.is_empty {
-            self.empty = self.empty.union(super::round::only(index));
-        }
+        self.leftovers.add(index, reply);
         status
     }
 
@@ -145,6 +136,8 @@ impl Term {
             queue: VecDeque::new(),
             running: Default::default(),
             overlay: Overlay::default(),
+            count: Default::default(),
+            count_ns: None,
             complete: ReplicaSet::EMPTY,
             fastest: ReplicaSet::EMPTY,
             now_ms: 0,
@@ -159,7 +152,9 @@ impl Term {
     pub(super) fn prepare(&mut self, cx: &mut Scope<'_>, local: &Local) {
         let now_ns = cx.now.mono_ns;
         let give_up_ns = self.started_ns + START_NS_MAX;
-        let quiet_ns = local.legacy_ns.map_or(0, |at_ns| at_ns + QUIET_NS);
+        let quiet_ns = local
+            .legacy_ns
+            .map_or(0, |at_ns| at_ns + first_batch::QUIET_NS);
         let Phase::Starting(at_ns) = &mut self.phase else {
             return;
         };
@@ -183,9 +178,7 @@ impl Term {
         let promises = Promises {
             epoch,
             acceptors: Vec::new(),
-            legacy_top: Hlc(0),
-            intent_keys: BTreeSet::new(),
-            empty: ReplicaSet::EMPTY,
+            leftovers: Leftovers::default(),
             until_ns: None,
         };
         let round = Round::start(cx, quorum, request, ReplicaSet::EMPTY);
@@ -219,7 +212,7 @@ impl Term {
             let why = "the last batch of the database is malformed";
             return self.fail(RequestError::NotReady(why.to_owned()));
         };
-        self.sessions = sessions;
+        (self.sessions, self.count.keys) = (sessions, header.keys);
         let (head, commits) = match takeover {
             Takeover::Uncertain(batch) => {
                 self.overlay = Overlay::new(batch.id().number);
@@ -231,15 +224,10 @@ impl Term {
         (self.head, self.commits) = (head, commits);
         let mut intent_keys = Vec::new();
         if self.head.id.number == 0 {
-            let all = ReplicaSet::all(self.acceptors.nodes().len() as u8);
-            self.head.top = promises.legacy_top.max(self.ballot.hlc);
-            if promises.empty != all {
-                // A coordinator may be one epoch ahead of this node.
-                self.head.legacy_epoch = Epoch(promises.epoch.0 + 1);
-                self.head.legacy_stamp = self.head.top;
-            }
-            intent_keys.extend(promises.intent_keys);
-            planted!(IntentsNotRewritten => intent_keys.clear());
+            let (drawn, replicas) = ((self.ballot, promises.epoch), self.acceptors.nodes().len());
+            intent_keys = promises.leftovers.begin(&mut self.head, drawn, replicas);
+            let is_empty = self.head.legacy_epoch == Epoch(0);
+            self.count.keys = (is_empty && cx.view.level >= FeatureLevel::FLUSH_MARKS).then_some(0);
         }
         self.fastest = round.acked;
         self.begin_first_run(cx, intent_keys);

@@ -13,6 +13,7 @@ use mds_protocol::quorum::ReplicaSet;
 use mds_protocol::sequence::{Commits, Header};
 use mds_types::{Hlc, NodeId, TopologyVersion, Version};
 
+use super::count::KeyCount;
 use super::overlay::Overlay;
 use super::placement::Window;
 use super::post::{Output, Scope, Sent, ToForwarder};
@@ -77,6 +78,9 @@ pub(super) struct Term {
     /// The forwarders whose commands are in the current run, and since when.
     pub running: (Vec<Sender>, u64),
     pub overlay: Overlay,
+    pub count: KeyCount,
+    /// When the next step of counting the store is due.
+    pub count_ns: Option<u64>,
     /// The acceptors without a gap, and the quorum that answered first last time.
     pub complete: ReplicaSet,
     pub fastest: ReplicaSet,
@@ -95,7 +99,10 @@ impl Term {
     }
 
     pub(super) fn is_at_rest(&self) -> bool {
-        matches!(self.phase, Phase::Idle) && self.queue.is_empty() && self.late.is_empty()
+        matches!(self.phase, Phase::Idle)
+            && self.queue.is_empty()
+            && self.late.is_empty()
+            && self.count_ns.is_none()
     }
 
     pub(super) fn next_deadline_ns(&self) -> Option<u64> {
@@ -105,7 +112,8 @@ impl Term {
             Phase::Fetching(round, ..) | Phase::Proposing(round, _) => {
                 Some(round.next_deadline_ns())
             }
-            Phase::Idle | Phase::Running | Phase::Stamping(..) => self.announce_ns,
+            Phase::Idle => self.announce_ns.into_iter().chain(self.count_ns).min(),
+            Phase::Running | Phase::Stamping(..) => self.announce_ns,
         }
     }
 
@@ -260,6 +268,7 @@ impl Term {
 
     /// Takes the next step that needs no answer of a replica.
     pub(super) fn advance(&mut self, cx: &mut Scope<'_>, local: &Local) {
+        self.count_ns = None;
         let is_outdated = self.ring != cx.rings.version();
         match &mut self.phase {
             _ if !cx.is_serving => self.fail(RequestError::NotReady(NOT_SERVING.to_owned())),

@@ -87,12 +87,19 @@ impl Core {
                     self.unblock(now, |it| it.unblock_all(&key));
                 }
             }
+            Output::Committed(batch, _) if batch.header().is_flush => {
+                self.keyspace.changes.note_flush();
+            }
             Output::Committed(batch, number) => {
                 let forwarder = &mut self.sequencers.databases[usize::from(database)].forwarder;
                 let writer = number.and_then(|number| forwarder.tag_of(number));
                 for record in batch.writes() {
                     self.keyspace.changes.note(&record.key, writer);
                 }
+            }
+            Output::Flushed => {
+                self.unblock(now, |it| it.unblock_prefix(&prefix(database)));
+                self.with_keyspace(now, |it, cx| it.gc.note_flush(cx, database));
             }
             Output::Used(command) => {
                 for key in &command.keys {

@@ -9,9 +9,9 @@ use mds_types::limits::FRAME_BYTES_MAX;
 use super::*;
 
 /// More steps than any request needs.
-const STEPS_MAX: usize = 10;
+pub(super) const STEPS_MAX: usize = 10;
 
-fn key(name: &str) -> Bytes {
+pub(super) fn key(name: &str) -> Bytes {
     key_in(0, name.as_bytes())
 }
 
@@ -20,7 +20,7 @@ fn program(text: &str) -> Program {
 }
 
 /// A command whose second word is its key.
-fn command(text: &str) -> Op {
+pub(super) fn command(text: &str) -> Op {
     let keys = vec![key(text.split(' ').nth(1).unwrap())];
     let program = program(text);
     Op::Update { keys, program }
@@ -41,7 +41,7 @@ fn pipelined() -> RequestOptions {
 }
 
 /// The reply, or what a read has found.
-fn text_of(result: Result<Outcome, RequestError>) -> String {
+pub(super) fn text_of(result: Result<Outcome, RequestError>) -> String {
     let text = |reply: &Reply| match reply {
         Reply::Integer(number) => number.to_string(),
         Reply::Bulk(bytes) => bytes.escape_ascii().to_string(),
@@ -57,7 +57,7 @@ fn text_of(result: Result<Outcome, RequestError>) -> String {
     }
 }
 
-fn wait(trio: &mut Trio, tag: u64) -> Result<Outcome, RequestError> {
+pub(super) fn wait(trio: &mut Trio, tag: u64) -> Result<Outcome, RequestError> {
     for _ in 0..400 {
         match trio.answer(tag) {
             Some(answer) => return answer,
@@ -67,13 +67,13 @@ fn wait(trio: &mut Trio, tag: u64) -> Result<Outcome, RequestError> {
     panic!("no answer");
 }
 
-fn ask(trio: &mut Trio, node: u64, op: Op) -> String {
+pub(super) fn ask(trio: &mut Trio, node: u64, op: Op) -> String {
     let tag = trio.submit(node, op, RequestOptions::default());
     text_of(wait(trio, tag))
 }
 
 /// The replicas of database 0, in ring order.
-fn replicas(trio: &mut Trio) -> [u64; 3] {
+pub(super) fn replicas(trio: &mut Trio) -> [u64; 3] {
     let core = &trio.node(1).core;
     let replicas = core.rings.write_replicas(core.partition_of(&key("k")));
     [0, 1, 2].map(|index| replicas.nodes()[index].0)
@@ -87,8 +87,8 @@ pub(super) fn before_sequencer() -> Trio {
 }
 
 /// A cluster whose first replica is the sequencer, and known to all.
-fn sequenced() -> (Trio, [u64; 3]) {
-    let mut trio = Trio::knowing(FeatureLevel::SEQUENCER);
+pub(super) fn sequenced() -> (Trio, [u64; 3]) {
+    let mut trio = Trio::knowing(FeatureLevel::KNOWN);
     let nodes = replicas(&mut trio);
     for node in nodes {
         ask(&mut trio, node, command("INCR warm"));
@@ -200,6 +200,63 @@ fn replicas_ready_without_a_batch() -> usize {
     usize::from(was_ready)
 }
 
+/// The next sequencer has not heard of the epoch of the last batch.
+fn epochs_that_fall() -> usize {
+    let (mut trio, [first, second, _]) = sequenced();
+    let mut view = (*trio.node(first).core.view).clone();
+    view.epoch = Epoch(2);
+    trio.node(first).core.on_view(Arc::new(view));
+    ask(&mut trio, first, command("INCR k"));
+    trio.kill(first);
+    ask(&mut trio, second, command("INCR k"));
+    let acceptors = trio.node(second).io.acceptors();
+    let epochs = acceptors.values().map(|it| it.last().header().epoch);
+    epochs.filter(|epoch| *epoch < Epoch(2)).count()
+}
+
+/// A restarted node numbers its commands from zero again.
+fn commands_mistaken_for_those_before_a_restart() -> usize {
+    let (mut trio, [first, _, third]) = sequenced();
+    trio.kill(third);
+    trio.restart(third);
+    let mut view = ClusterView::clone(&view_of(id(third)));
+    (view.level, view.my_boot) = (FeatureLevel::KNOWN, 2);
+    view.members.get_mut(&id(third)).unwrap().boot = 2;
+    trio.node(third).core.on_view(Arc::new(view));
+    trio.revive(third);
+    trio.pass_ms(200);
+    let answer = ask(&mut trio, third, command("INCR k"));
+    usize::from(answer != "1" || ask(&mut trio, first, command("GET k")) != "1")
+}
+
+#[test]
+fn the_epoch_of_a_batch_never_falls() {
+    assert_eq!(epochs_that_fall(), 0);
+}
+
+#[test]
+fn the_first_batch_of_an_empty_database_does_not_move_the_clocks_ahead() {
+    let mut trio = Trio::knowing(FeatureLevel::KNOWN);
+    trio.pass_ms(200);
+    let (now_us, [first, second, _]) = (trio.time().wall_us, replicas(&mut trio));
+    let hlc = mds_types::Hlc::from_physical_us(now_us + 4_000_000);
+    let elsewhere = mds_types::Record {
+        key: "elsewhere".into(),
+        version: Version { hlc, node: id(1) },
+        epoch: Epoch(1),
+        expires_at_ms: None,
+        body: mds_types::Body::Tombstone,
+    };
+    trio.node(second).io.store().merge(&[elsewhere]).unwrap();
+    ask(&mut trio, first, command("INCR k"));
+    assert!(trio.node(first).core.clock.last().physical_us() < now_us + 1_000_000);
+}
+
+#[test]
+fn the_commands_of_a_restarted_node_run() {
+    assert_eq!(commands_mistaken_for_those_before_a_restart(), 0);
+}
+
 #[test]
 fn a_pipeline_runs_once_and_in_order_whenever_the_sequencer_fails() {
     assert_eq!(pipelines_broken_by_a_failover(), 0);
@@ -239,6 +296,11 @@ fn planted_bugs_of_the_sequencer_are_noticed() {
         transactions_torn_by_the_switch,
     );
     assert_noticed(Mutation::ReadyWithoutBatch, replicas_ready_without_a_batch);
+    assert_noticed(Mutation::BatchEpochFalls, epochs_that_fall);
+    assert_noticed(
+        Mutation::BootIgnored,
+        commands_mistaken_for_those_before_a_restart,
+    );
 }
 
 #[test]

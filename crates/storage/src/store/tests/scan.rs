@@ -263,7 +263,9 @@ fn counts_go_on_from_step_to_step() {
             meant
                 .filter(|record| record.visible_value(wall_ms).is_some())
                 .for_each(|record| expected.count(wall_ms, record.expires_at_ms));
-            let counted = reader.census(ONLY, prefix.as_bytes(), wall_ms).unwrap();
+            let counted = reader
+                .census(ONLY, prefix.as_bytes(), wall_ms, &|_| false)
+                .unwrap();
             assert_eq!(counted, expected, "{prefix}");
         }
     }

@@ -190,7 +190,7 @@ fn a_paxos_promise_does_not_keep_a_committed_record_out() {
     };
     store.prepare(std::slice::from_ref(&prepare)).unwrap();
     assert_eq!(
-        store.rounds_at(b"{d}"),
+        store.rounds_at(b"{d}", true),
         (ballot(190), prepare.keys.into_iter().collect())
     );
     store.commit_batch(slot(), &commits_of(&first)).unwrap();

@@ -69,7 +69,9 @@ impl Run {
         }
         match invalid.map_or_else(|| self.admit(&replies, &effects), Err) {
             Ok(bytes) => {
-                self.apply(source, replies, effects)?;
+                if !self.apply(source, replies, effects)? {
+                    return Ok(());
+                }
                 self.bytes += bytes;
                 obstacle.map_or(Ok(()), Err)
             }
@@ -219,33 +221,45 @@ impl Run {
         }
     }
 
+    /// False if the first command was refused instead.
     fn apply(
         &mut self,
         source: &Source,
         replies: Replies,
         mut effects: Effects,
-    ) -> Result<(), Obstacle> {
+    ) -> Result<bool, Obstacle> {
         let before = self.top;
         if self.may_write.is_err() && !effects.writes.is_empty() {
             // The commands have only found expired keys, which a later one deletes.
             (effects.writes, effects.messages) = Default::default();
         }
+        let counted: Vec<_> = effects
+            .writes
+            .iter()
+            .map(|it| source.counts(&it.0))
+            .collect();
+        if counted.contains(&None) {
+            let keys = effects.writes.into_iter().zip(counted);
+            let unknown = keys.filter_map(|((key, _), counts)| counts.is_none().then_some(key));
+            return self.on_missing(source, unknown.collect()).map(|()| false);
+        }
         if !effects.writes.is_empty() {
             let (version, epoch) = self.take_stamp()?;
             let is_stream = |it: Record| it.collection() == Some(Collection::Stream);
-            for (key, stored) in effects.writes {
+            for ((key, stored), existed) in effects.writes.into_iter().zip(counted) {
                 if stored.body == Body::Tombstone
                     && source.get(&key).flatten().is_some_and(is_stream)
                 {
                     self.deleted_streams.push(key.clone());
                 }
-                source.write(Record {
+                let record = Record {
                     key,
                     version,
                     epoch,
                     expires_at_ms: stored.expires_at_ms,
                     body: stored.body,
-                });
+                };
+                source.write(record, existed == Some(true));
             }
         }
         self.messages.append(&mut effects.messages);
@@ -256,7 +270,7 @@ impl Run {
             };
             self.answer(Ok(Done { version, ..done }), has_changed);
         }
-        Ok(())
+        Ok(true)
     }
 
     /// The version of the first command's key, if its client relies on that.

@@ -1,29 +1,49 @@
 //! Where the commands of a run find their keys: in its own writes, the overlay, and the store.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::{Cell, RefCell, RefMut};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use bytes::Bytes;
-use mds_commands::Found;
-use mds_commands::database::key_in;
+use mds_commands::database::{PREFIX_BYTES, key_in, prefix};
+use mds_commands::{Found, is_page};
+use mds_protocol::sequence::{is_flushed, is_key};
 use mds_storage::store::{Lookup, StoreReader};
-use mds_types::Record;
+use mds_types::{Body, Hlc, Record, Version};
 
+use super::super::count::{KeyCount, Step};
 use super::Overlay;
 
-/// The records that a run has besides the store.
+/// The records and bytes that one step of a count reads from the store, at most.
+pub(super) const COUNT_STEP_RECORDS: usize = 1_024;
+const COUNT_STEP_BYTES: usize = 1024 * 1024;
+
+/// The flushed records that a run remembers for deletion, at most.
+const MET_FLUSHED_MAX: usize = 4_096;
+
+/// What a run knows of its database besides the store.
 #[derive(Debug, Default)]
-pub(super) struct Known {
-    pub overlay: Overlay,
+pub(in crate::core::sequencer) struct Known {
+    pub(super) overlay: Overlay,
     /// What it has written so far.
-    pub writes: BTreeMap<Bytes, Record>,
+    pub(super) writes: BTreeMap<Bytes, Record>,
+    pub(super) count: KeyCount,
+    /// The last flush, and the keys at which the run has found a record from before it.
+    flushed: Hlc,
+    met_flushed: BTreeSet<Bytes>,
 }
 
 impl Known {
-    pub(super) fn new(overlay: Overlay) -> Known {
+    pub(in crate::core::sequencer) fn new(
+        overlay: Overlay,
+        flushed: Hlc,
+        count: KeyCount,
+    ) -> Known {
         Known {
             overlay,
-            writes: BTreeMap::new(),
+            count,
+            flushed,
+            ..Known::default()
         }
     }
 }
@@ -55,16 +75,77 @@ impl Source {
     }
 
     /// The record of a key, or that it is absent. `None` if that is not at hand, which includes a
-    /// record that the store cannot read.
+    /// record that the store cannot read. A flushed record appears as a tombstone.
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<Record>> {
-        let known = self.known.borrow();
-        let record = match known.writes.get(key) {
-            Some(written) => Some(written.clone()),
-            None => known.overlay.get(key).or_else(|| self.read(key))?,
-        };
+        let mut record = self.get_stored(key)?;
         let bytes = record.as_ref().map_or(0, Record::encoded_len);
         self.bytes_read.set(self.bytes_read.get() + bytes);
+        let known = &mut *self.known.borrow_mut();
+        if let Some(record) = record.as_mut().filter(|it| is_flushed(it, known.flushed)) {
+            if known.met_flushed.len() < MET_FLUSHED_MAX {
+                known.met_flushed.insert(Bytes::copy_from_slice(key));
+            }
+            let hlc = known.flushed;
+            record.version = Version {
+                hlc,
+                ..record.version
+            };
+            (record.body, record.expires_at_ms) = (Body::Tombstone, None);
+        }
         Some(record)
+    }
+
+    fn get_stored(&self, key: &[u8]) -> Option<Option<Record>> {
+        let known = self.known.borrow();
+        match known.writes.get(key) {
+            Some(written) => Some(Some(written.clone())),
+            None => known.overlay.get(key).or_else(|| self.read(key)),
+        }
+    }
+
+    /// Whether a key is in the count. `None` if that is not at hand.
+    pub(super) fn counts(&self, key: &[u8]) -> Option<bool> {
+        let known = self.known.borrow();
+        if !known.count.is_kept() || is_page(key.get(PREFIX_BYTES..)?) {
+            return Some(false);
+        }
+        let record = self.get_stored(key)?;
+        Some(record.is_some_and(|it| is_key(&it) && !is_flushed(&it, known.flushed)))
+    }
+
+    /// Counts the next keys after this one. `None` if the store cannot be read.
+    pub(super) fn count_step(&self, after: &Bytes, now_ms: u64) -> Option<Step> {
+        let (store, known, prefix) = (
+            self.store.as_ref()?,
+            self.known.borrow(),
+            prefix(self.database),
+        );
+        let partition = store.partition_of(&prefix);
+        let page = store.scan_page(partition, Some(after), COUNT_STEP_RECORDS, COUNT_STEP_BYTES);
+        let (stored, has_more) = page.ok()?;
+        let last = stored.last().filter(|_| has_more).map(|it| &it.key);
+        let end = last.filter(|key| key.starts_with(&prefix) || key[..] < prefix[..]);
+        let is_within = |record: &&Record| end.is_none_or(|end| record.key <= end);
+        let committed = known.overlay.written_after(after);
+        let written = known
+            .writes
+            .range::<Bytes, _>((Bound::Excluded(after), Bound::Unbounded));
+        let all = (stored.iter())
+            .chain(committed.flat_map(|records| records.iter().take_while(is_within)))
+            .chain(written.map(|(_, record)| record).take_while(is_within));
+        let mut current = BTreeMap::new();
+        current.extend(all.map(|record| (&record.key, record)));
+        let mut step = Step {
+            end: end.map(|key| Bytes::copy_from_slice(key)),
+            ..Step::default()
+        };
+        for (key, record) in current {
+            if key.starts_with(&prefix) && is_key(record) && !is_flushed(record, known.flushed) {
+                step.keys += 1;
+                step.expired += u64::from(record.visible_value(now_ms).is_none());
+            }
+        }
+        Some(step)
     }
 
     fn read(&self, key: &[u8]) -> Option<Option<Record>> {
@@ -93,9 +174,29 @@ impl Source {
         self.bytes_read.get()
     }
 
-    pub(super) fn write(&self, record: Record) {
-        let writes = &mut self.known.borrow_mut().writes;
-        writes.insert(record.key.clone(), record);
+    /// `existed`: what [`Source::counts`] has said of its key.
+    pub(super) fn write(&self, record: Record, existed: bool) {
+        let known = &mut *self.known.borrow_mut();
+        let change = i64::from(is_key(&record)) - i64::from(existed);
+        known.count.add(&record.key, change);
+        known.met_flushed.remove(&record.key);
+        known.writes.insert(record.key.clone(), record);
+    }
+
+    pub(super) fn has_writes(&self) -> bool {
+        !self.known.borrow().writes.is_empty()
+    }
+
+    pub(super) fn has_met_flushed(&self) -> bool {
+        !self.known.borrow().met_flushed.is_empty()
+    }
+
+    pub(super) fn take_flushed(&self) -> BTreeSet<Bytes> {
+        std::mem::take(&mut self.known.borrow_mut().met_flushed)
+    }
+
+    pub(super) fn count(&self) -> RefMut<'_, KeyCount> {
+        RefMut::map(self.known.borrow_mut(), |known| &mut known.count)
     }
 
     pub(super) fn take_known(&self) -> Known {

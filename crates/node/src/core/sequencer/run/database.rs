@@ -1,0 +1,85 @@
+//! `FLUSHDB` and `DBSIZE`, which concern a whole database and take constant time.
+//!
+//! A flush deletes no record. Its batch makes all keys with an older version count as deleted.
+//!
+//! **Invariants**
+//!
+//! 1. A flush is alone in its batch, because a takeover gives all of a batch one version.
+//! 2. A flushed record leaves the store as any other: a tombstone replaces it. The run that meets
+//!    it writes that, and garbage collection makes sure that one does.
+
+use bytes::Bytes;
+use mds_commands::Reply;
+use mds_commands::database::before_keys;
+use mds_types::{Body, Record};
+
+use super::source::COUNT_STEP_RECORDS;
+use super::{Obstacle, Run, Source, Stop};
+
+impl Run {
+    pub(super) fn flush(&mut self, source: &Source) -> Result<(), Obstacle> {
+        if !self.results.is_empty() || source.has_writes() {
+            return Err(Obstacle::Stop(Stop::Finished));
+        }
+        if let Err(error) = self.may_write.clone() {
+            self.answer(Err(error), false);
+            return Ok(());
+        }
+        self.take_stamp()?;
+        (self.is_flush, self.is_batch_due) = (true, true);
+        source.take_flushed();
+        source.count().clear(self.reads_store);
+        self.answer(Ok(self.done(Reply::Ok)), true);
+        Ok(())
+    }
+
+    /// Writes tombstones for the flushed records that the run has met.
+    pub(super) fn delete_flushed(&mut self, source: &Source) -> Result<(), Obstacle> {
+        if !source.has_met_flushed() || self.may_write.is_err() {
+            return Ok(());
+        }
+        let (version, epoch) = self.take_stamp()?;
+        for key in source.take_flushed() {
+            let tombstone = Record {
+                key,
+                version,
+                epoch,
+                expires_at_ms: None,
+                body: Body::Tombstone,
+            };
+            source.write(tombstone, false);
+        }
+        Ok(())
+    }
+
+    /// Answers with the number of keys, or with nil if that is unknown. A small database is read,
+    /// so that expired keys do not count until their deletion.
+    pub(super) fn size(&mut self, source: &Source) -> Result<(), Obstacle> {
+        let mut keys = source.count().keys;
+        source.count().is_asked_for = true;
+        if self.reads_store && keys.is_none_or(|it| (1..COUNT_STEP_RECORDS as u64).contains(&it)) {
+            if source.is_brief {
+                return Err(Obstacle::NeedsWorker);
+            }
+            let step = source.count_step(&before_keys(self.database), self.now_ms());
+            if let Some(all) = step.filter(|step| step.end.is_none()) {
+                self.is_batch_due |= source.count().set(all.keys);
+                keys = Some(all.keys - all.expired);
+            }
+        }
+        let reply = keys.map_or(Reply::Nil, |keys| Reply::length(keys as usize));
+        self.answer(Ok(self.done(reply)), false);
+        Ok(())
+    }
+
+    /// Does a step of counting the store.
+    pub(super) fn count(&mut self, source: &Source, after: &Bytes) -> Result<(), Obstacle> {
+        if source.is_brief {
+            return Err(Obstacle::NeedsWorker);
+        }
+        let step = source.count_step(after, self.now_ms());
+        self.is_batch_due |= source.count().end_step(step);
+        self.count_after = None;
+        Ok(())
+    }
+}

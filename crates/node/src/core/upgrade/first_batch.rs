@@ -1,0 +1,68 @@
+//! The first batch of a database, which ends its plain writes and Paxos rounds.
+//!
+//! Some of these may be undecided, and the promises for the first sequencer stop them. The first
+//! batch rewrites all keys that have a write intent. Until the epochs of that time are verified,
+//! each other key is rewritten when it is first read.
+//!
+//! **Invariant**: what only a minority holds never surfaces after a command has read its key.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use mds_commands::database::client_key;
+use mds_commands::is_page;
+use mds_protocol::sequence::Header;
+use mds_types::{Epoch, Hlc, Version, planted};
+
+use crate::wire::SequenceReply;
+
+/// The first takeover waits until plain writes and Paxos rounds have paused for this long, so that
+/// it does not interrupt them.
+pub(in crate::core) const QUIET_NS: u64 = 200_000_000;
+
+/// What the replicas that have promised a ballot hold from before the first batch.
+#[derive(Default)]
+pub(in crate::core) struct Leftovers {
+    top: Hlc,
+    intent_keys: BTreeSet<Bytes>,
+    /// The replicas that hold nothing.
+    empty: BTreeSet<usize>,
+}
+
+impl Leftovers {
+    /// Takes the promise of the replica with this index.
+    pub(in crate::core) fn add(&mut self, index: usize, promise: SequenceReply) {
+        self.top = self.top.max(Hlc(promise.top.unwrap_or_default().hlc));
+        self.intent_keys.extend(promise.intent_keys);
+        self.empty.extend(promise.is_empty.then_some(index));
+    }
+
+    /// Completes the header that precedes the first batch, for a ballot of this epoch and so many
+    /// replicas. Returns the keys that the first batch has to rewrite.
+    pub(in crate::core) fn begin(
+        self,
+        head: &mut Header,
+        (ballot, epoch): (Version, Epoch),
+        replicas: usize,
+    ) -> Vec<Bytes> {
+        head.top = self.top.max(ballot.hlc);
+        if self.empty.len() < replicas {
+            // A coordinator may be one epoch ahead of this node.
+            (head.legacy_epoch, head.legacy_stamp) = (Epoch(epoch.0 + 1), head.top);
+        }
+        planted!(IntentsNotRewritten => Vec::new(), else self.intent_keys.into_iter().collect())
+    }
+}
+
+/// Whether a key that was fetched has to be rewritten. `settled`: the watermark of this replica;
+/// `versions`: what a majority holds.
+pub(in crate::core) fn needs_rewrite(
+    (head, settled): (&Header, Option<Epoch>),
+    key: &Bytes,
+    mut versions: impl Iterator<Item = Option<Version>>,
+) -> bool {
+    let first = versions.next().flatten();
+    let is_stable =
+        first.is_some_and(|it| it.hlc > head.legacy_stamp) && versions.all(|it| it == first);
+    Some(head.legacy_epoch) > settled && !is_stable && !is_page(&client_key(key))
+}

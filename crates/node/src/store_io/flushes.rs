@@ -1,0 +1,55 @@
+//! The flushes of the databases in a partition, as one or several replicas know them.
+
+use mds_commands::database::{DATABASE_COUNT, database_of, prefix, slot_of_database};
+use mds_protocol::sequence::is_flushed;
+use mds_storage::store::StoreReader;
+use mds_types::{Hlc, PartitionId, Record};
+
+/// The timestamp of the last flush of each database, by its number. Trailing zeros are left out.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Flushes(Vec<u64>);
+
+impl Flushes {
+    /// Those that a replica knows to be committed.
+    pub fn in_partition(reader: &StoreReader, partition: PartitionId) -> Flushes {
+        let mut flushes = Flushes::default();
+        for database in 0..DATABASE_COUNT {
+            if reader.partition_of(&prefix(database)) == partition {
+                flushes.add(database, reader.flushed(slot_of_database(database)));
+            }
+        }
+        flushes
+    }
+
+    /// Adds a flush, unless a later one of its database is known.
+    pub fn add(&mut self, database: u8, Hlc(flushed): Hlc) {
+        let index = usize::from(database);
+        if flushed > self.0.get(index).copied().unwrap_or(0) {
+            self.0.resize(self.0.len().max(index + 1), 0);
+            self.0[index] = flushed;
+        }
+    }
+
+    /// Adds what another replica knows.
+    pub fn merge(&mut self, other: &Flushes) {
+        for (database, flushed) in (0..DATABASE_COUNT).zip(&other.0) {
+            self.add(database, Hlc(*flushed));
+        }
+    }
+
+    /// Whether one of them has deleted this record.
+    pub fn hide(&self, record: &Record) -> bool {
+        let flushed = || self.0.get(usize::from(database_of(&record.key)?));
+        !self.0.is_empty() && flushed().is_some_and(|it| is_flushed(record, Hlc(*it)))
+    }
+
+    /// The form on the wire.
+    pub fn to_wire(&self) -> Vec<u64> {
+        self.0.clone()
+    }
+
+    /// Reads the form on the wire.
+    pub fn from_wire(flushed: Vec<u64>) -> Flushes {
+        Flushes(flushed)
+    }
+}
