@@ -105,10 +105,7 @@ impl Disk for RealDisk {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create_new(true);
         let file = self.opening(|| options.open(&path));
-        Ok(Box::new(RealFile {
-            file: named(file, &path)?,
-            end: 0,
-        }))
+        Ok(Box::new(RealFile::new(named(file, &path)?, 0)))
     }
 
     fn open(&self, path: &str) -> io::Result<Box<dyn DiskFile>> {
@@ -116,7 +113,7 @@ impl Disk for RealDisk {
         let file = self.opening(|| OpenOptions::new().read(true).write(true).open(&path));
         let file = named(file, &path)?;
         let end = named(file.metadata(), &path)?.len();
-        Ok(Box::new(RealFile { file, end }))
+        Ok(Box::new(RealFile::new(file, end)))
     }
 
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {
@@ -167,6 +164,23 @@ struct RealFile {
     file: File,
     /// Where the next append goes.
     end: u64,
+    /// That position at the last reservation, and the syncs since then.
+    reserved_at: u64,
+    syncs: u64,
+}
+
+/// The unit in which a file system records which allocated space has been written.
+const BLOCK_BYTES: u64 = 4_096;
+
+impl RealFile {
+    fn new(file: File, end: u64) -> RealFile {
+        RealFile {
+            file,
+            end,
+            reserved_at: end,
+            syncs: 0,
+        }
+    }
 }
 
 impl DiskFile for RealFile {
@@ -187,8 +201,15 @@ impl DiskFile for RealFile {
     }
 
     fn reserve(&mut self, bytes: u64) -> io::Result<()> {
-        // Zeroes, and not just space: a file system would note with each sync which of it has been
-        // written.
+        // The first sync of an allocated block has to update the file's metadata. That is cheap if
+        // several syncs share a block. Otherwise it pays to write the zeroes.
+        let syncs_share_blocks =
+            self.end.saturating_sub(self.reserved_at) <= self.syncs * BLOCK_BYTES;
+        (self.reserved_at, self.syncs) = (self.end, 0);
+        let flags = rustix::fs::FallocateFlags::empty();
+        if syncs_share_blocks && rustix::fs::fallocate(&self.file, flags, self.end, bytes).is_ok() {
+            return Ok(());
+        }
         static ZEROES: [u8; 64 * 1024] = [0; 64 * 1024];
         let mut at = self.end;
         while at < self.end + bytes {
@@ -200,6 +221,7 @@ impl DiskFile for RealFile {
     }
 
     fn sync(&mut self) -> io::Result<()> {
+        self.syncs += 1;
         self.file.sync_data()
     }
 
