@@ -52,7 +52,7 @@ impl Shape {
                 // Flush everything, because a write to any page costs the extra round trip.
                 root_buffer: marks(buffer, 0),
             },
-            // The root is rewritten for each push and each pop, and a flush fills half a leaf.
+            // The root is rewritten for each push and each pop, so it buffers little.
             false if E::PROFILE == Profile::Queue && writer.keeps_records_short() => Shape {
                 leaf_bytes_max: page,
                 inner_bytes_max: match tree_bytes <= NARROW_PAGES_MAX * page {
@@ -60,7 +60,7 @@ impl Shape {
                     false => page,
                 },
                 buffer: marks(buffer / 8, buffer / 32),
-                root_buffer: marks(buffer / 4, buffer / 32),
+                root_buffer: marks(buffer / 8, 0),
             },
             false => Shape {
                 leaf_bytes_max: page,

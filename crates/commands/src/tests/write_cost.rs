@@ -34,7 +34,7 @@ fn a_job_costs_about_the_same_in_a_queue_of_any_length() {
                 Reply::string(model.pop_back().unwrap())
             );
         });
-        assert!(cost < 3_400, "{cost} bytes with {length} jobs");
+        assert!(cost < 2_400, "{cost} bytes with {length} jobs");
     }
 }
 
