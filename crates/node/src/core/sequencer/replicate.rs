@@ -121,7 +121,8 @@ fn refusal_by_load(cx: &Scope<'_>, command: &Command) -> Option<RequestError> {
     let program = match &command.action {
         Action::Run(program) => Some(program),
         Action::Write { .. } => None,
-        Action::Get | Action::Touch | Action::Barrier => return None,
+        Action::Flush => return refusal_to_write(cx.view, &prefix(cx.database), None),
+        Action::Get | Action::Touch | Action::Barrier | Action::Size => return None,
     };
     refusal_to_write(cx.view, command.keys.first()?, program)
 }
