@@ -50,6 +50,8 @@ pub struct ClusterView {
     pub bounds: BTreeMap<u8, u64>,
     /// The keyspaces that are closed to clients while they are loaded.
     pub load: Option<crate::state::Load>,
+    /// The last successful backup.
+    pub last_backup: Option<crate::state::LastBackup>,
     /// The change of the ring, and whom it waits for.
     pub transition: TransitionView,
     /// Members, by Raft.
@@ -194,6 +196,7 @@ impl ClusterView {
             access: Arc::default(),
             bounds: BTreeMap::new(),
             load: None,
+            last_backup: None,
             transition: TransitionView::default(),
             members: BTreeMap::new(),
             peers: BTreeMap::new(),

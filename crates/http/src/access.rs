@@ -73,9 +73,9 @@ pub(super) async fn guard(State(app): Shared, mut request: Request, next: Next) 
         Ok(user) => match check(&user, asked.as_ref()) {
             Ok(()) => {
                 let is_administrative = asked.as_ref().is_some_and(is_administrative);
-                // An import or an export sends thousands of these.
-                let is_bulk =
-                    ["/v1/load/", "/v1/records/"].map(|it| request.uri().path().starts_with(it));
+                // An import, an export or a backup sends thousands of these.
+                let is_bulk = ["/v1/load/", "/v1/records/", "/v1/cuts/"]
+                    .map(|it| request.uri().path().starts_with(it));
                 if is_administrative && *request.method() != Method::GET && !is_bulk.contains(&true)
                 {
                     let (method, path) = (request.method(), request.uri().path());
@@ -225,6 +225,8 @@ fn asked(method: &Method, uri: &Uri) -> Option<Asked> {
         "/v1/scan" | "/v1/list" => "SCAN",
         "/v1/trace" | "/v1/hotkeys" | "/v1/bigkeys" => "MONITOR",
         "/v1/records/scan" | "/v1/records/get" => "SYNC",
+        "/v1/backup" if !is_read => "MDS.BACKUP",
+        _ if path.starts_with("/v1/cuts") => "MDS.BACKUP",
         "/v1/slowlog" => "SLOWLOG|GET",
         "/v1/clients" => "CLIENT|LIST",
         "/v1/users" => "ACL|LIST",
@@ -252,7 +254,7 @@ fn asked(method: &Method, uri: &Uri) -> Option<Asked> {
         // Pages have values, too, and so have the requests of others.
         // A listing of one keyspace leaves out the keys that the user may not read.
         None => Asked {
-            finds_keys: matches!(name, "SCAN" | "MONITOR" | "SYNC")
+            finds_keys: matches!(name, "SCAN" | "MONITOR" | "SYNC" | "MDS.BACKUP")
                 && (path != "/v1/list" || keyspace_of(uri).is_none()),
             ..Asked::bare(command)
         },
@@ -320,6 +322,10 @@ mod tests {
             ("PUT /v1/load", Some("MDS.CHANGE")),
             ("POST /v1/load/batches", Some("MDS.CHANGE")),
             ("POST /v1/records/get", Some("SYNC")),
+            ("GET /v1/cuts", Some("MDS.BACKUP")),
+            ("POST /v1/cuts/page?token=00", Some("MDS.BACKUP")),
+            ("GET /v1/backup", Some("MDS.STATUS")),
+            ("PUT /v1/backup", Some("MDS.BACKUP")),
             ("GET /v1/users", Some("ACL|LIST")),
             ("PUT /v1/users/a", Some("ACL|SETUSER")),
             ("DELETE /v1/users/a", Some("ACL|DELUSER")),

@@ -52,6 +52,7 @@ MyDataStore, a leaderless replicated key-value database.
   curl /v1/transition                           the progress of a ring change
   curl -X POST -d '{\"action\":\"join\",\"nodes\":[\"node-4\"]}' /v1/transition      change the ring
   curl /v1/load                                 the keyspaces that an import has closed
+  curl /v1/backup                               the last successful backup
   curl /v1/reform                               preview recovery after a lost majority
   curl '/set?key=K&value=V'  '/get?key=K'       write and read with plain GET requests
   curl '/v1/simulate?acts=60.put.2.cart.milk'   run a simulated cluster, if enabled
@@ -102,6 +103,7 @@ pub(super) async fn status(State(app): Shared) -> Response {
             chain: view.raft.chain.map(|chain| chain.to_string()),
             voters: view.raft.voters.iter().map(NodeId::to_string).collect(),
         },
+        last_backup: crate::cuts::last_of(&view),
         members: members_of(&view, &app.database.away()),
         numbers: numbers(&app.database.samples()),
     };

@@ -106,6 +106,9 @@ pub struct StatusBody {
     pub ring_version: u64,
     /// Raft, as this node sees it.
     pub raft: RaftBody,
+    /// The last successful backup, if there has been one.
+    #[serde(default)]
+    pub last_backup: Option<mds_transfer::cut::LastBackup>,
     /// All members, and other nodes that live by gossip; before the cluster is born, all that
     /// gossip knows.
     pub members: Vec<MemberBody>,

@@ -8,6 +8,7 @@
 //! | `GET /v1/replicas/{key}` | what each replica has of a key; see [`replicas`] |
 //! | `GET /v1/scan`, `GET /v1/list` | a page of one partition, of everything; see [`scan`] |
 //! | `/v1/load`, `/v1/records` | for imports and exports; see [`load`] and [`records`] |
+//! | `/v1/cuts`, `/v1/backup` | for backups; see [`cuts`] |
 //! | `GET /v1/epochs`, `GET /v1/verify` | how far epochs are verified; see [`epochs`] |
 //! | `GET /v1/status`, `/v1/ring`, `/v1/members`, `/v1/config`, `/v1/digest` | see [`admin`] |
 //! | `GET /v1/health` | the health of the whole cluster; see [`watch`] and [`mds_health`] |
@@ -52,6 +53,7 @@ mod collections;
 mod commands;
 mod conditions;
 mod counters;
+mod cuts;
 pub mod database;
 pub mod diagnostics;
 mod epochs;
@@ -93,7 +95,7 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
 use axum::response::Response;
-use axum::routing::{get, post, put};
+use axum::routing::{delete, get, post, put};
 use mds_node::api::{Op, Outcome, Request as DataRequest, RequestError, RequestOptions};
 use mds_node::shell;
 use tokio::sync::Semaphore;
@@ -178,7 +180,8 @@ impl App {
             | Op::Count { .. }
             | Op::Flush { .. }
             | Op::Size { .. }
-            | Op::Survey(_) => Duration::ZERO,
+            | Op::Survey(_)
+            | Op::Cut(_) => Duration::ZERO,
         };
         let patience = turn_wait + Duration::from_millis(timeout_ms.into()) + limits::ANSWER_GRACE;
         let answer = self.database.request(DataRequest { op, options });
@@ -210,6 +213,10 @@ pub fn router(app: Arc<App>) -> Router {
         .route("/v1/load/batches", post(load::batches))
         .route("/v1/records/scan", post(records::scan))
         .route("/v1/records/get", post(records::get))
+        .route("/v1/cuts", get(cuts::source).post(cuts::take))
+        .route("/v1/cuts/page", post(cuts::page))
+        .route("/v1/cuts/get", post(cuts::get))
+        .route("/v1/cuts/{id}", delete(cuts::release))
         .route("/v1/digest", get(admin::digest))
         .route("/v1/verify", get(epochs::verify))
         .route("/v1/hotkeys", get(diagnostics::hot_keys))
@@ -240,6 +247,7 @@ pub fn router(app: Arc<App>) -> Router {
         )
         .route("/v1/reform", get(reform::look).post(reform::act))
         .route("/v1/load", get(load::show).put(load::change))
+        .route("/v1/backup", get(cuts::last).put(cuts::note))
         .route("/v1/databases", get(bounds::list))
         .route("/v1/databases/{number}", put(bounds::set))
         .route("/v1/users", get(users::list))

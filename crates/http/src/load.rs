@@ -75,7 +75,7 @@ fn conflict(why: &str) -> Refusal {
 }
 
 /// Waits a moment for this node to learn something, and returns whether it has.
-async fn learns(app: &App, is_known: impl Fn(&ClusterView) -> bool) -> bool {
+pub(super) async fn learns(app: &App, is_known: impl Fn(&ClusterView) -> bool) -> bool {
     let known = async {
         while !is_known(&app.database.view()) {
             tokio::time::sleep(VIEW_POLL).await;

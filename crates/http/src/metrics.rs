@@ -35,6 +35,8 @@ pub(super) fn route_label(path: &str) -> &'static str {
         "/v1/load/batches",
         "/v1/records/scan",
         "/v1/records/get",
+        "/v1/cuts/page",
+        "/v1/backup",
         "/v1/status",
         "/v1/ring",
         "/v1/members",
@@ -77,7 +79,8 @@ pub(super) fn route_label(path: &str) -> &'static str {
         return "/ui";
     }
     let known = EXACT.iter().find(|&&exact| exact == path);
-    known.copied().unwrap_or("other")
+    let is_cut = path.starts_with("/v1/cuts");
+    known.map_or(if is_cut { "/v1/cuts" } else { "other" }, |it| it)
 }
 
 /// A method as a label.

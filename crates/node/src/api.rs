@@ -15,6 +15,7 @@ use mds_protocol::Placement;
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{Census, Collection, DecodeError, Epoch, NodeId, PartitionId, Record, Version};
 
+use crate::cut::{CutOp, CutOutcome};
 use crate::wire::{Publish, TracedRequest};
 
 /// What the machine's clocks show. The wall clock may be wrong by any amount, so only the core
@@ -136,6 +137,8 @@ pub enum Op {
     },
     /// Only look: there is no quorum, nothing is repaired, and nobody counts it.
     Survey(Survey),
+    /// Take, read or release a cut, for a backup. It is not counted as a request.
+    Cut(Box<CutOp>),
 }
 
 /// What somebody looks at.
@@ -285,6 +288,8 @@ pub enum Outcome {
     Members(Vec<(NodeId, Described)>),
     /// Answer to a survey of requests: those of each member, this node among them.
     Requests(Vec<(NodeId, Vec<TracedRequest>)>),
+    /// Answer to `Cut`.
+    Cut(Box<CutOutcome>),
 }
 
 /// What a replica has of a key.

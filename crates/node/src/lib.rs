@@ -21,6 +21,7 @@
 pub mod activity;
 pub mod api;
 pub mod core;
+pub mod cut;
 pub mod digest;
 pub mod epoch_set;
 pub mod front;

@@ -23,6 +23,7 @@ mod flushes;
 mod garbage;
 mod hints;
 mod orders;
+mod pins;
 mod queries;
 mod queue;
 mod sequences;
@@ -46,6 +47,7 @@ pub use flushes::Flushes;
 pub use garbage::{Candidate, Cost, GarbageAnswer, GarbageQuery, Orphans};
 pub use hints::{HINT_BATCH_BYTES_MAX, HINT_SYNC_EVERY_MS};
 pub use orders::{LedgerOrder, ROWS_JOINED_MAX};
+pub use pins::{PinAnswer, PinDone, PinOp, PinQuery, SharedPin};
 pub use queries::{PAGE_BYTES_MAX, ReadAnswer, ReadQuery, read, read_in_memory};
 pub use queue::StoreQueue;
 pub use sequences::{Legacy, SequenceDone, SequenceOp, SequenceStep};
@@ -83,7 +85,8 @@ impl Begun {
         let are_orders_next = !self.rest.orders.is_empty();
         let are_any = !self.done.merges.is_empty()
             || !self.done.asked.is_empty()
-            || !self.done.sequenced.is_empty();
+            || !self.done.sequenced.is_empty()
+            || !self.done.pins.is_empty();
         (are_orders_next && are_any).then(|| std::mem::take(&mut self.done))
     }
 }
@@ -227,6 +230,7 @@ impl StoreIo {
             }
         }
         self.sync_sequences(steps, &mut done);
+        self.step_pins(std::mem::take(&mut group.pins), &mut done);
         let removals_max = match merges.len() + batched {
             0 => REMOVALS_MAX,
             written => REMOVALS_BETWEEN_MERGES_MAX + written,

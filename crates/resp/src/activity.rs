@@ -64,7 +64,8 @@ impl RespFront {
             | Op::Count { .. }
             | Op::Flush { .. }
             | Op::Size { .. }
-            | Op::Survey(_) => return,
+            | Op::Survey(_)
+            | Op::Cut(_) => return,
         };
         if self.shared.hot_keys.takes_next() {
             let keys = keys.iter().map(|key| (&key[..], is_write));

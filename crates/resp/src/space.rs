@@ -89,7 +89,7 @@ impl Space {
                 partition: partition_of(&prefix(number), partition_count),
                 prefix: Bytes::copy_from_slice(&prefix(number)),
             },
-            Op::Flush { .. } | Op::Size { .. } | Op::Survey(_) => op,
+            Op::Flush { .. } | Op::Size { .. } | Op::Survey(_) | Op::Cut(_) => op,
         }
     }
 

@@ -40,6 +40,7 @@ mod flush;
 mod index_loss;
 mod judge;
 mod options;
+mod pin;
 mod reader;
 mod recover;
 mod replaced;
@@ -84,6 +85,7 @@ pub use self::options::{
     LOG_RESERVE_BYTES, RUN_BYTES_MAX, RUN_FILES_MAX, SEARCH_ROWS_MAX, SEGMENT_BYTES_MAX,
     StoreOptions, WIPE_KEYS_MAX,
 };
+pub use self::pin::{PageLimit, Pin, PinnedPage};
 pub use self::reader::{Lookup, StoreReader};
 pub use self::scrub::{RangeOf, Scrub, ScrubFinding, ScrubOptions, ScrubStep, SettledRange};
 pub use self::sequence::{Acceptors, Applied, SequenceRefusal};

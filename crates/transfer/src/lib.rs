@@ -17,6 +17,7 @@
 pub mod aof;
 mod builder;
 mod cluster;
+pub mod cut;
 pub mod cutover;
 mod digest;
 mod error;

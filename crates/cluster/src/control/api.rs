@@ -174,6 +174,8 @@ pub enum RingRequest {
         /// Its state from now on; none: it ends.
         becomes: Option<crate::state::Load>,
     },
+    /// Note a successful backup.
+    NoteBackup(crate::state::LastBackup),
 }
 
 /// The answer to an administrator.

@@ -299,6 +299,12 @@ fn command_for(
             let (was, becomes) = (was.clone(), becomes.clone());
             return Ok(Command::SetLoad { was, becomes });
         }
+        RingRequest::NoteBackup(backup) => {
+            if state.level < FeatureLevel::BACKUPS {
+                return Err("some members do not support backups yet".to_owned());
+            }
+            return Ok(Command::NoteBackup(backup.clone()));
+        }
         RingRequest::SetUser { name, was, becomes } => {
             if state.level < FeatureLevel::USERS {
                 return Err(NO_USERS_YET.to_owned());

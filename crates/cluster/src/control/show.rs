@@ -74,6 +74,7 @@ impl Shown {
             view.level = state.level;
             view.bounds = state.bounds.clone();
             view.load = state.load.clone();
+            view.last_backup = state.last_backup.clone();
             view.access = kept(&self.view.access, Cow::Borrowed(&state.access));
             view.users = match Arc::ptr_eq(&view.access, &self.view.access) {
                 true => self.view.users.clone(),

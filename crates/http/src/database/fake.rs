@@ -344,6 +344,7 @@ impl State {
                     next,
                 }
             }
+            Op::Cut(_) => Outcome::Cut(Box::new(mds_node::cut::CutOutcome::Released)),
             Op::Survey(Survey::Replicas { .. }) => Outcome::Replicas(self.holdings.clone()),
             Op::Survey(Survey::Members { known }) => {
                 let says = |(node, said): &(NodeId, Described)| {

@@ -1,6 +1,7 @@
 //! The front-end over a real socket, before the stand-in database.
 
 mod access;
+mod backups;
 mod browsers;
 mod cluster;
 mod commands;

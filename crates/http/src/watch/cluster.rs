@@ -52,6 +52,7 @@ impl Seen {
             "members": MembersBody { members: admin::members_of(view, &[]) },
             "away": away.collect::<Map<_, _>>(),
             "health": round.health,
+            "last_backup": crate::cuts::last_of(view),
         }));
         let Value::Object(head) = head else {
             return Document::default();

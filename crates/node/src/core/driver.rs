@@ -133,8 +133,9 @@ impl Core {
             driver.describe(self, inquiries);
         }
         // Until there is a store, what is for it waits here.
-        if self.is_store_open && !self.store.batch.is_empty() {
-            let batch = std::mem::take(&mut self.store.batch);
+        while self.is_store_open
+            && let Some(batch) = self.cuts.pins.next_batch(&mut self.store.batch)
+        {
             driver.store(self, batch);
         }
         self.links.write_dirty(|link, out| driver.write(link, out));
@@ -158,6 +159,7 @@ impl Core {
             || self.sequencers.has_work()
             || self.sequencers.has_runs()
             || self.keyspace.gc.can_continue()
+            || self.cuts.has_work()
             || self.turns.is_next_due()
     }
 }

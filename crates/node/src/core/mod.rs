@@ -22,6 +22,7 @@
 //!   queue, elsewhere over the wire;
 //! - [`anti_entropy`]: compares closed epochs with the other replicas, repairs, copies partitions;
 //! - [`keyspace`]: blocked clients, eviction, garbage collection, keyspace events and pub/sub;
+//! - [`cut`]: consistent snapshots, for backups;
 //! - [`hinting`]: delivers what other nodes missed;
 //! - [`survey`]: what each replica has, and how each node is, for those who only look; [`trace`]:
 //!   what becomes of single requests;
@@ -49,6 +50,7 @@ mod anti_entropy;
 mod condition;
 mod config;
 mod consensus;
+mod cut;
 mod driver;
 mod exchange;
 mod hinting;
@@ -165,6 +167,7 @@ pub struct Core {
     request_ids: RequestIds,
     proposer: Proposer,
     sequencers: Sequencers,
+    cuts: cut::Cuts,
     hinting: Hinting,
     sync: AntiEntropy,
     store: Outbox,
@@ -210,6 +213,7 @@ impl Core {
             request_ids: RequestIds::default(),
             proposer: Proposer::new(&memory),
             sequencers: Sequencers::default(),
+            cuts: cut::Cuts::default(),
             hinting: Hinting::default(),
             sync: AntiEntropy::default(),
             is_store_open: false,
@@ -358,6 +362,9 @@ impl Core {
             }
             match direction {
                 _ if message.is_of_sequencer() => self.on_sequencer_message(now, link, message),
+                _ if matches!(message, Message::CutRequest(_) | Message::CutReply(_)) => {
+                    self.on_cut_message(now, Some(link), message);
+                }
                 Direction::Accepted => self.on_peer_request(now, link, message),
                 Direction::Dialled => self.on_peer_reply(now, link, message),
             }
@@ -415,6 +422,7 @@ impl Core {
         }
         self.on_prepared(std::mem::take(&mut done.asked));
         self.on_merged(done.merges);
+        self.on_pins_done(now, done.pins);
         if !done.candidates.is_empty() {
             self.with_keyspace(now, |it, cx| it.gc.note_candidates(cx, done.candidates));
         }
@@ -459,6 +467,7 @@ impl Core {
         }
         self.refuse_unstamped(now, now.mono_ns);
         self.refuse_late_turns(now);
+        self.on_cut_timer(now);
         let by_ns = if self.is_draining {
             u64::MAX
         } else {
@@ -541,6 +550,8 @@ impl Core {
                 self.on_reply(now, me, id, reply);
             } else if self.sequencers.has_work() {
                 self.step_sequencers(now);
+            } else if self.cuts.has_work() {
+                self.step_cuts(now);
             } else {
                 break;
             }
@@ -572,6 +583,7 @@ impl Core {
             self.deadlines.next_ns(),
             self.proposer.next_deadline_ns(),
             self.sequencers.next_deadline_ns(),
+            self.cuts.next_deadline_ns(),
             mark,
             late,
             sync,
@@ -754,6 +766,7 @@ impl Core {
         let ids = self.pending.ids();
         self.with_proposer(now, |proposer, cx| proposer.on_peer_lost(cx, peer));
         self.on_sequencer_lost(now, peer);
+        self.on_cut_peer_lost(now, peer);
         for id in ids {
             match self.pending.get_mut(id) {
                 Some(Pending::Write(op)) => {

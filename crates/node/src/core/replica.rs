@@ -313,7 +313,7 @@ impl Core {
     /// being filled again. Until it is, it knows nothing of what is absent: a read that counted it
     /// might miss what was acknowledged. Nor may it answer a repair, for what its stream is to
     /// bring it refuses as settled, which would be taken for "it was deleted".
-    fn is_rebuilding(&self, partition: PartitionId) -> bool {
+    pub(super) fn is_rebuilding(&self, partition: PartitionId) -> bool {
         let ledger = self.sync.ledger();
         let is_held =
             |ledger: &Arc<Ledger>| ledger.partition(partition).state == PartitionState::Held;
@@ -392,6 +392,9 @@ impl Core {
         query: &ReadQuery,
         answer: Option<ReadAnswer>,
     ) {
+        if let ReadQuery::Pin(query) = query {
+            return self.on_pin_read(now, (ticket, query.cut), answer);
+        }
         if let ReadQuery::Garbage(_) = query {
             return self.with_keyspace(now, |it, cx| it.gc.on_read(cx, ticket.id, answer));
         }
@@ -460,6 +463,7 @@ impl Core {
                 ReplicaReply::Count(Status::StorageFailed, Census::default())
             }
             // Dealt with above.
+            (ReadQuery::Pin(_), _) | (_, Some(ReadAnswer::Pin(_))) => return,
             (ReadQuery::Sync(_) | ReadQuery::Garbage(_) | ReadQuery::Fetch { .. }, _)
             | (
                 _,

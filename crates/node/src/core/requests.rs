@@ -36,7 +36,7 @@ pub(super) enum OpKind {
 }
 
 impl OpKind {
-    /// `None` for a survey, which must not change what it looks at.
+    /// `None` for a survey, which must not change what it looks at, and for a cut.
     pub(super) fn of(op: &Op) -> Option<OpKind> {
         match op {
             Op::Get { .. } => Some(OpKind::Get),
@@ -44,7 +44,7 @@ impl OpKind {
             Op::Delete { .. } => Some(OpKind::Delete),
             Op::Update { .. } | Op::Await { .. } | Op::Flush { .. } => Some(OpKind::Update),
             Op::Scan { .. } | Op::Count { .. } | Op::Size { .. } => Some(OpKind::Scan),
-            Op::Survey(_) => None,
+            Op::Survey(_) | Op::Cut(_) => None,
         }
     }
 }
@@ -224,6 +224,7 @@ impl Core {
                 Some(RequestError::NotReady(why))
             }
             Op::Survey(survey) => self.begin_survey(now, survey, tag, deadline_ns).err(),
+            Op::Cut(op) => self.begin_cut(now, op, tag, deadline_ns).err(),
         };
         if let Some(error) = refusal {
             self.finish(now, now.mono_ns, &request.op, tag, Err(error));
@@ -417,6 +418,7 @@ impl Core {
         let ids = self.pending.ids();
         self.with_proposer(now, |proposer, cx| proposer.abandon(cx, &leaving()));
         self.abandon_sequenced(now, &leaving());
+        self.abandon_cuts(&leaving());
         for id in ids {
             match self.pending.get_mut(id) {
                 Some(Pending::Write(_)) => self.end_waiting(now, id),

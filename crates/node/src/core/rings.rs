@@ -224,6 +224,15 @@ impl RingMap {
         self.needs(replicas, self.rings.stage.writes(), None, majority)
     }
 
+    /// What a cut needs in each of these rings: a majority, and enough to meet every quorum of W.
+    pub(super) fn cut_needs(&self, replicas: &Replicas, rings: RingUse) -> Needs {
+        let needed = |config: &ClusterConfig| {
+            let (n, w) = (config.replicas, config.write_quorum);
+            (n / 2).max(n.saturating_sub(w)) + 1
+        };
+        self.needs(replicas, rings, None, needed)
+    }
+
     /// What a sequencer needs in each ring that writes go to.
     pub(super) fn sequence_needs(&self, replicas: &Replicas) -> Needs {
         self.majority_of_remaining(replicas, self.rings.stage.writes())

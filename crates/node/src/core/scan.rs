@@ -293,7 +293,7 @@ fn merge_pages(pages: Vec<ReplicaPage>, limit: usize, now: Now) -> Outcome {
 /// settled the epoch of, and has nothing of, or something older, is *dismissed*: it was deleted or
 /// superseded on all replicas (see [`ReadQuorum`]). Pages are not read at the same time, so an old
 /// value and its tombstone's collection may well lie between them.
-fn newest_of(mut held: Vec<(usize, Record)>, settled: &[Epoch]) -> Option<Record> {
+pub(super) fn newest_of(mut held: Vec<(usize, Record)>, settled: &[Epoch]) -> Option<Record> {
     let mut is_asked = vec![true; settled.len()];
     loop {
         let newest = held.iter().max_by(|(_, a), (_, b)| a.merge_order(b))?;

@@ -4,6 +4,7 @@ mod bounds;
 mod clocks;
 mod collections;
 mod condition;
+mod cuts;
 mod damage;
 mod drafts;
 mod flushes;

@@ -122,7 +122,8 @@ fn counter(op: &Op) -> Option<usize> {
         | Op::Count { .. }
         | Op::Flush { .. }
         | Op::Size { .. }
-        | Op::Survey(_) => None,
+        | Op::Survey(_)
+        | Op::Cut(_) => None,
     }
 }
 

@@ -195,7 +195,8 @@ impl Core {
             | Op::Count { .. }
             | Op::Flush { .. }
             | Op::Size { .. }
-            | Op::Survey(_) => return,
+            | Op::Survey(_)
+            | Op::Cut(_) => return,
         };
         let kind = if value.is_some() {
             OpKind::Put
@@ -453,7 +454,8 @@ impl Core {
             | Op::Count { .. }
             | Op::Flush { .. }
             | Op::Size { .. }
-            | Op::Survey(_) => return Ok(None),
+            | Op::Survey(_)
+            | Op::Cut(_) => return Ok(None),
         };
         if let Some(mut stamp) = planted!(RetryRestamped => None, else options.stamp) {
             self.observe_client(now, stamp.version)?;

@@ -2,9 +2,9 @@
 //!
 //! The data thread answers what it finds in memory itself. Everything else may wait for the disk,
 //! so it goes to a thread: single keys to one, clients' pages to another, counts to a third, what
-//! verification and copying walk over to a fourth, so that nothing waits behind what takes far
-//! longer, and the walk can give way. The answers come back through a queue and are taken in with a
-//! later turn.
+//! verification and copying walk over to a fourth, and the pages of a backup to a fifth. So nothing
+//! waits behind what takes far longer, and the last two can give way. The answers come back through
+//! a queue and are taken in with a later turn.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -93,6 +93,7 @@ pub(super) struct ReadThreads {
     scans: Lane,
     counts: Lane,
     walks: Lane,
+    pins: Lane,
     waiting: usize,
     answers: Arc<AnswerQueue>,
     is_stopping: Arc<AtomicBool>,
@@ -116,7 +117,7 @@ impl ReadThreads {
         requests: Arc<RequestThreads>,
     ) -> std::io::Result<ReadThreads> {
         let is_stopping = Arc::new(AtomicBool::new(false));
-        let courtesy = Courtesy::new(WALK_PATIENCE, requests, is_stopping.clone());
+        let courtesy = || Courtesy::new(WALK_PATIENCE, requests.clone(), is_stopping.clone());
         let lane = |name: &str, pace: Box<dyn Pace>| {
             let (questions, asked) = std::sync::mpsc::channel();
             let (reader, answers) = (reader.clone(), answers.clone());
@@ -134,7 +135,8 @@ impl ReadThreads {
             keys: lane("mds-read", Box::new(Unpaced))?,
             scans: lane("mds-scan", Box::new(Unpaced))?,
             counts: lane("mds-count", Box::new(Unpaced))?,
-            walks: lane("mds-walk", Box::new(courtesy))?,
+            walks: lane("mds-walk", Box::new(courtesy()))?,
+            pins: lane("mds-backup", Box::new(courtesy()))?,
             waiting: 0,
             answers,
             is_stopping,
@@ -159,6 +161,7 @@ impl ReadThreads {
                 self.scans.next.push(question)
             }
             ReadQuery::Sync(_) => self.walks.next.push(question),
+            ReadQuery::Pin(_) => self.pins.next.push(question),
         }
         Ok(())
     }
@@ -171,6 +174,7 @@ impl ReadThreads {
             &mut self.scans,
             &mut self.counts,
             &mut self.walks,
+            &mut self.pins,
         ] {
             if !lane.next.is_empty() {
                 is_running &= lane.questions.send(std::mem::take(&mut lane.next)).is_ok();
@@ -192,7 +196,7 @@ impl ReadThreads {
         self.answers.close();
         for Lane {
             questions, thread, ..
-        } in [self.keys, self.scans, self.counts, self.walks]
+        } in [self.keys, self.scans, self.counts, self.walks, self.pins]
         {
             drop(questions);
             if thread.join().is_err() {

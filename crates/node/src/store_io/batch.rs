@@ -11,7 +11,7 @@ use mds_storage::store::{Ledger, Prepare, PrepareReply, Purpose};
 use mds_types::{Epoch, EpochFloors, Hlc, NodeId, PartitionId, Record, Version};
 
 use super::Candidate;
-use super::{LedgerOrder, SequenceDone, SequenceOp};
+use super::{LedgerOrder, PinDone, PinOp, SequenceDone, SequenceOp};
 use crate::core::LinkId;
 
 /// Who waits for an answer of the store.
@@ -89,6 +89,8 @@ pub struct StoreBatch {
     pub floors: Option<Arc<EpochFloors>>,
     /// What is to be promised about epochs and partitions, in order.
     pub orders: Vec<LedgerOrder>,
+    /// What cuts ask for.
+    pub pins: Vec<PinOp>,
     /// Milliseconds since 1970, for the age of hints.
     pub wall_ms: u64,
     /// Monotonic nanoseconds, for syncing at intervals.
@@ -114,6 +116,7 @@ impl StoreBatch {
             && self.epoch.is_none()
             && self.floors.is_none()
             && self.orders.is_empty()
+            && self.pins.is_empty()
     }
 
     /// Adds a record to merge.
@@ -163,6 +166,7 @@ impl StoreBatch {
         self.epoch = later.epoch.max(self.epoch);
         self.floors = later.floors.or(self.floors.take());
         self.orders.append(&mut later.orders);
+        self.pins.append(&mut later.pins);
         self.wall_ms = later.wall_ms;
         self.mono_ns = later.mono_ns;
     }
@@ -210,6 +214,8 @@ pub struct StoreDone {
     pub asked: Vec<(Ticket, Option<PrepareReply>)>,
     /// One for each step of an acceptor.
     pub sequenced: Vec<SequenceDone>,
+    /// What was done for cuts.
+    pub pins: Vec<PinDone>,
     /// Votes that may have been cut short, each with one of its keys: those on several keys that
     /// are not known to be decided, and where promises take much room, those with the oldest.
     pub left_over: Option<Vec<(Version, Bytes)>>,

@@ -9,6 +9,7 @@ use mds_types::{Census, Epoch, Hlc, PartitionId, Record, planted};
 
 use super::Flushes;
 use super::garbage::{self, GarbageAnswer, GarbageQuery};
+use super::pins::{self, PinAnswer, PinQuery};
 use crate::sync_io::{self, SyncAnswer, SyncQuery};
 
 /// Bytes of records in one page of a scan, at most (but always one record).
@@ -55,6 +56,8 @@ pub enum ReadQuery {
         /// Milliseconds since 1970: what has expired does not count.
         wall_ms: u64,
     },
+    /// A page of a cut.
+    Pin(Box<PinQuery>),
 }
 
 /// The answer to a [`ReadQuery`].
@@ -97,6 +100,8 @@ pub enum ReadAnswer {
     },
     /// To `Count`.
     Count(Census),
+    /// To `Pin`.
+    Pin(PinAnswer),
 }
 
 impl ReadAnswer {
@@ -143,6 +148,7 @@ pub fn read(
         }
         ReadQuery::Sync(query) => Ok(ReadAnswer::Sync(sync_io::answer(reader, query, pace)?)),
         ReadQuery::Garbage(query) => Ok(ReadAnswer::Garbage(garbage::answer(reader, query)?)),
+        ReadQuery::Pin(query) => Ok(ReadAnswer::Pin(pins::answer(query)?)),
         ReadQuery::Page {
             partition,
             after,

@@ -21,6 +21,7 @@
 //! **Invariant**: whatever bytes arrive, decoding gives messages or a [`WireError`], never a panic,
 //! and never allocates more than [`FRAME_BYTES_MAX`] for one frame.
 
+mod cut;
 mod data;
 mod full_repair;
 mod paxos;
@@ -36,6 +37,7 @@ use mds_types::limits::FRAME_BYTES_MAX;
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 
+pub use cut::{CutReply, CutRequest, CutStep, PinnedAcceptor};
 pub use data::{
     Changes, Describe, Description, Get, GetReply, Listeners, News, Pause, Ping, Pong, Publish,
     Purpose, Put, PutReply, Scan, ScanReply, Status, Telling,
@@ -172,6 +174,8 @@ messages! {
     54 => SequenceRequest,
     55 => SequenceReply,
     56 => Part,
+    70 => CutRequest,
+    71 => CutReply,
 }
 
 /// Bytes of a message's frame.

@@ -610,6 +610,39 @@ fn one_of_each_of_sequencer() -> Vec<Message> {
     ]
 }
 
+fn one_of_each_of_cuts() -> Vec<Message> {
+    let bytes = |text: &'static str| Bytes::from_static(text.as_bytes());
+    vec![
+        Message::CutRequest(CutRequest {
+            id: 1,
+            cut: 2,
+            step: CutStep::Read as i32,
+            topology: 4,
+            partitions: vec![5],
+            hold_ms: 6,
+            pending: 7,
+            after: Some(bytes("a")),
+            keys: vec![bytes("k")],
+        }),
+        Message::CutReply(CutReply {
+            id: 1,
+            cut: 2,
+            step: CutStep::Read as i32,
+            status: Status::Overloaded as i32,
+            partitions: vec![5],
+            is_last_resort: true,
+            acceptors: vec![PinnedAcceptor {
+                database: 1,
+                acceptor: bytes("a"),
+                last: bytes("l"),
+            }],
+            records: bytes("r"),
+            end: Some(bytes("e")),
+            settled: 6,
+        }),
+    ]
+}
+
 #[test]
 fn an_answer_to_a_client_survives_the_way_and_garbage_is_refused() {
     let text = || Bytes::from_static(b"text");
@@ -644,7 +677,7 @@ fn an_answer_to_a_client_survives_the_way_and_garbage_is_refused() {
 #[test]
 fn every_message_keeps_its_bytes() {
     let messages = one_of_each().into_iter().chain(one_of_each_of_sequencer());
-    let payloads = messages.map(|message| {
+    let payloads = messages.chain(one_of_each_of_cuts()).map(|message| {
         let mut stream = BytesMut::new();
         encode(&message, &mut stream);
         assert_eq!(stream.len(), encoded_len(&message));
@@ -655,8 +688,8 @@ fn every_message_keeps_its_bytes() {
     assert_eq!(payloads.collect::<Vec<String>>(), PAYLOADS);
 }
 
-/// Kind and body of each message in [`one_of_each`] and [`one_of_each_of_sequencer`].
-const PAYLOADS: [&str; 46] = [
+/// Kind and body of each message in [`one_of_each`] and the functions after it.
+const PAYLOADS: [&str; 48] = [
     "0108011002180320022a0172",
     "02080110011802",
     "0308011002180322016b",
@@ -707,4 +740,6 @@ const PAYLOADS: [&str; 46] = [
     "3608011002180320042a04080810093201703a016b4008",
     "370801100218032204080810092a0161320162380142016b4801520172580b",
     "380a01621001",
+    "4608011002180320042a0105300638074201614a016b",
+    "4708011002180320012a010530013a0808011201611a016c4201724a01655006",
 ];

@@ -9,7 +9,7 @@ use mds_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::Load;
+use super::{LastBackup, Load};
 
 /// A data directory and what its node says of itself.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -203,6 +203,8 @@ pub enum Command {
         /// Its state from now on; none: it ends.
         becomes: Option<Load>,
     },
+    /// Notes a successful backup. Only once [`FeatureLevel::BACKUPS`] is in force.
+    NoteBackup(LastBackup),
 }
 
 impl fmt::Display for Command {
@@ -247,6 +249,7 @@ impl fmt::Display for Command {
                 Some(load) => write!(f, "close keyspaces for load {:016x}", load.id),
                 None => write!(f, "end the load"),
             },
+            Command::NoteBackup(backup) => write!(f, "note backup {}", backup.name.escape_debug()),
             // What is kept of passwords is for no log.
             Command::SetUser { name, becomes, .. } => match becomes {
                 Some(_) => write!(f, "set user `{}`", name.escape_debug()),

@@ -34,6 +34,10 @@ pub(super) const STATE_FORMAT_6: u8 = 6;
 /// Format 6 with the load behind it. Only while there is one.
 pub(super) const STATE_FORMAT_7: u8 = 7;
 
+/// Format 6 with the load and the last backup behind it, each as an option. Only once there has
+/// been a backup.
+pub(super) const STATE_FORMAT_8: u8 = 8;
+
 /// What format 1 held.
 #[derive(Serialize, Deserialize)]
 pub(super) struct StateFormat1 {
@@ -61,6 +65,11 @@ impl ClusterState {
     /// # Errors
     /// Never for a state that `apply` built; the encoder's type says otherwise.
     pub fn encode(&self) -> Result<Vec<u8>, postcard::Error> {
+        if self.last_backup.is_some() {
+            let bytes = postcard::to_extend(self, vec![STATE_FORMAT_8])?;
+            let behind = (&self.past, self.level, &self.access, &self.bounds);
+            return postcard::to_extend(&(behind, &self.load, &self.last_backup), bytes);
+        }
         if let Some(load) = &self.load {
             let bytes = postcard::to_extend(self, vec![STATE_FORMAT_7])?;
             let behind = (&self.past, self.level, &self.access, &self.bounds, load);
@@ -139,6 +148,19 @@ impl ClusterState {
                     access,
                     bounds,
                     load: Some(load),
+                    ..state
+                })
+            }
+            Some((&STATE_FORMAT_8, rest)) => {
+                let (state, rest) = first(rest)?;
+                let (past, level, access, bounds, load, last_backup) = whole(rest)?;
+                sound(ClusterState {
+                    past,
+                    level,
+                    access,
+                    bounds,
+                    load,
+                    last_backup,
                     ..state
                 })
             }

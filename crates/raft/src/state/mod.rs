@@ -19,6 +19,7 @@
 //! readable (`encoding`).
 
 mod access;
+mod backup;
 mod change;
 mod command;
 mod encoding;
@@ -42,6 +43,7 @@ use mds_types::{
 use serde::{Deserialize, Serialize};
 
 pub use access::{Access, USER_BYTES_MAX, USER_CHANGED, USER_NAME_BYTES_MAX, USERS_MAX};
+pub use backup::LastBackup;
 pub use command::{Command, NewMember, Quorums, Response, RingChange};
 pub use encoding::StateDecodeError;
 pub use encoding::encoded;
@@ -97,6 +99,9 @@ pub struct ClusterState {
     /// The keyspaces that are being loaded. Encoded behind the others, if there are any.
     #[serde(skip)]
     pub load: Option<Load>,
+    /// The last successful backup. Encoded behind the others, if there is one.
+    #[serde(skip)]
+    pub last_backup: Option<LastBackup>,
 }
 
 impl ClusterState {
@@ -150,6 +155,7 @@ impl ClusterState {
                 Response::Done
             }
             Command::SetLoad { was, becomes } => self.set_load(was.as_ref(), becomes.as_ref()),
+            Command::NoteBackup(backup) => self.note_backup(backup),
             Command::SetUser { name, was, becomes } => {
                 self.set_user(name, was.as_deref(), becomes.as_deref())
             }

@@ -365,7 +365,7 @@ impl FakeCore {
                 let reply = Reply::length(its.filter(|it| it.is_visible_key(now_ms)).count());
                 Ok(Outcome::Updated { reply, version })
             }
-            Op::Survey(_) => panic!("this front-end surveys nothing"),
+            Op::Survey(_) | Op::Cut(_) => panic!("this front-end surveys nothing"),
         }
     }
 

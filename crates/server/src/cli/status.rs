@@ -63,6 +63,16 @@ pub(super) fn status(StatusArgs { wide, node: args }: &StatusArgs) -> Result<Exi
         status.raft.voters.len(),
         status.raft.applied
     ))?;
+    if let Some(last) = &status.last_backup {
+        output::line(format!(
+            "backup   {}: {} in {}, {} keys, {}",
+            output::ago(last.at_ms),
+            last.name,
+            last.location,
+            last.keys,
+            output::bytes(last.bytes)
+        ))?;
+    }
     let health = health.ok();
     // What stands further right in this order is left out first.
     let heads = [

@@ -158,7 +158,8 @@ impl MapStore {
             | ReadQuery::Count { .. }
             | ReadQuery::Sync(_)
             | ReadQuery::Fetch { .. }
-            | ReadQuery::Garbage(_) => None,
+            | ReadQuery::Garbage(_)
+            | ReadQuery::Pin(_) => None,
         }
     }
 }

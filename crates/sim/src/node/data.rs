@@ -104,7 +104,8 @@ impl Process {
             | Op::Count { .. }
             | Op::Flush { .. }
             | Op::Size { .. }
-            | Op::Survey(_) => None,
+            | Op::Survey(_)
+            | Op::Cut(_) => None,
         };
         self.data.calls.insert(tag.id, Call { asker: from, asked });
         self.data
@@ -133,15 +134,15 @@ impl Process {
             calls: &mut self.data.calls,
             front: &mut self.front.front,
             links: &self.data.links,
-            batch: None,
+            batches: Vec::new(),
             given_up: Vec::new(),
             env,
         };
         let due = self.data.core.end_turn(now, &mut outputs);
         let Outputs {
-            batch, given_up, ..
+            batches, given_up, ..
         } = outputs;
-        if let Some(batch) = batch {
+        for batch in batches {
             self.store_batch(batch, env);
         }
         for (conn, side) in given_up {

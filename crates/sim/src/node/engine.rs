@@ -12,7 +12,7 @@
 use std::io;
 
 use bytes::Bytes;
-use mds_storage::engine::{Engine, EngineError, KeyRange, MemoryEngine, RunItem};
+use mds_storage::engine::{Engine, EngineError, KeyRange, MemoryEngine, RunItem, Snapshot};
 use mds_storage::{Disk, FaultyDisk};
 
 /// Where the engine's files would be.
@@ -72,6 +72,10 @@ impl Engine for EngineOnDisk {
         visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
     ) -> Result<bool, EngineError> {
         self.engine.visit(from, to, visitor)
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn Snapshot>, EngineError> {
+        self.engine.snapshot()
     }
 
     fn drop_ranges(&self, ranges: &[KeyRange]) -> Result<(), EngineError> {

@@ -31,7 +31,7 @@ pub(super) struct Outputs<'a> {
     pub(super) front: &'a mut RespFront,
     pub(super) links: &'a BTreeMap<LinkId, (ConnId, Side)>,
     /// For the store, once the turn has ended.
-    pub(super) batch: Option<StoreBatch>,
+    pub(super) batches: Vec<StoreBatch>,
     /// Connections to be closed then.
     pub(super) given_up: Vec<(ConnId, Side)>,
     pub(super) env: &'a mut Env,
@@ -109,7 +109,7 @@ impl Driver for Outputs<'_> {
     }
 
     fn store(&mut self, _: &mut Core, batch: StoreBatch) {
-        self.batch = Some(batch);
+        self.batches.push(batch);
     }
 
     fn write(&mut self, link: LinkId, out: &mut BytesMut) {

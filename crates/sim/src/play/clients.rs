@@ -34,7 +34,8 @@ impl Tape {
             | Op::Count { .. }
             | Op::Flush { .. }
             | Op::Size { .. }
-            | Op::Survey(_) => return,
+            | Op::Survey(_)
+            | Op::Cut(_) => return,
         };
         if !self.follows(key) {
             return;

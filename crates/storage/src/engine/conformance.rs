@@ -491,6 +491,46 @@ fn fails_when_closed(kind: EngineKind) {
     assert_eq!(everything(&*home.open()).len(), 3);
 }
 
+fn a_snapshot_shows_its_instant_until_the_engine_is_closed(kind: EngineKind) {
+    let shown = |snapshot: &dyn Snapshot| {
+        let mut pairs = Model::new();
+        let unseen = snapshot.visit(b"", END, &mut |key, value| {
+            pairs.insert(Bytes::copy_from_slice(key), value).is_none()
+        });
+        unseen.map(|_| pairs)
+    };
+    let home = Home::new(kind);
+    let engine = home.open();
+    let mut snapshots = Vec::new();
+    // Enough runs for several compactions. The long values are stored apart from their keys.
+    for round in 0..16u8 {
+        if round % 3 == 0 {
+            snapshots.push((engine.snapshot().unwrap(), everything(&*engine)));
+        }
+        let value = vec![round; if round % 2 == 0 { 2_000 } else { 10 }];
+        ingest(&*engine, &uniform_run(20 + usize::from(round), &value)).unwrap();
+        if round % 5 == 4 {
+            drop_all(&*engine).unwrap();
+        }
+    }
+    drop(snapshots.remove(2));
+    let deadline = Instant::now() + PATIENCE;
+    while engine.is_compacting() || engine.is_behind() {
+        assert!(Instant::now() < deadline, "compaction never ends");
+        thread::sleep(Duration::from_millis(5));
+    }
+    for (snapshot, expected) in &snapshots {
+        assert_eq!(shown(&**snapshot).unwrap(), *expected);
+    }
+    let (second, _) = &snapshots[1];
+    assert!(second.visit(b"", END, &mut |_, _| false).unwrap());
+
+    engine.close().unwrap();
+    assert!(shown(&**second).is_err());
+    assert!(engine.snapshot().is_err());
+    assert_eq!(everything(&*home.open()).len(), 35, "it holds no lock");
+}
+
 /// A run may be read from the engine that takes it.
 fn takes_a_run_that_is_read_from_itself(kind: EngineKind) {
     let home = Home::new(kind);
@@ -694,6 +734,10 @@ impl Engine for Cramped {
         self.engine.visit(from, to, visitor)
     }
 
+    fn snapshot(&self) -> Result<Box<dyn Snapshot>, EngineError> {
+        self.engine.snapshot()
+    }
+
     fn drop_ranges(&self, ranges: &[KeyRange]) -> Result<(), EngineError> {
         self.engine.drop_ranges(ranges)
     }
@@ -870,6 +914,7 @@ macro_rules! suite {
             readers_see_whole_values_that_never_go_back,
             catches_up_in_the_background,
             fails_when_closed,
+            a_snapshot_shows_its_instant_until_the_engine_is_closed,
             takes_a_run_that_is_read_from_itself,
             is_opened_once,
             takes_no_run_after_a_failed_one,

@@ -36,6 +36,7 @@ mod compactor;
 mod companion;
 mod merge;
 mod purge;
+mod snapshot;
 mod stepwise;
 mod write_behind;
 
@@ -61,11 +62,12 @@ use parking_lot::{Condvar, Mutex, RwLock};
 use self::compactor::Compactor;
 use self::companion::Companion;
 use self::merge::Merger;
+use self::snapshot::FjallSnapshot;
 use self::write_behind::WriteBehind;
 use super::directory::{sync_directory, sync_parent};
 use super::kind::EngineOptions;
 use super::reopen::Failure;
-use super::{Engine, EngineError, KeyRange, RunItem, RunOrder};
+use super::{Engine, EngineError, KeyRange, RunItem, RunOrder, Snapshot};
 use crate::open_files;
 use crate::space::Capacity;
 
@@ -99,7 +101,7 @@ const BLOBS_DIRECTORY: &str = "blobs";
 /// A fjall database with one keyspace.
 pub struct FjallEngine {
     /// `None` once closed. Calls hold the read side while they run.
-    open: RwLock<Option<Open>>,
+    open: Arc<RwLock<Option<Open>>>,
     health: Arc<Health>,
 }
 
@@ -124,6 +126,10 @@ struct Health {
     failure: Mutex<Option<Failure>>,
     /// Bytes that tombstones have superseded since the last purge.
     superseded_bytes: AtomicU64,
+    /// The [`FjallSnapshot`]s that exist, and whether one was dropped since the compactor's last
+    /// look.
+    snapshots: AtomicU64,
+    has_released: AtomicBool,
     work: Mutex<bool>,
     work_or_closing: Condvar,
 }
@@ -210,30 +216,23 @@ impl FjallEngine {
         // A process that was killed may have left work.
         health.wake_compactor();
         Ok(FjallEngine {
-            open: RwLock::new(Some(Open {
+            open: Arc::new(RwLock::new(Some(Open {
                 db,
                 records,
                 companion,
                 ingesting,
                 compactor,
                 write_behind,
-            })),
+            }))),
             health,
         })
     }
 
-    /// Runs one call on the open database; a panic within fjall becomes an error.
     fn call<T>(
         &self,
         operation: impl FnOnce(&Open) -> Result<T, EngineError>,
     ) -> Result<T, EngineError> {
-        if self.health.is_closing() {
-            return Err(EngineError::closed());
-        }
-        // Recursive, for a run may be read from this very engine while it is ingested.
-        let open = self.open.read_recursive();
-        let open = open.as_ref().ok_or_else(EngineError::closed)?;
-        unwound(|| operation(open))
+        call(&self.open, &self.health, operation)
     }
 
     /// Runs one change of the database, alone. Whatever goes wrong on the way, other than a bad
@@ -279,25 +278,11 @@ impl Engine for FjallEngine {
         to: &[u8],
         visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
     ) -> Result<bool, EngineError> {
-        self.call(|open| {
-            if from >= to {
-                return Ok(false);
-            }
-            let snapshot = open.db.snapshot();
-            let mut pairs = snapshot.range(&open.records, from..to);
-            while let Some(pair) = pairs.next() {
-                let (key, value) = pair.into_inner()?;
-                if visitor(&key, value_bytes(value)) {
-                    continue;
-                }
-                // Of the next pair only the key is read, not a value stored apart.
-                return match pairs.next() {
-                    Some(pair) => Ok(pair.key().map(|_| true)?),
-                    None => Ok(false),
-                };
-            }
-            Ok(false)
-        })
+        self.call(|open| snapshot::visit(&open.db.snapshot(), &open.records, (from, to), visitor))
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn Snapshot>, EngineError> {
+        Ok(Box::new(FjallSnapshot::take(&self.open, &self.health)?))
     }
 
     fn drop_ranges(&self, ranges: &[KeyRange]) -> Result<(), EngineError> {
@@ -393,6 +378,21 @@ impl Drop for FjallEngine {
             tracing::warn!(%error, "cannot close the fjall engine");
         }
     }
+}
+
+/// Runs one call on the open database; a panic within fjall becomes an error.
+fn call<T>(
+    open: &RwLock<Option<Open>>,
+    health: &Health,
+    operation: impl FnOnce(&Open) -> Result<T, EngineError>,
+) -> Result<T, EngineError> {
+    if health.is_closing() {
+        return Err(EngineError::closed());
+    }
+    // Recursive, for a run may be read from this very engine while it is ingested.
+    let open = open.read_recursive();
+    let open = open.as_ref().ok_or_else(EngineError::closed)?;
+    unwound(|| operation(open))
 }
 
 fn open_database(

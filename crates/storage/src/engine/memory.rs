@@ -22,14 +22,15 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use super::directory::sync_directory;
-use super::{Engine, EngineError, KeyRange, RunItem, RunOrder};
+use super::{Engine, EngineError, KeyRange, RunItem, RunOrder, Snapshot};
 
 /// Says that a process has used the directory: whatever it held is gone.
 const USED_MARKER: &str = "MEMORY-ENGINE-WAS-HERE";
 
 #[derive(Default)]
 struct Content {
-    map: RwLock<BTreeMap<Bytes, Bytes>>,
+    /// Shared with snapshots: the first change after one copies it.
+    map: RwLock<Arc<BTreeMap<Bytes, Bytes>>>,
     /// Sum of key and value lengths, in bytes.
     bytes: AtomicU64,
     faults: Mutex<Faults>,
@@ -51,7 +52,7 @@ struct Faults {
 /// An ordered map in memory. A clone is another open handle on the same content.
 pub struct MemoryEngine {
     content: Arc<Content>,
-    closed: AtomicBool,
+    closed: Arc<AtomicBool>,
 }
 
 impl Clone for MemoryEngine {
@@ -75,7 +76,7 @@ impl MemoryEngine {
     fn on(content: Arc<Content>) -> MemoryEngine {
         MemoryEngine {
             content,
-            closed: AtomicBool::new(false),
+            closed: Arc::default(),
         }
     }
 
@@ -142,6 +143,26 @@ impl MemoryEngine {
         self.content.behind.store(behind, Ordering::SeqCst);
     }
 
+    fn visit_map(
+        &self,
+        map: &BTreeMap<Bytes, Bytes>,
+        (from, to): (&[u8], &[u8]),
+        visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
+    ) -> Result<bool, EngineError> {
+        self.check_read()?;
+        if from >= to {
+            return Ok(false);
+        }
+        let mut pairs = map.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
+        for (key, value) in &mut pairs {
+            self.check_undamaged(key)?;
+            if !visitor(key, value.clone()) {
+                return Ok(pairs.next().is_some());
+            }
+        }
+        Ok(false)
+    }
+
     fn check_open(&self) -> Result<(), EngineError> {
         if self.closed.load(Ordering::SeqCst) {
             return Err(EngineError::closed());
@@ -176,6 +197,23 @@ impl Content {
             self.bytes
                 .fetch_sub(key_bytes + old.len() as u64, Ordering::Relaxed);
         }
+    }
+}
+
+/// It has the faults of its engine, and is closed with it.
+struct MemorySnapshot {
+    engine: MemoryEngine,
+    map: Arc<BTreeMap<Bytes, Bytes>>,
+}
+
+impl Snapshot for MemorySnapshot {
+    fn visit(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
+    ) -> Result<bool, EngineError> {
+        self.engine.visit_map(&self.map, (from, to), visitor)
     }
 }
 
@@ -216,7 +254,7 @@ impl Engine for MemoryEngine {
         }
         let mut map = self.content.map.write();
         for (key, value) in items {
-            self.content.put(&mut map, key, value);
+            self.content.put(Arc::make_mut(&mut map), key, value);
         }
         match fails_after {
             Some(_) => Err(EngineError::Io(io::Error::other(
@@ -238,19 +276,17 @@ impl Engine for MemoryEngine {
         to: &[u8],
         visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
     ) -> Result<bool, EngineError> {
-        self.check_read()?;
-        if from >= to {
-            return Ok(false);
-        }
-        let map = self.content.map.read();
-        let mut pairs = map.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
-        for (key, value) in &mut pairs {
-            self.check_undamaged(key)?;
-            if !visitor(key, value.clone()) {
-                return Ok(pairs.next().is_some());
-            }
-        }
-        Ok(false)
+        self.visit_map(&self.content.map.read(), (from, to), visitor)
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn Snapshot>, EngineError> {
+        self.check_open()?;
+        let engine = MemoryEngine {
+            content: Arc::clone(&self.content),
+            closed: Arc::clone(&self.closed),
+        };
+        let map = Arc::clone(&self.content.map.read());
+        Ok(Box::new(MemorySnapshot { engine, map }))
     }
 
     fn drop_ranges(&self, ranges: &[KeyRange]) -> Result<(), EngineError> {
@@ -262,7 +298,7 @@ impl Engine for MemoryEngine {
                 .map(|(key, _)| key.clone())
                 .collect();
             for key in keys {
-                self.content.put(&mut map, key, None);
+                self.content.put(Arc::make_mut(&mut map), key, None);
             }
         }
         Ok(())

@@ -21,6 +21,9 @@
 //!    on, and ingesting the same run again, later, is allowed: the engine is then reopened in place
 //!    ([`ReopeningEngine`]), so that the fourth clause holds. Any other failed write is final until
 //!    the process ends, a failed sync above all.
+//! 6. A [`Snapshot`] shows what a visit would have shown when it was taken, whatever is ingested,
+//!    dropped or compacted later. It does not keep the engine open: after a closing or a reopening
+//!    it fails.
 //!
 //! While an ingestion is running, a reader may see any part of its run already, key by key whole:
 //! for each key the old value or the new one, never anything else.
@@ -143,6 +146,17 @@ impl RunOrder {
     }
 }
 
+/// The content of an engine at one instant. The engine keeps what it needs until it is dropped.
+pub trait Snapshot: Send + Sync {
+    /// As [`Engine::visit`].
+    fn visit(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
+    ) -> Result<bool, EngineError>;
+}
+
 /// An ordered map on disk. See the module's contract.
 pub trait Engine: Send + Sync + 'static {
     /// The name a data directory remembers: `fjall`, `leveldb`, `memory`.
@@ -195,6 +209,9 @@ pub trait Engine: Send + Sync + 'static {
             more: unseen || refused,
         })
     }
+
+    /// Takes a snapshot. It reads no file, and does not wait for an ingestion that is writing one.
+    fn snapshot(&self) -> Result<Box<dyn Snapshot>, EngineError>;
 
     /// Removes every key with `from <= key < to` of any of these ranges, durably. They are
     /// ascending and do not overlap. As with a run, a crash in the middle may leave any subset

@@ -28,7 +28,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
-use super::{Engine, EngineError, KeyRange, RunItem};
+use super::{Engine, EngineError, KeyRange, RunItem, Snapshot};
 use crate::shortage::Shortage;
 
 /// How long a reopening waits for calls that are running, and lets new ones wait behind it, before
@@ -231,6 +231,10 @@ impl Engine for ReopeningEngine {
         visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
     ) -> Result<bool, EngineError> {
         self.call(|engine| engine.visit(from, to, visitor))
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn Snapshot>, EngineError> {
+        self.call(|engine| engine.snapshot())
     }
 
     fn drop_ranges(&self, ranges: &[KeyRange]) -> Result<(), EngineError> {

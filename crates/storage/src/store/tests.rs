@@ -15,6 +15,7 @@ mod index_loss;
 mod memory;
 mod model;
 mod order;
+mod pin;
 mod replaced;
 mod scan;
 mod scrub;

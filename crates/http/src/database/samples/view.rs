@@ -15,6 +15,7 @@ pub(super) fn view_samples(view: &ClusterView) -> Vec<Sample> {
         gauge("members", help, of_stage.count() as u64).with("stage", word)
     };
     let alive = view.peers.values().filter(|peer| peer.alive);
+    let backup = view.last_backup.as_ref();
     let mut samples = vec![
         staged(MemberStage::Active, "active"),
         staged(MemberStage::Waiting, "waiting"),
@@ -29,6 +30,10 @@ pub(super) fn view_samples(view: &ClusterView) -> Vec<Sample> {
         gauge "raft_applied" = view.raft.applied, "Index of the last applied Raft log entry.";
         gauge "raft_leader" = (view.raft.role == RaftRole::Leader).into(),
             "1 if this node is the Raft leader.";
+        gauge "last_backup_timestamp_seconds" = backup.map_or(0, |it| it.at_ms / 1_000),
+            "The Unix time of the data in the last successful backup; 0 if there is none.";
+        gauge "last_backup_bytes" = backup.map_or(0, |it| it.bytes),
+            "The size of the files that the last successful backup needs.";
     });
     samples
 }

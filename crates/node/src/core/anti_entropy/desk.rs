@@ -163,6 +163,7 @@ impl Core {
         let version = self.rings.version();
         self.proposer.has_drained(version)
             && self.sequencers.has_drained(version)
+            && self.cuts.has_drained(version)
             && self.pending.values().all(|op| match op {
                 Pending::Write(op) => op.is_answered || op.ring >= version,
                 Pending::Read(op) => op.ring >= version,

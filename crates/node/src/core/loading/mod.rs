@@ -81,7 +81,7 @@ pub(super) fn refusal(view: &ClusterView, request: &Request) -> Option<RequestEr
             load.includes(database).then_some(database)?
         }
         Op::Flush { database } => of_key(&prefix(*database))?,
-        Op::Count { .. } | Op::Size { .. } | Op::Survey(_) => return None,
+        Op::Count { .. } | Op::Size { .. } | Op::Survey(_) | Op::Cut(_) => return None,
     };
     Some(closed(database))
 }

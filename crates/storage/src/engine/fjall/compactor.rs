@@ -43,6 +43,9 @@ impl Compactor {
             let _writing = self.write_behind.begin();
             self.health.is_compacting.store(true, Ordering::Relaxed);
             let worked = unwound(|| {
+                if self.health.has_released.swap(false, Ordering::SeqCst) {
+                    self.merger.forget_earlier_versions()?;
+                }
                 if stalled_until.is_none_or(is_due) {
                     stalled_until = self.settle()?.map(|pause| Instant::now() + pause);
                     let is_stalled = stalled_until.is_some();
@@ -89,6 +92,9 @@ impl Compactor {
     }
 
     fn next_purge(&self, purges: &Purges) -> Option<Instant> {
+        if self.health.snapshots.load(Ordering::SeqCst) > 0 {
+            return None;
+        }
         let companion = &self.merger.companion;
         let is_low = companion.reserve().is_near(companion.free_bytes());
         purges.next(self.held(), is_low)

@@ -359,3 +359,34 @@ fn a_damaged_number_of_sections_is_an_error_that_names_the_file() {
     };
     assert!(why.contains(table.to_str().unwrap()), "{why}");
 }
+
+#[test]
+fn what_only_a_snapshot_shows_leaves_the_disk_when_that_is_dropped() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path()).unwrap();
+    let key = |at: usize| Bytes::from(format!("{at:04}"));
+    let value = |at: usize| Bytes::from(format!("secret-{at:04}-").repeat(10 * at));
+    let mut all = (1..30).map(|at| (key(at), Some(value(at))));
+    engine.ingest(&mut all).unwrap();
+    let snapshot = engine.snapshot().unwrap();
+    engine.drop_ranges(&[(key(0), key(30))]).unwrap();
+    let mut shown = 0;
+    let mut count = |_: &[u8], found: Bytes| {
+        shown += 1;
+        found == value(shown)
+    };
+    assert!(!snapshot.visit(&key(0), &key(30), &mut count).unwrap());
+    assert_eq!(shown, 29);
+
+    drop(snapshot);
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        let (mut left, files) = (BTreeSet::new(), directory.path().join(KEYSPACES_DIRECTORY));
+        numbers_behind(b"secret-", &files, &mut left);
+        if left.is_empty() {
+            break;
+        }
+        assert!(Instant::now() < deadline, "{left:?} are still there");
+        thread::sleep(Duration::from_millis(5));
+    }
+}

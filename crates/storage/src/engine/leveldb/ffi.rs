@@ -27,6 +27,7 @@ opaque!(
     Iterator,
     Options,
     ReadOptions,
+    Snapshot,
     WriteBatch,
     WriteOptions
 );
@@ -65,6 +66,9 @@ unsafe extern "C" {
         to_bytes: usize,
     );
     pub(super) fn leveldb_free(memory: *mut c_void);
+
+    pub(super) fn leveldb_create_snapshot(db: *mut Db) -> *const Snapshot;
+    pub(super) fn leveldb_release_snapshot(db: *mut Db, snapshot: *const Snapshot);
 
     pub(super) fn leveldb_create_iterator(
         db: *mut Db,
@@ -121,6 +125,10 @@ unsafe extern "C" {
         value: c_uchar,
     );
     pub(super) fn leveldb_readoptions_set_fill_cache(options: *mut ReadOptions, value: c_uchar);
+    pub(super) fn leveldb_readoptions_set_snapshot(
+        options: *mut ReadOptions,
+        snapshot: *const Snapshot,
+    );
 
     pub(super) fn leveldb_writeoptions_create() -> *mut WriteOptions;
     pub(super) fn leveldb_writeoptions_destroy(options: *mut WriteOptions);

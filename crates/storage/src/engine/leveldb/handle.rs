@@ -8,6 +8,7 @@ use std::path::Path;
 use std::ptr;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::ffi;
 use crate::engine::EngineError;
@@ -37,6 +38,8 @@ pub(super) struct Handle {
     /// For reading everything once: leaves the cache to others.
     read_through: *mut ffi::ReadOptions,
     write_sync: *mut ffi::WriteOptions,
+    /// The snapshots that are not released, by number. Null marks a free place.
+    snapshots: Mutex<Vec<*const ffi::Snapshot>>,
 }
 
 // SAFETY: a `leveldb_t` may be used, and closed, from any thread (doc/index.md of LevelDB,
@@ -68,6 +71,7 @@ impl Handle {
                 read: ffi::leveldb_readoptions_create(),
                 read_through: ffi::leveldb_readoptions_create(),
                 write_sync: ffi::leveldb_writeoptions_create(),
+                snapshots: Mutex::default(),
             }
         };
         let files_max = open_files::engine_share(open_files::limit()) as c_int;
@@ -152,6 +156,51 @@ impl Handle {
         }
     }
 
+    /// Takes a snapshot, and returns its number.
+    pub(super) fn take_snapshot(&self) -> usize {
+        // SAFETY: a live database.
+        let snapshot = unsafe { ffi::leveldb_create_snapshot(self.db) };
+        let mut snapshots = self.snapshots.lock();
+        let free = snapshots.iter().position(|it| it.is_null());
+        let number = free.unwrap_or_else(|| {
+            snapshots.push(ptr::null());
+            snapshots.len() - 1
+        });
+        snapshots[number] = snapshot;
+        number
+    }
+
+    /// Releases a snapshot. Its iterators stay valid.
+    pub(super) fn release_snapshot(&self, number: usize) {
+        let mut snapshots = self.snapshots.lock();
+        if let Some(place) = snapshots.get_mut(number).filter(|it| !it.is_null()) {
+            // SAFETY: a live snapshot of this database, which is forgotten here.
+            unsafe { ffi::leveldb_release_snapshot(self.db, *place) };
+            *place = ptr::null();
+        }
+    }
+
+    /// An iterator over a snapshot, unless that is released. It leaves the cache to others.
+    pub(super) fn iterate_snapshot(&self, number: usize) -> Option<Cursor<'_>> {
+        let snapshots = self.snapshots.lock();
+        let snapshot = *snapshots.get(number).filter(|it| !it.is_null())?;
+        // SAFETY: a live database, and a snapshot that the lock keeps alive. The iterator copies
+        // the options and the snapshot's sequence number, and holds its files by itself.
+        let iterator = unsafe {
+            let options = ffi::leveldb_readoptions_create();
+            ffi::leveldb_readoptions_set_verify_checksums(options, 1);
+            ffi::leveldb_readoptions_set_fill_cache(options, 0);
+            ffi::leveldb_readoptions_set_snapshot(options, snapshot);
+            let iterator = ffi::leveldb_create_iterator(self.db, options);
+            ffi::leveldb_readoptions_destroy(options);
+            iterator
+        };
+        Some(Cursor {
+            iterator,
+            _handle: self,
+        })
+    }
+
     /// What LevelDB says about one of its properties, if it knows it.
     pub(super) fn property(&self, name: &CStr) -> Option<String> {
         // SAFETY: a live database; the name ends with a zero byte. A non-null result is a string
@@ -185,6 +234,9 @@ impl Handle {
 
 impl Drop for Handle {
     fn drop(&mut self) {
+        for number in 0..self.snapshots.get_mut().len() {
+            self.release_snapshot(number);
+        }
         // SAFETY: each was made by its constructor and is freed once. The database goes first, for
         // it uses filter and cache to its end. No iterator is left: they borrow this handle.
         unsafe {

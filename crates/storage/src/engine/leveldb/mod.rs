@@ -32,12 +32,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
-use self::handle::{Batch, Handle};
+use self::handle::{Batch, Cursor, Handle};
 use self::purge::Purger;
 use super::directory::{sync_directory, sync_parent};
 use super::kind::EngineOptions;
 use super::reopen::Failure;
-use super::{Engine, EngineError, KeyRange, RunItem, RunOrder};
+use super::{Engine, EngineError, KeyRange, RunItem, RunOrder, Snapshot};
 
 /// Bytes of keys and values from which on a batch is written, each at the price of one sync. A
 /// batch exceeds this by one pair at most.
@@ -176,21 +176,15 @@ impl Engine for LevelDbEngine {
         to: &[u8],
         visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
     ) -> Result<bool, EngineError> {
-        self.call(|handle| {
-            let mut cursor = handle.iterate(false);
-            cursor.seek(from);
-            let mut wanted = true;
-            while let Some((key, value)) = cursor.pair()?
-                && key < to
-            {
-                if !wanted {
-                    return Ok(true);
-                }
-                wanted = visitor(key, Bytes::copy_from_slice(value));
-                cursor.next();
-            }
-            Ok(false)
-        })
+        self.call(|handle| visit(handle.iterate(false), (from, to), visitor))
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn Snapshot>, EngineError> {
+        Ok(Box::new(LevelDbSnapshot {
+            number: self.call(|handle| Ok(handle.take_snapshot()))?,
+            handle: Arc::clone(&self.handle),
+            purge_again: Box::new(self.purger.reminder()),
+        }))
     }
 
     fn drop_ranges(&self, ranges: &[KeyRange]) -> Result<(), EngineError> {
@@ -256,6 +250,57 @@ impl Engine for LevelDbEngine {
         drop(handle.take());
         Ok(())
     }
+}
+
+/// It does not keep the database open.
+struct LevelDbSnapshot {
+    handle: Arc<RwLock<Option<Handle>>>,
+    number: usize,
+    /// A purge has removed nothing that the snapshot shows.
+    purge_again: Box<dyn Fn() + Send + Sync>,
+}
+
+impl Snapshot for LevelDbSnapshot {
+    fn visit(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
+    ) -> Result<bool, EngineError> {
+        let handle = self.handle.read_recursive();
+        let cursor = handle
+            .as_ref()
+            .and_then(|it| it.iterate_snapshot(self.number));
+        visit(cursor.ok_or_else(EngineError::closed)?, (from, to), visitor)
+    }
+}
+
+impl Drop for LevelDbSnapshot {
+    fn drop(&mut self) {
+        if let Some(handle) = self.handle.read_recursive().as_ref() {
+            handle.release_snapshot(self.number);
+        }
+        (self.purge_again)();
+    }
+}
+
+fn visit(
+    mut cursor: Cursor<'_>,
+    (from, to): (&[u8], &[u8]),
+    visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
+) -> Result<bool, EngineError> {
+    cursor.seek(from);
+    let mut wanted = true;
+    while let Some((key, value)) = cursor.pair()?
+        && key < to
+    {
+        if !wanted {
+            return Ok(true);
+        }
+        wanted = visitor(key, Bytes::copy_from_slice(value));
+        cursor.next();
+    }
+    Ok(false)
 }
 
 fn write_if_full(handle: &Handle, batch: &mut Batch) -> Result<(), EngineError> {

@@ -85,6 +85,15 @@ impl Purger {
         self.state.changed.notify_all();
     }
 
+    /// A function that does what [`Purger::removed`] does, and may outlive the purger.
+    pub(super) fn reminder(&self) -> impl Fn() + Send + Sync + use<> {
+        let state = Arc::clone(&self.state);
+        move || {
+            state.asked.lock().has_removals = true;
+            state.changed.notify_all();
+        }
+    }
+
     /// Ends the thread after the piece that is under way.
     pub(super) fn stop(&self) {
         self.state.asked.lock().is_over = true;

@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use super::*;
-use crate::engine::{EngineError, KeyRange, RunItem};
+use crate::engine::{EngineError, KeyRange, RunItem, Snapshot};
 
 /// An engine that calls back before and after it takes a run.
 struct Watched {
@@ -35,6 +35,10 @@ impl Engine for Watched {
         visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
     ) -> Result<bool, EngineError> {
         self.engine.visit(from, to, visitor)
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn Snapshot>, EngineError> {
+        self.engine.snapshot()
     }
 
     fn drop_ranges(&self, ranges: &[KeyRange]) -> Result<(), EngineError> {

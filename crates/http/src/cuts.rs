@@ -1,0 +1,294 @@
+//! `/v1/cuts`, from which a backup is read, and `/v1/backup`, the note of the last one.
+//!
+//! The bodies are those of [`mds_transfer::cut`]. A backup has all keys and the hashes of all
+//! passwords, so it needs the permission `mds.backup` and read access to all databases.
+
+use axum::Extension;
+use axum::extract::{Path, Request, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use mds_access::{Naming, Need};
+use mds_cluster::state::LastBackup;
+use mds_cluster::{ClusterView, RingRequest};
+use mds_commands::database::{DATABASE_COUNT, prefix};
+use mds_node::api::{Op, Outcome, RequestOptions};
+use mds_node::cut::{Cut, CutOp, CutOutcome, Token};
+use mds_node::shell;
+use mds_transfer::{Page, cut, wire};
+use mds_types::limits::KEY_BYTES_MAX;
+use mds_types::{FeatureLevel, PartitionId, Record, RequestId};
+use tokio::sync::SemaphorePermit;
+
+use super::access::Asker;
+use super::query::Query;
+use super::reply::{self, Refusal, bad_request};
+use super::{App, Shared, kv, load, scan, watch};
+use crate::database::Reading;
+
+/// How long taking a cut, with all its attempts, or reading a page may take.
+const TIMEOUT_MS: u32 = 15_000;
+
+/// A note from further in the future is refused: it would hide all later backups.
+const AHEAD_MS_MAX: u64 = 10 * 60 * 1_000;
+
+type Answer = Result<Response, Refusal>;
+
+fn respond(answer: Answer) -> Response {
+    answer.unwrap_or_else(|refusal| *refusal)
+}
+
+fn admit(asker: &Asker) -> Result<(), Refusal> {
+    let may_read = |key: &[u8]| asker.user.may_use_name(Naming::Stored, key, Need::READ);
+    let why = "a backup needs a user who may read all databases: add the rule `+select`";
+    match (0..DATABASE_COUNT).all(|database| may_read(&prefix(database))) {
+        true => Ok(()),
+        false => Err(Box::new(reply::error(StatusCode::FORBIDDEN, why))),
+    }
+}
+
+/// The number of partitions, once the cluster can be backed up.
+async fn supported(app: &App) -> Result<u16, Refusal> {
+    let count = scan::partition_count(app)?;
+    let why = "a backup needs feature level 11: finish the upgrade first";
+    match load::learns(app, |view| view.level >= FeatureLevel::BACKUPS).await {
+        true => Ok(count),
+        false => Err(Box::new(reply::error(StatusCode::CONFLICT, why))),
+    }
+}
+
+async fn ask(app: &App, op: CutOp) -> Result<CutOutcome, Refusal> {
+    let options = RequestOptions {
+        timeout_ms: Some(TIMEOUT_MS),
+        ..RequestOptions::default()
+    };
+    match app.ask(Op::Cut(Box::new(op)), options).await {
+        Ok(Outcome::Cut(outcome)) => Ok(*outcome),
+        Ok(_) => Err(Box::new(reply::wrong_outcome())),
+        Err(error) => {
+            let mut response = reply::refused(&error);
+            // These requests change no data, so a timeout leaves nothing unknown.
+            if response.status() == StatusCode::GATEWAY_TIMEOUT {
+                *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+            }
+            Err(Box::new(response))
+        }
+    }
+}
+
+pub(super) async fn source(State(app): Shared, Extension(asker): Extension<Asker>) -> Response {
+    let source = |partition_count| {
+        let view = app.database.view();
+        let users = view.users.iter();
+        let source = cut::Source {
+            cluster: view.cluster.to_string(),
+            level: view.level.0,
+            partition_count,
+            users: users.map(|it| (it.name.clone(), it.describe())).collect(),
+            bounds: view.bounds.clone(),
+            bytes_estimate: bytes_estimate(&app, &view),
+        };
+        reply::json(StatusCode::OK, &source)
+    };
+    let count = admit(&asker).and_then(|()| scan::partition_count(&app));
+    respond(count.map(source))
+}
+
+/// The size of this node's store, as if all nodes had as much.
+fn bytes_estimate(app: &App, view: &ClusterView) -> u64 {
+    let samples = app.database.samples();
+    let stored = samples.iter().map(|sample| match sample.reading {
+        Reading::Gauge(bytes)
+            if matches!(sample.name, "store_engine_bytes" | "store_table_bytes") =>
+        {
+            bytes as u64
+        }
+        _ => 0,
+    });
+    let replicas = view.config.as_ref().map_or(1, |config| config.replicas);
+    stored.sum::<u64>() * view.topology.members.len() as u64 / u64::from(replicas.max(1))
+}
+
+pub(super) async fn take(
+    State(app): Shared,
+    Extension(asker): Extension<Asker>,
+    request: Request,
+) -> Response {
+    let taken = async {
+        admit(&asker)?;
+        let (parts, body) = request.into_parts();
+        // A list of all 16,384 partitions is longer than other JSON bodies.
+        let limit = ("request body", 256 * 1024);
+        let (body, _permit) = kv::read_body(&app, &parts.headers, body, limit).await?;
+        let wanted: cut::Wanted = serde_json::from_slice(&body)
+            .map_err(|error| bad_request(format!("the body does not describe a cut: {error}")))?;
+        let count = supported(&app).await?;
+        let partitions = wanted.partitions.unwrap_or_else(|| (0..count).collect());
+        let op = CutOp::Take {
+            partitions: partitions.into_iter().map(PartitionId).collect(),
+            whatever_is_left: wanted.whatever_is_left,
+        };
+        match ask(&app, op).await? {
+            CutOutcome::Taken(cut) => Ok(reply::json(StatusCode::OK, &body_of(&cut))),
+            _ => Ok(reply::wrong_outcome()),
+        }
+    };
+    respond(taken.await)
+}
+
+fn body_of(taken: &Cut) -> cut::Cut {
+    let partition = |(token, has_quorum): &(Token, bool)| cut::CutPartition {
+        partition: token.partition().0,
+        token: token.to_string(),
+        has_quorum: *has_quorum,
+    };
+    let loading = (0..DATABASE_COUNT).filter(|it| taken.loading.includes(Some(*it)));
+    cut::Cut {
+        id: format!("{:016x}", taken.id),
+        at_ms: taken.at_ms,
+        partitions: taken.partitions.iter().map(partition).collect(),
+        missing: taken.missing.iter().map(|it| it.0).collect(),
+        loading_databases: loading.collect(),
+        loading_cluster_keys: taken.loading.includes(None),
+    }
+}
+
+/// The token and the body of a request that reads a cut.
+async fn reading<'a>(
+    app: &'a App,
+    asker: &Asker,
+    request: Request,
+    limit: (&'static str, usize),
+) -> Result<(Token, (Bytes, SemaphorePermit<'a>)), Refusal> {
+    admit(asker)?;
+    let (parts, body) = request.into_parts();
+    let query = Query::strict(parts.uri.query(), &["token"]).map_err(bad_request)?;
+    let token = query.bytes("token").and_then(|it| str::from_utf8(it).ok());
+    let token = token.and_then(|token| token.parse().ok());
+    let token = token.ok_or_else(|| bad_request("token is not one from POST /v1/cuts"))?;
+    Ok((
+        token,
+        kv::read_body(app, &parts.headers, body, limit).await?,
+    ))
+}
+
+/// Answers a [`CutOp::Page`] or a [`CutOp::Get`].
+async fn read(app: &App, op: CutOp) -> Result<Page, Refusal> {
+    match ask(app, op).await? {
+        CutOutcome::Page { records, next } => Ok(Page { records, next }),
+        CutOutcome::Gone(node) => {
+            let name = watch::name(&app.database.view(), node);
+            let why = format!("{name} no longer has this cut: take a new one");
+            Err(Box::new(reply::error(StatusCode::GONE, why)))
+        }
+        _ => Err(Box::new(reply::wrong_outcome())),
+    }
+}
+
+/// The body is the key after which the page begins, or empty.
+pub(super) async fn page(
+    State(app): Shared,
+    Extension(asker): Extension<Asker>,
+    request: Request,
+) -> Response {
+    let page = async {
+        let limit = ("key", KEY_BYTES_MAX);
+        let (token, (after, _permit)) = reading(&app, &asker, request, limit).await?;
+        let after = Some(after).filter(|key| !key.is_empty());
+        let page = read(&app, CutOp::Page { token, after }).await?;
+        Ok(wire::encode_page(&page).into_response())
+    };
+    respond(page.await)
+}
+
+/// The bodies are those of `POST /v1/records/get`.
+pub(super) async fn get(
+    State(app): Shared,
+    Extension(asker): Extension<Asker>,
+    request: Request,
+) -> Response {
+    let records = async {
+        let limit = ("request body", wire::ITEMS_MAX * (KEY_BYTES_MAX + 4));
+        let (token, (body, _permit)) = reading(&app, &asker, request, limit).await?;
+        let keys = wire::split(body, wire::ITEMS_MAX);
+        let keys = keys.ok_or_else(|| bad_request("the body is not a list of keys"))?;
+        let records = read_keys(&app, &token, &keys).await?;
+        Ok(wire::encode_records(&records).into_response())
+    };
+    respond(records.await)
+}
+
+/// The records of the first keys, and of one at least.
+async fn read_keys(
+    app: &App,
+    token: &Token,
+    mut keys: &[Bytes],
+) -> Result<Vec<Option<Record>>, Refusal> {
+    loop {
+        let op = CutOp::Get {
+            token: token.clone(),
+            keys: keys.to_vec(),
+        };
+        let Page { records, next } = read(app, op).await?;
+        let is_answered = |key: &&Bytes| next.as_ref().is_none_or(|next| *key <= next);
+        let record = |key: &Bytes| records.iter().find(|it| it.key == key).cloned();
+        let answered: Vec<_> = keys.iter().take_while(is_answered).map(record).collect();
+        // The replicas read in key order, so a full page may have ended before the first key.
+        if !answered.is_empty() || keys.len() == 1 {
+            return Ok(answered);
+        }
+        keys = &keys[..1];
+    }
+}
+
+pub(super) async fn release(State(app): Shared, Path(id): Path<String>) -> Response {
+    let Ok(id) = u64::from_str_radix(&id, 16) else {
+        return *bad_request("the ID of a cut has 16 hexadecimal digits");
+    };
+    let released = ask(&app, CutOp::Release(id)).await;
+    respond(released.map(|_| StatusCode::NO_CONTENT.into_response()))
+}
+
+/// The last backup, as all routes show it.
+pub(super) fn last_of(view: &ClusterView) -> Option<cut::LastBackup> {
+    view.last_backup.clone().map(|last| cut::LastBackup {
+        name: last.name,
+        location: last.location,
+        at_ms: last.at_ms,
+        keys: last.keys,
+        bytes: last.bytes,
+    })
+}
+
+pub(super) async fn last(State(app): Shared) -> Response {
+    reply::json(StatusCode::OK, &last_of(&app.database.view()))
+}
+
+pub(super) async fn note(State(app): Shared, body: Bytes) -> Response {
+    let noted = async {
+        let body: cut::LastBackup = serde_json::from_slice(&body).map_err(|error| {
+            bad_request(format!("the body does not describe a backup: {error}"))
+        })?;
+        let backup = LastBackup {
+            name: body.name,
+            location: body.location,
+            at_ms: body.at_ms,
+            keys: body.keys,
+            bytes: body.bytes,
+        };
+        backup.check().map_err(bad_request)?;
+        let at_ms = backup.at_ms;
+        if at_ms > shell::now().wall_ms() + AHEAD_MS_MAX {
+            return Err(bad_request("at_ms is in the future of this node's clock"));
+        }
+        // A leader of an older version could not even read the request.
+        supported(&app).await?;
+        let request = RingRequest::NoteBackup(backup);
+        let noted = app.database.change_ring(RequestId(0), request).await;
+        noted.map_err(|error| Box::new(reply::admin_refused(&error)))?;
+        let is_known = |view: &ClusterView| last_of(view).is_some_and(|it| it.at_ms >= at_ms);
+        load::learns(&app, is_known).await;
+        Ok(reply::json(StatusCode::OK, &last_of(&app.database.view())))
+    };
+    respond(noted.await)
+}

@@ -1,0 +1,190 @@
+//! Making a page of a cut from the pages of its members. Nothing here does I/O.
+//!
+//! A page of a long collection is live only while the collection's record names its tree. That
+//! record may be anywhere in the partition, so a page of the cut can need further questions: for
+//! the tree's owner page, and for the key that this names.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use mds_commands::TreeName;
+use mds_commands::database::{client_key, database_of, key_in};
+use mds_types::{Collection, Epoch, Record, planted};
+
+use crate::api::RequestError;
+use crate::core::requests::check_key;
+use crate::core::scan::newest_of;
+use crate::cut::{Keyspaces, Token};
+use crate::store_io::Flushes;
+
+/// What one member has in a range of keys.
+pub(super) struct MemberPage {
+    /// In key order, tombstones included.
+    pub(super) records: Vec<Record>,
+    /// Nothing is known about the keys after this one.
+    pub(super) end: Option<Bytes>,
+    /// The member's watermark.
+    pub(super) settled: Epoch,
+}
+
+/// What all members are asked.
+#[derive(Clone)]
+pub(super) enum Question {
+    /// The first records after a key.
+    After(Option<Bytes>),
+    /// The records of these keys, which are in ascending order.
+    Keys(Vec<Bytes>),
+}
+
+impl Question {
+    /// # Errors
+    /// There is no key, or one is invalid.
+    pub(super) fn of(keys: &[Bytes]) -> Result<Question, RequestError> {
+        keys.iter().try_for_each(check_key)?;
+        match BTreeSet::from_iter(keys) {
+            keys if keys.is_empty() => Err(RequestError::BadRequest("no key is named".to_owned())),
+            keys => Ok(Question::Keys(keys.into_iter().cloned().collect())),
+        }
+    }
+}
+
+/// The newest record of each key up to the least end of these pages, tombstones included, and that
+/// end.
+fn merge(pages: Vec<MemberPage>) -> (Vec<Record>, Option<Bytes>) {
+    let end = pages.iter().filter_map(|page| page.end.clone()).min();
+    let settled: Vec<Epoch> = pages.iter().map(|page| page.settled).collect();
+    let records = pages.into_iter().map(|mut page| {
+        planted!(CutDropsTombstones => page.records.retain(|it| it.value().is_some()));
+        page.records.into_iter().peekable()
+    });
+    let mut members: Vec<_> = records.collect();
+    let (mut merged, mut held) = (Vec::new(), Vec::new());
+    loop {
+        let firsts = members.iter_mut().filter_map(|it| Some(&it.peek()?.key));
+        let least = firsts
+            .min()
+            .filter(|key| end.as_ref().is_none_or(|end| *key <= end));
+        let Some(key) = least.cloned() else {
+            return (merged, end);
+        };
+        let members = members.iter_mut().enumerate();
+        held.extend(members.filter_map(|(at, it)| Some((at, it.next_if(|it| it.key == key)?))));
+        // Nearly always, all members have the same record.
+        if held.len() == settled.len() && held.iter().all(|(_, it)| *it == held[0].1) {
+            merged.extend(held.drain(..).next().map(|(_, record)| record));
+        } else {
+            merged.extend(newest_of(std::mem::take(&mut held), &settled));
+        }
+    }
+}
+
+/// A page of a cut in the making.
+pub(super) struct Assembly {
+    at_ms: u64,
+    loading: Keyspaces,
+    flushes: Flushes,
+    /// What the client has asked, until its records have been merged.
+    first: Option<Question>,
+    records: Vec<Record>,
+    next: Option<Bytes>,
+    /// The keys to look up, each with the trees whose fate depends on it. A tree is named by the
+    /// stored key of its owner page.
+    wanted: BTreeMap<Bytes, Vec<Bytes>>,
+    living_trees: BTreeSet<Bytes>,
+}
+
+impl Assembly {
+    pub(super) fn new(first: Question, token: &Token) -> Assembly {
+        Assembly {
+            at_ms: token.at_ms,
+            loading: token.loading,
+            flushes: Flushes::from_wire(token.flushes.clone()),
+            first: Some(first),
+            records: Vec::new(),
+            next: None,
+            wanted: BTreeMap::new(),
+            living_trees: BTreeSet::new(),
+        }
+    }
+
+    /// `None` when the page is complete.
+    pub(super) fn question(&self) -> Option<Question> {
+        match &self.first {
+            Some(first) => Some(first.clone()),
+            None if self.wanted.is_empty() => None,
+            None => Some(Question::Keys(self.wanted.keys().cloned().collect())),
+        }
+    }
+
+    /// Takes the answers of all members to the question.
+    pub(super) fn take(&mut self, pages: Vec<MemberPage>) {
+        let (mut records, end) = merge(pages);
+        records.retain(|record| self.is_live(record));
+        if let Some(first) = self.first.take() {
+            let trees: BTreeSet<Bytes> = records.iter().filter_map(tree_of).collect();
+            for tree in trees {
+                match find(&records, &tree) {
+                    // Whoever asks for a page by its name has found that in a living tree.
+                    _ if matches!(first, Question::Keys(_)) => self.living_trees.extend([tree]),
+                    Some(owner_page) => self.want_owner(tree, owner_page),
+                    None => self.wanted.entry(tree.clone()).or_default().push(tree),
+                }
+            }
+            (self.records, self.next) = (records, end);
+            return;
+        }
+        let is_answered = |key: &Bytes, _: &mut _| end.as_ref().is_none_or(|end| key <= end);
+        let answered: Vec<_> = self.wanted.extract_if(.., is_answered).collect();
+        for (key, trees) in answered {
+            let Some(record) = find(&records, &key) else {
+                continue;
+            };
+            for tree in trees {
+                let name = TreeName::of_page(&client_key(&tree));
+                if key == tree {
+                    self.want_owner(tree, record);
+                } else if name.is_some_and(|(name, _)| name.is_in(&record.body)) {
+                    self.living_trees.insert(tree);
+                }
+            }
+        }
+    }
+
+    fn is_live(&self, record: &Record) -> bool {
+        record.visible_value(self.at_ms).is_some()
+            && !self.flushes.hide(record)
+            && !self.loading.hold(&record.key)
+    }
+
+    fn want_owner(&mut self, tree: Bytes, owner_page: &Record) {
+        let owner = owner_page.value().map(|owner| beside(&tree, owner));
+        // A page that names itself would be asked for again and again.
+        if let Some(owner) = owner.filter(|owner| *owner != tree) {
+            self.wanted.entry(owner).or_default().push(tree);
+        }
+    }
+
+    /// The live records, and the key after which the next page begins.
+    pub(super) fn finish(&mut self) -> (Vec<Record>, Option<Bytes>) {
+        let mut records = std::mem::take(&mut self.records);
+        records.retain(|it| tree_of(it).is_none_or(|tree| self.living_trees.contains(&tree)));
+        (records, self.next.take())
+    }
+}
+
+fn find<'a>(records: &'a [Record], key: &Bytes) -> Option<&'a Record> {
+    let index = records.binary_search_by(|it| it.key.cmp(key)).ok()?;
+    records.get(index)
+}
+
+/// The stored key for a client's key in the keyspace of `neighbour`.
+fn beside(neighbour: &[u8], key: &Bytes) -> Bytes {
+    database_of(neighbour).map_or_else(|| key.clone(), |database| key_in(database, key))
+}
+
+/// The stored key of the owner page of a page's tree.
+fn tree_of(record: &Record) -> Option<Bytes> {
+    (record.collection() == Some(Collection::Page)).then_some(())?;
+    let (tree, _) = TreeName::of_page(&client_key(&record.key))?;
+    Some(beside(&record.key, &tree.owner_page()))
+}

@@ -1,0 +1,270 @@
+//! Cuts: consistent snapshots of partitions, taken while the cluster serves.
+//!
+//! A quorum of each partition's replicas, its *members*, pin their stores. Each then *holds*: it
+//! stores nothing more until the coordinator has heard from all and releases it. So there was one
+//! instant at which every member's store was equal to its pin, and no clock is needed to know that.
+//! The pages of the pins are merged like the answers to a read.
+//!
+//! - [`take`]: the coordinator's three round trips; [`plan`]: its decisions;
+//! - [`read`]: the coordinator of a page; [`merge`]: its decisions;
+//! - [`replica`]: holds and pins.
+//!
+//! **Invariants**
+//!
+//! 1. A token exists only if every member has confirmed that its hold lasted until the release.
+//! 2. The members meet every quorum that can have acknowledged a write, a Paxos round or a batch.
+//!    Each has the whole partition.
+//! 3. The cut of a database includes the batch that a takeover at its members would choose, and
+//!    every committed batch that is still pending. It includes no other pending batch.
+//! 4. A page comes from the pins of all members of one cut. Tombstones, and values that have
+//!    expired or were flushed, are dropped only after the merge.
+//! 5. A hold delays writes and refuses none. It ends within [`HOLD_MS_MAX`], whoever dies.
+//! 6. A node has at most [`PINS_MAX`] pins. One that nobody reads is dropped after
+//!    [`PIN_IDLE_MS_MAX`], and all are dropped when memory or disk space gets short.
+
+mod merge;
+mod plan;
+mod read;
+mod replica;
+mod take;
+
+use std::collections::VecDeque;
+
+use mds_types::{FeatureLevel, NodeId, TopologyVersion};
+
+use self::merge::Question;
+use super::{Core, LinkId, Slab};
+use crate::api::{Now, Outcome, RequestError, Tag};
+use crate::cut::{CutOp, CutOutcome};
+use crate::store_io::ReplyTo;
+use crate::wire::{CutReply, CutRequest, CutStep, Message};
+
+/// The longest hold.
+const HOLD_MS_MAX: u32 = 250;
+
+/// The pins of one node. Each can keep the memtables of its instant in memory.
+const PINS_MAX: usize = 2;
+
+/// How long a pin is kept while no page of its cut is read.
+const PIN_IDLE_MS_MAX: u64 = 60_000;
+
+/// The operations that a node coordinates at a time, and the reads of its pins.
+const OPERATIONS_MAX: usize = 16;
+
+const NS_PER_MS: u64 = 1_000_000;
+
+/// This node's part in cuts.
+#[derive(Default)]
+pub(super) struct Cuts {
+    operations: Slab<Operation>,
+    pub(super) pins: replica::Pins,
+    /// Messages from this node to itself.
+    local: VecDeque<Message>,
+    /// The attempts that this node has begun.
+    attempts: u64,
+    /// The cut that the other nodes were last told to keep, and when.
+    kept: (u64, u64),
+}
+
+struct Operation {
+    tag: Tag,
+    deadline_ns: u64,
+    work: Work,
+}
+
+enum Work {
+    Take(take::Taking),
+    Read(read::Reading),
+}
+
+/// What an operation is told.
+enum Event {
+    Reply(NodeId, CutReply),
+    /// The node cannot be asked any more.
+    Lost(NodeId),
+    /// The operation has begun, or its timer is due.
+    Time,
+}
+
+/// `None` while an operation goes on.
+type Progress = Option<Result<CutOutcome, RequestError>>;
+
+impl Operation {
+    fn due_ns(&self) -> u64 {
+        match &self.work {
+            Work::Take(taking) => taking.due_ns.min(self.deadline_ns),
+            Work::Read(_) => self.deadline_ns,
+        }
+    }
+}
+
+impl Cuts {
+    pub(super) fn has_work(&self) -> bool {
+        !self.local.is_empty()
+    }
+
+    pub(super) fn next_deadline_ns(&self) -> Option<u64> {
+        let operations = self.operations.values().map(Operation::due_ns);
+        operations.chain(self.pins.hold_ends_ns()).min()
+    }
+
+    /// Whether no hold of this coordinator goes by an older version of the rings.
+    pub(super) fn has_drained(&self, version: TopologyVersion) -> bool {
+        self.operations.values().all(|it| match &it.work {
+            Work::Take(taking) => taking.ring().is_none_or(|ring| ring >= version),
+            Work::Read(_) => true,
+        })
+    }
+}
+
+fn request(cut: u64, step: CutStep) -> CutRequest {
+    CutRequest {
+        cut,
+        step: step as i32,
+        ..CutRequest::default()
+    }
+}
+
+impl Core {
+    /// # Errors
+    /// The request is wrong, or this node cannot coordinate it now.
+    pub(super) fn begin_cut(
+        &mut self,
+        now: Now,
+        op: &CutOp,
+        tag: Tag,
+        deadline_ns: u64,
+    ) -> Result<(), RequestError> {
+        self.coordinating()?;
+        if self.view.level < FeatureLevel::BACKUPS {
+            let why = "a backup needs feature level 11: finish the upgrade first";
+            return Err(RequestError::NotReady(why.to_owned()));
+        }
+        let work = match op {
+            CutOp::Release(cut) => {
+                self.tell_all_of_cut(request(*cut, CutStep::Drop));
+                let released = Outcome::Cut(Box::new(CutOutcome::Released));
+                self.done.push((tag, Ok(released)));
+                return Ok(());
+            }
+            _ if self.cuts.operations.len() >= OPERATIONS_MAX => {
+                return Err(RequestError::Overloaded("too many requests for cuts"));
+            }
+            CutOp::Take {
+                partitions,
+                whatever_is_left,
+            } => {
+                let count = self.rings.partition_count();
+                Work::Take(take::Taking::new(partitions, *whatever_is_left, count)?)
+            }
+            CutOp::Page { token, after } => {
+                Work::Read(read::Reading::new(token, Question::After(after.clone())))
+            }
+            CutOp::Get { token, keys } => {
+                Work::Read(read::Reading::new(token, Question::of(keys)?))
+            }
+        };
+        let operation = Operation {
+            tag,
+            deadline_ns,
+            work,
+        };
+        let id = self.cuts.operations.insert(operation);
+        self.on_cut_event(now, id, Event::Time);
+        Ok(())
+    }
+
+    fn on_cut_event(&mut self, now: Now, id: u64, event: Event) {
+        // The operation needs the rest of the core, but no other operation.
+        let mut operations = std::mem::take(&mut self.cuts.operations);
+        if let Some(operation) = operations.get_mut(id) {
+            let is_late = now.mono_ns >= operation.deadline_ns;
+            let progress = match &mut operation.work {
+                Work::Take(taking) if is_late => taking.give_up(self),
+                Work::Take(taking) => taking.on_event(self, now, id, event),
+                Work::Read(reading) if is_late => reading.give_up(),
+                Work::Read(reading) => reading.on_event(self, now, id, event),
+            };
+            if let Some(result) = progress {
+                let result = result.map(|outcome| Outcome::Cut(Box::new(outcome)));
+                self.done.push((operation.tag, result));
+                operations.remove(id);
+            }
+        }
+        self.cuts.operations = operations;
+    }
+
+    /// False if it could not be sent.
+    fn ask_of_cut(&mut self, node: NodeId, request: CutRequest) -> bool {
+        let message = Message::CutRequest(request);
+        if node != self.view.me {
+            return self.links.send(node, &message).is_ok();
+        }
+        self.cuts.local.push_back(message);
+        true
+    }
+
+    /// Sends a step without a reply to all nodes that can be reached.
+    fn tell_all_of_cut(&mut self, request: CutRequest) {
+        let message = Message::CutRequest(request);
+        self.links.tell_all(&message);
+        self.cuts.local.push_back(message);
+    }
+
+    fn reply_of_cut(&mut self, reply_to: ReplyTo, reply: CutReply) {
+        match reply_to {
+            ReplyTo::Link(link) => self.links.reply(link, &Message::CutReply(reply)),
+            _ => self.cuts.local.push_back(Message::CutReply(reply)),
+        }
+    }
+
+    /// Takes a message about a cut from a link, or else from this node.
+    pub(super) fn on_cut_message(&mut self, now: Now, link: Option<LinkId>, message: Message) {
+        let from = match link {
+            Some(link) => self.links.peer(link).map(|(peer, _)| peer),
+            None => Some(self.view.me),
+        };
+        match (message, from) {
+            (Message::CutRequest(request), _) => {
+                self.serve_cut(now, link.map_or(ReplyTo::Me, ReplyTo::Link), request);
+            }
+            (Message::CutReply(reply), Some(from)) => {
+                self.on_cut_event(now, reply.id, Event::Reply(from, reply));
+            }
+            _ => {}
+        }
+    }
+
+    /// Delivers one message from this node to itself.
+    pub(super) fn step_cuts(&mut self, now: Now) {
+        if let Some(message) = self.cuts.local.pop_front() {
+            self.on_cut_message(now, None, message);
+        }
+    }
+
+    pub(super) fn on_cut_timer(&mut self, now: Now) {
+        self.expire_pins(now);
+        for id in self.cuts.operations.ids() {
+            let operation = self.cuts.operations.get(id);
+            if operation.is_some_and(|it| it.due_ns() <= now.mono_ns) {
+                self.on_cut_event(now, id, Event::Time);
+            }
+        }
+    }
+
+    pub(super) fn on_cut_peer_lost(&mut self, now: Now, peer: NodeId) {
+        for id in self.cuts.operations.ids() {
+            self.on_cut_event(now, id, Event::Lost(peer));
+        }
+    }
+
+    /// Ends all operations, holds and pins.
+    pub(super) fn abandon_cuts(&mut self, error: &RequestError) {
+        for id in self.cuts.operations.ids() {
+            let operation = self.cuts.operations.remove(id);
+            self.done
+                .extend(operation.map(|it| (it.tag, Err(error.clone()))));
+        }
+        self.drop_pins(|_| true);
+    }
+}

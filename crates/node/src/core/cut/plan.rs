@@ -1,0 +1,127 @@
+//! The decisions of a cut's coordinator: which replicas to pin, and which pending batches count.
+
+use mds_protocol::quorum::Needs;
+use mds_protocol::sequence::Acceptor;
+use mds_types::{Hlc, NodeId, planted};
+
+/// The members of one partition.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Choice {
+    pub(super) members: Vec<NodeId>,
+    /// Whether they meet the needs.
+    pub(super) has_quorum: bool,
+}
+
+/// Takes candidates in their order until each ring has what it needs. `needs` refers to `replicas`
+/// by index.
+pub(super) fn choose(
+    replicas: &[NodeId],
+    needs: Needs,
+    candidates: impl Iterator<Item = NodeId>,
+) -> Choice {
+    let mut needs = [needs.current, needs.next];
+    planted!(CutOfMinority => needs.iter_mut().for_each(|it| it.needed = it.needed.min(1)));
+    let mut members = Vec::new();
+    for node in candidates {
+        let Some(index) = replicas.iter().position(|it| *it == node) else {
+            continue;
+        };
+        let mut is_needed = false;
+        for need in &mut needs {
+            if need.needed > 0 && need.replicas.contains(index) {
+                need.needed -= 1;
+                is_needed = true;
+            }
+        }
+        members.extend(is_needed.then_some(node));
+    }
+    Choice {
+        has_quorum: !members.is_empty() && needs.iter().all(|need| need.needed == 0),
+        members,
+    }
+}
+
+/// Whether the pending batch of `member` belongs to the cut of a database. `all` are the acceptors
+/// of all members.
+///
+/// The *head* is the batch with the highest position, which a takeover at these members would
+/// commit. Any other pending batch is either committed, and then the head's commits say so, or has
+/// been replaced by a later sequencer.
+pub(super) fn is_in_cut(member: &Acceptor, all: &[&Acceptor]) -> bool {
+    let (Some(batch), Some(head)) = (member.pending(), all.iter().max_by_key(|it| it.position()))
+    else {
+        return false;
+    };
+    let is_head = batch.id() == head.last().id();
+    planted!(CutLacksHead => if is_head {
+        return false;
+    });
+    is_head || head.last().header().commits.include(batch.id())
+}
+
+/// The last flush in the cut of a database. The head may be that flush, and names any earlier one.
+pub(super) fn last_flush(all: &[&Acceptor]) -> Hlc {
+    let head = all.iter().max_by_key(|it| it.position());
+    planted!(CutLacksHead => return head.map(|it| it.flushed()).unwrap_or_default());
+    head.map(|it| it.last().header().flushed_after())
+        .unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use mds_protocol::quorum::{Need, ReplicaSet};
+    use mds_protocol::sequence::{Batch, Commits, Header};
+    use mds_types::{TopologyVersion, Version};
+
+    use super::*;
+
+    #[test]
+    fn each_ring_gets_its_own_quorum_and_no_more() {
+        let replicas = [1, 2, 3, 4].map(NodeId);
+        let need = |indexes: [usize; 3]| Need {
+            needed: 2,
+            replicas: ReplicaSet::from_iter(indexes),
+        };
+        let needs = Needs {
+            current: need([0, 1, 2]),
+            next: need([1, 2, 3]),
+        };
+        for (candidates, members, has_quorum) in [
+            (&[9, 3, 2, 1, 4][..], &[3, 2][..], true),
+            (&[1, 4, 2, 3], &[1, 4, 2], true),
+            (&[1, 2], &[1, 2], false),
+            (&[], &[], false),
+        ] {
+            let choice = choose(&replicas, needs, candidates.iter().copied().map(NodeId));
+            let chosen: Vec<u64> = choice.members.iter().map(|it| it.0).collect();
+            assert_eq!((&chosen[..], choice.has_quorum), (members, has_quorum));
+        }
+    }
+
+    #[test]
+    fn a_pending_batch_counts_if_it_is_the_head_or_committed_and_not_if_it_was_replaced() {
+        let ballot = |hlc| Version {
+            hlc: Hlc(hlc),
+            node: NodeId(1),
+        };
+        let accepted = |header: &Header| {
+            let batch = Arc::new(Batch::new(header.clone(), Vec::new()));
+            let under = (header.id.origin, TopologyVersion(1));
+            let next = Acceptor::default().accept(under.0, under.1, &batch);
+            next.unwrap().unwrap()
+        };
+        let first = Header::default().next(ballot(1), Commits::default(), Bytes::new());
+        let commits = Commits::default().with([NodeId(1), NodeId(2)], first.id);
+        let second = first.next(ballot(1), commits.clone(), Bytes::new());
+        let rival = first.next(ballot(2), commits, Bytes::new());
+        let [first, second, rival] = [&first, &second, &rival].map(accepted);
+        let all = [&first, &second, &rival];
+        assert_eq!(all.map(|it| is_in_cut(it, &all)), [true, false, true]);
+        assert!(is_in_cut(&second, &[&first, &second]));
+        let merged = first.applied_by(&Commits::default());
+        assert!(!is_in_cut(&merged, &[&merged]), "nothing is pending");
+    }
+}

@@ -1,0 +1,130 @@
+//! Reading a page of a cut from all members of its partition.
+
+use std::collections::BTreeSet;
+
+use bytes::Buf;
+use mds_types::{Epoch, NodeId, Record};
+
+use super::merge::{Assembly, MemberPage, Question};
+use super::{Core, Event, NS_PER_MS, PIN_IDLE_MS_MAX, Progress, request};
+use crate::api::{Now, RequestError};
+use crate::cut::{CutOutcome, Token};
+use crate::wire::{CutReply, CutRequest, CutStep, Status};
+
+/// The members of the cut's other partitions hear this often that it is still being read.
+const KEEP_EVERY_MS: u64 = PIN_IDLE_MS_MAX / 12;
+
+pub(super) struct Reading {
+    token: Token,
+    assembly: Assembly,
+    awaited: BTreeSet<NodeId>,
+    pages: Vec<MemberPage>,
+}
+
+impl Reading {
+    pub(super) fn new(token: &Token, question: Question) -> Reading {
+        Reading {
+            assembly: Assembly::new(question, token),
+            token: token.clone(),
+            awaited: BTreeSet::new(),
+            pages: Vec::new(),
+        }
+    }
+
+    pub(super) fn on_event(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        id: u64,
+        event: Event,
+    ) -> Progress {
+        match event {
+            Event::Time => self.keep(core, now),
+            Event::Lost(node) => return Some(Err(unreachable(self.awaited.take(&node)?))),
+            Event::Reply(node, reply) => {
+                self.awaited.take(&node)?;
+                if reply.status == Status::NotReplica as i32 {
+                    return Some(Ok(CutOutcome::Gone(node)));
+                }
+                if !core.config.memory.admits_from_reserve(reply.records.len()) {
+                    return Some(Err(RequestError::OutOfMemory));
+                }
+                let Some(page) = page_of(reply) else {
+                    return Some(Err(unreachable(node)));
+                };
+                self.pages.push(page);
+                self.awaited.is_empty().then_some(())?;
+                self.assembly.take(std::mem::take(&mut self.pages));
+            }
+        }
+        match self.assembly.question() {
+            Some(question) => self.ask(core, id, &question),
+            None => {
+                let (records, next) = self.assembly.finish();
+                Some(Ok(CutOutcome::Page { records, next }))
+            }
+        }
+    }
+
+    fn keep(&self, core: &mut Core, now: Now) {
+        let (cut, at_ns) = core.cuts.kept;
+        if cut != self.token.cut || now.mono_ns >= at_ns + KEEP_EVERY_MS * NS_PER_MS {
+            core.cuts.kept = (self.token.cut, now.mono_ns);
+            core.tell_all_of_cut(request(self.token.cut, CutStep::Keep));
+        }
+    }
+
+    fn ask(&mut self, core: &mut Core, id: u64, question: &Question) -> Progress {
+        for member in &self.token.members {
+            let mut request = CutRequest {
+                id,
+                partitions: vec![self.token.partition.0.into()],
+                pending: member.pending.into(),
+                ..request(self.token.cut, CutStep::Read)
+            };
+            match question {
+                Question::After(after) => request.after.clone_from(after),
+                Question::Keys(keys) => request.keys.clone_from(keys),
+            }
+            if !core.view.members.contains_key(&member.node) {
+                return Some(Ok(CutOutcome::Gone(member.node)));
+            }
+            if !core.ask_of_cut(member.node, request) {
+                return Some(Err(unreachable(member.node)));
+            }
+            self.awaited.insert(member.node);
+        }
+        None
+    }
+
+    pub(super) fn give_up(&self) -> Progress {
+        let needed = self.token.members.len() as u8;
+        Some(Err(RequestError::TimedOut {
+            needed,
+            got: self.pages.len() as u8,
+            of: needed,
+        }))
+    }
+}
+
+fn unreachable(node: NodeId) -> RequestError {
+    RequestError::NotReady(format!(
+        "node {node} holds a part of the cut and cannot serve it now"
+    ))
+}
+
+fn page_of(reply: CutReply) -> Option<MemberPage> {
+    (reply.status == Status::Ok as i32).then_some(())?;
+    let (mut bytes, mut records) = (reply.records, Vec::<Record>::new());
+    while !bytes.is_empty() {
+        let length = bytes.try_get_u32_le().ok()? as usize;
+        let encoded = (length <= bytes.len()).then(|| bytes.split_to(length))?;
+        records.push(Record::decode(encoded).ok()?);
+    }
+    records.is_sorted_by(|a, b| a.key < b.key).then_some(())?;
+    Some(MemberPage {
+        records,
+        end: reply.end,
+        settled: Epoch(reply.settled),
+    })
+}

@@ -1,0 +1,390 @@
+//! Taking a cut: prepare, hold, release.
+//!
+//! The replicas that are prepared first become the members, so a slow or dead one delays nothing.
+//! An attempt in which any hold is not confirmed is thrown away. The next one has a new ID and a
+//! longer hold, and avoids the replicas that have failed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use mds_commands::database::{DATABASE_COUNT, slot_of_database};
+use mds_protocol::sequence::{Acceptor, Batch};
+use mds_types::slot::partition_of_slot;
+use mds_types::{NodeId, PartitionId, RingUse, TopologyVersion, planted};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::plan::{self, Choice};
+use super::{Core, Event, HOLD_MS_MAX, NS_PER_MS, PINS_MAX, Progress, request};
+use crate::api::{Now, RequestError};
+use crate::cut::{Cut, CutOutcome, Keyspaces, Member, Token};
+use crate::store_io::Flushes;
+use crate::wire::{CutReply, CutRequest, CutStep, PinnedAcceptor, Status};
+
+/// The longest hold of each attempt.
+const HOLDS_MS: [u32; 6] = [50, 100, HOLD_MS_MAX, HOLD_MS_MAX, HOLD_MS_MAX, HOLD_MS_MAX];
+
+/// How long replicas have to prepare, and to confirm.
+const PREPARE_MS_MAX: u64 = 2_000;
+const RELEASE_MS_MAX: u64 = 1_000;
+
+/// After a failed attempt, the stores get this long to catch up.
+const PAUSE_MS: u64 = 250;
+
+/// The partitions that an error names.
+const NAMED_MAX: usize = 16;
+
+pub(super) struct Taking {
+    partitions: Vec<PartitionId>,
+    whatever_is_left: bool,
+    failed_attempts: usize,
+    /// Replicas that are chosen only if no others will do.
+    avoided: BTreeSet<NodeId>,
+    /// The ID of this attempt's cut.
+    cut: u64,
+    phase: Phase,
+    /// The replicas that have not answered this phase.
+    awaited: BTreeSet<NodeId>,
+    pub(super) due_ns: u64,
+}
+
+enum Phase {
+    Pause,
+    Prepare {
+        /// In the order of their answers, with the partitions that they hold.
+        prepared: Vec<(NodeId, BTreeSet<u32>)>,
+        /// A replica has no room for another pin.
+        is_any_full: bool,
+    },
+    Hold(Held),
+    Release(Held, u64),
+}
+
+struct Held {
+    ring: TopologyVersion,
+    /// One for each partition.
+    choices: Vec<Choice>,
+    loading: Keyspaces,
+    /// By member and database.
+    acceptors: BTreeMap<(NodeId, u32), Acceptor>,
+}
+
+impl Held {
+    fn members(&self) -> BTreeSet<NodeId> {
+        let members = self.choices.iter().flat_map(|choice| &choice.members);
+        members.copied().collect()
+    }
+}
+
+impl Taking {
+    pub(super) fn new(
+        partitions: &[PartitionId],
+        whatever_is_left: bool,
+        count: u16,
+    ) -> Result<Taking, RequestError> {
+        let partitions: BTreeSet<PartitionId> = partitions.iter().copied().collect();
+        if let Some(last) = partitions.last().filter(|last| last.0 >= count) {
+            let why =
+                format!("partition {last} does not exist: the cluster has {count} partitions");
+            return Err(RequestError::BadRequest(why));
+        }
+        Ok(Taking {
+            partitions: partitions.into_iter().collect(),
+            whatever_is_left,
+            failed_attempts: 0,
+            avoided: BTreeSet::new(),
+            cut: 0,
+            phase: Phase::Pause,
+            awaited: BTreeSet::new(),
+            due_ns: 0,
+        })
+    }
+
+    /// The version of the rings by which the members were chosen, once they are.
+    pub(super) fn ring(&self) -> Option<TopologyVersion> {
+        match &self.phase {
+            Phase::Hold(held) | Phase::Release(held, _) => Some(held.ring),
+            Phase::Pause | Phase::Prepare { .. } => None,
+        }
+    }
+
+    pub(super) fn on_event(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        id: u64,
+        event: Event,
+    ) -> Progress {
+        let step = match self.phase {
+            Phase::Pause if matches!(event, Event::Time) => return self.prepare(core, now, id),
+            Phase::Pause => return None,
+            Phase::Prepare { .. } => CutStep::Prepare,
+            Phase::Hold(_) => CutStep::Hold,
+            Phase::Release(..) => CutStep::Release,
+        };
+        let failed = match event {
+            Event::Time => std::mem::take(&mut self.awaited),
+            Event::Lost(node) => BTreeSet::from([self.awaited.take(&node)?]),
+            Event::Reply(_, reply) if (reply.cut, reply.step) != (self.cut, step as i32) => {
+                return None;
+            }
+            Event::Reply(node, reply) => {
+                self.awaited.take(&node)?;
+                let failed = self.take_reply(node, reply).is_none();
+                failed.then_some(node).into_iter().collect()
+            }
+        };
+        if !failed.is_empty() && step != CutStep::Prepare {
+            self.avoided.extend(failed);
+            return self.try_again(core, now);
+        }
+        self.advance(core, now, id)
+    }
+
+    /// `None` if the replica has not done what it was asked.
+    fn take_reply(&mut self, node: NodeId, reply: CutReply) -> Option<()> {
+        if let Phase::Prepare { is_any_full, .. } = &mut self.phase {
+            *is_any_full |= reply.status == Status::Overloaded as i32;
+        }
+        (reply.status == Status::Ok as i32).then_some(())?;
+        match &mut self.phase {
+            Phase::Prepare { prepared, .. } => {
+                self.avoided.extend(reply.is_last_resort.then_some(node));
+                prepared.push((node, reply.partitions.into_iter().collect()));
+            }
+            Phase::Hold(held) => {
+                for pinned in reply.acceptors {
+                    let place = (node, pinned.database);
+                    held.acceptors.insert(place, acceptor_of(pinned)?);
+                }
+            }
+            Phase::Pause | Phase::Release(..) => {}
+        }
+        Some(())
+    }
+
+    fn prepare(&mut self, core: &mut Core, now: Now, id: u64) -> Progress {
+        core.cuts.attempts += 1;
+        let unique = [core.view.me.0, core.cuts.attempts, now.wall_us, now.mono_ns];
+        self.cut = xxh3_64(unique.map(u64::to_le_bytes).as_flattened());
+        let mut asked: BTreeMap<NodeId, Vec<u32>> = BTreeMap::new();
+        for partition in &self.partitions {
+            for node in core.rings.replicas(*partition, read_rings(core)).nodes() {
+                asked.entry(*node).or_default().push(partition.0.into());
+            }
+        }
+        // A ring change does not wait for them, so they may lack what was acknowledged.
+        asked.retain(|node, _| !core.rings.rings().excluded.contains(node));
+        self.phase = Phase::Prepare {
+            prepared: Vec::new(),
+            is_any_full: false,
+        };
+        self.ask(core, id, CutStep::Prepare, asked);
+        self.due_ns = now.mono_ns + PREPARE_MS_MAX * NS_PER_MS;
+        self.advance(core, now, id)
+    }
+
+    /// Begins a phase. Returns the nodes that could not be asked.
+    fn ask(
+        &mut self,
+        core: &mut Core,
+        id: u64,
+        step: CutStep,
+        asked: BTreeMap<NodeId, Vec<u32>>,
+    ) -> Vec<NodeId> {
+        let topology = self.ring().unwrap_or(core.rings.version()).0;
+        let mut unreachable = Vec::new();
+        self.awaited.clear();
+        for (node, partitions) in asked {
+            let request = CutRequest {
+                id,
+                topology,
+                partitions,
+                hold_ms: HOLDS_MS[self.failed_attempts],
+                ..request(self.cut, step)
+            };
+            match core.ask_of_cut(node, request) {
+                true => self.awaited.extend([node]),
+                false => unreachable.push(node),
+            }
+        }
+        unreachable
+    }
+
+    /// Enters the next phase, if this one is complete.
+    fn advance(&mut self, core: &mut Core, now: Now, id: u64) -> Progress {
+        let mut asked: BTreeMap<NodeId, Vec<u32>> = BTreeMap::new();
+        let (step, wait_ms) = match &self.phase {
+            Phase::Prepare {
+                prepared,
+                is_any_full,
+            } => {
+                let choices = match self.choose(core, prepared, *is_any_full)? {
+                    Ok(choices) => choices,
+                    Err(error) => return Some(Err(error)),
+                };
+                for (partition, choice) in self.partitions.iter().zip(&choices) {
+                    for node in &choice.members {
+                        asked.entry(*node).or_default().push(partition.0.into());
+                    }
+                }
+                self.phase = Phase::Hold(Held {
+                    ring: core.rings.version(),
+                    choices,
+                    loading: Keyspaces::default().with(core.view.load.as_ref()),
+                    acceptors: BTreeMap::new(),
+                });
+                (CutStep::Hold, HOLDS_MS[self.failed_attempts].into())
+            }
+            _ if !self.awaited.is_empty() => return None,
+            Phase::Hold(held) => {
+                if let Err(error) = core.time.check_for_expiry(now, now, &core.links) {
+                    self.drop_pins(core);
+                    return Some(Err(error));
+                }
+                asked.extend(held.members().into_iter().map(|node| (node, Vec::new())));
+                if let Phase::Hold(held) = std::mem::replace(&mut self.phase, Phase::Pause) {
+                    self.phase = Phase::Release(held, now.wall_ms());
+                }
+                (CutStep::Release, RELEASE_MS_MAX)
+            }
+            Phase::Release(held, at_ms) => {
+                return Some(Ok(CutOutcome::Taken(self.finish(core, held, *at_ms))));
+            }
+            Phase::Pause => return None,
+        };
+        self.due_ns = now.mono_ns + wait_ms * NS_PER_MS;
+        let unreachable = self.ask(core, id, step, asked);
+        if !unreachable.is_empty() {
+            self.avoided.extend(unreachable);
+            return self.try_again(core, now);
+        }
+        self.advance(core, now, id)
+    }
+
+    /// The members of each partition. `None` while it is worth waiting for further replicas.
+    fn choose(
+        &self,
+        core: &Core,
+        prepared: &[(NodeId, BTreeSet<u32>)],
+        is_any_full: bool,
+    ) -> Option<Result<Vec<Choice>, RequestError>> {
+        let is_final = self.awaited.is_empty();
+        let (mut candidates, avoided): (Vec<_>, Vec<_>) = prepared
+            .iter()
+            .partition(|(node, _)| !self.avoided.contains(node));
+        candidates.extend(avoided.into_iter().filter(|_| is_final));
+        let rings = read_rings(core);
+        let choose = |partition: &PartitionId| {
+            let replicas = core.rings.replicas(*partition, rings);
+            let holders = candidates.iter();
+            let holders = holders.filter(|(_, held)| held.contains(&partition.0.into()));
+            let needs = core.rings.cut_needs(&replicas, rings);
+            let choice = plan::choose(replicas.nodes(), needs, holders.map(|(node, _)| *node));
+            (choice.has_quorum || is_final).then_some(choice)
+        };
+        let choices: Vec<Choice> = self.partitions.iter().map(choose).collect::<Option<_>>()?;
+        let short = self.partitions.iter().zip(&choices);
+        let short = short.filter(|(_, choice)| !choice.has_quorum);
+        let short: Vec<PartitionId> = short.map(|(partition, _)| *partition).collect();
+        let why = match &short[..] {
+            [] => return Some(Ok(choices)),
+            _ if is_any_full => format!(
+                "{PINS_MAX} other backups are running, or a replica is short of memory; an \
+                 abandoned backup ends after a minute"
+            ),
+            _ if self.whatever_is_left => return Some(Ok(choices)),
+            short => format!(
+                "too few replicas are available for a consistent backup of {}",
+                named(short)
+            ),
+        };
+        Some(Err(RequestError::NotReady(why)))
+    }
+
+    fn finish(&self, core: &Core, held: &Held, at_ms: u64) -> Cut {
+        let count = core.rings.partition_count();
+        let databases = (0..DATABASE_COUNT).map(|it| (it, slot_of_database(it)));
+        let databases = databases.map(|(it, slot)| (it, partition_of_slot(slot, count)));
+        let databases: Vec<(u8, PartitionId)> = databases.collect();
+        let mut cut = Cut {
+            id: self.cut,
+            at_ms,
+            loading: held.loading.with(core.view.load.as_ref()),
+            partitions: Vec::new(),
+            missing: Vec::new(),
+        };
+        for (&partition, choice) in self.partitions.iter().zip(&held.choices) {
+            if choice.members.is_empty() {
+                cut.missing.push(partition);
+                continue;
+            }
+            let member = |&node: &NodeId| Member { node, pending: 0 };
+            let mut members: Vec<Member> = choice.members.iter().map(member).collect();
+            let mut flushes = Flushes::default();
+            for &(database, _) in databases.iter().filter(|(_, it)| *it == partition) {
+                let of = |node: &NodeId| held.acceptors.get(&(*node, database.into()));
+                let all: Vec<&Acceptor> = choice.members.iter().filter_map(of).collect();
+                flushes.add(database, plan::last_flush(&all));
+                for member in &mut members {
+                    let counts = of(&member.node).is_some_and(|it| plan::is_in_cut(it, &all));
+                    member.pending |= u16::from(counts) << database;
+                }
+            }
+            let token = Token {
+                cut: self.cut,
+                partition,
+                at_ms,
+                loading: cut.loading,
+                flushes: flushes.to_wire(),
+                members,
+            };
+            cut.partitions.push((token, choice.has_quorum));
+        }
+        cut
+    }
+
+    /// Ends this attempt's holds.
+    fn drop_pins(&mut self, core: &mut Core) {
+        if self.ring().is_some() {
+            core.tell_all_of_cut(request(self.cut, CutStep::Drop));
+        }
+        self.phase = Phase::Pause;
+    }
+
+    fn try_again(&mut self, core: &mut Core, now: Now) -> Progress {
+        self.failed_attempts += 1;
+        if self.failed_attempts == HOLDS_MS.len() {
+            return self.give_up(core);
+        }
+        self.drop_pins(core);
+        self.due_ns = now.mono_ns + PAUSE_MS * NS_PER_MS;
+        None
+    }
+
+    pub(super) fn give_up(&mut self, core: &mut Core) -> Progress {
+        self.drop_pins(core);
+        Some(Err(RequestError::NotReady(format!(
+            "the replicas could not pin a cut within {HOLD_MS_MAX} ms; their disks or the network \
+             are too slow now"
+        ))))
+    }
+}
+
+fn read_rings(core: &Core) -> RingUse {
+    planted!(CutOfOneRing => RingUse::CURRENT, else core.rings.stage().reads())
+}
+
+fn acceptor_of(pinned: PinnedAcceptor) -> Option<Acceptor> {
+    let last = Batch::decode(pinned.last).ok()?;
+    Acceptor::decode(pinned.acceptor, Arc::new(last)).ok()
+}
+
+fn named(partitions: &[PartitionId]) -> String {
+    let first = partitions.iter().take(NAMED_MAX).map(ToString::to_string);
+    let first = first.collect::<Vec<_>>().join(", ");
+    match partitions.len() {
+        1 => format!("partition {first}"),
+        ..=NAMED_MAX => format!("partitions {first}"),
+        count => format!("partitions {first} and {} more", count - NAMED_MAX),
+    }
+}

@@ -1,0 +1,449 @@
+//! Cuts of three cores. Functions that return a number count what a backup must not show.
+
+use mds_commands::database::{client_key, key_in};
+use mds_exec::{Program, Transaction};
+use mds_storage::store::Settlement;
+use mds_types::mutation::Mutation;
+#[cfg(feature = "mutations")]
+use mds_types::mutation::assert_noticed;
+use mds_types::{Collection, Record, RingStage};
+
+use super::collections::{fill, knowing_all};
+use super::*;
+use crate::cut::{Cut, CutOp, CutOutcome, Token};
+
+/// Without planted bugs, only the correct code can be checked.
+#[cfg(not(feature = "mutations"))]
+fn assert_noticed(_: Mutation, harm: impl Fn() -> usize) {
+    assert_eq!(harm(), 0);
+}
+
+fn take_op(whatever_is_left: bool) -> Op {
+    Op::Cut(Box::new(CutOp::Take {
+        partitions: (0..8).map(PartitionId).collect(),
+        whatever_is_left,
+    }))
+}
+
+fn wait(trio: &mut Trio, tag: u64) -> Result<Outcome, RequestError> {
+    for _ in 0..2_000 {
+        match trio.answer(tag) {
+            Some(answer) => return answer,
+            None => trio.pass_ms(10),
+        }
+    }
+    panic!("no answer");
+}
+
+fn submit(trio: &mut Trio, node: u64, op: Op) -> u64 {
+    let options = RequestOptions {
+        timeout_ms: Some(15_000),
+        ..RequestOptions::default()
+    };
+    trio.submit(node, op, options)
+}
+
+fn ask(trio: &mut Trio, node: u64, op: Op) -> Result<Outcome, RequestError> {
+    let tag = submit(trio, node, op);
+    wait(trio, tag)
+}
+
+fn cut_of(answer: Result<Outcome, RequestError>) -> Result<Cut, RequestError> {
+    match answer? {
+        Outcome::Cut(ref outcome) if let CutOutcome::Taken(cut) = &**outcome => Ok(cut.clone()),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn take(trio: &mut Trio, node: u64) -> Result<Cut, RequestError> {
+    cut_of(ask(trio, node, take_op(false)))
+}
+
+fn page(trio: &mut Trio, node: u64, token: &Token, after: Option<Bytes>) -> CutOutcome {
+    let token = token.clone();
+    match ask(trio, node, Op::Cut(Box::new(CutOp::Page { token, after }))) {
+        Ok(Outcome::Cut(outcome)) => *outcome,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn records(trio: &mut Trio, node: u64, cut: &Cut) -> Vec<Record> {
+    let mut all = Vec::new();
+    for (token, _) in &cut.partitions {
+        let mut after = None;
+        loop {
+            let CutOutcome::Page { records, next } = page(trio, node, token, after) else {
+                panic!("the cut is gone");
+            };
+            all.extend(records);
+            after = next;
+            if after.is_none() {
+                break;
+            }
+        }
+    }
+    all
+}
+
+/// The strings of a cut as `key=value`, sorted.
+fn shown(trio: &mut Trio, node: u64, cut: &Cut) -> Vec<String> {
+    let text = |record: Record| {
+        let value = record.value().unwrap().escape_ascii();
+        format!("{}={value}", client_key(&record.key).escape_ascii())
+    };
+    let strings = records(trio, node, cut).into_iter();
+    let strings = strings.filter(|record| record.collection().is_none());
+    let mut shown: Vec<String> = strings.map(text).collect();
+    shown.sort();
+    shown
+}
+
+fn backup(trio: &mut Trio, node: u64) -> Vec<String> {
+    let cut = take(trio, node).unwrap();
+    shown(trio, node, &cut)
+}
+
+fn transaction(keys: &[Bytes], text: &str) -> Op {
+    let program = |text: &str| Program::builtin(text.split(' ').map(str::to_owned));
+    Op::Update {
+        keys: keys.to_vec(),
+        program: Transaction::new(text.split(';').map(program).collect(), vec![]).into(),
+    }
+}
+
+/// Node 1 has missed a write and a delete, and node 3 is down.
+fn wrong_with_a_stale_replica() -> usize {
+    let mut trio = knowing_all();
+    trio.put(2, "deleted", "old").unwrap();
+    trio.kill(1);
+    trio.put(3, "written", "new").unwrap();
+    let key = "deleted".into();
+    ask(&mut trio, 3, Op::Delete { key }).unwrap();
+    trio.revive(1);
+    trio.kill(3);
+    let cut = take(&mut trio, 1).unwrap();
+    trio.put(1, "written", "later").unwrap();
+    usize::from(shown(&mut trio, 2, &cut) != ["written=new"])
+}
+
+#[test]
+fn a_cut_has_what_was_acknowledged_before_it_with_one_node_down() {
+    use Mutation::{CutDropsTombstones, CutOfMinority, CutReadsStore};
+    for bug in [CutOfMinority, CutDropsTombstones, CutReadsStore] {
+        assert_noticed(bug, wrong_with_a_stale_replica);
+    }
+}
+
+/// Node 1 pins, and the request to hold reaches node 2 late. Meanwhile a client writes `a` through
+/// nodes 1 and 3, and then `b` through all. A cut must not have `b` without `a`.
+fn effects_without_their_cause(late_ms: u64) -> usize {
+    let mut trio = knowing_all();
+    trio.put(3, "warm", "").unwrap();
+    trio.delayed.insert((id(1), id(3)));
+    let cut = submit(&mut trio, 1, take_op(false));
+    for _ in 0..2 {
+        trio.step();
+    }
+    trio.delayed.insert((id(1), id(2)));
+    trio.run();
+    if late_ms > 0 {
+        // The coordinator's timer is late, so only the replica sees that the hold is over.
+        let now = trio.now_at(id(1));
+        let now = trio.node(1).core.now(now);
+        let mono_ns = now.mono_ns + late_ms * 1_000_000;
+        trio.node(1).core.expire_pins(Now { mono_ns, ..now });
+    }
+    trio.lost.insert((id(3), id(2)));
+    let first = submit(&mut trio, 3, put("a", "1"));
+    let is_acknowledged = trio.answer(first).is_some();
+    trio.lost.clear();
+    if is_acknowledged {
+        trio.put(3, "b", "1").unwrap();
+    }
+    trio.delayed.clear();
+    let cut = cut_of(wait(&mut trio, cut)).unwrap();
+    if !is_acknowledged {
+        wait(&mut trio, first).expect("a hold refuses no write");
+    }
+    usize::from(shown(&mut trio, 1, &cut) == ["b=1", "warm="])
+}
+
+#[test]
+fn a_cut_is_of_one_instant() {
+    assert_noticed(Mutation::StoresWhileHeld, || effects_without_their_cause(0));
+    assert_noticed(Mutation::HoldUnconfirmed, || {
+        effects_without_their_cause(60)
+    });
+}
+
+/// A cut begins at each step of a transaction, and a node stops at that step.
+fn torn_or_lost(keys: [Bytes; 2], names: [&str; 2]) -> usize {
+    let [x, y] = names;
+    let both = |value| format!("SET {x} {value};SET {y} {value}");
+    let is_wrong = |(steps, frozen): &(usize, u64)| {
+        let mut trio = knowing_all();
+        ask(&mut trio, 2, transaction(&keys, &both(1))).unwrap();
+        let tag = submit(&mut trio, 2, transaction(&keys, &both(2)));
+        for _ in 0..*steps {
+            trio.step();
+        }
+        trio.frozen.insert(id(*frozen));
+        let is_acknowledged = trio.answers.contains_key(&tag);
+        let shown = backup(&mut trio, frozen % 3 + 1);
+        let is = |value| shown == names.map(|name| format!("{name}={value}"));
+        !(is(2) || is(1) && !is_acknowledged)
+    };
+    let cases = (0..10).flat_map(|steps| (1..=3).map(move |frozen| (steps, frozen)));
+    cases.filter(is_wrong).count()
+}
+
+#[test]
+fn a_paxos_round_is_in_a_cut_whole_or_not_at_all() {
+    let names = ["{t}x", "{t}y"];
+    assert_noticed(Mutation::CutSkipsIntents, || {
+        torn_or_lost(names.map(Bytes::from), names)
+    });
+}
+
+#[test]
+fn a_batch_that_is_committed_and_still_pending_is_in_a_cut() {
+    let names = ["x", "y"];
+    assert_noticed(Mutation::CutLacksHead, || {
+        torn_or_lost(names.map(|name| key_in(0, name.as_bytes())), names)
+    });
+}
+
+#[test]
+fn a_flush_that_is_committed_and_still_pending_is_in_a_cut() {
+    let is_back = |(steps, frozen): &(usize, u64)| {
+        let mut trio = knowing_all();
+        for (database, name) in [(0, "flushed"), (1, "kept")] {
+            let keys = [key_in(database, name.as_bytes())];
+            ask(&mut trio, 2, transaction(&keys, &format!("SET {name} v"))).unwrap();
+        }
+        let tag = submit(&mut trio, 2, Op::Flush { database: 0 });
+        for _ in 0..*steps {
+            trio.step();
+        }
+        trio.frozen.insert(id(*frozen));
+        let is_acknowledged = trio.answers.contains_key(&tag);
+        let shown = backup(&mut trio, frozen % 3 + 1);
+        shown != ["kept=v"] && (is_acknowledged || shown != ["flushed=v", "kept=v"])
+    };
+    assert_noticed(Mutation::CutLacksHead, || {
+        let cases = (0..8).flat_map(|steps| (1..=3).map(move |frozen| (steps, frozen)));
+        cases.filter(is_back).count()
+    });
+}
+
+#[test]
+fn a_replica_that_is_copying_a_partition_is_no_member() {
+    assert_noticed(Mutation::CutOfStreamingReplica, || {
+        let mut trio = knowing_all();
+        trio.kill(2);
+        trio.put(3, "k", "v").unwrap();
+        let partition = trio.node(1).core.partition_of(b"k");
+        let store = trio.node(1).io.store();
+        store.begin_wipe(&[partition]).unwrap();
+        while store.continue_wipe().unwrap() != mds_storage::store::WipeProgress::Done {
+            store.flusher().work().unwrap();
+        }
+        let empty = Settlement {
+            partition,
+            epoch: Epoch(0),
+            chain: 0,
+        };
+        store.begin_streams(&[empty]).unwrap();
+        trio.revive(2);
+        trio.kill(3);
+        take(&mut trio, 1).map_or(0, |cut| 1 - shown(&mut trio, 1, &cut).len())
+    });
+}
+
+/// In the last stage of a change from node 1 alone to node 2 alone, only node 2 is written.
+#[test]
+fn a_cut_pins_the_ring_that_is_read() {
+    assert_noticed(Mutation::CutOfOneRing, || {
+        let mut trio = knowing_all();
+        for number in 1..=3 {
+            let mut view = ClusterView::clone(&trio.node(number).core.view);
+            let only = |index: usize| {
+                let mut ring = view.rings.current.clone();
+                let members = vec![ring.topology.members[index].clone()];
+                Arc::make_mut(&mut ring.topology).members = members;
+                let config = &mut ring.config;
+                (config.replicas, config.read_quorum, config.write_quorum) = (1, 1, 1);
+                ring
+            };
+            view.rings = Arc::new(Rings {
+                stage: RingStage::Cleanup,
+                current: only(0),
+                next: Some(only(1)),
+                ..Rings::clone(&view.rings)
+            });
+            trio.node(number).core.on_view(Arc::new(view));
+        }
+        trio.put(2, "k", "v").unwrap();
+        take(&mut trio, 2).map_or(1, |cut| 1 - shown(&mut trio, 2, &cut).len())
+    });
+}
+
+#[test]
+fn without_a_majority_only_whatever_is_left_gets_a_cut() {
+    let mut trio = knowing_all();
+    trio.put(1, "k", "v").unwrap();
+    trio.kill(2);
+    trio.kill(3);
+    let error = take(&mut trio, 1).unwrap_err().to_string();
+    assert!(
+        error.ends_with("partitions 0, 1, 2, 3, 4, 5, 6, 7"),
+        "{error}"
+    );
+    let cut = cut_of(ask(&mut trio, 1, take_op(true))).unwrap();
+    assert!(cut.partitions.iter().all(|(_, has_quorum)| !has_quorum));
+    assert_eq!(shown(&mut trio, 1, &cut), ["k=v"]);
+}
+
+#[test]
+fn a_hold_ends_by_itself_when_its_coordinator_stops() {
+    for steps in 0..8 {
+        let mut trio = knowing_all();
+        trio.put(2, "warm", "").unwrap();
+        submit(&mut trio, 1, take_op(false));
+        for _ in 0..steps {
+            trio.step();
+        }
+        trio.frozen.insert(id(1));
+        let write = submit(&mut trio, 2, put("k", "v"));
+        trio.pass_ms(60);
+        assert!(matches!(trio.answer(write), Some(Ok(_))), "{steps}");
+    }
+}
+
+#[test]
+fn pins_are_few_and_end_unless_their_cut_is_read() {
+    let mut trio = knowing_all();
+    let [read, idle] = [(); 2].map(|()| take(&mut trio, 1).unwrap());
+    // Node 3 has no pins, and is no majority.
+    let error = take(&mut trio, 1).unwrap_err().to_string();
+    assert!(error.contains("2 other backups are running"), "{error}");
+    let is_gone = |trio: &mut Trio, cut: &Cut| {
+        matches!(
+            page(trio, 3, &cut.partitions[0].0, None),
+            CutOutcome::Gone(_)
+        )
+    };
+    for _ in 0..2 {
+        assert!(!is_gone(&mut trio, &read));
+        for _ in 0..200 {
+            trio.step_for_us(200_000);
+            trio.run();
+        }
+    }
+    assert!(is_gone(&mut trio, &idle) && !is_gone(&mut trio, &read));
+    ask(&mut trio, 3, Op::Cut(Box::new(CutOp::Release(read.id)))).unwrap();
+    trio.run();
+    assert!(is_gone(&mut trio, &read));
+}
+
+#[test]
+fn the_next_cut_avoids_a_replica_that_cannot_read_its_pin() {
+    let mut trio = knowing_all();
+    trio.put(1, "k", "v").unwrap();
+    let store = trio.node(1).io.store();
+    store.freeze().unwrap();
+    store.flusher().work().unwrap();
+    trio.node(1).engine.damage(b"k");
+    let partition = usize::from(trio.node(1).core.partition_of(b"k").0);
+    let cut = take(&mut trio, 1).unwrap();
+    let read = page(&mut trio, 1, &cut.partitions[partition].0, None);
+    assert_eq!(read, CutOutcome::Gone(id(1)));
+    assert_eq!(backup(&mut trio, 1), ["k=v"]);
+}
+
+#[test]
+fn a_cut_has_the_pages_of_living_collections_only() {
+    let mut trio = knowing_all();
+    let pages = |trio: &mut Trio, after_first: bool| {
+        let cut = take(trio, 2).unwrap();
+        let all = records(trio, 2, &cut).into_iter();
+        let mut pages: Vec<Record> = all
+            .filter(|it| it.collection() == Some(Collection::Page))
+            .collect();
+        if after_first {
+            // A page of the cut that begins within the tree has to look up its owner page.
+            let partition = usize::from(trio.node(1).core.partition_of(b"h").0);
+            let after = Some(pages.remove(0).key);
+            let CutOutcome::Page { mut records, .. } =
+                page(trio, 2, &cut.partitions[partition].0, after)
+            else {
+                panic!("the cut is gone");
+            };
+            records.retain(|it| it.key != "h");
+            assert_eq!(records, pages);
+            let token = cut.partitions[partition].0.clone();
+            let keys = vec![pages[1].key.clone(), "absent".into(), pages[0].key.clone()];
+            let read = ask(trio, 3, Op::Cut(Box::new(CutOp::Get { token, keys })));
+            let (records, next) = (pages[..2].to_vec(), None);
+            let expected = CutOutcome::Page { records, next };
+            assert_eq!(read, Ok(Outcome::Cut(Box::new(expected))));
+        }
+        ask(trio, 2, Op::Cut(Box::new(CutOp::Release(cut.id)))).unwrap();
+        pages.len()
+    };
+    let stored = |trio: &mut Trio| {
+        let reader = trio.node(1).io.store().reader();
+        let all = reader
+            .scan(reader.partition_of(b"h"), None, 10_000)
+            .unwrap();
+        let is_page = |it: &&Record| it.collection() == Some(Collection::Page);
+        all.iter().filter(is_page).count()
+    };
+    fill(&mut trio, 1, 7);
+    let count = stored(&mut trio);
+    assert!(count > 5);
+    assert_eq!(pages(&mut trio, false), count);
+    assert_eq!(pages(&mut trio, true), count - 1);
+    trio.put(1, "h", "a string").unwrap();
+    assert_eq!((pages(&mut trio, false), stored(&mut trio)), (0, count));
+}
+
+#[test]
+fn expired_values_and_keyspaces_that_are_loading_are_left_out() {
+    let mut trio = knowing_all();
+    let now_ms = trio.time().wall_ms();
+    for (key, left_ms) in [("expired", 10), ("expiring", 500)] {
+        let op = Op::Put {
+            key: key.into(),
+            value: "v".into(),
+            expires_at_ms: Some(now_ms + left_ms),
+        };
+        ask(&mut trio, 1, op).unwrap();
+    }
+    trio.pass_ms(20);
+    let cut = take(&mut trio, 1).unwrap();
+    trio.pass_ms(600);
+    assert_eq!(shown(&mut trio, 1, &cut), ["expiring=v"]);
+
+    trio.put(1, "outside", "v").unwrap();
+    let op = transaction(&[key_in(3, b"inside")], "SET inside v");
+    ask(&mut trio, 1, op).unwrap();
+    let mut view = ClusterView::clone(&trio.node(1).core.view);
+    view.load = Some(mds_cluster::state::Load {
+        id: 1,
+        databases: 1 << 3,
+        has_cluster_keys: false,
+        note: String::new(),
+    });
+    trio.node(1).core.on_view(Arc::new(view));
+    let cut = take(&mut trio, 1).unwrap();
+    assert!(cut.loading.includes(Some(3)) && !cut.loading.includes(None));
+    assert_eq!(shown(&mut trio, 2, &cut), ["outside=v"]);
+}
+
+#[test]
+fn a_cut_needs_its_feature_level() {
+    let mut trio = Trio::knowing(FeatureLevel(FeatureLevel::BACKUPS.0 - 1));
+    let error = take(&mut trio, 1).unwrap_err().to_string();
+    assert!(error.contains("feature level 11"), "{error}");
+}

@@ -1,0 +1,102 @@
+//! The messages of a cut. They need feature level 11.
+
+use bytes::Bytes;
+
+/// What a [`CutRequest`] asks of a replica.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
+#[repr(i32)]
+pub enum CutStep {
+    /// Get ready to pin, and say which of the partitions are here in full.
+    Prepare = 0,
+    /// Pin the partitions, and store nothing more until the release.
+    Hold = 1,
+    /// Go on storing, and say whether the hold has lasted until now.
+    Release = 2,
+    /// Read from the pin.
+    Read = 3,
+    /// Keep the pin: the cut is being read. It has no reply.
+    Keep = 4,
+    /// End the hold and drop the pin. It has no reply.
+    Drop = 5,
+}
+
+/// A step of a cut, from its coordinator to a replica.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct CutRequest {
+    /// The asker's number.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// The cut.
+    #[prost(uint64, tag = "2")]
+    pub cut: u64,
+    /// The step.
+    #[prost(enumeration = "CutStep", tag = "3")]
+    pub step: i32,
+    /// The version of the rings by which the replicas were chosen.
+    #[prost(uint64, tag = "4")]
+    pub topology: u64,
+    /// The partitions. A read has one.
+    #[prost(uint32, repeated, tag = "5")]
+    pub partitions: Vec<u32>,
+    /// When a hold ends by itself.
+    #[prost(uint32, tag = "6")]
+    pub hold_ms: u32,
+    /// The databases whose pending batch a read includes, one bit for each.
+    #[prost(uint32, tag = "7")]
+    pub pending: u32,
+    /// A read begins after this key.
+    #[prost(bytes = "bytes", optional, tag = "8")]
+    pub after: Option<Bytes>,
+    /// If there are any, only these keys are read. They are in ascending order.
+    #[prost(bytes = "bytes", repeated, tag = "9")]
+    pub keys: Vec<Bytes>,
+}
+
+/// The answer to a [`CutRequest`]. `NotReplica` means that the replica has no such hold or pin.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct CutReply {
+    /// The asker's number.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// The cut.
+    #[prost(uint64, tag = "2")]
+    pub cut: u64,
+    /// The step.
+    #[prost(enumeration = "CutStep", tag = "3")]
+    pub step: i32,
+    /// A status.
+    #[prost(enumeration = "super::Status", tag = "4")]
+    pub status: i32,
+    /// To `Prepare`: the partitions that it holds in full.
+    #[prost(uint32, repeated, tag = "5")]
+    pub partitions: Vec<u32>,
+    /// To `Prepare`: another replica would be a better choice.
+    #[prost(bool, tag = "6")]
+    pub is_last_resort: bool,
+    /// To `Hold`: its acceptors of the databases in the pinned partitions.
+    #[prost(message, repeated, tag = "7")]
+    pub acceptors: Vec<PinnedAcceptor>,
+    /// To `Read`: records in key order, tombstones included, each after its length in 4 bytes.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub records: Bytes,
+    /// To `Read`: nothing is said about the keys after this one.
+    #[prost(bytes = "bytes", optional, tag = "9")]
+    pub end: Option<Bytes>,
+    /// To `Read`: the pinned watermark of the partition.
+    #[prost(uint64, tag = "10")]
+    pub settled: u64,
+}
+
+/// The acceptor of a database at the instant of a cut.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct PinnedAcceptor {
+    /// The database.
+    #[prost(uint32, tag = "1")]
+    pub database: u32,
+    /// Its state.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub acceptor: Bytes,
+    /// Its last batch, without records and sessions.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub last: Bytes,
+}

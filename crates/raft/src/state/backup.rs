@@ -1,0 +1,97 @@
+//! The note of the last successful backup. It is only shown: nothing depends on it.
+
+use mds_types::FeatureLevel;
+use serde::{Deserialize, Serialize};
+
+use super::{ClusterState, Response};
+
+const NAME_BYTES_MAX: usize = 256;
+const LOCATION_BYTES_MAX: usize = 1_024;
+
+/// A backup that has succeeded.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LastBackup {
+    /// Its name.
+    pub name: String,
+    /// Where it is stored.
+    pub location: String,
+    /// It has all writes that were acknowledged before this time, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// The keys in it.
+    pub keys: u64,
+    /// The bytes of its files.
+    pub bytes: u64,
+}
+
+impl LastBackup {
+    /// # Errors
+    /// Why it cannot be noted.
+    pub fn check(&self) -> Result<(), String> {
+        for (what, text, limit) in [
+            ("name", &self.name, NAME_BYTES_MAX),
+            ("location", &self.location, LOCATION_BYTES_MAX),
+        ] {
+            // It is printed on terminals.
+            if text.len() > limit || text.contains(char::is_control) {
+                return Err(format!(
+                    "the {what} of a backup can have {limit} bytes, and no control characters"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl ClusterState {
+    /// Backups may overlap, so the one that ends last need not be the newest.
+    pub(super) fn note_backup(&mut self, backup: &LastBackup) -> Response {
+        if self.level < FeatureLevel::BACKUPS {
+            return Response::Refused("some members do not support backups yet".to_owned());
+        }
+        if let Err(why) = backup.check() {
+            return Response::Refused(why);
+        }
+        let last = &mut self.last_backup;
+        if last.as_ref().is_none_or(|last| last.at_ms <= backup.at_ms) {
+            *last = Some(backup.clone());
+        }
+        Response::Done
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn backup(at_ms: u64) -> LastBackup {
+        LastBackup {
+            name: format!("at-{at_ms}"),
+            location: "s3://bucket/path".to_owned(),
+            at_ms,
+            keys: 1,
+            bytes: 2,
+        }
+    }
+
+    #[test]
+    fn the_newest_backup_stays_noted_also_in_a_snapshot() {
+        let mut state = ClusterState::default();
+        assert_ne!(state.note_backup(&backup(1)), Response::Done);
+        state.level = FeatureLevel::BACKUPS;
+        let before = state.encode().unwrap();
+        for at_ms in [5, 7, 6] {
+            assert_eq!(state.note_backup(&backup(at_ms)), Response::Done);
+        }
+        for location in ["x".repeat(LOCATION_BYTES_MAX + 1), "\x1b[2J".to_owned()] {
+            let wrong = LastBackup {
+                location,
+                ..backup(9)
+            };
+            assert_ne!(state.note_backup(&wrong), Response::Done);
+        }
+        assert_eq!(state.last_backup, Some(backup(7)));
+        let bytes = state.encode().unwrap();
+        assert!(bytes[0] > before[0]);
+        assert_eq!(ClusterState::decode(&bytes), Ok(state));
+    }
+}
