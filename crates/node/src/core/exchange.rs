@@ -389,6 +389,7 @@ impl Core {
                     self.keyspace.changes.on_message(now, from, changes);
                 }
             }
+            Message::LargeTransfer(it) => self.links.expect_transfer(now.mono_ns, it.bytes),
             Message::Telling(telling) => self.keyspace.events.on_setting(telling),
             Message::News(news) => {
                 let from = self.links.peer(link);

@@ -9,6 +9,7 @@
 //! takes seconds, only decides what to do about nodes that stay away. A dialled link that was
 //! closed is down at once. A link that stays open while the other process is stopped is found by
 //! pings, which the peer's core answers without touching its store: a slow disk is not a dead node.
+//! Nor is a node that copies a very long message, so all peers get more time when one is announced.
 //!
 //! **Bounds.** A link holds at most [`LINK_BACKLOG_BYTES_MAX`] unsent bytes: beyond that a request
 //! is refused to its sender (who sheds, hedges or hints), and a reply is dropped (its asker times
@@ -22,7 +23,9 @@ use mds_types::NodeId;
 use super::pulse::TICK_NS;
 use crate::api::Now;
 use crate::memory::Budget;
-use crate::wire::{self, GetReply, Message, Part, Ping, Promise, ScanReply, Status, WireError};
+use crate::wire::{
+    self, GetReply, LargeTransfer, Message, Part, Ping, Promise, ScanReply, Status, WireError,
+};
 
 /// Names one connection for as long as it lives; never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -49,6 +52,13 @@ const PATIENCE_NS_PER_BYTE: u64 = 50;
 
 /// So much longer a peer has at most to answer a ping, whatever was sent before it.
 const PATIENCE_NS_MAX: u64 = 1_000_000_000;
+
+/// A message of this length is announced, because copying it holds up the data thread.
+const LARGE_TRANSFER_BYTES: usize = 16 * 1024 * 1024;
+
+/// For each byte of it, pings may be so much later, and the transfer may take so long.
+const TRANSFER_PATIENCE_NS_PER_BYTE: u64 = 25;
+const TRANSFER_NS_PER_BYTE: u64 = 100;
 
 /// An unresponsive link is given up after this long.
 const GIVE_UP_AFTER_NS: u64 = 2_000_000_000;
@@ -116,6 +126,8 @@ pub(crate) struct Links {
     given_up: Vec<LinkId>,
     /// Peers that could be asked once and cannot now, and since when.
     away_since_ns: BTreeMap<NodeId, u64>,
+    /// The bytes of the largest transfer that is under way, and when all will have ended.
+    transfer: (u64, u64),
     pub(crate) replies_dropped: u64,
     /// [`LINK_BACKLOG_BYTES_MAX`], or less under a memory limit.
     backlog_bytes_max: usize,
@@ -304,6 +316,24 @@ impl Links {
         self.given_up.push(id);
     }
 
+    /// Tells all peers if a message of this length is a large transfer, and returns whether it is.
+    pub(crate) fn announce_transfer(&mut self, now_ns: u64, bytes: usize) -> bool {
+        if bytes < LARGE_TRANSFER_BYTES {
+            return false;
+        }
+        let bytes = bytes as u64;
+        self.expect_transfer(now_ns, bytes);
+        self.tell_all(&Message::LargeTransfer(LargeTransfer { bytes }));
+        true
+    }
+
+    pub(crate) fn expect_transfer(&mut self, now_ns: u64, bytes: u64) {
+        let bytes = bytes.min(wire::MESSAGE_BYTES_MAX as u64);
+        let (largest, until_ns) = self.transfer;
+        let until_ns = until_ns.max(now_ns + bytes * TRANSFER_NS_PER_BYTE);
+        self.transfer = (largest.max(bytes), until_ns);
+    }
+
     /// Takes a part of a long message, and returns the message's kind and body with its last part.
     ///
     /// # Errors
@@ -367,6 +397,10 @@ impl Links {
         // (While a ping is out, no ticks are quiet ones.)
         let was_asleep = now_ns.saturating_sub(self.last_tick_ns) > 4 * TICK_NS;
         self.last_tick_ns = now_ns;
+        if now_ns >= self.transfer.1 {
+            self.transfer.0 = 0;
+        }
+        let transfer_ns = self.transfer.0 * TRANSFER_PATIENCE_NS_PER_BYTE;
         let mut lost = Vec::new();
         for (&peer, &id) in &self.dialled {
             let Some(link) = self.links.get_mut(&id) else {
@@ -378,7 +412,8 @@ impl Links {
             match link.ping_sent_ns {
                 Some(_) if was_asleep || is_writing => link.ping_sent_ns = Some(now_ns),
                 Some(sent_ns) => {
-                    let is_late = now_ns.saturating_sub(sent_ns) >= link.patience_ns();
+                    let is_late =
+                        now_ns.saturating_sub(sent_ns) >= link.patience_ns() + transfer_ns;
                     if is_late && !link.is_unresponsive {
                         link.is_unresponsive = true;
                         link.unresponsive_since_ns = now_ns;
@@ -541,6 +576,27 @@ mod tests {
             (1_100_000_000..1_500_000_000).contains(&large_ns),
             "{large_ns}"
         );
+    }
+
+    #[test]
+    fn a_peer_has_more_time_only_during_a_large_transfer() {
+        let lost_after_ms = |silent_from_ns: u64| {
+            let mut links = Links::new(&Budget::default());
+            let id = links.open(0, PEER, Direction::Dialled);
+            links.expect_transfer(0, 128 << 20);
+            let mut ticks = (0..).map(|tick| tick * TICK_NS);
+            let lost_ns = ticks.find(|now_ns| {
+                if *now_ns <= silent_from_ns {
+                    links.heard(*now_ns, id);
+                }
+                let _ = links.send(PEER, &pong());
+                links.output(id).unwrap().clear();
+                links.tick(*now_ns) == [PEER]
+            });
+            (lost_ns.unwrap() - silent_from_ns) / 1_000_000
+        };
+        assert!((3_500..4_000).contains(&lost_after_ms(0)));
+        assert!(lost_after_ms(20_000_000_000) < 500);
     }
 
     #[test]

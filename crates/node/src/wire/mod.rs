@@ -49,8 +49,8 @@ pub use paxos::{
 };
 pub(crate) use paxos::{decode_reply, encode_reply};
 pub use sequencer::{
-    Answers, CommandKind, Commands, FindSequencer, LoggedSession, LoggedSessions, Part,
-    SequenceReply, SequenceRequest, SequencedCommand, SequencerStatus, Step,
+    Answers, CommandKind, Commands, FindSequencer, LargeTransfer, LoggedSession, LoggedSessions,
+    Part, SequenceReply, SequenceRequest, SequencedCommand, SequencerStatus, Step,
 };
 pub use sync::{
     EpochRow, Fetch, FetchReply, Hashes, HashesReply, Range, RangeReply, RootItem, RootReply,
@@ -174,6 +174,7 @@ messages! {
     54 => SequenceRequest,
     55 => SequenceReply,
     56 => Part,
+    57 => LargeTransfer,
     70 => CutRequest,
     71 => CutReply,
 }

@@ -263,8 +263,16 @@ pub struct Part {
     pub is_last: bool,
 }
 
+/// The nodes are about to copy a long command, batch or reply, and may answer pings late.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct LargeTransfer {
+    /// Its length.
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+}
+
 impl super::Message {
-    /// Whether it is one of this module's, other than a part.
+    /// Whether it is a message between the roles of a sequencer.
     pub fn is_of_sequencer(&self) -> bool {
         use super::Message::{
             Answers, Commands, FindSequencer, SequenceReply, SequenceRequest, SequencerStatus,

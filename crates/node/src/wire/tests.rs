@@ -607,6 +607,7 @@ fn one_of_each_of_sequencer() -> Vec<Message> {
             bytes: bytes("b"),
             is_last: true,
         }),
+        Message::LargeTransfer(LargeTransfer { bytes: 1 }),
     ]
 }
 
@@ -689,7 +690,7 @@ fn every_message_keeps_its_bytes() {
 }
 
 /// Kind and body of each message in [`one_of_each`] and the functions after it.
-const PAYLOADS: [&str; 48] = [
+const PAYLOADS: [&str; 49] = [
     "0108011002180320022a0172",
     "02080110011802",
     "0308011002180322016b",
@@ -740,6 +741,7 @@ const PAYLOADS: [&str; 48] = [
     "3608011002180320042a04080810093201703a016b4008",
     "370801100218032204080810092a0161320162380142016b4801520172580b",
     "380a01621001",
+    "390801",
     "4608011002180320042a0105300638074201614a016b",
     "4708011002180320012a010530013a0808011201611a016c4201724a01655006",
 ];

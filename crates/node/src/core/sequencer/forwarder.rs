@@ -85,6 +85,7 @@ impl Forwarder {
         (deadline_ns, is_patient): (u64, bool),
     ) {
         let bytes = command.bytes();
+        cx.node.links.announce_transfer(cx.node.now.mono_ns, bytes);
         *cx.pending_bytes += bytes;
         cx.post.unanswered += 1;
         self.requests.push_back(Some(Request {

@@ -16,6 +16,9 @@ use mds_types::Record;
 /// treated as one with a gap.
 const BATCHES_MAX: usize = 32;
 
+/// Those for a store that has a gap already. Every lookup of a new key searches all of them.
+const BATCHES_WITH_GAP: usize = 2;
+
 /// The memory of a fetched key besides its record.
 const ENTRY_BYTES: usize = 160;
 
@@ -76,10 +79,11 @@ impl Overlay {
     pub(super) fn trim(&mut self, applied: Option<u64>, bytes_max: usize) -> bool {
         let bytes = |batch: &Arc<Batch>| batch.bytes().len();
         let mut total: usize = self.batches.iter().map(bytes).sum();
+        let count_max = applied.map_or(BATCHES_WITH_GAP, |_| BATCHES_MAX);
         while let Some(first) = self.batches.front() {
             // The store merges the last batch only with the next message.
             let count = self.batches.len();
-            let is_excess = count > BATCHES_MAX || count > 1 && total > bytes_max;
+            let is_excess = count > count_max || count > 1 && total > bytes_max;
             if !is_excess && applied.is_none_or(|applied| applied < self.first) {
                 break;
             }

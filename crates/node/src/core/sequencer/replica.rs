@@ -207,6 +207,8 @@ impl Replica {
         let step = match step {
             Step::Prepare => {
                 observe(cx, ballot.hlc)?;
+                let bytes = self.acceptor.last().bytes().len();
+                cx.node.links.announce_transfer(cx.node.now.mono_ns, bytes);
                 SequenceStep::Prepare(ballot)
             }
             Step::Accept => {

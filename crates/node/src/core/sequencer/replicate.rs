@@ -37,6 +37,9 @@ const FETCH_BYTES: u64 = 4 * 1024 * 1024;
 /// The replicas learn of a commit with the next request, or after this long.
 const ANNOUNCE_NS: u64 = 2_000_000;
 
+/// The time for the announcement of a large batch or reply to be written to the sockets.
+const TRANSFER_NOTICE_NS: u64 = 1_000_000;
+
 /// A run gets its timestamp in advance if the term has written this recently. Otherwise it has to
 /// ask, because a timestamp may cost a sync.
 const WRITING_NS: u64 = 1_000_000_000;
@@ -269,6 +272,14 @@ impl Term {
     pub(super) fn on_run(&mut self, cx: &mut Scope<'_>, RunDone(mut run, stop): RunDone) {
         self.has_progressed = true;
         match stop {
+            Stop::Finished
+                if cx
+                    .node
+                    .links
+                    .announce_transfer(cx.node.now.mono_ns, run.bytes()) =>
+            {
+                self.phase = Phase::Announcing(run, cx.now.mono_ns + TRANSFER_NOTICE_NS);
+            }
             Stop::Finished => self.propose(cx, run.finish()),
             Stop::NeedsStamp => {
                 run.wants_stamp = true;
@@ -336,7 +347,7 @@ impl Term {
     }
 
     /// Has the effects of a run accepted, or the ballot confirmed if there are none.
-    fn propose(&mut self, cx: &mut Scope<'_>, mut effects: Effects) {
+    pub(super) fn propose(&mut self, cx: &mut Scope<'_>, mut effects: Effects) {
         (self.overlay, self.count) = (effects.overlay, effects.count);
         cx.stats.sequencer_count_corrections += std::mem::take(&mut self.count.corrections);
         for entry in effects.rest.into_iter().rev() {

@@ -210,6 +210,11 @@ impl Run {
         done.chain(self.entries.iter().map(|entry| entry.sender))
     }
 
+    /// What it has fetched, written and answered.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Its next timestamp has to exceed this one.
     pub(super) fn top(&self) -> Hlc {
         self.top.hlc

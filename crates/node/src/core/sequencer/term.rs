@@ -43,6 +43,8 @@ pub(super) enum Phase {
     /// The driver has the run.
     Running,
     Fetching(Round, Box<Run>, Fetch),
+    /// A large result waits until this time, so that its announcement leaves first.
+    Announcing(Box<Run>, u64),
     /// A batch is being accepted, or the ballot confirmed.
     Proposing(Round, Proposal),
 }
@@ -107,7 +109,7 @@ impl Term {
 
     pub(super) fn next_deadline_ns(&self) -> Option<u64> {
         match &self.phase {
-            Phase::Starting(at_ns) => Some(*at_ns),
+            Phase::Starting(at_ns) | Phase::Announcing(_, at_ns) => Some(*at_ns),
             Phase::Preparing(round, promises) => Some(promises.next_deadline_ns(round)),
             Phase::Fetching(round, ..) | Phase::Proposing(round, _) => {
                 Some(round.next_deadline_ns())
@@ -281,6 +283,12 @@ impl Term {
             }
             Phase::Stamping(..) => self.stamp(cx),
             Phase::Running => {}
+            Phase::Announcing(_, at_ns) if cx.now.mono_ns < *at_ns => {}
+            Phase::Announcing(..) => {
+                if let Phase::Announcing(run, _) = std::mem::replace(&mut self.phase, Phase::Idle) {
+                    self.propose(cx, run.finish());
+                }
+            }
             Phase::Idle if is_outdated => self.end = Some(End::Successor(cx.view.me)),
             Phase::Idle => match self.successor {
                 Some(successor) => self.hand_over(cx, successor),
@@ -335,7 +343,7 @@ impl Term {
         while let Some(late) = self.late.pop_front() {
             late.leave_hints(cx, &self.acceptors);
         }
-        if let Phase::Fetching(_, run, _) | Phase::Stamping(run, _) =
+        if let Phase::Fetching(_, run, _) | Phase::Stamping(run, _) | Phase::Announcing(run, _) =
             std::mem::replace(&mut self.phase, Phase::Idle)
         {
             let senders = run.senders().collect();
