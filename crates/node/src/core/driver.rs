@@ -139,6 +139,7 @@ impl Core {
             driver.store(self, batch);
         }
         self.links.write_dirty(|link, out| driver.write(link, out));
+        self.deferred_reads.resume(&self.links, &mut self.store);
         for link in self.links.take_given_up() {
             driver.close(link);
         }
@@ -161,5 +162,11 @@ impl Core {
             || self.keyspace.gc.can_continue()
             || self.cuts.has_work()
             || self.turns.is_next_due()
+            || self.links.can_feed()
+    }
+
+    /// Whether a turn is due because a socket has taken bytes of [`Core::link_output`].
+    pub fn has_more_output(&self) -> bool {
+        self.links.can_feed()
     }
 }

@@ -51,6 +51,7 @@ mod condition;
 mod config;
 mod consensus;
 mod cut;
+mod deferred_reads;
 mod driver;
 mod exchange;
 mod hinting;
@@ -162,6 +163,7 @@ pub struct Core {
     keyspace: Keyspace,
     local_replies: VecDeque<(u64, ReplicaReply)>,
     turns: Turns,
+    deferred_reads: deferred_reads::DeferredReads,
     /// Writes that wait for a durable clock mark, or for the clock to be compared.
     awaiting_mark: Vec<(Unstamped, u64)>,
     request_ids: RequestIds,
@@ -209,6 +211,7 @@ impl Core {
             keyspace,
             local_replies: VecDeque::new(),
             turns: Turns::new(budget),
+            deferred_reads: Default::default(),
             awaiting_mark: Vec::new(),
             request_ids: RequestIds::default(),
             proposer: Proposer::new(&memory),
@@ -361,7 +364,7 @@ impl Core {
                 self.pulse.stir();
             }
             match direction {
-                _ if message.is_of_sequencer() => self.on_sequencer_message(now, link, message),
+                _ if message.database().is_some() => self.on_sequencer_message(now, link, message),
                 _ if matches!(message, Message::CutRequest(_) | Message::CutReply(_)) => {
                     self.on_cut_message(now, Some(link), message);
                 }

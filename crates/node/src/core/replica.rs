@@ -395,6 +395,12 @@ impl Core {
         if let ReadQuery::Pin(query) = query {
             return self.on_pin_read(now, (ticket, query.cut), answer);
         }
+        if self
+            .deferred_reads
+            .defer(&self.links, (ticket, query), answer.as_ref())
+        {
+            return;
+        }
         if let ReadQuery::Garbage(_) = query {
             return self.with_keyspace(now, |it, cx| it.gc.on_read(cx, ticket.id, answer));
         }

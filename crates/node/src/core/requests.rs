@@ -78,7 +78,7 @@ impl Submit for Core {
         if self.keyspace.delayed.is_active() {
             self.apply_backpressure(now, &request.op, tag);
         }
-        if self.turns.must_wait(&request.op) && self.sequencer_of(&request).is_none() {
+        if self.needs_turn(&request) {
             return self.wait_for_turn(now, request, tag);
         }
         let timeout_ns = match (&request.op, request.options.timeout_ms) {
@@ -237,6 +237,10 @@ impl Core {
         while self.operations() >= self.config.pending_max && self.end_oldest_answered_write(now) {}
     }
 
+    fn needs_turn(&self, request: &Request) -> bool {
+        self.turns.must_wait(&request.op) && self.sequencer_of(request).is_none()
+    }
+
     /// Has a write wait until it can be done in time, unless too many do.
     fn wait_for_turn(&mut self, now: Now, request: Request, tag: Tag) {
         let value_bytes = match &request.op {
@@ -294,6 +298,10 @@ impl Core {
         }
         for (write, deadline_ns) in std::mem::take(&mut self.awaiting_mark) {
             match write {
+                // It has not counted as under way, so others have been admitted beside it.
+                Unstamped::Request(request, tag) if self.needs_turn(&request) => {
+                    self.wait_for_turn(now, request, tag);
+                }
                 Unstamped::Request(request, tag) => self.resubmit(now, request, tag, deadline_ns),
                 Unstamped::Handed(write) => {
                     self.with_proposer(now, |it, cx| it.run_here(cx, write))

@@ -10,6 +10,7 @@ mod drafts;
 mod flushes;
 mod gc;
 mod homes;
+mod large_values;
 mod loading;
 mod memory;
 mod notices;

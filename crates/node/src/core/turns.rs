@@ -37,7 +37,7 @@ const TIMEOUT_PARTS: u64 = 4;
 const WINDOW_BYTES_START: usize = 8 * 1024 * 1024;
 
 /// A replica that is behind the others may have so many times as much to do as they.
-const LAG_WINDOWS: usize = 2;
+pub(super) const LAG_WINDOWS: usize = 2;
 
 /// Keys that wait are counted by hash, in so many counters; two that share one merely wait for each
 /// other.

@@ -363,6 +363,9 @@ impl DataLoop {
         if let Some(out) = self.core.borrow_mut().link_output(link) {
             Outputs(self).write(link, out);
         }
+        if self.core.borrow().has_more_output() {
+            self.schedule_flush();
+        }
     }
 
     /// Passes the questions of other nodes to the front-end. Equal questions share one answer.

@@ -184,22 +184,27 @@ pub fn encoded_len(message: &Message) -> usize {
     FRAME_HEADER_BYTES + 1 + message.body_len()
 }
 
-/// Appends one message as a frame, or as several [`Part`]s if it is too long for one.
+/// The kind and the body of a message that is too long for a frame.
+pub fn payload(message: &Message) -> Bytes {
+    let mut payload = BytesMut::with_capacity(1 + message.body_len());
+    message.put(&mut payload);
+    payload.freeze()
+}
+
+/// Takes the next [`Part`] off such a payload, appends it as a frame, and returns its length.
+pub fn encode_part(rest: &mut Bytes, out: &mut BytesMut) -> usize {
+    let length = rest.len().min(PART_BYTES);
+    let (bytes, is_last) = (rest.split_to(length), rest.is_empty());
+    encode(&Message::Part(Part { bytes, is_last }), out);
+    length
+}
+
+/// Appends a message that fits into one frame.
 pub fn encode(message: &Message, out: &mut BytesMut) {
     let start = out.len();
     out.put_bytes(0, FRAME_HEADER_BYTES);
     message.put(out);
     let length = out.len() - start - FRAME_HEADER_BYTES;
-    if length > FRAME_BYTES_MAX {
-        let mut rest = out.split_off(start).freeze().slice(FRAME_HEADER_BYTES..);
-        out.reserve(length + length / 1024);
-        while !rest.is_empty() {
-            let bytes = rest.split_to(rest.len().min(PART_BYTES));
-            let is_last = rest.is_empty();
-            encode(&Message::Part(Part { bytes, is_last }), out);
-        }
-        return;
-    }
     let length = length as u32;
     let checksum = xxh3_64(&out[start + FRAME_HEADER_BYTES..]) as u32;
     out[start..start + 4].copy_from_slice(&length.to_le_bytes());

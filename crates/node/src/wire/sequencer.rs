@@ -272,19 +272,16 @@ pub struct LargeTransfer {
 }
 
 impl super::Message {
-    /// Whether it is a message between the roles of a sequencer.
-    pub fn is_of_sequencer(&self) -> bool {
-        use super::Message::{
-            Answers, Commands, FindSequencer, SequenceReply, SequenceRequest, SequencerStatus,
-        };
-        matches!(
-            self,
-            FindSequencer(_)
-                | SequencerStatus(_)
-                | Commands(_)
-                | Answers(_)
-                | SequenceRequest(_)
-                | SequenceReply(_)
-        )
+    /// Its database, if it is a message between the roles of a sequencer.
+    pub fn database(&self) -> Option<u32> {
+        Some(match self {
+            Self::FindSequencer(it) => it.database,
+            Self::SequencerStatus(it) => it.database,
+            Self::Commands(it) => it.database,
+            Self::Answers(it) => it.database,
+            Self::SequenceRequest(it) => it.database,
+            Self::SequenceReply(it) => it.database,
+            _ => return None,
+        })
     }
 }

@@ -407,6 +407,9 @@ impl Process {
         {
             write(end, out, env);
         }
+        if self.data.core.has_more_output() {
+            self.schedule_end_of_turn(env);
+        }
     }
 
     // ---- for the run --------------------------------------------------------------------------

@@ -11,16 +11,22 @@
 //! pings, which the peer's core answers without touching its store: a slow disk is not a dead node.
 //! Nor is a node that copies a very long message, so all peers get more time when one is announced.
 //!
-//! **Bounds.** A link holds at most [`LINK_BACKLOG_BYTES_MAX`] unsent bytes: beyond that a request
-//! is refused to its sender (who sheds, hedges or hints), and a reply is dropped (its asker times
-//! out).
+//! **Bounds.** A link holds at most [`LINK_BACKLOG_BYTES_MAX`] unsent bytes of short messages. Long
+//! ones wait in a [queue](bulk) that has room for all large writes that are admitted. Beyond either
+//! limit a request is refused to its sender (who sheds, hedges or hints), and a reply is dropped
+//! (its asker times out).
+
+mod bulk;
 
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 use mds_types::NodeId;
 
+pub(super) use self::bulk::LONG_BYTES;
+use self::bulk::{BulkQueue, STEP_BYTES};
 use super::pulse::TICK_NS;
+use super::turns::LAG_WINDOWS;
 use crate::api::Now;
 use crate::memory::Budget;
 use crate::wire::{
@@ -81,6 +87,7 @@ struct Link {
     peer: NodeId,
     direction: Direction,
     out: BytesMut,
+    bulk: BulkQueue,
     is_dirty: bool,
     /// Requests went out since the last ping.
     is_busy: bool,
@@ -105,6 +112,18 @@ struct Link {
 }
 
 impl Link {
+    /// Whether a message has to be refused. `limits`: those for short and for long messages.
+    fn is_full_for(&self, message: &Message, bytes: usize, limits: (usize, usize)) -> bool {
+        match self.bulk.takes(message, bytes) {
+            true => self.bulk.bytes() >= limits.1,
+            false => self.out.len() >= limits.0,
+        }
+    }
+
+    fn can_feed(&self) -> bool {
+        self.bulk.bytes() > 0 && self.out.len() < STEP_BYTES
+    }
+
     /// How long a ping may be without an answer.
     fn patience_ns(&self) -> u64 {
         let unheard_bytes = self.appended - self.appended_when_heard;
@@ -129,14 +148,16 @@ pub(crate) struct Links {
     /// The bytes of the largest transfer that is under way, and when all will have ended.
     transfer: (u64, u64),
     pub(crate) replies_dropped: u64,
-    /// [`LINK_BACKLOG_BYTES_MAX`], or less under a memory limit.
-    backlog_bytes_max: usize,
+    /// The unsent bytes of short messages and of long ones on each link, at most.
+    limits: (usize, usize),
+    /// Some link may have long messages.
+    has_bulk: bool,
 }
 
 impl Links {
     pub(crate) fn new(budget: &Budget) -> Links {
         Links {
-            backlog_bytes_max: budget.link,
+            limits: (budget.link, budget.link + LAG_WINDOWS * budget.large_writes),
             ..Links::default()
         }
     }
@@ -148,6 +169,7 @@ impl Links {
             peer,
             direction,
             out: BytesMut::new(),
+            bulk: BulkQueue::default(),
             is_dirty: false,
             // A new peer is asked how it is.
             is_busy: direction == Direction::Dialled,
@@ -258,11 +280,12 @@ impl Links {
         if link.is_unresponsive {
             return Err(SendRefusal::Down);
         }
-        if link.out.len() >= self.backlog_bytes_max {
+        let bytes = wire::encoded_len(message);
+        if link.is_full_for(message, bytes, self.limits) {
             return Err(SendRefusal::Backlogged);
         }
         link.is_busy |= has_answer;
-        Self::append(&mut self.dirty, id, link, message);
+        self.has_bulk |= Self::queue(&mut self.dirty, id, link, message, bytes);
         Ok(())
     }
 
@@ -272,8 +295,10 @@ impl Links {
             self.replies_dropped += 1;
             return;
         };
-        if link.out.len() < self.backlog_bytes_max {
-            return Self::append(&mut self.dirty, id, link, message);
+        let bytes = wire::encoded_len(message);
+        if !link.is_full_for(message, bytes, self.limits) {
+            self.has_bulk |= Self::queue(&mut self.dirty, id, link, message, bytes);
+            return;
         }
         // Too much waits already. A short word still fits, and keeps the asker from taking a slow
         // connection for a dead node; what would be long becomes a short refusal.
@@ -295,10 +320,11 @@ impl Links {
             }),
             short => short.clone(),
         };
-        if link.out.len() < self.backlog_bytes_max + LINK_BACKLOG_BYTES_MAX {
-            Self::append(&mut self.dirty, id, link, &short);
-        } else {
+        let (bytes, more) = (wire::encoded_len(&short), LINK_BACKLOG_BYTES_MAX);
+        if link.is_full_for(&short, bytes, (self.limits.0 + more, self.limits.1 + more)) {
             self.replies_dropped += 1;
+        } else {
+            self.has_bulk |= Self::queue(&mut self.dirty, id, link, &short, bytes);
         }
     }
 
@@ -308,8 +334,10 @@ impl Links {
         let Some(link) = self.links.get_mut(&id).filter(|link| !link.is_given_up) else {
             return;
         };
-        if link.out.len() < self.backlog_bytes_max + wire::MESSAGE_BYTES_MAX / 4 {
-            return Self::append(&mut self.dirty, id, link, message);
+        let (bytes, more) = (wire::encoded_len(message), wire::MESSAGE_BYTES_MAX / 4);
+        if !link.is_full_for(message, bytes, (self.limits.0 + more, self.limits.1 + more)) {
+            self.has_bulk |= Self::queue(&mut self.dirty, id, link, message, bytes);
+            return;
         }
         self.replies_dropped += 1;
         link.is_given_up = true;
@@ -367,6 +395,33 @@ impl Links {
     pub(crate) fn awaits_first_pong(&self) -> bool {
         let mut dialled = self.dialled.values().filter_map(|id| self.links.get(id));
         dialled.any(|link| !link.has_answered && !link.is_unresponsive)
+    }
+
+    /// Returns whether the message has gone into the queue of long ones.
+    fn queue(
+        dirty: &mut Vec<LinkId>,
+        id: LinkId,
+        link: &mut Link,
+        message: &Message,
+        bytes: usize,
+    ) -> bool {
+        let is_bulk = link.bulk.takes(message, bytes);
+        match is_bulk {
+            true => link.bulk.push(message.clone(), bytes),
+            false => Self::append(dirty, id, link, message),
+        }
+        is_bulk
+    }
+
+    /// Whether a link has no room for a long message.
+    pub(crate) fn is_full_of_bulk(&self, id: LinkId) -> bool {
+        let link = self.links.get(&id);
+        link.is_some_and(|link| link.bulk.bytes() >= self.limits.1)
+    }
+
+    /// Whether the next turn can write more of some long message.
+    pub(crate) fn can_feed(&self) -> bool {
+        self.has_bulk && self.links.values().any(Link::can_feed)
     }
 
     fn append(dirty: &mut Vec<LinkId>, id: LinkId, link: &mut Link, message: &Message) {
@@ -460,6 +515,17 @@ impl Links {
 
     /// Hands out the unwritten bytes of the links that have got new ones since the last call.
     pub(crate) fn write_dirty(&mut self, mut write: impl FnMut(LinkId, &mut BytesMut)) {
+        if std::mem::take(&mut self.has_bulk) {
+            for (id, link) in &mut self.links {
+                let before = link.out.len();
+                link.bulk.feed(&mut link.out);
+                link.appended += (link.out.len() - before) as u64;
+                if link.out.len() > before && !std::mem::replace(&mut link.is_dirty, true) {
+                    self.dirty.push(*id);
+                }
+                self.has_bulk |= link.bulk.bytes() > 0;
+            }
+        }
         for id in self.dirty.drain(..) {
             if let Some(link) = self.links.get_mut(&id) {
                 link.is_dirty = false;
@@ -470,7 +536,10 @@ impl Links {
 
     /// The unsent bytes of the link that has most of them.
     pub(crate) fn greatest_backlog(&self) -> usize {
-        let unsent = self.links.values().map(|link| link.out.len());
+        let unsent = self
+            .links
+            .values()
+            .map(|link| link.out.len() + link.bulk.bytes());
         unsent.max().unwrap_or(0)
     }
 
@@ -553,7 +622,7 @@ mod tests {
     fn a_peer_has_time_for_what_was_sent_before_the_ping() {
         let lost_after_ns = |value_bytes: usize| {
             let mut links = Links::new(&Budget::default());
-            let id = links.open(0, PEER, Direction::Dialled);
+            links.open(0, PEER, Direction::Dialled);
             let record = bytes::Bytes::from(vec![0; value_bytes]);
             let put = Message::Put(wire::Put {
                 record,
@@ -563,7 +632,7 @@ mod tests {
             let mut now_ns = 0;
             loop {
                 // The socket takes everything at once, and nothing comes back.
-                links.output(id).unwrap().clear();
+                links.write_dirty(|_, out| out.clear());
                 now_ns += TICK_NS;
                 if links.tick(now_ns) == [PEER] {
                     break now_ns;
