@@ -23,6 +23,7 @@
 //! | `eviction.rs`, `expiry.rs` | deletions that nodes start themselves |
 //! | `marker.rs` | how far an import has come |
 //! | `btree/`, `fields.rs`, `part.rs` | long collections |
+//! | `record.rs` | short collections from a backup |
 //! | `dump/`, `rebuild.rs`, `show.rs` | `DUMP`, `RESTORE`, and values for the HTTP API |
 //!
 //! Replies and errors are those of Redis 7.2, with two deliberate differences:
@@ -48,6 +49,7 @@ mod omitted;
 mod options;
 mod part;
 mod rebuild;
+mod record;
 mod reply;
 mod server;
 mod show;

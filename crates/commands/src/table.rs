@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rustc_hash::FxHashMap;
 
 use crate::types::{expire, geo, hash, keys, list, set, sort, stream, string, zset};
-use crate::{Flags, Spec, dump, server};
+use crate::{Flags, Spec, dump, record, server};
 
 const TABLES: &[&[Spec]] = &[
     string::text::COMMANDS,
@@ -47,6 +47,7 @@ const TABLES: &[&[Spec]] = &[
     server::CONNECTION,
     server::SERVER,
     server::CLUSTER,
+    record::COMMANDS,
 ];
 
 /// The longest name of a command.
