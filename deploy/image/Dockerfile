@@ -12,7 +12,7 @@ COPY crates crates
 # Keep symbols and frame pointers for `mydatastore profile`. Strip debug information, which is most of the binary.
 ENV CARGO_PROFILE_RELEASE_STRIP=debuginfo RUSTFLAGS="-C force-frame-pointers=yes"
 # --no-default-features omits the simulator, which a production node does not need.
-RUN cargo build --release --locked --no-default-features -p mydatastore && mkdir -p /root-of-image/data && \
+RUN cargo build --release --locked --no-default-features --features s3 -p mydatastore && mkdir -p /root-of-image/data && \
     cp target/release/mydatastore /root-of-image/
 
 FROM scratch

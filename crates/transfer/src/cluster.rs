@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use mds_commands::database::{LIBRARIES, before_keys, database_of, key_in, prefix};
+use mds_commands::database::{LIBRARIES, database_of, key_in, prefix};
 use mds_exec::LoadBatch;
 use mds_types::Record;
 use mds_types::limits::KEY_BYTES_MAX;
@@ -119,24 +119,40 @@ impl Records for Live<'_> {
 pub(crate) fn scan_keyspace(
     records: &dyn Records,
     keyspace: Keyspace,
+    take: impl FnMut(Vec<Record>) -> Result<ControlFlow<()>>,
+) -> Result<()> {
+    scan_prefix(records, (keyspace, &Bytes::new()), take)
+}
+
+/// A key shortly before all that begin with these bytes.
+fn before(start: &[u8]) -> Option<Bytes> {
+    let (last, rest) = start.split_last()?;
+    let key = [rest, last.checked_sub(1).as_slice()].concat();
+    Some(Bytes::from(key)).filter(|key| !key.is_empty())
+}
+
+/// As [`scan_keyspace`], for the keys that begin with a prefix.
+pub(crate) fn scan_prefix(
+    records: &dyn Records,
+    (keyspace, start): (Keyspace, &Bytes),
     mut take: impl FnMut(Vec<Record>) -> Result<ControlFlow<()>>,
 ) -> Result<()> {
+    let start = stored_key(keyspace, start);
     let count = records.partition_count();
     let own = keyspace.map(|database| partition_of(&prefix(database), count).0);
     for partition in own.map_or(0..count, |own| own..own + 1) {
-        let mut after = keyspace.map(before_keys);
+        let mut after = before(&start);
         loop {
             let mut page = records.scan(partition, after)?;
             page.records
                 .retain(|it| database_of(&it.key) == keyspace && it.key != LIBRARIES);
+            page.records.retain(|it| it.key.starts_with(&start));
             if take(page.records)?.is_break() {
                 return Ok(());
             }
             let Some(next) = page.next else { break };
             after = Some(match (keyspace, database_of(&next)) {
-                (Some(database), other) if other != keyspace && next[..] > prefix(database)[..] => {
-                    break;
-                }
+                _ if next > start && !next.starts_with(&start) => break,
                 // A database lies among the keys of the Cluster port.
                 (None, Some(database)) => {
                     let mut greatest = prefix(database).to_vec();
@@ -152,8 +168,17 @@ pub(crate) fn scan_keyspace(
 
 /// Whether a keyspace has no key that is alive at this time.
 pub(crate) fn is_empty(records: &dyn Records, keyspace: Keyspace, now_ms: u64) -> Result<bool> {
+    lacks_prefix(records, (keyspace, &Bytes::new()), now_ms)
+}
+
+/// As [`is_empty`], for the keys that begin with a prefix.
+pub(crate) fn lacks_prefix(
+    records: &dyn Records,
+    keys: (Keyspace, &Bytes),
+    now_ms: u64,
+) -> Result<bool> {
     let mut is_empty = true;
-    scan_keyspace(records, keyspace, |page| {
+    scan_prefix(records, keys, |page| {
         is_empty = !page.iter().any(|record| record.is_visible_key(now_ms));
         Ok(match is_empty {
             true => ControlFlow::Continue(()),

@@ -74,7 +74,11 @@ struct Attempt<'a> {
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(records: &'a dyn Records) -> Reader<'a> {
-        let cache = PageCache::new(CACHE_BYTES);
+        Reader::with_cache(records, CACHE_BYTES)
+    }
+
+    pub(crate) fn with_cache(records: &'a dyn Records, bytes: usize) -> Reader<'a> {
+        let cache = PageCache::new(bytes);
         Reader { records, cache }
     }
 

@@ -1,4 +1,4 @@
-//! Import and export: the formats and the flows, without I/O.
+//! Import, export and backups: the formats and the flows, without I/O.
 //!
 //! Every reader hands keys to a [`Sink`] in pieces, so no value has to fit into memory. The caller
 //! supplies files and connections as `Read` and `Write`, and the cluster as a [`Cluster`].
@@ -12,9 +12,11 @@
 //! | `loader.rs`, `session.rs` | those commands take effect exactly once, in closed keyspaces |
 //! | [`export`] | stored records become keys in pieces |
 //! | [`verify`], [`cutover`] | comparing with the source, and the end of a followed import |
+//! | [`backup`] | the files of backups, and writing, checking and restoring them |
 //! | `cluster.rs`, [`wire`] | what is asked of a node, and its encoding |
 
 pub mod aof;
+pub mod backup;
 mod builder;
 mod cluster;
 pub mod cut;
@@ -43,7 +45,7 @@ pub use import::{Importer, Mapping, Rules, Survey};
 pub use loader::Loader;
 pub use obstacle::{Obstacle, Skip};
 pub use output::Storage;
-pub use session::{Checkpoint, Link, Note, Plan, Session, Slots, Stage};
+pub use session::{Checkpoint, Link, Note, Plan, Scope, Session, Slots, Stage};
 pub use value::{Key, Kind, Piece, Sink};
 
 /// Changes whenever the same source would give other commands or positions. An import is resumed

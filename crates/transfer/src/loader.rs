@@ -25,7 +25,7 @@ use mds_types::planted;
 use mds_types::slot::{partition_of, slots_of};
 
 use crate::builder::Command;
-use crate::cluster::scan_keyspace;
+use crate::cluster::scan_prefix;
 use crate::error::{refuse, shown};
 use crate::wire::{ITEMS_MAX, Outcome};
 use crate::{Error, Keyspace, Live, Result};
@@ -305,9 +305,18 @@ impl<'a> Loader<'a> {
         keyspace: Keyspace,
         chooses: impl Fn(&[u8]) -> bool,
     ) -> Result<()> {
+        self.clear_prefix((keyspace, &Bytes::new()), chooses)
+    }
+
+    /// As [`Loader::clear`], among the keys that begin with a prefix.
+    pub(crate) fn clear_prefix(
+        &mut self,
+        (keyspace, prefix): (Keyspace, &Bytes),
+        chooses: impl Fn(&[u8]) -> bool,
+    ) -> Result<()> {
         self.flush()?;
         let records = self.records;
-        scan_keyspace(&records, keyspace, |page| {
+        scan_prefix(&records, (keyspace, prefix), |page| {
             // A copy frees the value, with which the key shares its memory.
             let keys = page
                 .iter()

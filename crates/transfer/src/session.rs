@@ -25,9 +25,10 @@ use mds_types::slot::slots_of;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::cluster::is_empty;
+use crate::cluster::lacks_prefix;
 use crate::error::refuse;
 use crate::loader::LaneId;
+use crate::value::Text;
 use crate::wire::{Change, Load};
 use crate::{Cluster, Error, Keyspace, Live, Loader, Mapping, Result, keyspace_name};
 
@@ -95,6 +96,16 @@ pub struct Checkpoint {
     pub database: u64,
 }
 
+/// The keys that a restore may delete when it begins or is aborted. It leaves the others alone.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Scope {
+    pub(crate) prefix: Text,
+}
+
+fn prefix_of(scope: Option<&Scope>) -> Bytes {
+    scope.map(|it| it.prefix.0.clone()).unwrap_or_default()
+}
+
 /// What the cluster stores of an import.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Note {
@@ -104,6 +115,9 @@ pub struct Note {
     pub fingerprint: String,
     /// Where the source's keys go.
     pub mapping: Mapping,
+    /// Set if the source is a backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<Scope>,
     /// The stage.
     pub stage: Stage,
     /// The masters, while they are followed.
@@ -111,6 +125,21 @@ pub struct Note {
     /// The number of loaders that may have left markers.
     #[serde(default)]
     pub loaders: u16,
+}
+
+impl Note {
+    /// A version without scopes must not understand a restore: its abort would delete all keys.
+    fn text(&self) -> String {
+        match self.scope {
+            Some(_) => serde_json::json!({ "restore": self }).to_string(),
+            None => serde_json::json!(self).to_string(),
+        }
+    }
+
+    fn parse(text: &str) -> serde_json::Result<Note> {
+        let note: serde_json::Value = serde_json::from_str(text)?;
+        Note::deserialize(note.get("restore").unwrap_or(&note))
+    }
 }
 
 /// What a command wants to import.
@@ -128,6 +157,8 @@ pub struct Plan {
     pub replaces: bool,
     /// A random number.
     pub seed: u64,
+    /// See [`Note::scope`].
+    pub scope: Option<Scope>,
 }
 
 /// An import that has begun.
@@ -156,7 +187,7 @@ impl<'a> Session<'a> {
         let Some(load) = state.load else {
             return Ok(None);
         };
-        let Ok(note) = serde_json::from_str(&load.note) else {
+        let Ok(note) = Note::parse(&load.note) else {
             return refuse(
                 "another version of mydatastore has begun this import: continue with it",
             );
@@ -220,6 +251,7 @@ impl<'a> Session<'a> {
             source: plan.source.clone(),
             fingerprint: plan.fingerprint.clone(),
             mapping: plan.mapping,
+            scope: plan.scope.clone(),
             stage: Stage::Closed,
             links: Vec::new(),
             loaders: 0,
@@ -230,7 +262,7 @@ impl<'a> Session<'a> {
             id: id_from(plan.seed),
             databases,
             cluster_keys: plan.keyspaces.contains(&None),
-            note: serde_json::json!(note).to_string(),
+            note: note.text(),
         };
         let becomes = Some(load.clone());
         cluster.change(&Change { was: None, becomes })?;
@@ -288,7 +320,7 @@ impl<'a> Session<'a> {
         self.note.stage = stage;
         let load = Load {
             id: self.load.id + u64::from(has_new_id),
-            note: serde_json::json!(self.note).to_string(),
+            note: self.note.text(),
             ..self.load.clone()
         };
         let (was, becomes) = (Some(self.load.clone()), Some(load.clone()));
@@ -304,8 +336,9 @@ impl<'a> Session<'a> {
 
     fn empty(&self) -> Result<()> {
         let mut loader = self.loader(0, 1);
+        let prefix = prefix_of(self.note.scope.as_ref());
         for keyspace in self.keyspaces() {
-            loader.clear(keyspace, |_| true)?;
+            loader.clear_prefix((keyspace, &prefix), |_| true)?;
         }
         loader.delete_markers(self.all_lanes(loader.lanes()))
     }
@@ -410,14 +443,27 @@ impl<'a> Session<'a> {
 }
 
 fn check_empty(records: Live<'_>, plan: &Plan) -> Result<()> {
+    let prefix = prefix_of(plan.scope.as_ref());
     for keyspace in plan.keyspaces.iter().filter(|_| !plan.replaces) {
-        if !is_empty(&records, *keyspace, records.cluster.now_ms())? {
-            return refuse(format!(
-                "{} has keys: choose other databases with --source-db and --db, or delete these \
-                 keys first with --replace",
-                keyspace_name(*keyspace)
-            ));
+        if lacks_prefix(&records, (*keyspace, &prefix), records.cluster.now_ms())? {
+            continue;
         }
+        let name = keyspace_name(*keyspace);
+        let which = if prefix.is_empty() {
+            ""
+        } else {
+            " with this prefix"
+        };
+        return refuse(match plan.scope {
+            Some(_) => format!(
+                "{name} has keys{which}: delete them with --replace, restore only the missing ones \
+                 with --keep-existing, or choose another database with --db and --into"
+            ),
+            None => format!(
+                "{name} has keys: choose other databases with --source-db and --db, or delete \
+                 these keys first with --replace"
+            ),
+        });
     }
     Ok(())
 }

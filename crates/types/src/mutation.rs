@@ -385,6 +385,11 @@ impl Mutation {
                 | Mutation::DatabasesMixed
                 | Mutation::ServedTwice
                 | Mutation::PipelineOrderedByKey
+                // `crates/transfer/src/tests/backups/creating.rs` has these.
+                | Mutation::CutsMixed
+                | Mutation::IncrementLacksDeletion
+                | Mutation::ManifestFirst
+                | Mutation::PruneTakesSharedFile
                 // `crates/protocol/src/sequence/tests.rs` has these.
                 | Mutation::BatchPassesPromise
                 | Mutation::HeadNotAdopted

@@ -383,6 +383,9 @@ Examples:
     /// Export the keys to an RDB file, to JSON Lines, or to a running Redis or Valkey
     #[command(long_about = transfer::EXPORT_ABOUT, after_help = transfer::EXPORT_EXAMPLES)]
     Export(transfer::ExportArgs),
+    /// Back up a serving cluster to a directory or S3, and restore it
+    #[command(long_about = transfer::backup::ABOUT, after_help = transfer::backup::EXAMPLES)]
+    Backup(Box<transfer::backup::BackupArgs>),
     /// Manage users, passwords and ACL rules
     #[command(after_help = "\
 Rules use the Redis ACL syntax: `on`, `off`, `~PATTERN` for keys, `%R~PATTERN` for read-only keys, \
@@ -519,6 +522,7 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Database(args) => database::database(&args),
         Command::Import(args) => transfer::import(&args),
         Command::Export(args) => transfer::export(&args),
+        Command::Backup(args) => transfer::backup::backup(&args),
         Command::User(args) => user::user(&args),
         Command::Cert(args) => cert::cert(&args),
         Command::Completion(args) => manual::completion(&args),
@@ -615,6 +619,10 @@ mod tests {
             "import finish redis://a:1 --fence --verify",
             "import abort --node a:1",
             "export dump.rdb --for valkey --db 3",
+            "backup create s3://b/p --key-file k --keep 7 --keep-within 2d --full",
+            "backup cat d greeting --db 3 --backup 2026",
+            "backup prune d --keep 7 --dry-run",
+            "--user admin backup restore d --db 0,cluster --prefix a: --keep-existing",
             "user list --json",
             "user set --new-password alice ~* -@all +get",
             "--user admin user delete alice --node a:1",

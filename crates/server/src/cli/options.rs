@@ -92,9 +92,7 @@ fn advice_for_word(path: &[&Command], error: &clap::Error) -> Option<String> {
     let word = word.or(error.get(ContextKind::InvalidArg))?.to_string();
     let advice = match (path.last()?.get_name(), word.as_str()) {
         ("mydatastore", "version") => "Run `mydatastore --version`.",
-        ("mydatastore", "backup") => {
-            "There is no such command: see \"Backup and restore\" in docs/operations.md."
-        }
+        ("mydatastore", "restore") => "Run `mydatastore backup restore`.",
         ("mydatastore" | "serve", _) if word.ends_with(".conf") => {
             "To use a configuration file of Redis, run `mydatastore start FILE`."
         }

@@ -17,12 +17,15 @@ const WIDE_COLUMNS: u16 = 140;
 const PIPED_COLUMNS: u16 = 100;
 
 /// Variables that a node's environment may have for the commands that are run beside it.
-const CLIENT_VARIABLES: [&str; 5] = [
+const CLIENT_VARIABLES: [&str; 8] = [
     AUTHORITY_VARIABLE,
     DB_VARIABLE,
     PASSWORD_VARIABLE,
     USER_VARIABLE,
     crate::start::TOKEN_VARIABLE,
+    super::transfer::backup::KEEP_VARIABLE,
+    super::transfer::backup::KEY_FILE_VARIABLE,
+    super::transfer::backup::LOCATION_VARIABLE,
 ];
 
 /// Arguments of `config`.

@@ -167,6 +167,12 @@ impl Login {
     }
 }
 
+/// TLS that trusts the authorities in a file, and shows no certificate.
+#[cfg(feature = "s3")]
+pub(crate) fn tls_trusting(authorities: &PathBuf) -> Result<TlsConfig, Failure> {
+    LoginArgs::default().tls(authorities)
+}
+
 fn builder() -> TlsConfigBuilder {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     TlsConfig::builder().unversioned_rustls_crypto_provider(provider)
@@ -313,7 +319,7 @@ fn certificates(path: &PathBuf) -> Result<Vec<Certificate<'static>>, Failure> {
 }
 
 /// A text in whatever encoding its byte-order mark says; without one in UTF-8.
-fn read(path: &PathBuf) -> Result<String, Failure> {
+pub(crate) fn read(path: &PathBuf) -> Result<String, Failure> {
     let wrong = |why: &dyn fmt::Display| Failure::usage(format!("{}: {why}", path.display()));
     let bytes = std::fs::read(path).map_err(|error| wrong(&error))?;
     match UTF_8.decode(&bytes) {

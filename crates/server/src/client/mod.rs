@@ -20,9 +20,11 @@ use crate::http::bodies::ErrorBody;
 use crate::output::Failure;
 
 pub(crate) use init::{Tried, init_cluster, try_init};
+#[cfg(feature = "s3")]
+pub(crate) use login::tls_trusting;
 pub(crate) use login::{
     AUTHORITY_VARIABLE, Login, LoginArgs, PASSWORD_VARIABLE, SYSTEM_AUTHORITIES, USER_VARIABLE,
-    ask, environment, first_line,
+    ask, environment, first_line, read as read_text,
 };
 pub(crate) use progress::{Waiting, acknowledged, ask_blockers, missing};
 pub(crate) use ring::{change_ring, fate_in};

@@ -8,6 +8,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod auto_mode;
+mod backup;
 mod bench;
 mod channels;
 mod clients;

@@ -59,6 +59,11 @@ impl Fake {
             .execute(keyspace, &Program::builtin(command.split(' ')))
     }
 
+    /// All records, tombstones too.
+    pub(super) fn snapshot(&self) -> Vec<Record> {
+        self.lock().records.values().cloned().collect()
+    }
+
     /// The records that hold anything, pages and markers too.
     pub(super) fn record_count(&self) -> usize {
         self.lock()

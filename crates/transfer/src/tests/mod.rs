@@ -1,5 +1,6 @@
 //! The formats and flows, against a cluster in memory that runs the real programs.
 
+pub(crate) mod backups;
 mod fake;
 mod formats;
 mod loads;
@@ -39,6 +40,7 @@ fn plan(mapping: Mapping) -> Plan {
         keyspaces: mapping.pairs().into_iter().map(|(_, it)| it).collect(),
         replaces: false,
         seed: 1,
+        scope: None,
     }
 }
 
@@ -97,6 +99,10 @@ type Content = BTreeMap<(u64, Bytes), Summary>;
 
 /// What `verify` compares of each key.
 fn content(cluster: &Fake) -> Content {
+    content_of(&cluster.records()).unwrap()
+}
+
+fn content_of(records: &dyn Records) -> Result<Content> {
     struct Summaries(Content, (u64, Bytes), Digest);
 
     impl Sink for Summaries {
@@ -114,11 +120,14 @@ fn content(cluster: &Fake) -> Content {
             self.0.insert(self.1.clone(), self.2.summary.unwrap());
             Ok(())
         }
+
+        fn library(&mut self, _: Bytes) -> Result<()> {
+            Ok(())
+        }
     }
 
     let mut sink = Summaries(Content::new(), (0, Bytes::new()), Digest::new(0));
-    export(&cluster.records(), &mut sink).unwrap();
-    sink.0
+    export(records, &mut sink).map(|()| sink.0)
 }
 
 /// Commands that make a value of each type that needs several pages and several pieces.

@@ -148,6 +148,7 @@ impl ImportArgs {
                 .collect(),
             replaces: self.replace,
             seed: mds_node::shell::now().wall_us ^ u64::from(std::process::id()) << 40,
+            scope: None,
         }
     }
 }

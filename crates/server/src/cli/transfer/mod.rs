@@ -7,10 +7,12 @@
 //! | `follow.rs`, `spool.rs` | following a running Redis, and the local copy of its stream |
 //! | `steps.rs` | `import status`, `verify`, `finish` and `abort` |
 //! | `export.rs` | `export` |
+//! | `backup/` | `backup` |
 //! | `node.rs`, `redis.rs` | connections to the cluster, and to Redis |
 //! | `progress.rs`, `summary.rs` | what is printed meanwhile, and in the end |
 
 mod args;
+pub(super) mod backup;
 mod export;
 mod files;
 mod follow;

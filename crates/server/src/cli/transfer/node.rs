@@ -28,12 +28,12 @@ const ATTEMPT_NOTED: u32 = 6;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(90);
 
 pub(super) struct Node {
-    client: Client,
+    pub(super) client: Client,
     /// Until it has, a failure is more likely a wrong address than an outage.
     has_answered: AtomicBool,
 }
 
-fn strange(what: &str) -> Error {
+pub(super) fn strange(what: &str) -> Error {
     Error::Unavailable(format!("the node's response is not {what}"))
 }
 
@@ -71,7 +71,7 @@ impl Node {
         })
     }
 
-    fn call(&self, call: &Call<'_>, on_conflict: fn(String) -> Error) -> Result<Reply> {
+    pub(super) fn call(&self, call: &Call<'_>, on_conflict: fn(String) -> Error) -> Result<Reply> {
         let (call, mut attempt) = (call.clone().timeout(ANSWER_TIMEOUT), 0);
         loop {
             let why = match self.client.call(&call) {

@@ -48,11 +48,21 @@ impl Progress {
     }
 
     fn show_bytes(&mut self, label: &str, done: u64, total: Option<u64>) {
-        let started = self.started;
+        match total {
+            Some(total) => self.show_bar(label, (done, total), &output::bytes),
+            None => self.show(|| format!("{label}: {}", output::bytes(done))),
+        }
+    }
+
+    /// Shows a bar, the total in words, and the time that is left.
+    pub(super) fn show_bar(
+        &mut self,
+        label: &str,
+        (done, total): (u64, u64),
+        in_words: &dyn Fn(u64) -> String,
+    ) {
+        let (started, total) = (self.started, total.max(done).max(1));
         self.show(|| {
-            let Some(total) = total.map(|total| total.max(done).max(1)) else {
-                return format!("{label}: {}", output::bytes(done));
-            };
             let full = (done * BAR_COLUMNS / total) as usize;
             let bar = "#".repeat(full) + &"-".repeat(BAR_COLUMNS as usize - full);
             let left =
@@ -60,7 +70,7 @@ impl Progress {
             let (share, left) = (done * 100 / total, output::for_long(left as u64));
             format!(
                 "{label} [{bar}] {share} % of {}, {left} left",
-                output::bytes(total)
+                in_words(total)
             )
         });
     }

@@ -11,6 +11,11 @@ pub(super) fn keyspaces(all: impl IntoIterator<Item = Keyspace>) -> String {
     match &Vec::from_iter(all)[..] {
         [] => "no database".to_owned(),
         [one] => keyspace_name(*one),
+        all if all.contains(&None) => {
+            let databases = all.iter().copied().filter(Option::is_some);
+            let databases = keyspaces(Vec::from_iter(databases));
+            format!("{databases} and {}", keyspace_name(None))
+        }
         all if all.len() == 16 => "all databases".to_owned(),
         all => {
             let numbers = all.iter().flatten().map(u8::to_string);

@@ -25,6 +25,7 @@ fn begin(nodes: &Nodes, keyspace: Keyspace) -> mds_transfer::Result<Session<'_>>
         keyspaces: vec![keyspace],
         replaces: false,
         seed: 1,
+        scope: None,
     };
     Session::begin(nodes, &plan)
 }

@@ -1,0 +1,254 @@
+//! The command line of `backup`.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand};
+use mds_http::Keyspace;
+
+use crate::cli::NodeArgs;
+
+pub(in crate::cli) const LOCATION_VARIABLE: &str = "MYDATASTORE_BACKUP_LOCATION";
+pub(in crate::cli) const KEY_FILE_VARIABLE: &str = "MYDATASTORE_BACKUP_KEY_FILE";
+pub(in crate::cli) const KEEP_VARIABLE: &str = "MYDATASTORE_BACKUP_KEEP";
+
+pub(in crate::cli) const ABOUT: &str = "\
+Back up a serving cluster to a directory or S3, and restore it.
+
+A backup has every write that was acknowledged before it began. Each database, and each slot of \
+the Cluster port, is in it as it was at one instant. It also has the users, the function libraries \
+and the size limits of the databases.
+
+A location holds many backups. Each stores only what has changed since the one before, yet any of \
+them can be deleted. S3 is configured by AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and \
+AWS_ENDPOINT_URL.";
+
+pub(in crate::cli) const EXAMPLES: &str = "\
+Examples:
+  mydatastore backup create /var/backups/mds --keep 24
+  mydatastore backup create s3://bucket/mds --key-file backup.key
+  mydatastore backup list /var/backups/mds
+  mydatastore backup restore /var/backups/mds                     into a new cluster
+  mydatastore backup restore /var/backups/mds --keep-existing     undo a FLUSHALL";
+
+const CREATE_HELP: &str = "\
+The cluster keeps serving, and one node may be down. After an interruption, run the command again: \
+it reads the cluster anew, but does not store again what it has stored.
+
+Examples:
+  mydatastore backup create /var/backups/mds
+  mydatastore backup create s3://bucket/mds --keep 24 --keep-within 7d
+
+To encrypt, make a key once, and keep a copy apart from the cluster and the backups:
+  (umask 077; openssl rand -hex 32 > backup.key)
+  mydatastore backup create s3://bucket/mds --key-file backup.key";
+
+const RESTORE_HELP: &str = "\
+The files are checked first, so a damaged backup changes nothing. The databases that receive keys \
+answer LOADING until the restore is complete. After an interruption, run the same command again, \
+or `backup abort`. The cluster may have another size and partition count than the one backed up.
+
+Examples:
+  mydatastore backup restore DIR                                  the newest backup, all of it
+  mydatastore backup restore DIR --keep-existing                  undo a FLUSHALL, keep newer keys
+  mydatastore backup restore DIR --db 3 --replace --backup 20261226T11
+  mydatastore backup restore DIR --db 0 --prefix user:7: --into 9 beside the live keys";
+
+/// Arguments of `backup`.
+#[derive(Args, Debug)]
+pub(in crate::cli) struct BackupArgs {
+    #[command(subcommand)]
+    pub(super) step: Step,
+}
+
+#[derive(Subcommand, Debug)]
+pub(super) enum Step {
+    /// Take a backup; it stores only what has changed since the last one
+    #[command(after_help = CREATE_HELP)]
+    Create(CreateArgs),
+    /// List the backups in a location; needs no cluster
+    List(ListArgs),
+    /// Read a whole backup and check every byte; needs no cluster
+    #[command(after_help = "\
+It checks the hash of every file and value, and reads every collection to its end.
+
+Exit codes: 0 intact, 1 damaged, 2 wrong key or newer format, 3 the location is unavailable.")]
+    Verify(VerifyArgs),
+    /// Print keys of a backup as JSON Lines, which `import` reads; needs no cluster
+    #[command(after_help = "\
+Examples:
+  mydatastore backup cat DIR greeting
+  mydatastore backup cat DIR --prefix user: --db 3 --backup 20261226T11
+  mydatastore backup cat DIR --prefix '' --db cluster > keys.jsonl")]
+    Cat(CatArgs),
+    /// Delete old backups, and the files that no backup needs; needs no cluster
+    #[command(after_help = "\
+The backups of each cluster are counted separately, and its newest complete one always stays. \
+Delete backups only with this command: a backup shares files with earlier ones.
+
+Examples:
+  mydatastore backup prune DIR --keep 24 --keep-within 7d --dry-run
+  mydatastore backup prune DIR --backup 20261226T110302Z")]
+    Prune(PruneArgs),
+    /// Restore a backup, a database or a prefix into a new or a serving cluster
+    #[command(after_help = RESTORE_HELP)]
+    Restore(RestoreArgs),
+    /// Give up an unfinished restore, and open its databases
+    #[command(after_help = "\
+It deletes the restored keys, except after --keep-existing, where they stay, each of them whole. \
+Keys that --replace has deleted do not come back.")]
+    Abort(NodeArgs),
+}
+
+/// Where the backups are.
+#[derive(Args, Debug)]
+pub(super) struct LocationArgs {
+    /// A directory, or s3://BUCKET/PATH
+    #[arg(env = LOCATION_VARIABLE, hide_env_values = true)]
+    pub(super) location: Option<String>,
+    /// A file with the encryption key of the location: 64 hexadecimal digits
+    #[arg(long, value_name = "FILE", env = KEY_FILE_VARIABLE)]
+    pub(super) key_file: Option<PathBuf>,
+    /// Without other credentials for S3, ask the metadata service of the machine or container
+    #[arg(long)]
+    pub(super) instance_credentials: bool,
+}
+
+/// Which backups stay.
+#[derive(Args, Debug)]
+pub(super) struct KeepArgs {
+    /// Keep this many of the newest backups, and delete the others
+    #[arg(
+        long,
+        value_name = "COUNT",
+        env = KEEP_VARIABLE,
+        value_parser = clap::value_parser!(u32).range(1..)
+    )]
+    pub(super) keep: Option<u32>,
+    /// Keep all backups up to this age, such as 12h or 7d, and delete older ones beyond --keep
+    #[arg(long, value_name = "AGE", value_parser = age)]
+    pub(super) keep_within: Option<u64>,
+}
+
+/// A bare number is refused: it would count milliseconds.
+fn age(text: &str) -> Result<u64, String> {
+    let has_unit = text.ends_with(|it: char| it.is_ascii_alphabetic());
+    let ms = mds_units::with_units(text).filter(|_| has_unit);
+    ms.ok_or_else(|| "expected a duration with a unit, such as 12h or 7d".to_owned())
+}
+
+#[derive(Args, Debug)]
+pub(super) struct WhichArgs {
+    /// The ID of a backup, or its beginning [default: the newest]
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    pub(super) backup: Option<String>,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct CreateArgs {
+    #[command(flatten)]
+    pub(super) place: LocationArgs,
+    #[command(flatten)]
+    pub(super) keep: KeepArgs,
+    /// Store everything again, and share no file with earlier backups
+    #[arg(long)]
+    pub(super) full: bool,
+    /// Read all data at one instant, even beyond 4 GiB; nodes then need more free disk space
+    #[arg(long)]
+    pub(super) one_instant: bool,
+    /// After the loss of a quorum, save what single replicas have; marks the backup incomplete
+    #[arg(long)]
+    pub(super) whatever_is_left: bool,
+    #[command(flatten)]
+    pub(super) node: NodeArgs,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct ListArgs {
+    #[command(flatten)]
+    pub(super) place: LocationArgs,
+    /// Print JSON
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct VerifyArgs {
+    #[command(flatten)]
+    pub(super) place: LocationArgs,
+    #[command(flatten)]
+    pub(super) which: WhichArgs,
+    /// Print JSON
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct CatArgs {
+    #[command(flatten)]
+    pub(super) place: LocationArgs,
+    /// The key
+    #[arg(conflicts_with = "prefix")]
+    pub(super) key: Option<OsString>,
+    /// Print all keys that begin with this
+    #[arg(long)]
+    pub(super) prefix: Option<OsString>,
+    /// The database, or `cluster` for the keys of the Cluster port
+    #[arg(long = "db", value_name = "DB", default_value = "0")]
+    pub(super) keyspace: Keyspace,
+    #[command(flatten)]
+    pub(super) which: WhichArgs,
+    /// Print JSON Lines, as without this option
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct PruneArgs {
+    #[command(flatten)]
+    pub(super) place: LocationArgs,
+    #[command(flatten)]
+    pub(super) keep: KeepArgs,
+    /// Delete only the backup with this ID, even if it is damaged or the newest
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    pub(super) backup: Option<String>,
+    /// Only show what would be deleted
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// Print JSON
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct RestoreArgs {
+    #[command(flatten)]
+    pub(super) place: LocationArgs,
+    #[command(flatten)]
+    pub(super) which: WhichArgs,
+    /// Restore only these databases; `cluster` stands for the keys of the Cluster port
+    #[arg(long = "db", value_name = "DB", value_delimiter = ',')]
+    pub(super) keyspaces: Vec<Keyspace>,
+    /// Put the keys of the one database of --db into this one
+    #[arg(long, value_name = "DB", requires = "keyspaces")]
+    pub(super) into: Option<Keyspace>,
+    /// Restore only the keys that begin with this, and leave all others alone
+    #[arg(long)]
+    pub(super) prefix: Option<OsString>,
+    /// First delete the keys of the restored databases, or those with the prefix
+    #[arg(long)]
+    pub(super) replace: bool,
+    /// Keep the keys that the cluster has, and restore only the others
+    #[arg(long, conflicts_with = "replace")]
+    pub(super) keep_existing: bool,
+    /// Also restore users, function libraries and size limits [default: only if the whole backup
+    /// goes into another cluster]
+    #[arg(long)]
+    pub(super) settings: bool,
+    /// Restore only keys
+    #[arg(long, conflicts_with = "settings")]
+    pub(super) no_settings: bool,
+    #[command(flatten)]
+    pub(super) node: NodeArgs,
+}

@@ -1,0 +1,182 @@
+//! `backup list`, `backup verify` and `backup cat`. They only read, and need no cluster.
+
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::process::ExitCode;
+
+use mds_transfer::backup::{self, Contents, Manifest, Names, Verified};
+use mds_transfer::{Error, Storage, json_lines, keyspace_name};
+use serde_json::json;
+
+use super::args::{CatArgs, ListArgs, VerifyArgs};
+use super::terminal::Terminal;
+use super::{LOCATION_VARIABLE, Reads, bytes_of, document, gaps, print};
+use crate::cli::transfer::summary::counted;
+use crate::client::environment;
+use crate::output::{self, Failure};
+
+fn row(manifest: &Manifest) -> Vec<String> {
+    let state = match manifest.gaps.is_empty() {
+        true => "complete".to_owned(),
+        false => format!("incomplete: {}", gaps(manifest)),
+    };
+    let age_h = super::super::node::now_ms().saturating_sub(manifest.taken_at_ms()) / 3_600_000;
+    let age = match age_h {
+        ..2 => output::ago(manifest.taken_at_ms()),
+        2..48 => format!("{age_h} h ago"),
+        _ => format!("{} days ago", age_h / 24),
+    };
+    vec![
+        manifest.id.clone(),
+        age,
+        manifest.key_count().to_string(),
+        output::bytes(manifest.bytes()),
+        output::bytes(manifest.added_bytes()),
+        state,
+        manifest.cluster.clone(),
+    ]
+}
+
+pub(super) fn list(args: &ListArgs) -> Result<ExitCode, Failure> {
+    let location = args.place.open(Reads::Keys)?;
+    let repository = location.repository();
+    let (mut rows, mut documents, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+    for id in repository.ids()? {
+        match repository.manifest(&id) {
+            Ok(manifest) => {
+                rows.push(row(&manifest));
+                documents.push(document(&manifest));
+            }
+            Err(error @ (Error::Input(_) | Error::Refused(_))) => {
+                documents.push(json!({ "id": id, "error": error.to_string() }));
+                errors.push(error);
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    if let (true, Some(error @ Error::Refused(_))) = (rows.is_empty(), errors.last()) {
+        return Err(error.clone().into());
+    }
+    if args.json {
+        output::json(&json!({ "backups": documents }))?;
+    } else if documents.is_empty() {
+        output::line(format!("{} has no backup", repository.store.place("")))?;
+    } else {
+        let heads = ["backup", "taken", "keys", "size", "new", "state", "cluster"];
+        output::fitted(&heads, rows)?;
+        errors.iter().for_each(output::note);
+    }
+    Ok(ExitCode::from(u8::from(!errors.is_empty())))
+}
+
+pub(super) fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {
+    let location = args.place.open(Reads::Values)?;
+    let repository = location.repository();
+    let id = repository.find(args.which.backup.as_deref())?;
+    let found = match repository.manifest(&id) {
+        Err(Error::Input(why)) => Verified {
+            faults: vec![why],
+            ..Verified::default()
+        },
+        manifest => {
+            let manifest = manifest?;
+            if !manifest.gaps.is_empty() {
+                output::note(format!("the backup is incomplete: {}", gaps(&manifest)));
+            }
+            backup::verify(
+                &Contents::open(&repository, &manifest)?,
+                &Terminal::default(),
+            )?
+        }
+    };
+    let text = match found.faults.is_empty() {
+        true => format!(
+            "backup {id} is intact: {} in {}",
+            counted(found.keys, "key", "keys"),
+            counted(found.files, "file", "files")
+        ),
+        false => format!(
+            "backup {id} is damaged:\n  {}\nLater backups may share these files: take a new one \
+             with `backup create --full`.",
+            found.faults.join("\n  ")
+        ),
+    };
+    let mut document = json!(found);
+    document["id"] = id.into();
+    print(args.json, &document, &text)?;
+    Ok(ExitCode::from(u8::from(!found.faults.is_empty())))
+}
+
+/// Standard output, for a writer that only appends unless a value is damaged.
+#[derive(Default)]
+struct Pipe {
+    is_closed: bool,
+}
+
+impl Write for &mut Pipe {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = io::stdout().write(bytes);
+        written.inspect_err(|error| self.is_closed = error.kind() == ErrorKind::BrokenPipe)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stdout().flush()
+    }
+}
+
+impl Read for &mut Pipe {
+    fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+        Err(ErrorKind::Unsupported.into())
+    }
+}
+
+impl Seek for &mut Pipe {
+    fn seek(&mut self, _: SeekFrom) -> io::Result<u64> {
+        Ok(0)
+    }
+}
+
+impl Storage for &mut Pipe {
+    fn truncate(&mut self, _: u64) -> io::Result<()> {
+        let why = "the last key that was printed is damaged: see `mydatastore backup verify`";
+        Err(io::Error::other(why))
+    }
+}
+
+pub(super) fn cat(args: &CatArgs) -> Result<ExitCode, Failure> {
+    let (word, variable) = (args.place.location.clone(), environment(LOCATION_VARIABLE));
+    let (place, name) = match (&args.key, &args.prefix) {
+        (Some(name), _) | (_, Some(name)) => (word, bytes_of(name)),
+        // With the location in its variable, the only word is the key.
+        _ if variable.is_some() && word != variable => (variable, word.unwrap_or_default().into()),
+        _ => return Err(Failure::usage("give the location, and a key or --prefix")),
+    };
+    let location = args.place.open_at(place.as_deref(), Reads::Values)?;
+    let repository = location.repository();
+    let manifest = repository.manifest(&repository.find(args.which.backup.as_deref())?)?;
+    let (contents, keyspace) = (
+        Contents::open(&repository, &manifest)?,
+        args.keyspace.database(),
+    );
+    let names = match args.prefix {
+        Some(_) => Names::Prefixed(&name),
+        None => Names::Exactly(&name),
+    };
+    let mut pipe = Pipe::default();
+    let mut writer = json_lines::Writer::new(&mut pipe);
+    let count = contents.export(keyspace, names, &mut writer);
+    let count = count.and_then(|count| writer.finish().map(|_| count));
+    // A reader that went away, such as `head`, is no failure.
+    if pipe.is_closed || count? > 0 {
+        return Ok(ExitCode::SUCCESS);
+    }
+    let (id, searched) = (&manifest.id, keyspace_name(keyspace));
+    let mut why = format!("backup {id} has no such key in {searched}");
+    for other in manifest.keys().into_keys() {
+        if contents.key(other, &name)?.is_some() {
+            let option = other.map_or("cluster".to_owned(), |it| it.to_string());
+            why += &format!("; try --db {option}");
+            break;
+        }
+    }
+    Err(Failure::not_found(why))
+}

@@ -1,0 +1,66 @@
+//! Progress and notes on standard error, and Ctrl-C.
+
+use std::cell::RefCell;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use mds_transfer::backup::Host;
+use mds_transfer::{Error, Result};
+
+use crate::cli::transfer::node::now_ms;
+use crate::cli::transfer::progress::Progress;
+use crate::output;
+
+static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
+
+extern "C" fn interrupt(signal: libc::c_int) {
+    IS_INTERRUPTED.store(true, Ordering::Relaxed);
+    // SAFETY: `signal` may be called in a signal handler.
+    unsafe { libc::signal(signal, libc::SIG_DFL) };
+}
+
+/// Makes the first SIGINT or SIGTERM an error of the work, which then releases its cut and its
+/// lock. A second one ends the process.
+pub(super) fn catch_interrupts() {
+    for signal in [libc::SIGINT, libc::SIGTERM] {
+        // SAFETY: the handler only stores to an atomic, and resets itself.
+        unsafe { libc::signal(signal, interrupt as *const () as libc::sighandler_t) };
+    }
+}
+
+pub(super) fn check_interrupt() -> Result<()> {
+    match IS_INTERRUPTED.load(Ordering::Relaxed) {
+        true => Err(Error::Unavailable("the command was interrupted".to_owned())),
+        false => Ok(()),
+    }
+}
+
+/// It shows the bar of the present kind of work, and erases it when it is dropped.
+#[derive(Default)]
+pub(super) struct Terminal(RefCell<Option<(String, Progress)>>);
+
+impl Host for Terminal {
+    fn now_ms(&self) -> u64 {
+        now_ms()
+    }
+
+    fn pause(&self, ms: u64) {
+        std::thread::sleep(Duration::from_millis(ms));
+    }
+
+    fn note(&self, text: &str) {
+        self.0.take();
+        output::note(text);
+    }
+
+    fn progress(&self, work: &str, (done, total): (u64, u64), unit: &str) -> Result<()> {
+        let mut shown = self.0.borrow_mut();
+        shown.take_if(|(label, _)| label != work);
+        let (_, bar) = shown.get_or_insert_with(|| (work.to_owned(), Progress::new()));
+        bar.show_bar(work, (done, total), &|total| match unit {
+            "bytes" => output::bytes(total),
+            _ => format!("{total} {unit}"),
+        });
+        check_interrupt()
+    }
+}

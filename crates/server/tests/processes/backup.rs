@@ -1,0 +1,258 @@
+//! `backup` on real nodes, with a directory and with MinIO.
+
+use std::fs;
+use std::path::Path;
+
+use crate::cluster::client::{Client, pipeline};
+use crate::cluster::lab::{Lab, program};
+
+/// Runs command lines against a lab, in a directory and with variables of their own.
+#[derive(Clone)]
+struct Shell<'a> {
+    lab: &'a Lab,
+    directory: &'a Path,
+    variables: Vec<(&'static str, String)>,
+}
+
+impl<'a> Shell<'a> {
+    fn of(lab: &'a Lab, directory: &'a Path) -> Shell<'a> {
+        for node in 1..=3 {
+            let knows_backups = || lab.metric(node, "feature_level") >= 11.0;
+            lab.wait_until("all members know backups", knows_backups);
+        }
+        let node = format!("127.0.0.1:{}", lab.http_port(1));
+        Shell {
+            lab,
+            directory,
+            variables: vec![("MYDATASTORE_NODE", node)],
+        }
+    }
+
+    fn with(&self, name: &'static str, value: impl Into<String>) -> Shell<'a> {
+        let mut shell = self.clone();
+        shell.variables.push((name, value.into()));
+        shell
+    }
+
+    /// Checks the exit code and some words of the output, and returns all of it.
+    #[track_caller]
+    fn expect(&self, line: &str, code: i32, words: &str) -> String {
+        let mut command = program();
+        command.env_clear().envs(self.variables.iter().cloned());
+        let output = command.current_dir(self.directory).args(line.split(' '));
+        let output = output.output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        let is_right = output.status.code() == Some(code) && text.contains(words);
+        assert!(is_right, "{line}: {}: {text}", output.status);
+        text
+    }
+
+    fn database(&self, number: &str) -> Client {
+        let mut client = Client::connect(self.lab.resp_port(1) - 1_000).unwrap();
+        assert_eq!(client.call(&["SELECT", number]).unwrap(), "+OK");
+        client
+    }
+
+    /// Stores 200 strings on the Cluster port, and a long list in database 2.
+    fn fill(&self) {
+        let set = |n| vec!["SET".to_owned(), format!("key:{n}"), format!("value {n}")];
+        pipeline(self.lab.resp_port(1), 0..200, set, "+OK");
+        let elements = Vec::from_iter((0..900).map(|n| format!("{n:040}")));
+        let push = ["RPUSH", "list"].into_iter();
+        let push = Vec::from_iter(push.chain(elements.iter().map(String::as_str)));
+        assert_eq!(self.database("2").call(&push).unwrap(), ":900");
+    }
+}
+
+#[test]
+fn a_backup_undoes_a_flush_and_fills_another_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    let (directory, lab) = (directory.path(), Lab::start("backup"));
+    // As Notepad saves it.
+    let key = format!("\u{feff}{}\r\n", "1f".repeat(32));
+    let key = Vec::from_iter(key.encode_utf16().flat_map(u16::to_le_bytes));
+    fs::write(directory.join("key"), key).unwrap();
+    fs::write(directory.join("other"), "2e".repeat(32)).unwrap();
+    fs::write(directory.join("password"), "secret").unwrap();
+    let plain = Shell::of(&lab, directory);
+    let shell = plain.with("MYDATASTORE_BACKUP_KEY_FILE", "key");
+    shell.fill();
+    let library = "#!lua name=l\nredis.register_function('f', function() return 7 end)";
+    let mut client = shell.database("2");
+    client.call(&["FUNCTION", "LOAD", library]).unwrap();
+    client.call(&["HSET", "hash", "field", "old"]).unwrap();
+    shell.expect("database 3 --bytes-max 1MB", 0, "");
+    shell.expect("user set --new-password-file password gone ~* +@all", 0, "");
+    shell.expect("backup create b", 0, "202 keys");
+    shell.expect("status", 0, "backup");
+    shell.expect("user delete gone", 0, "");
+
+    client.call(&["FLUSHALL"]).unwrap();
+    client.call(&["HSET", "hash", "field", "new"]).unwrap();
+    shell.expect("backup restore b", 2, "has keys");
+    shell.expect("backup restore b --keep-existing", 0, "202 keys");
+    assert_eq!(client.call(&["LLEN", "list"]).unwrap(), ":900");
+    assert_eq!(client.call(&["HGET", "hash", "field"]).unwrap(), "new");
+    assert!(!shell.expect("user list", 0, "").contains("gone"));
+
+    shell.expect(
+        "user set --new-password-file password app (~a* +get)",
+        0,
+        "",
+    );
+    shell.expect("user set --new-password-file password default", 0, "");
+    lab.act("kill-node", 3);
+    let create = "backup create b --keep 1 --password-file password";
+    shell.expect(create, 0, "deleted 1 backup");
+    lab.stop();
+
+    let lab = Lab::start("restore");
+    let plain = Shell::of(&lab, directory).with("MYDATASTORE_BACKUP_LOCATION", "b");
+    let shell = plain.with("MYDATASTORE_BACKUP_KEY_FILE", "key");
+    plain.expect("backup list", 2, "give its key with --key-file");
+    plain.expect("backup restore --key-file other", 2, "another key");
+    plain.expect("backup list --key-file password", 2, "64 hexadecimal");
+    shell.expect("backup list --json", 0, "\"keys\": 202");
+    shell.expect("backup cat key:7", 1, "try --db cluster");
+    shell.expect("backup cat b key:7 --db cluster", 0, "\"value 7\"");
+    damage_changes_nothing(&shell);
+    shell.expect("backup restore", 0, "users: app, default");
+    shell.expect("get key:7", 2, "");
+    let shell = shell.with("MYDATASTORE_PASSWORD", "secret");
+    shell.expect("get key:7", 0, "value 7");
+    shell.expect("redis LINDEX list 899 --db 2", 0, "0899");
+    shell.expect("redis FCALL f 0", 0, "7");
+    shell.expect("database 3 --json", 0, "1000000");
+    shell.expect("user list", 0, "(~a* resetchannels -@all +get)");
+    drop(lab);
+}
+
+fn damage_changes_nothing(shell: &Shell<'_>) {
+    let first = |path: &Path| fs::read_dir(path).unwrap().next().unwrap().unwrap().path();
+    let file = first(&first(&shell.directory.join("b/data")));
+    let (name, whole) = (file.file_name().unwrap(), fs::read(&file).unwrap());
+    fs::write(&file, &whole[..whole.len() - 1]).unwrap();
+    let words = format!("/{}: the file is truncated", name.display());
+    shell.expect("backup verify", 1, &words);
+    shell.expect("backup restore", 2, &words);
+    shell.expect("backup abort", 1, "no restore is in progress");
+    fs::write(&file, whole).unwrap();
+    shell.expect("backup verify", 0, "is intact: 202 keys");
+}
+
+#[cfg(feature = "s3")]
+mod s3 {
+    use std::io::{self, Read, Write};
+    use std::net::{Shutdown, TcpListener, TcpStream};
+    use std::process::{Child, Command, Stdio};
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicI64, Ordering};
+    use std::thread;
+
+    use super::*;
+
+    /// A MinIO with the bucket `bucket`.
+    struct Minio(Child, u16);
+
+    impl Minio {
+        fn start(lab: &Lab, directory: &Path) -> Minio {
+            fs::create_dir_all(directory.join("minio/bucket")).unwrap();
+            // A lab has ten ports, and three nodes.
+            let port = lab.http_port(9);
+            let mut command = Command::new("minio");
+            command
+                .args(["server", "--quiet", "minio", "--address"])
+                .arg(format!("127.0.0.1:{port}"))
+                .current_dir(directory)
+                .env("HOME", directory)
+                .envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")])
+                .envs([
+                    ("MINIO_ROOT_USER", "tester"),
+                    ("MINIO_ROOT_PASSWORD", "password"),
+                ])
+                .stdout(Stdio::null());
+            let minio = Minio(command.spawn().expect("`minio` is installed"), port);
+            lab.wait_until("MinIO serves", || minio.is_ready().unwrap_or(false));
+            minio
+        }
+
+        fn is_ready(&self) -> io::Result<bool> {
+            let (mut stream, mut answer) = (TcpStream::connect(("127.0.0.1", self.1))?, Vec::new());
+            stream.write_all(b"GET /minio/health/cluster HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
+            stream.read_to_end(&mut answer)?;
+            Ok(answer.starts_with(b"HTTP/1.0 200"))
+        }
+    }
+
+    impl Drop for Minio {
+        fn drop(&mut self) {
+            let _ = self.0.kill();
+            let _ = self.0.wait();
+        }
+    }
+
+    /// Forwards connections to a port. A connection breaks when `budget` has run out of bytes, and
+    /// the budget then becomes `refill`.
+    fn proxy(port: u16, budget: i64, refill: i64) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let budget = Arc::new(AtomicI64::new(budget));
+        let forward = move |mut from: TcpStream, mut to: TcpStream| {
+            let (budget, mut buffer) = (budget.clone(), [0; 1024]);
+            thread::spawn(move || {
+                to.set_nodelay(true).unwrap();
+                while let Ok(count @ 1..) = from.read(&mut buffer) {
+                    if budget.fetch_sub(count as i64, Ordering::Relaxed) < count as i64 {
+                        budget.store(refill, Ordering::Relaxed);
+                        break;
+                    }
+                    let _ = to.write_all(&buffer[..count]);
+                }
+                let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
+            });
+        };
+        thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                let server = TcpStream::connect(("127.0.0.1", port)).unwrap();
+                forward(client.try_clone().unwrap(), server.try_clone().unwrap());
+                forward(server, client);
+            }
+        });
+        url
+    }
+
+    #[test]
+    #[ignore = "needs the program `minio`; .ci/run installs it"]
+    fn minio_keeps_backups_even_if_it_fails_halfway() {
+        let (directory, lab) = (tempfile::tempdir().unwrap(), Lab::start("minio"));
+        let minio = Minio::start(&lab, directory.path());
+        let shell = Shell::of(&lab, directory.path())
+            .with("MYDATASTORE_BACKUP_LOCATION", "s3://bucket/some/path/")
+            .with("AWS_ENDPOINT_URL", format!("http://127.0.0.1:{}", minio.1))
+            .with("AWS_ALLOW_HTTP", "true")
+            .with("AWS_ACCESS_KEY_ID", "tester")
+            .with("AWS_SECRET_ACCESS_KEY", "password");
+        shell.fill();
+        let stranger = shell.with("AWS_SECRET_ACCESS_KEY", "wrong");
+        stranger.expect("backup create", 2, "SignatureDoesNotMatch");
+        shell.expect("backup create s3://absent", 2, "NoSuchBucket");
+
+        let failing = shell.with("AWS_ENDPOINT_URL", proxy(minio.1, 30_000, 0));
+        let failing = failing.with("AWS_MAX_ATTEMPTS", "2");
+        failing.expect("backup create", 3, "s3://bucket/some/path/data/");
+        shell.expect("backup list", 0, "has no backup");
+        // The lock could not be released. This spares the test its expiry.
+        let locks = directory.path().join("minio/bucket/some/path/locks");
+        fs::remove_dir_all(locks).unwrap();
+
+        let flaky = shell.with("AWS_ENDPOINT_URL", proxy(minio.1, 50_000, 50_000));
+        flaky.expect("backup create", 0, "201 keys");
+        shell.expect("del key:7", 0, "");
+        shell.expect("backup create --keep 1", 0, "deleted 1 backup");
+        flaky.expect("backup verify", 0, "is intact: 200 keys");
+        shell.expect("backup cat key:8 --db cluster", 0, "\"value 8\"");
+        flaky.expect("backup restore --db 2 --into 4", 0, "1 key");
+        shell.expect("redis LLEN list --db 4", 0, "900");
+        lab.stop();
+    }
+}

@@ -1,0 +1,186 @@
+//! The manifest: the JSON document that names a backup's files, and the names of backups.
+
+use std::collections::BTreeMap;
+
+use chrono::{DateTime, NaiveDateTime};
+use mds_commands::database::DATABASE_COUNT;
+use mds_types::limits::SLOT_COUNT;
+use serde::{Deserialize, Serialize};
+
+use super::FILE_BYTES_MAX;
+use crate::error::bad_input;
+use crate::value::Text;
+use crate::{Keyspace, Result, keyspace_name};
+
+/// The most layers that a reader opens for one partition.
+const LAYERS_MAX: usize = 256;
+
+/// The form of the time in an ID.
+const TIME: &str = "%Y%m%dT%H%M%SZ";
+
+/// The name of the Cluster port's keyspace. A database is named by its number.
+const CLUSTER: &str = "cluster";
+
+/// One backup.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Manifest {
+    /// Its name: the time at which it began, and a random number.
+    pub id: String,
+    /// The ID of the cluster.
+    pub cluster: String,
+    /// The cluster's feature level. No value needs a higher one.
+    pub feature_level: u32,
+    /// The ACL rules of each user, with the hashes of its passwords.
+    pub users: BTreeMap<String, String>,
+    /// The size limits of the databases that have one, in bytes.
+    pub database_limits: BTreeMap<u8, u64>,
+    /// What it lacks or may lack, in sentences. Empty if it is complete.
+    pub gaps: Vec<String>,
+    pub(super) partitions: Vec<Partition>,
+}
+
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub(super) struct Partition {
+    /// The instant of its cut. Zero if it could not be read.
+    pub(super) taken_at_ms: u64,
+    /// The keys that clients saw, by keyspace.
+    pub(super) keys: BTreeMap<String, u64>,
+    /// The length of the keys and values of its records.
+    pub(super) record_bytes: u64,
+    /// The oldest layer is first. The files of a layer are in the order of their keys.
+    pub(super) layers: Vec<Vec<DataFile>>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct DataFile {
+    pub(super) name: String,
+    pub(super) bytes: u64,
+    pub(super) sha256: String,
+    /// Where its value blocks begin.
+    pub(super) values_at: u64,
+    pub(super) last_key: Text,
+    /// The length of the keys and values in it.
+    pub(super) record_bytes: u64,
+}
+
+/// A new ID, which sorts after `newest` even if the clock is behind.
+pub(super) fn new_id(now_ms: u64, newest: Option<&str>, random: u64) -> String {
+    let after = newest.and_then(time_of).map_or(0, |ms| ms + 1_000);
+    let time = DateTime::from_timestamp_millis(now_ms.max(after) as i64).unwrap_or_default();
+    format!("{}-{:08x}", time.format(TIME), random as u32)
+}
+
+/// The Unix time in milliseconds that an ID has. `None` if it is no ID.
+pub(super) fn time_of(id: &str) -> Option<u64> {
+    let (time, random) = id.split_once('-')?;
+    let has_form = time.len() == 16 && random.len() == 8;
+    if !has_form || !random.bytes().all(|it| it.is_ascii_hexdigit()) {
+        return None;
+    }
+    let time = NaiveDateTime::parse_from_str(time, TIME).ok()?;
+    time.and_utc().timestamp_millis().try_into().ok()
+}
+
+/// The ID of the run that wrote a data file, and the rest of the file's name.
+pub(super) fn writer_of(name: &str) -> Option<(&str, &str)> {
+    let parts = name.strip_prefix("data/")?.split_once('/');
+    parts.filter(|(id, _)| time_of(id).is_some())
+}
+
+pub(super) fn name_of(keyspace: Keyspace) -> String {
+    keyspace.map_or(CLUSTER.to_owned(), |it| it.to_string())
+}
+
+pub(super) fn all_keyspaces() -> impl Iterator<Item = Keyspace> {
+    (0..DATABASE_COUNT).map(Some).chain([None])
+}
+
+/// The gap of a backup that was taken while an import had closed this keyspace.
+pub(super) fn gap_of(keyspace: Keyspace) -> String {
+    let name = keyspace_name(keyspace);
+    format!("{name} is left out, because it was being imported or restored")
+}
+
+fn sum(numbers: impl Iterator<Item = u64>) -> u64 {
+    numbers.fold(0, u64::saturating_add)
+}
+
+impl Partition {
+    pub(super) fn files(&self) -> impl Iterator<Item = &DataFile> {
+        self.layers.iter().flatten()
+    }
+
+    /// The length of the keys and values in all layers, superseded ones too.
+    pub(super) fn layered_bytes(&self) -> u64 {
+        sum(self.files().map(|file| file.record_bytes))
+    }
+}
+
+/// Checks what readers rely on.
+pub(super) fn check_partitions(partitions: &[Partition]) -> Result<()> {
+    if !partitions.len().is_power_of_two() || partitions.len() > SLOT_COUNT.into() {
+        return bad_input(format!("no cluster has {} partitions", partitions.len()));
+    }
+    for (number, partition) in partitions.iter().enumerate() {
+        let is_own = |file: &DataFile| {
+            let rest = writer_of(&file.name).map_or("", |(_, rest)| rest);
+            !rest.is_empty() && rest.bytes().all(|it| it.is_ascii_digit() || it == b'-')
+        };
+        let is_sorted = |it: &Vec<DataFile>| it.is_sorted_by(|a, b| a.last_key < b.last_key);
+        let layers = &partition.layers;
+        let fits = |it: &DataFile| it.values_at <= it.bytes && it.bytes <= FILE_BYTES_MAX;
+        if layers.len() > LAYERS_MAX
+            || !layers.iter().all(is_sorted)
+            || !partition.files().all(fits)
+        {
+            return bad_input(format!("the layers of partition {number} are malformed"));
+        }
+        if let Some(file) = partition.files().find(|file| !is_own(file)) {
+            return bad_input(format!("{:?} is not the name of a data file", file.name));
+        }
+    }
+    Ok(())
+}
+
+impl Manifest {
+    pub(super) fn files(&self) -> impl Iterator<Item = &DataFile> {
+        self.partitions.iter().flat_map(Partition::files)
+    }
+
+    /// The number of partitions.
+    pub fn partition_count(&self) -> u16 {
+        self.partitions.len() as u16
+    }
+
+    /// The instant of its oldest cut. It has every write that was acknowledged before.
+    pub fn taken_at_ms(&self) -> u64 {
+        let times = self.partitions.iter().map(|it| it.taken_at_ms);
+        times.filter(|ms| *ms > 0).min().unwrap_or_default()
+    }
+
+    /// The number of keys in each keyspace that has any.
+    pub fn keys(&self) -> BTreeMap<Keyspace, u64> {
+        let count = |keyspace| {
+            let (name, all) = (name_of(keyspace), self.partitions.iter());
+            sum(all.filter_map(|it| it.keys.get(&name).copied()))
+        };
+        let counts = all_keyspaces().map(|keyspace| (keyspace, count(keyspace)));
+        counts.filter(|(_, count)| *count > 0).collect()
+    }
+
+    /// The number of all its keys.
+    pub fn key_count(&self) -> u64 {
+        sum(self.keys().into_values())
+    }
+
+    /// The length of the data files that it needs.
+    pub fn bytes(&self) -> u64 {
+        sum(self.files().map(|file| file.bytes))
+    }
+
+    /// The length of those among them that were written for it.
+    pub fn added_bytes(&self) -> u64 {
+        let is_own = |file: &&DataFile| writer_of(&file.name).is_some_and(|it| it.0 == self.id);
+        sum(self.files().filter(is_own).map(|file| file.bytes))
+    }
+}

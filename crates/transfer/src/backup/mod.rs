@@ -1,0 +1,129 @@
+//! Backups: their format, and the flows that write, check, prune and restore them.
+//!
+//! `docs/reference/backup-format.md` specifies the bytes.
+//!
+//! | Module | Content |
+//! |---|---|
+//! | `block.rs` | the header of a file, and its compressed, encrypted and checksummed blocks |
+//! | `data_file.rs` | a file of sorted records |
+//! | `manifest.rs` | the document that makes files a backup |
+//! | `layers.rs` | a partition's full layer and its increments, read as one |
+//! | `repository.rs`, `lock.rs` | the backups in one location, and who may change them |
+//! | `create.rs`, `prune.rs` | the flows that change a location |
+//! | `contents.rs`, `verify.rs`, `restore.rs` | the flows that read a backup |
+//!
+//! **Invariants**
+//!
+//! 1. A backup exists once its manifest does. The manifest is written after its files, and deleted
+//!    before them. No data file or manifest is ever overwritten.
+//! 2. A manifest names every file that its backup needs, so any other backup can be deleted.
+//! 3. All that a backup has of a partition comes from one cut, taken after the command began.
+//! 4. No byte of a file is used before its checksum has matched, except to find that checksum. A
+//!    declared length is compared with the bytes at hand, and never decides an allocation.
+
+mod block;
+mod contents;
+mod create;
+mod data_file;
+mod layers;
+mod lock;
+mod manifest;
+mod prune;
+mod repository;
+mod restore;
+mod verify;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+pub use self::block::SecretKey;
+pub use self::contents::{Contents, Names};
+pub use self::create::{Create, Created};
+pub use self::manifest::Manifest;
+pub use self::prune::{Pruned, Retention, prune};
+pub use self::repository::Repository;
+pub use self::restore::{Existing, Restore, Restored, Settings};
+pub use self::verify::{Verified, verify};
+use crate::cut::{Cut, Source, Wanted};
+use crate::{Page, Result};
+
+/// No file of a backup is longer.
+pub const FILE_BYTES_MAX: u64 = 257 * 1024 * 1024;
+
+/// A directory or a bucket. Names are relative, and have `/` between their parts.
+#[expect(clippy::missing_errors_doc, reason = "errors are the implementer's")]
+pub trait Store {
+    /// Creates or replaces a file of these parts, atomically and durably.
+    fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<()>;
+
+    /// The bytes that a file has in this range. `None` if there is no such file.
+    fn get(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>>;
+
+    /// The names and lengths of all files below a folder.
+    fn list(&self, folder: &str) -> Result<BTreeMap<String, u64>>;
+
+    /// Deletes a file, if it exists.
+    fn delete(&self, name: &str) -> Result<()>;
+
+    /// The path or URL of a file, for messages. The empty name stands for the location.
+    fn place(&self, name: &str) -> String;
+}
+
+/// The cuts of a cluster. An implementation repeats a request that was not answered.
+#[expect(clippy::missing_errors_doc, reason = "errors are the implementer's")]
+pub trait Cuts {
+    /// The cluster's identity and settings.
+    fn source(&self) -> Result<Source>;
+
+    /// Takes a cut.
+    fn take(&self, wanted: &Wanted) -> Result<Cut>;
+
+    /// A partition's records behind a key. `None` if the cut can no longer be read.
+    fn page(&self, token: &str, after: Option<Bytes>) -> Result<Option<Page>>;
+
+    /// Ends a cut. If that fails, the cut ends by itself.
+    fn release(&self, id: &str);
+}
+
+/// The clock and the user.
+pub trait Host {
+    /// The Unix time in milliseconds.
+    fn now_ms(&self) -> u64;
+
+    /// Waits.
+    fn pause(&self, ms: u64);
+
+    /// Tells the user something beside the result.
+    fn note(&self, text: &str);
+
+    /// Shows how much of the work is done, and how much there is, in a unit such as `bytes`.
+    ///
+    /// # Errors
+    /// The user has interrupted the command.
+    fn progress(&self, work: &str, done_of: (u64, u64), unit: &str) -> Result<()>;
+}
+
+/// The sizes at which a writer ends its blocks and files. Readers do not depend on them.
+#[derive(Clone, Copy, Debug)]
+pub struct Sizes {
+    /// The keys and values of a pair of blocks. A restore inflates one block for each page that it
+    /// looks up, and deflate gains nothing from longer ones.
+    pub block_bytes: usize,
+    /// A file, which is assembled in memory and stored by one request.
+    pub file_bytes: usize,
+    /// The data that is read from one cut, unless a partition is larger. Replicas keep the files
+    /// that compaction replaces meanwhile.
+    pub cut_bytes: u64,
+}
+
+impl Default for Sizes {
+    fn default() -> Sizes {
+        Sizes {
+            block_bytes: 64 * 1024,
+            file_bytes: 4 * 1024 * 1024,
+            cut_bytes: 4 << 30,
+        }
+    }
+}

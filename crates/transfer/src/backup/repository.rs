@@ -1,0 +1,143 @@
+//! The backups in one location.
+//!
+//! ```text
+//! backups/ID                  a manifest
+//! data/ID/PARTITION-NUMBER    a data file, under the ID of the run that wrote it
+//! unfinished                  the files of a run that has not ended
+//! locks/NUMBER                a command that is changing the location
+//! ```
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::block::Blocks;
+use super::manifest::{Partition, check_partitions, time_of};
+use super::{FILE_BYTES_MAX, Manifest, SecretKey, Store};
+use crate::error::{bad_input, refuse};
+use crate::{Error, Result};
+
+const MANIFESTS: &str = "backups";
+pub(super) const DATA: &str = "data";
+pub(super) const UNFINISHED: &str = "unfinished";
+
+/// The longest JSON of a manifest. It is enough for a million files.
+const DOCUMENT_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// The layers that a run has stored so far. They are no backup, only a base for the next run.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Unfinished {
+    /// Whether they share no file with a backup.
+    pub(super) is_full: bool,
+    pub(super) partitions: Vec<Partition>,
+}
+
+/// A location, and its key.
+pub struct Repository<'a> {
+    /// The directory or bucket.
+    pub store: &'a dyn Store,
+    /// With a key all files are encrypted, and others are refused.
+    pub key: Option<SecretKey>,
+}
+
+pub(super) fn manifest_name(id: &str) -> String {
+    format!("{MANIFESTS}/{id}")
+}
+
+impl Repository<'_> {
+    /// Adds the name of a file to what is wrong with its bytes.
+    pub(super) fn in_file<T>(&self, name: &str, outcome: Result<T>) -> Result<T> {
+        outcome.map_err(|error| match error {
+            Error::Refused(why) => Error::Refused(format!("{}: {why}", self.store.place(name))),
+            other => other.at(self.store.place(name)),
+        })
+    }
+
+    /// A range of a file that has to exist.
+    pub(super) fn read(&self, name: &str, range: Range<u64>) -> Result<Bytes> {
+        let missing = || self.in_file(name, bad_input("the file is missing"));
+        self.store.get(name, range)?.map_or_else(missing, Ok)
+    }
+
+    pub(super) fn put_document(&self, name: &str, document: &impl Serialize) -> Result<()> {
+        let json = serde_json::to_vec(document).map_err(std::io::Error::from)?;
+        if json.len() > DOCUMENT_BYTES_MAX {
+            return refuse("the backup has more files than a manifest can name");
+        }
+        let blocks = Blocks::new(name, self.key.as_ref())?;
+        let block = blocks.write(0, &json)?;
+        self.store.put(name, vec![blocks.header, block])
+    }
+
+    fn document<T: DeserializeOwned>(&self, name: &str, mut file: Bytes) -> Result<T> {
+        let blocks = Blocks::open(name, &mut file, self.key.as_ref())?;
+        let json = blocks.read(0, &mut file, DOCUMENT_BYTES_MAX)?;
+        if !file.is_empty() {
+            return bad_input("the file is damaged: it has bytes behind its end");
+        }
+        serde_json::from_slice(&json).or_else(|why| bad_input(format!("it is malformed: {why}")))
+    }
+
+    /// The IDs of the backups, the oldest first.
+    ///
+    /// # Errors
+    /// The location cannot be listed.
+    pub fn ids(&self) -> Result<Vec<String>> {
+        let names = self.store.list(MANIFESTS)?.into_keys();
+        let ids = names.filter_map(|name| Some(name.strip_prefix(&manifest_name(""))?.to_owned()));
+        Ok(ids.filter(|id| time_of(id).is_some()).collect())
+    }
+
+    /// The ID of the one backup that begins with `wanted`, or else of the newest.
+    ///
+    /// # Errors
+    /// There is no such backup, or several.
+    pub fn find(&self, wanted: Option<&str>) -> Result<String> {
+        let (mut ids, place) = (self.ids()?, self.store.place(""));
+        let Some(wanted) = wanted else {
+            return (ids.pop()).map_or_else(|| refuse(format!("{place} has no backup")), Ok);
+        };
+        ids.retain(|id| id.starts_with(wanted));
+        match ids.len() {
+            1 => Ok(ids.remove(0)),
+            0 => refuse(format!(
+                "{place} has no backup `{wanted}`: see `mydatastore backup list`"
+            )),
+            count => refuse(format!(
+                "{count} backups begin with `{wanted}`: see `mydatastore backup list`"
+            )),
+        }
+    }
+
+    /// The manifest of a backup.
+    ///
+    /// # Errors
+    /// [`Error::Input`] if it is missing or damaged. [`Error::Refused`] if it needs another key or
+    /// a newer version.
+    pub fn manifest(&self, id: &str) -> Result<Manifest> {
+        let name = manifest_name(id);
+        let file = self.read(&name, 0..FILE_BYTES_MAX)?;
+        let manifest = self.document(&name, file).and_then(|it: Manifest| {
+            check_partitions(&it.partitions)?;
+            match it.id == id {
+                true => Ok(it),
+                false => bad_input("it is the manifest of another backup"),
+            }
+        });
+        self.in_file(&name, manifest)
+    }
+
+    /// What an interrupted run has left. Damage only makes the next run write more.
+    pub(super) fn unfinished(&self) -> Result<Option<Unfinished>> {
+        let Some(file) = self.store.get(UNFINISHED, 0..FILE_BYTES_MAX)? else {
+            return Ok(None);
+        };
+        let read = self.document(UNFINISHED, file);
+        match read.and_then(|it: Unfinished| check_partitions(&it.partitions).map(|()| it)) {
+            Err(Error::Input(_)) => Ok(None),
+            other => self.in_file(UNFINISHED, other.map(Some)),
+        }
+    }
+}

@@ -1,0 +1,353 @@
+//! `backup restore`: turns a backup's keys into the commands of a load.
+//!
+//! A restore is an import whose source is a backup. Its keyspaces are closed meanwhile, each
+//! command takes effect once, and the same command resumes it.
+//!
+//! **Invariants**
+//!
+//! 1. The cluster changes only after every file that the restore needs has matched its hash.
+//! 2. No page of the backup is stored. Its tree may be alive in the target, or declared garbage, so
+//!    a long value is built again by ordinary commands.
+//! 3. Only keys with the chosen prefix are written or deleted.
+//! 4. If existing keys stay, a value that takes several commands is built under a reserved name and
+//!    then renamed. So every key is whole, even after an abort.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use mds_commands::database::{LIBRARIES, client_key};
+use mds_commands::is_in_pages;
+use mds_types::slot::{slot_of, tag_of_slot};
+use mds_types::{Body, Record};
+
+use super::manifest::gap_of;
+use super::{Contents, Host, Manifest, data_file};
+use crate::builder::{BYTES_MAX, Builder, Command, word};
+use crate::cut::Source;
+use crate::error::refuse;
+use crate::export::Reader;
+use crate::value::Text;
+use crate::{
+    COMMANDS_FORMAT, Cluster, Key, Keyspace, Loader, Mapping, Piece, Plan, Result, Rules, Scope,
+    Session, Sink, Stage,
+};
+
+/// Changes whenever the same backup would give other commands.
+const RESTORE_FORMAT: u32 = 1;
+
+/// The names under which values are built begin with this, and end with a slot's hash tag.
+const SCRATCH: &[u8] = b"\0restoring";
+
+/// The loader is flushed after this many commands. They arrive partition by partition, so its
+/// batches are full without a larger buffer.
+const FLUSH_COMMANDS: usize = 4_000;
+
+/// The rules of a `default` user that nobody has changed.
+const UNTOUCHED_DEFAULT: &str = "on nopass ~* &* +@all";
+
+/// What happens to the keys that the target has already.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum Existing {
+    /// They stop the restore before it changes anything.
+    #[default]
+    Refused,
+    /// They are deleted first.
+    Deleted,
+    /// They stay, and only the other keys are restored.
+    Kept,
+}
+
+/// The choices of `backup restore`.
+#[derive(Clone, Default, Debug)]
+pub struct Restore {
+    /// The keyspaces of the backup, each with its target. Empty for all that have keys.
+    pub keyspaces: BTreeMap<Keyspace, Keyspace>,
+    /// Only keys that begin with this are restored.
+    pub prefix: Bytes,
+    /// What happens to the target's keys with that prefix.
+    pub existing: Existing,
+    /// Whether the function libraries are restored.
+    pub has_libraries: bool,
+    /// Whether the user has named the backup. Otherwise one with gaps or without keys is refused.
+    pub is_named: bool,
+    /// A random number.
+    pub seed: u64,
+}
+
+/// What a restore has loaded.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Restored {
+    /// The number of keys for each keyspace of the target.
+    pub keys: BTreeMap<Keyspace, u64>,
+    /// Those among them that have expired since the backup.
+    pub expired: u64,
+    /// The number of function libraries.
+    pub libraries: usize,
+}
+
+/// The users and limits of a backup that a target lacks. What the target has set stays.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Settings {
+    /// The rules of the users to set.
+    pub users: BTreeMap<String, String>,
+    /// The users that stay as the target has them.
+    pub kept_users: Vec<String>,
+    /// The size limits to set.
+    pub database_limits: BTreeMap<u8, u64>,
+}
+
+impl Settings {
+    /// Compares a backup with a target.
+    pub fn missing(manifest: &Manifest, target: &Source) -> Settings {
+        let mut settings = Settings::default();
+        for (name, rules) in &manifest.users {
+            match target.users.get(name) {
+                Some(own) if own == rules => {}
+                Some(own) if name != "default" || own != UNTOUCHED_DEFAULT => {
+                    settings.kept_users.push(name.clone());
+                }
+                _ => _ = settings.users.insert(name.clone(), rules.clone()),
+            }
+        }
+        settings.database_limits = manifest.database_limits.clone();
+        (settings.database_limits).retain(|database, _| !target.bounds.contains_key(database));
+        settings
+    }
+}
+
+impl Restore {
+    /// Restores a backup, or resumes that. `before_opening` runs when all keys are loaded.
+    ///
+    /// # Errors
+    /// The backup is damaged, the target has keys, or the cluster or the location has failed.
+    pub fn run(
+        &self,
+        contents: &Contents<'_>,
+        cluster: &dyn Cluster,
+        host: &dyn Host,
+        before_opening: &dyn Fn() -> Result<()>,
+    ) -> Result<Restored> {
+        let (targets, counts) = self.choose(contents)?;
+        self.check_files(contents, &targets, host)?;
+        let libraries = self.has_libraries.then(|| contents.libraries());
+        let libraries = libraries.transpose()?.unwrap_or_default();
+        let mut restored = Restored {
+            keys: counts,
+            expired: 0,
+            libraries: libraries.len(),
+        };
+        let session = Session::begin(cluster, &self.plan(contents.manifest, &targets))?;
+        if session.is_resumed {
+            host.note("resuming the restore that was interrupted");
+        }
+        if session.note().stage == Stage::Loaded {
+            return session.finish(&[], &mut []).map(|()| restored);
+        }
+        let mut feed = Feed {
+            loader: session.loader(0, 1),
+            keyspace: None,
+            keeps_existing: self.existing == Existing::Kept,
+            builder: None,
+            unflushed: 0,
+        };
+        let (reader, now_ms) = (contents.reader(), cluster.now_ms());
+        let (mut done, total) = (0, restored.keys.values().sum());
+        for (&from, &into) in &targets {
+            feed.keyspace = into;
+            contents.walk(from, &self.prefix, |layers| {
+                host.progress("restoring", (done, total), "keys")?;
+                done += 1;
+                layers.record()?.map_or(Ok(()), |record| {
+                    restored.expired += u64::from(!record.is_visible_key(now_ms));
+                    feed.key(contents, &reader, record)
+                })
+            })?;
+        }
+        feed.loader.flush()?;
+        before_opening()?;
+        session.finish(&libraries, &mut [feed.loader])?;
+        Ok(restored)
+    }
+
+    /// The keyspaces with their targets, and the number of keys for each target.
+    #[expect(clippy::type_complexity, reason = "they are two plain maps")]
+    fn choose(
+        &self,
+        contents: &Contents<'_>,
+    ) -> Result<(BTreeMap<Keyspace, Keyspace>, BTreeMap<Keyspace, u64>)> {
+        let (manifest, mut targets) = (contents.manifest, self.keyspaces.clone());
+        let (id, keys) = (&manifest.id, manifest.keys());
+        let mut asked = targets.keys().map(|it| gap_of(*it));
+        if let Some(gap) = asked.find(|gap| manifest.gaps.contains(gap)) {
+            return refuse(format!("in backup {id}, {gap}"));
+        }
+        let not_named = |why: &str| {
+            refuse(format!(
+                "the newest backup, {id}, {why}. See `mydatastore backup list`, and name a backup \
+                 with --backup"
+            ))
+        };
+        if let (Some(gap), false) = (manifest.gaps.first(), self.is_named) {
+            return not_named(&format!("is incomplete: {gap}"));
+        }
+        if targets.is_empty() {
+            targets = keys.keys().map(|it| (*it, *it)).collect();
+        }
+        let mut counts = BTreeMap::new();
+        for (&from, &into) in &targets {
+            let count = match self.prefix.is_empty() && from == into {
+                true => keys.get(&from).copied().unwrap_or(0),
+                false => self.count(contents, from, into)?,
+            };
+            counts.insert(into, count);
+        }
+        if self.keyspaces.is_empty() {
+            counts.retain(|_, count| *count > 0);
+            targets.retain(|_, into| counts.contains_key(into));
+        }
+        // A timer may have run since the keys were lost.
+        match self.is_named || counts.values().any(|count| *count > 0) {
+            true => Ok((targets, counts)),
+            false => not_named("has none of the keys to restore"),
+        }
+    }
+
+    /// Counts the keys to restore, and checks that their names are valid in another keyspace.
+    fn count(&self, contents: &Contents<'_>, from: Keyspace, into: Keyspace) -> Result<u64> {
+        let rules = Rules {
+            mapping: Mapping::Into(into),
+            ..Rules::default()
+        };
+        let mut count = 0;
+        contents.walk(from, &self.prefix, |layers| {
+            count += 1;
+            let moved = layers.peek().filter(|_| from != into);
+            match moved.map(|(key, _)| rules.place(0, &client_key(key))) {
+                Some(Err(obstacle)) => {
+                    let name = obstacle.key.map(|(_, it)| it).unwrap_or_default();
+                    let (name, why) = (crate::error::shown(&name), obstacle.why);
+                    let into = crate::keyspace_name(into);
+                    refuse(format!("key {name} cannot go into {into}: {why}"))
+                }
+                _ => Ok(()),
+            }
+        })?;
+        Ok(count)
+    }
+
+    fn check_files(
+        &self,
+        contents: &Contents<'_>,
+        targets: &BTreeMap<Keyspace, Keyspace>,
+        host: &dyn Host,
+    ) -> Result<()> {
+        let needed = targets.keys().flat_map(|it| contents.partitions_of(*it));
+        let libraries = self.has_libraries.then(|| contents.partition_of(LIBRARIES));
+        let partitions = BTreeSet::from_iter(needed.chain(libraries)).into_iter();
+        let partitions = partitions.map(|it| &contents.manifest.partitions[usize::from(it)]);
+        let files = Vec::from_iter(partitions.flat_map(|it| it.files()));
+        for (done, file) in (0..).zip(&files) {
+            host.progress("checking", (done, files.len() as u64), "files")?;
+            data_file::check(contents.repository, file)?;
+        }
+        Ok(())
+    }
+
+    fn plan(&self, manifest: &Manifest, targets: &BTreeMap<Keyspace, Keyspace>) -> Plan {
+        let (id, keeps_existing) = (&manifest.id, self.existing == Existing::Kept);
+        let choices = format!("{targets:?} {:?} {keeps_existing}", self.prefix);
+        let choices = xxhash_rust::xxh3::xxh3_128(choices.as_bytes());
+        let prefix = match keeps_existing {
+            true => Bytes::from_static(SCRATCH),
+            false => self.prefix.clone(),
+        };
+        Plan {
+            source: format!("backup {id}"),
+            fingerprint: format!("{COMMANDS_FORMAT} {RESTORE_FORMAT} {id} {choices:032x}"),
+            mapping: Mapping::All,
+            keyspaces: targets.values().copied().collect(),
+            replaces: self.existing != Existing::Refused,
+            seed: self.seed,
+            scope: Some(Scope {
+                prefix: Text(prefix),
+            }),
+        }
+    }
+}
+
+/// Makes the commands for keys, and hands them to a loader.
+struct Feed<'a> {
+    loader: Loader<'a>,
+    keyspace: Keyspace,
+    keeps_existing: bool,
+    builder: Option<Builder>,
+    unflushed: usize,
+}
+
+impl Feed<'_> {
+    fn push(&mut self, command: Command) -> Result<()> {
+        (self.loader).push(self.keyspace, &command[1].clone(), command)?;
+        self.unflushed = (self.unflushed + 1) % FLUSH_COMMANDS;
+        match self.unflushed {
+            0 => self.loader.flush(),
+            _ => Ok(()),
+        }
+    }
+
+    fn key(&mut self, contents: &Contents<'_>, reader: &Reader<'_>, record: Record) -> Result<()> {
+        let name = client_key(&record.key);
+        if let Some(mut command) = single_command(&name, &record) {
+            command.extend(self.keeps_existing.then(|| "NX".into()));
+            return self.push(command);
+        }
+        if !self.keeps_existing {
+            return contents.read(reader, record, &name, self).map(drop);
+        }
+        let tag = tag_of_slot(slot_of(&name));
+        let scratch = Bytes::from([SCRATCH, b"{", &tag, b"}"].concat());
+        if contents.read(reader, record, &scratch, self)? {
+            self.push(vec!["RENAMENX".into(), scratch.clone(), name])?;
+            self.push(vec!["DEL".into(), scratch])?;
+        }
+        Ok(())
+    }
+}
+
+/// The one command that stores a short value.
+fn single_command(name: &Bytes, record: &Record) -> Option<Command> {
+    let value = record.value().filter(|it| it.len() <= BYTES_MAX)?.clone();
+    let expiry = (record.expires_at_ms).map(|ms| word(ms.min(i64::MAX as u64)));
+    Some(match (&record.body, expiry) {
+        (body, _) if is_in_pages(body) => return None,
+        (Body::Collection(mds_types::Collection::String, _), _) => return None,
+        (Body::Collection(collection, _), expiry) => {
+            let (kind, expiry) = (word(*collection as u8), expiry.unwrap_or("0".into()));
+            vec!["MDS.RECORD".into(), name.clone(), kind, expiry, value]
+        }
+        (_, Some(expiry)) => vec!["SET".into(), name.clone(), value, "PXAT".into(), expiry],
+        (_, None) => vec!["SET".into(), name.clone(), value],
+    })
+}
+
+impl Sink for Feed<'_> {
+    fn begin(&mut self, key: &Key) -> Result<()> {
+        self.builder = Some(Builder::new(key.clone()));
+        Ok(())
+    }
+
+    fn piece(&mut self, piece: Piece) -> Result<()> {
+        let mut ready = Vec::new();
+        if let Some(builder) = &mut self.builder {
+            builder.piece(piece, &mut ready);
+        }
+        ready.into_iter().try_for_each(|it| self.push(it))
+    }
+
+    fn end(&mut self) -> Result<()> {
+        let mut ready = Vec::new();
+        if let Some(builder) = self.builder.take() {
+            builder.end(&mut ready);
+        }
+        ready.into_iter().try_for_each(|it| self.push(it))
+    }
+}

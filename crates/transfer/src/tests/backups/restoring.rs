@@ -1,0 +1,205 @@
+//! Restores into empty and living clusters, with the faults that a cluster can show.
+
+use mds_types::random::SplitMix64;
+
+use super::*;
+use crate::{Session, Stage};
+
+fn restore_under_faults(store: &Memory, options: &Restore, target: &Fake, seed: u64) {
+    target.lock().faults = Some(SplitMix64::new(seed));
+    let ends = |_| match store.restore(options, target) {
+        Err(Error::Unavailable(_)) => false,
+        other => other.map(|_| true).unwrap(),
+    };
+    assert!((0..10_000).any(ends));
+    target.lock().faults = None;
+    assert_eq!(target.lock().load, None);
+}
+
+fn text(value: &'static str) -> Reply {
+    Reply::Bulk(value.into())
+}
+
+#[test]
+fn all_types_arrive_once_in_another_number_of_partitions() {
+    let (cluster, store) = (all_types(), Memory::default());
+    store.back_up(&cluster);
+    let expected = content(&cluster);
+    for (seed, existing) in (0..4).zip([Existing::Refused, Existing::Kept].repeat(2)) {
+        let options = Restore {
+            existing,
+            ..Restore::default()
+        };
+        let target = Fake::default();
+        restore_under_faults(&store, &options, &target, seed);
+        assert_eq!(content(&target), expected, "seed {seed}");
+    }
+}
+
+#[test]
+fn existing_keys_stop_a_restore_or_stay_or_go() {
+    let (cluster, store) = (all_types(), Memory::default());
+    store.back_up(&cluster);
+    let original = content(&cluster);
+    for command in ["SET l newer", "SET added 1", "DEL z", "DEL h"] {
+        cluster.ask(Some(0), command);
+    }
+    cluster.ask(None, "SET c:long newer");
+    cluster.ask(None, "SET c:text newer");
+    let (changed, mut options) = (content(&cluster), Restore::default());
+    let error = store.restore(&options, &cluster).unwrap_err();
+    assert!(error.to_string().contains("--keep-existing"), "{error}");
+    assert_eq!(
+        (content(&cluster), &cluster.lock().load),
+        (changed.clone(), &None)
+    );
+    options.existing = Existing::Kept;
+    restore_under_faults(&store, &options, &cluster, 1);
+    let merged = Content::from_iter(original.clone().into_iter().chain(changed));
+    assert_eq!(content(&cluster), merged);
+    options.existing = Existing::Deleted;
+    restore_under_faults(&store, &options, &cluster, 2);
+    assert_eq!(content(&cluster), original);
+}
+
+#[test]
+fn a_prefix_is_restored_and_aborted_without_touching_other_keys() {
+    let (cluster, store) = (strings(30), Memory::default());
+    store.back_up(&cluster);
+    let mut options = Restore {
+        keyspaces: [(Some(1), Some(1))].into(),
+        prefix: "key:01".into(),
+        existing: Existing::Deleted,
+        ..Restore::default()
+    };
+    let original = cluster.ask(Some(1), "GET key:015");
+    for key in ["key:009", "key:00\u{7f}", "key:01", "key:015", "key:02"] {
+        ask(&cluster, Some(1), format!("SET {key} newer"));
+    }
+    let mut others = content(&cluster);
+    others.retain(|(_, name), _| !name.starts_with(b"key:01"));
+    let repository = store.repository(None);
+    let manifest = repository
+        .manifest(&repository.find(None).unwrap())
+        .unwrap();
+    let contents = Contents::open(&repository, &manifest).unwrap();
+    assert!((options.run(&contents, &cluster, &store, &|| Err(Error::Ended))).is_err());
+    let note = cluster.lock().load.clone().unwrap().note;
+    assert!(serde_json::from_str::<crate::Note>(&note).is_err());
+    let session = Session::current(&cluster).unwrap().unwrap();
+    assert_eq!(session.note().stage, Stage::Loading);
+    session.abort().unwrap();
+    assert_eq!(content(&cluster), others);
+
+    options.existing = Existing::Refused;
+    assert_eq!(
+        store.restore(&options, &cluster).unwrap().keys[&Some(1)],
+        10
+    );
+    assert_eq!(content(&cluster).len(), others.len() + 10);
+    assert_eq!(cluster.ask(Some(1), "GET key:015"), original);
+    assert_eq!(cluster.ask(Some(1), "GET key:009"), text("newer"));
+    assert!(store.restore(&options, &cluster).is_err());
+    options.keyspaces = [(Some(1), None)].into();
+    store.restore(&options, &cluster).unwrap();
+    assert_eq!(cluster.ask(None, "GET key:015"), original);
+}
+
+#[test]
+fn an_aborted_merge_leaves_only_whole_keys() {
+    let (cluster, store, target) = (Fake::default(), Memory::default(), Fake::default());
+    // The first batch ends within the second list.
+    let elements = format!(" {:01000}", 0).repeat(400);
+    for n in 0..3 {
+        ask(&cluster, Some(0), format!("RPUSH l{n}{elements}"));
+    }
+    store.back_up(&cluster);
+    let options = Restore {
+        existing: Existing::Kept,
+        ..Restore::default()
+    };
+    target.ask(Some(0), "SET own 1");
+    store.interrupted_at.set(Some(2));
+    assert!(store.restore(&options, &target).is_err());
+    let names = || Vec::from_iter(content(&target).into_keys().map(|(_, name)| name));
+    assert!(names()[0].starts_with(b"\0restoring"));
+    Session::current(&target).unwrap().unwrap().abort().unwrap();
+    assert_eq!(names(), ["l0", "own"]);
+    assert_eq!(target.ask(Some(0), "LLEN l0"), Reply::Integer(400));
+}
+
+#[test]
+fn a_doubtful_backup_changes_nothing() {
+    let (cluster, store) = (strings(10), Memory::default());
+    store.back_up(&cluster);
+    let mut options = Restore {
+        existing: Existing::Deleted,
+        ..Restore::default()
+    };
+    let refusal = |store: &Memory, options: &Restore| {
+        let rounds = cluster.lock().rounds;
+        let error = store.restore(options, &cluster).unwrap_err();
+        assert_eq!(cluster.lock().load, None);
+        assert_eq!(cluster.lock().rounds, rounds);
+        error.to_string()
+    };
+    let (damaged, (name, _)) = (
+        store.copy(),
+        store.list("data").unwrap().pop_last().unwrap(),
+    );
+    damaged.delete(&name).unwrap();
+    assert_eq!(
+        refusal(&damaged, &options),
+        format!("memory/{name}: the file is missing")
+    );
+    store.back_up(&Fake::default());
+    assert!(refusal(&store, &options).contains("has none of the keys"));
+    let cutter = Cutter {
+        loading: vec![4],
+        ..Cutter::of(&cluster)
+    };
+    store.create(&cutter, super::options()).unwrap();
+    assert!(refusal(&store, &options).contains("is incomplete"));
+    (options.is_named, options.keyspaces) = (true, [(Some(4), Some(1))].into());
+    assert!(refusal(&store, &options).contains("database 4 is left out"));
+}
+
+#[test]
+fn settings_of_the_target_stay() {
+    let cluster = Fake::default();
+    let (mut manifest, cutter) = (Memory::default().back_up(&cluster), Cutter::of(&cluster));
+    let users = |all: &[(&str, &str)]| all.iter().map(|it| (it.0.into(), it.1.into())).collect();
+    manifest.users = users(&[("admin", "on #old"), ("app", "on"), ("default", "off")]);
+    manifest.database_limits = [(1, 10), (2, 20)].into();
+    let mut target = cutter.source().unwrap();
+    target.users = users(&[("admin", "on #new"), ("default", "on nopass ~* &* +@all")]);
+    target.bounds = [(2, 5)].into();
+    let expected = Settings {
+        users: users(&[("app", "on"), ("default", "off")]),
+        kept_users: vec!["admin".to_owned()],
+        database_limits: [(1, 10)].into(),
+    };
+    assert_eq!(Settings::missing(&manifest, &target), expected);
+    target.users = users(&[("default", "on #own ~* &* +@all")]);
+    assert_eq!(
+        Settings::missing(&manifest, &target).kept_users,
+        ["default"]
+    );
+}
+
+#[test]
+fn only_values_without_pages_are_stored_as_records() {
+    let cluster = Fake::default();
+    for wrong in [
+        "k 1 0 \u{1}",
+        "k 6 0 a",
+        "k 7 0 a",
+        "k 9 0 a",
+        "k 1 -1 a",
+        "k 1 0 a XX",
+    ] {
+        let reply = cluster.ask(None, format!("MDS.RECORD {wrong}").leak());
+        assert!(matches!(reply, Reply::Error(_)), "{wrong}");
+    }
+    assert!(mds_commands::find_public(b"MDS.RECORD").is_none());
+}
