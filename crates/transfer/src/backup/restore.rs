@@ -170,7 +170,6 @@ impl Restore {
     }
 
     /// The keyspaces with their targets, and the number of keys for each target.
-    #[expect(clippy::type_complexity, reason = "they are two plain maps")]
     fn choose(
         &self,
         contents: &Contents<'_>,
