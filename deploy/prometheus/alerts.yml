@@ -72,6 +72,16 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} found corrupt data that it cannot repair"
+      - alert: RepairRefused
+        expr: max(mydatastore_repairs_refused) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A node has a damaged store that cannot be repaired automatically"
+      - alert: RepairOpen
+        expr: max(mydatastore_repairs_open) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A node has a damaged store: check its disk"
       - alert: ClockSkew
         expr: increase(mydatastore_clock_skew_refusals_total[10m]) > 0
         labels: {severity: warning}

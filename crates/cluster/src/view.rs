@@ -52,6 +52,8 @@ pub struct ClusterView {
     pub load: Option<crate::state::Load>,
     /// The last successful backup.
     pub last_backup: Option<crate::state::LastBackup>,
+    /// The repairs of damaged stores.
+    pub repairs: crate::state::Repairs,
     /// The change of the ring, and whom it waits for.
     pub transition: TransitionView,
     /// Members, by Raft.
@@ -197,6 +199,7 @@ impl ClusterView {
             bounds: BTreeMap::new(),
             load: None,
             last_backup: None,
+            repairs: crate::state::Repairs::default(),
             transition: TransitionView::default(),
             members: BTreeMap::new(),
             peers: BTreeMap::new(),

@@ -452,3 +452,20 @@ fn names_in_commands_are_single_words() {
         assert_eq!(scene.commands(), [command]);
     }
 }
+
+#[test]
+fn a_damaged_store_is_being_repaired_unless_another_replica_is_damaged_too() {
+    use mds_cluster::state::{Damage, Repair, RepairStage};
+    let mut scene = Scene::three();
+    let repair = Repair {
+        stage: RepairStage::Reported,
+        damage: Damage {
+            is_total: false,
+            partitions: [3].into(),
+        },
+    };
+    scene.view.repairs.open.insert(NodeId(2), repair.clone());
+    assert_eq!(scene.kinds(), ["repairing"]);
+    scene.view.repairs.open.insert(NodeId(3), repair);
+    assert_eq!(scene.kinds(), ["repair_refused"; 2]);
+}

@@ -108,6 +108,8 @@ pub struct StoreIo {
     space: space::SpaceWatch,
     /// The databases of which a batch was merged since the start.
     sequenced: BTreeSet<u8>,
+    /// The damage that was last reported.
+    damaged: Option<BTreeSet<PartitionId>>,
 }
 
 /// Records to merge, and who waits for what becomes of them.
@@ -133,6 +135,7 @@ impl StoreIo {
             wants_wiping: true,
             space: space::SpaceWatch::default(),
             sequenced: BTreeSet::new(),
+            damaged: None,
             disk,
             store,
             hints,
@@ -267,6 +270,11 @@ impl StoreIo {
         if !Arc::ptr_eq(&ledger, &self.ledger) {
             self.ledger = ledger.clone();
             done.ledger = Some(ledger);
+        }
+        let damaged = self.store.reader().damaged_partitions();
+        if damaged != self.damaged {
+            done.damaged = Some(damaged.iter().flatten().map(|it| it.0).collect());
+            self.damaged = damaged;
         }
         match self.store.tick(batch.mono_ns) {
             Err(error) if !is_passing(&error) => done.failed = Some(error.to_string()),

@@ -120,6 +120,8 @@ pub enum SyncQuery {
         begun_at: Epoch,
         /// The asker has all that was written up to this epoch.
         newer_than: Epoch,
+        /// This epoch has to be closed here, without a pending batch.
+        fence: Epoch,
         /// The ballots of the votes that the asker has taken although they are not known to be
         /// decided; none if it takes no such votes.
         taken: Option<Vec<Version>>,
@@ -318,8 +320,13 @@ pub fn answer(
             is_probe,
             begun_at,
             newer_than,
+            fence,
             taken,
         } => {
+            let closed = reader.closed_in(*partition);
+            if planted!(CopyIgnoresPending => reader.ledger().closed, else closed) < *fence {
+                return Err(StoreError::Undecided);
+            }
             let limit = if *is_probe { 0 } else { STREAM_RECORDS_MAX };
             let place = (*partition, after.as_deref());
             let known = taken.as_deref().map(|taken| (*newer_than, taken));

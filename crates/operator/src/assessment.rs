@@ -5,12 +5,13 @@ use serde::Deserialize;
 use crate::decide::Health;
 
 /// Kinds of findings that persist until a person acts, and that pods do not show.
-const PROBLEMS: [&str; 5] = [
+const PROBLEMS: [&str; 6] = [
     "verification_lag",
     "disk_low",
     "disk_space",
     "damage",
     "clock_offset",
+    "repair_refused",
 ];
 
 /// `/v1/health`.

@@ -89,6 +89,11 @@ impl World {
                 self.env
                     .after(for_ns, Event::Undo(Undo::SlowConsumer(pair)));
             }
+            Action::Damage {
+                node,
+                draw,
+                down_ns,
+            } => self.damage(node, draw, down_ns),
             Action::Ring(act) => self.act_on_ring(act),
             Action::Move { node, down_ns } => self.move_node(node, down_ns),
             Action::StartClone { node, for_ns } => self.start_clone(node, for_ns),
@@ -146,7 +151,7 @@ impl World {
                 down_ns,
             } => {
                 let machine = &mut self.machines[node];
-                if machine.process.is_some() {
+                if machine.process.is_some() && !self.env.is_damaged(node) {
                     machine.kill(&mut self.env);
                     machine.rot(draw, &mut self.env);
                     machine.start_after(down_ns, &mut self.env);

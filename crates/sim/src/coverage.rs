@@ -159,6 +159,9 @@ const LONG_STATES: [&str; 3] = [
     "partition verified by a full repair",
 ];
 
+/// What every such batch reaches whose runs may damage a store.
+const REPAIR_STATES: [&str; 2] = ["store salvaged", "store repaired"];
+
 /// Batches of fewer seeds are not asked for all of it.
 pub const SEEDS_MIN: u64 = 200;
 
@@ -194,7 +197,10 @@ impl Coverage {
         };
         let is_long = !settings.is_resp;
         let draws_long_faults = settings.draws_long_fault();
-        let wanted: [(&[&'static str], &Counts, bool); 8] = [
+        let may_damage =
+            draws_long_faults && settings.is_auto != Some(true) && settings.votes != Some(false);
+        let may_damage = settings.has_damage.unwrap_or(may_damage);
+        let wanted: [(&[&'static str], &Counts, bool); 9] = [
             (&FAULTS, &self.faults, is_long),
             (&STATES, &self.reached, is_long),
             (&RESP_STATES, &self.reached, settings.is_resp),
@@ -203,6 +209,7 @@ impl Coverage {
             (&OPERATOR_STATES, &self.reached, is_long && may_be_operator),
             (&LONG_FAULTS, &self.faults, draws_long_faults),
             (&LONG_STATES, &self.reached, draws_long_faults),
+            (&REPAIR_STATES, &self.reached, may_damage),
         ];
         let wanted = wanted
             .into_iter()

@@ -92,6 +92,7 @@ pub(crate) struct Env {
     pub(crate) replicas_max: u8,
     /// A record that a disk has lost, and that has not been found yet.
     pub(crate) lost_record: Option<Loss>,
+    pub(crate) repairs: crate::repairs::Repairs,
     /// The latest survey of members, until it is taken.
     pub(crate) surveyed: Option<Surveyed>,
     /// Takes down what happens, for programs. Most runs have none.
@@ -174,6 +175,7 @@ impl Env {
             votes_from_start: false,
             replicas_max: 0,
             lost_record: None,
+            repairs: crate::repairs::Repairs::default(),
             surveyed: None,
             tape: None,
             client_ns: (20_000, 200_000),

@@ -40,6 +40,7 @@ mod promises;
 mod queue;
 mod random;
 mod redis;
+mod repairs;
 mod trace;
 mod under_hood;
 mod world;

@@ -151,6 +151,10 @@ struct ClusterArgs {
     /// some seeds.
     #[arg(long, conflicts_with_all = ["no_votes", "resp"])]
     absence: bool,
+    /// Always damages one node's store, which has to repair itself; implies --votes and --operator.
+    /// Default: in some seeds.
+    #[arg(long, conflicts_with_all = ["no_votes", "auto", "health", "absence"])]
+    damage: bool,
 }
 
 impl ClusterArgs {
@@ -165,6 +169,7 @@ impl ClusterArgs {
             (self.resp, " --resp"),
             (self.health, " --health"),
             (self.absence, " --absence"),
+            (self.damage, " --damage"),
         ];
         let features = bug.map_or("", |_| " --features mutations");
         let mut command = format!("cargo run --release -p mds-sim{features} -- replay {seed}");
@@ -271,13 +276,17 @@ fn settings(cluster: &ClusterArgs) -> Settings {
         false => Settings::default(),
     };
     let votes = (cluster.votes || cluster.no_votes).then_some(cluster.votes);
-    Settings {
+    let settings = Settings {
         nodes: cluster.nodes.map(|nodes| nodes as usize),
         rings: cluster.steady.then(RingConfig::none),
         is_auto,
         votes: votes.or(cluster.absence.then_some(true)).or(usual.votes),
         long_fault: cluster.absence.then_some(LongFault::ABSENCE),
         ..usual
+    };
+    match cluster.damage {
+        true => settings.damaging(),
+        false => settings,
     }
 }
 

@@ -64,6 +64,7 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         | Mutation::ResentRunsAgain
         | Mutation::WeakWritePassesSequencer
         | Mutation::FrontOnMachineClock => Settings::resp(),
+        Mutation::DamagedFrameSkipped => Settings::default().damaging(),
         Mutation::SilentNodeIsWell => Settings::checking_health(),
         Mutation::FullRepairUnconfirmed => Settings {
             votes: Some(true),

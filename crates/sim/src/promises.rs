@@ -42,6 +42,9 @@ impl World {
             return true;
         };
         let ledger = machine.process.as_ref().and_then(Process::ledger);
+        let is_whole =
+            ledger.as_ref().map(|it| &it.partition(partition).state) == Some(&PartitionState::Held);
+        let is_lost = self.env.repairs.node == Some(at) && (self.env.is_damaged(at) || !is_whole);
         let is_removed = ledger.is_some_and(|ledger| {
             let state = &ledger.partition(partition).state;
             matches!(state, PartitionState::Wiping | PartitionState::Absent)
@@ -49,6 +52,7 @@ impl World {
         machine.origin == Origin::Copy
             || self.env.sick.contains(&at)
             || is_removed
+            || is_lost
             || self.env.watch.has_shown(at, &told.key, told.version)
     }
 

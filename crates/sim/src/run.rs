@@ -49,6 +49,9 @@ const FIRST_LEVEL_ONE_IN: u64 = 4;
 /// Nodes do not scrub in one of so many runs.
 const UNSCRUBBED_ONE_IN: u64 = 3;
 
+/// A disk is damaged in one of so many runs that allow it.
+const DAMAGE_ONE_IN: u64 = 4;
+
 /// How a run is made.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -81,6 +84,8 @@ pub struct Settings {
     pub votes: Option<bool>,
     /// The clients speak RESP to the front-end, instead of submitting requests to the core.
     pub is_resp: bool,
+    /// A node's store is damaged for good. None: in a share of the runs that draw their faults.
+    pub has_damage: Option<bool>,
     /// Nodes assess the health of the cluster again and again, and that is checked.
     pub checks_health: bool,
     /// How much of the run is written down.
@@ -117,6 +122,18 @@ impl Settings {
         }
     }
 
+    /// These settings, with a node's store damaged in every run.
+    #[must_use]
+    pub fn damaging(self) -> Settings {
+        Settings {
+            has_damage: Some(true),
+            votes: Some(true),
+            is_auto: Some(false),
+            long_fault: Some(LongFault::None),
+            ..self
+        }
+    }
+
     /// Nothing goes wrong: a good network, good disks, an empty schedule.
     pub fn in_peace() -> Settings {
         Settings {
@@ -146,6 +163,7 @@ impl Default for Settings {
             votes: None,
             is_resp: false,
             checks_health: false,
+            has_damage: None,
             detail: Detail::Nothing,
             focus: None,
         }
@@ -249,6 +267,7 @@ fn live(seed: u64, settings: &Settings) -> Report {
         settings.nodes.unwrap_or(drawn),
         settings.votes.unwrap_or(!is_old),
     );
+    let is_drawn = settings.long_fault.is_none() && settings.schedule.is_none();
     let settings = &with_long_fault(settings, &random, nodes, votes);
     let rings = settings.rings.clone().unwrap_or(drawn_rings);
     let mut world = World::new(
@@ -265,6 +284,10 @@ fn live(seed: u64, settings: &Settings) -> Report {
         world.env.tape = Some(Box::new(tape));
     }
     world.env.scrubs = random.part("scrubs", 0).below(UNSCRUBBED_ONE_IN) != 0;
+    let is_short = matches!(settings.long_fault, None | Some(LongFault::None));
+    let may_damage = is_drawn && is_short && votes && !rings.is_auto() && !settings.checks_health;
+    let is_damaged = may_damage && random.part("damage", 0).below(DAMAGE_ONE_IN) == 0;
+    world.env.repairs.are_drawn = settings.has_damage.unwrap_or(is_damaged);
     prepare_for_long_fault(&mut world, settings.long_fault);
     if votes {
         world.env.votes = true;
@@ -416,10 +439,14 @@ pub(crate) fn draw_faults(
     let faults_ns = settings.faults_ns;
     let mut on_ring = random.part("ring acts", 0);
     let mut absence = random.part("absence", 0);
+    let mut damage = random.part("damage", 1);
     let mut random = random.part("schedule", 0);
     let mut drawn = draw_schedule(&mut random, world.machines.len(), faults_ns);
     drawn.extend(rings.draw_acts(&mut on_ring, world.founders, faults_ns));
     drawn.extend(rings.draw_absence(&mut absence, world.founders, faults_ns));
+    if world.env.repairs.are_drawn {
+        crate::repairs::draw(&mut drawn, &mut damage, world.founders, faults_ns);
+    }
     drawn
 }
 

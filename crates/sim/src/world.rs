@@ -111,6 +111,7 @@ impl World {
                 if let Some(process) = self.machines[node].running(life) {
                     process.on_event(event, &mut self.env);
                     self.look_at_power(node);
+                    self.take_repair_step(node);
                 }
             }
             Event::Datagram { to, bytes } => self.packet(to, ControlInput::Datagram(bytes)),

@@ -36,6 +36,7 @@
 mod acceptor;
 mod chores;
 mod collect;
+mod damage;
 mod flush;
 mod index_loss;
 mod judge;
@@ -44,6 +45,7 @@ mod pin;
 mod reader;
 mod recover;
 mod replaced;
+pub mod salvage;
 mod scan;
 mod scrub;
 mod sequence;

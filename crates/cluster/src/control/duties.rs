@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mds_raft::state::{ClusterState, Command, NewMember, Response, RingChange};
+use mds_raft::state::{ClusterState, Command, NewMember, RepairStage, Response, RingChange};
 use mds_types::{Epoch, FeatureLevel, Hlc, NodeId, RequestId, RingStage, TopologyVersion};
 
 use super::api::RingMode;
@@ -41,6 +41,8 @@ pub(super) enum Duty {
     RemoveMember(NodeId),
     /// Put features in force that all members know.
     RaiseLevel(FeatureLevel),
+    /// Let a member repair its store, at this time in milliseconds since 1970.
+    GrantRepair(NodeId, u64),
 }
 
 impl Duty {
@@ -126,12 +128,25 @@ pub(super) fn next(situation: &Situation<'_>) -> Option<Duty> {
     voting(situation)
         .or_else(|| departed(situation))
         .or_else(|| lost(situation))
+        .or_else(|| repair(situation))
         .or_else(|| change_of_ring(situation))
         .or_else(|| arrived(situation))
         .or_else(|| {
             let level = situation.known_to_all;
             (level > state.level).then_some(Duty::RaiseLevel(level))
         })
+}
+
+/// A member whose damaged store can be repaired now. Its refill will need all other replicas.
+fn repair(situation: &Situation<'_>) -> Option<Duty> {
+    let (state, now_ms) = (situation.state, situation.floor.physical_us() / 1_000);
+    let member = state.repairs.in_stage(RepairStage::Reported).find(|node| {
+        let obstacle = state.repairs.obstacle(*node, &state.rings(), now_ms);
+        situation.is_alive(*node) && obstacle.is_none()
+    })?;
+    let mut ring = state.topology.members.iter();
+    ring.all(|it| situation.is_alive(it.node))
+        .then_some(Duty::GrantRepair(member, now_ms))
 }
 
 /// A node of this cluster that is no member yet.

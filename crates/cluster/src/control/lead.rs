@@ -154,6 +154,7 @@ async fn perform(raft: Raft, duty: Duty) {
         },
         Duty::RemoveMember(node) => Command::RemoveMember { node },
         Duty::RaiseLevel(to) => Command::RaiseLevel { to },
+        Duty::GrantRepair(member, at_ms) => Command::GrantRepair { member, at_ms },
         Duty::AddLearners(nodes) => {
             let nodes = nodes
                 .into_iter()

@@ -57,9 +57,9 @@ impl Origin {
             } => {
                 (member.incarnation.node_id(), *boot, *nonce) == (self.node, self.boot, self.nonce)
             }
-            Command::Ack { member, .. } | Command::Ready { member, .. } => {
-                *member == self.node && self.is_present(local)
-            }
+            Command::Ack { member, .. }
+            | Command::Ready { member, .. }
+            | Command::ReportStore { member, .. } => *member == self.node && self.is_present(local),
             _ => false,
         }
     }

@@ -223,6 +223,11 @@ impl Control {
         self.reports.ready(version);
     }
 
+    /// What this node has to report about damage in its store, if anything.
+    pub fn on_store_report(&mut self, report: Option<crate::state::StoreReport>) {
+        self.reports.store(report);
+    }
+
     /// Asks the leader to reach this epoch ahead of its schedule, to have earlier ones verified.
     pub fn want_epoch(&mut self, epoch: Epoch) {
         self.reports.want_epoch(epoch);

@@ -1,13 +1,13 @@
 //! What a member reports to the cluster: versions of the ring that it has acknowledged, that it is
-//! ready, an epoch that it wants early, and its clock.
+//! ready, an epoch that it wants early, damage in its store, and its clock.
 //!
 //! Reports are repeated until the agreed state shows them: messages get lost and leaders change.
 //! The clock comes with every control message; a leader hears a member's at each heartbeat.
 
 use std::collections::BTreeMap;
 
-use mds_raft::state::{ClusterState, Command};
-use mds_types::{Epoch, Hlc, NodeId, RingStage, TopologyVersion};
+use mds_raft::state::{ClusterState, Command, StoreReport};
+use mds_types::{Epoch, FeatureLevel, Hlc, NodeId, RingStage, TopologyVersion};
 
 use super::local::LocalNode;
 use crate::view::Standing;
@@ -27,6 +27,7 @@ pub(super) struct Reports {
     acked: TopologyVersion,
     ready: TopologyVersion,
     wanted_epoch: Epoch,
+    store: Option<StoreReport>,
     next_ns: u64,
 }
 
@@ -38,6 +39,10 @@ impl Reports {
     /// The epoch that this node has asked for.
     pub(super) fn wanted_epoch(&self) -> Epoch {
         self.wanted_epoch
+    }
+
+    pub(super) fn store(&mut self, report: Option<StoreReport>) {
+        self.store = report;
     }
 
     pub(super) fn acked(&mut self, version: TopologyVersion) {
@@ -55,7 +60,7 @@ impl Reports {
     }
 
     /// What the agreed state does not show yet.
-    fn missing(&self, state: &ClusterState, me: NodeId) -> Vec<Command> {
+    fn missing(&self, state: &ClusterState, me: NodeId, boot: u64) -> Vec<Command> {
         let mut commands = Vec::new();
         // A version that this node's own state has not reached is not asked about: it would be
         // refused.
@@ -77,6 +82,16 @@ impl Reports {
                 version: self.ready.min(state.topology.version),
             });
         }
+        if let Some(report) = &self.store
+            && state.level >= FeatureLevel::SELF_REPAIR
+            && state.repairs.is_news(me, report)
+        {
+            commands.push(Command::ReportStore {
+                member: me,
+                boot,
+                report: report.clone(),
+            });
+        }
         commands
     }
 
@@ -87,7 +102,7 @@ impl Reports {
         {
             return;
         }
-        let missing = |state: &ClusterState| self.missing(state, local.me);
+        let missing = |state: &ClusterState| self.missing(state, local.me, local.start.boot);
         let missing = local.consensus.state(missing).unwrap_or_default();
         let wanted = self.wanted_epoch;
         let wants_epoch = local.consensus.state(|state| state.epoch < wanted) == Some(true);

@@ -75,6 +75,7 @@ impl Shown {
             view.bounds = state.bounds.clone();
             view.load = state.load.clone();
             view.last_backup = state.last_backup.clone();
+            view.repairs = state.repairs.clone();
             view.access = kept(&self.view.access, Cow::Borrowed(&state.access));
             view.users = match Arc::ptr_eq(&view.access, &self.view.access) {
                 true => self.view.users.clone(),

@@ -3,6 +3,7 @@
 mod agreement;
 mod nodes;
 mod redundancy;
+mod repairs;
 
 use mds_types::ClusterId;
 
@@ -105,6 +106,7 @@ pub(crate) fn of(cluster: &Cluster, restarts: &[Restart]) -> Vec<Draft> {
         return vec![no_cluster(cluster)];
     }
     let mut found = Vec::from_iter(redundancy::missing_replicas(cluster, restarts));
+    found.extend(repairs::of(cluster));
     found.extend(nodes::not_serving(cluster));
     let checks = [
         nodes::unknown,

@@ -30,6 +30,7 @@
 //! - [`links`]: connections to peers and their health; [`outbox`]: what goes to the store;
 //! - [`pulse`]: how often all of that is looked after;
 //! - [`condition`], [`readiness`]: whether this node is ready, and why not;
+//! - [`self_repair`]: reports damage in the store, and has it salvaged;
 //! - [`space`]: what is refused while disks are below their reserve;
 //! - [`admission`]: which answers of replicas are refused for lack of memory;
 //! - [`slab`]: operations in flight;
@@ -67,6 +68,7 @@ mod replica;
 mod requests;
 mod rings;
 mod scan;
+mod self_repair;
 mod sequencer;
 mod slab;
 mod space;
@@ -98,6 +100,7 @@ pub use hinting::HINT_BACKLOG_BYTES_MAX;
 pub use links::{Direction, LINK_BACKLOG_BYTES_MAX, LinkId};
 pub use outbox::STORE_BACKLOG_MAX;
 pub use paxos::{LongRun, LongRunDone};
+pub use self_repair::{RepairStep, salvage_order};
 pub use sequencer::{Run, RunDone};
 pub use stats::{CoreStats, LATENCY_BUCKETS, LatencyHistogram, Outcomes};
 pub use survey::Inquiry;
@@ -181,6 +184,7 @@ pub struct Core {
     readiness: Readiness,
     fence: loading::Fence,
     disks: Disks,
+    repair: self_repair::SelfRepair,
     stats: CoreStats,
 }
 
@@ -228,6 +232,7 @@ impl Core {
             pulse: Pulse::default(),
             readiness: Readiness::default(),
             disks: Disks::default(),
+            repair: self_repair::SelfRepair::default(),
             stats: CoreStats::default(),
         }
     }
@@ -406,6 +411,9 @@ impl Core {
         }
         if let Some(space) = done.disk {
             self.on_disk_measured(now, space);
+        }
+        if let Some(partitions) = done.damaged.take() {
+            self.on_damage(partitions);
         }
         self.store.on_done(&done);
         if let Some(ledger) = &done.ledger {
@@ -653,8 +661,9 @@ impl Core {
             self.has_joint_batches(),
             wanted.max(self.fence.wanted_epoch()),
         );
+        let store = self.store_report();
         self.sync
-            .take_ring_report(&self.rings, self.view.me, sequences)
+            .take_ring_report(&self.rings, self.view.me, sequences, store)
     }
 
     /// Peers that can be asked now.

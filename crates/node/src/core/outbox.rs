@@ -9,11 +9,11 @@
 
 use bytes::Bytes;
 use mds_storage::store::{Prepare, Purpose};
-use mds_types::{NodeId, Record, Version};
+use mds_types::{Epoch, NodeId, Record, Version};
 
 use crate::memory::Budget;
 use crate::store_io::{
-    EndedVote, LedgerOrder, ReadQuery, SequenceOp, StoreBatch, StoreDone, Ticket,
+    EndedVote, LedgerOrder, ReadQuery, SequenceOp, SequenceStep, StoreBatch, StoreDone, Ticket,
 };
 
 /// Merges handed to the store and not answered yet, at most; further ones are refused.
@@ -31,6 +31,7 @@ pub(super) struct Outbox {
     hint_bytes_unanswered: usize,
     merge_bytes_max: usize,
     hint_bytes_max: usize,
+    latest_epoch: Epoch,
 }
 
 impl Outbox {
@@ -51,12 +52,14 @@ impl Outbox {
     pub(super) fn merge(&mut self, ticket: Ticket, purpose: Purpose, record: Record) {
         self.merges_unanswered += 1;
         self.merge_bytes_unanswered += ticket.bytes;
+        self.latest_epoch = self.latest_epoch.max(record.epoch);
         self.batch.push(ticket, purpose, record);
     }
 
     /// Has a Paxos prepare answered; the ticket says who hears what.
     pub(super) fn prepare(&mut self, ticket: Ticket, ask: Prepare) {
         self.merges_unanswered += 1;
+        self.latest_epoch = self.latest_epoch.max(ask.epoch);
         self.batch.asks.push((ticket, ask));
     }
 
@@ -69,6 +72,7 @@ impl Outbox {
     ) {
         self.merges_unanswered += 1;
         self.merge_bytes_unanswered += ticket.bytes;
+        self.latest_epoch = self.latest_epoch.max(ask.epoch);
         self.batch.joints.push((ticket, ask, records));
     }
 
@@ -76,6 +80,9 @@ impl Outbox {
     pub(super) fn sequence(&mut self, op: SequenceOp) {
         self.merges_unanswered += 1;
         self.merge_bytes_unanswered += op.ticket.bytes;
+        if let SequenceStep::Accept(.., batch) = &op.step {
+            self.latest_epoch = self.latest_epoch.max(batch.header().epoch);
+        }
         self.batch.sequences.push(op);
     }
 
@@ -125,6 +132,12 @@ impl Outbox {
     pub(super) fn is_full(&self) -> bool {
         self.merges_unanswered >= STORE_BACKLOG_MAX
             || self.merge_bytes_unanswered >= self.merge_bytes_max
+    }
+
+    /// The latest epoch of all that was handed to the store. A coordinator may know a later epoch
+    /// than this node.
+    pub(super) fn latest_epoch(&self) -> Epoch {
+        self.latest_epoch
     }
 
     /// Merges that are not answered yet.

@@ -462,7 +462,7 @@ impl Core {
                 let status = planted!(FailureIsNotFound => Status::Ok, else Status::StorageFailed);
                 ReplicaReply::Get(status, Reading::default())
             }
-            (ReadQuery::Page { .. }, None) => {
+            (ReadQuery::Page { .. } | ReadQuery::ReadablePage { .. }, None) => {
                 ReplicaReply::Page(Status::StorageFailed, ReplicaPage::default())
             }
             (ReadQuery::Count { .. }, None) => {

@@ -188,7 +188,7 @@ impl ControlLoop {
                     None => is_admin_open = false,
                 },
                 changed = reports.changed(), if is_reporting => match changed {
-                    Ok(()) => self.on_report(*reports.borrow_and_update()),
+                    Ok(()) => self.on_report(reports.borrow_and_update().clone()),
                     // The data thread has ended.
                     Err(_) => is_reporting = false,
                 },
@@ -201,6 +201,7 @@ impl ControlLoop {
         let Some(report) = report else { return };
         self.control.on_acked(report.acked);
         self.control.want_epoch(report.wanted_epoch);
+        self.control.on_store_report(report.store);
         if report.is_ready {
             self.control.on_ready(report.acked);
         }

@@ -73,6 +73,14 @@ pub(super) type ActivityCall = (Topic, oneshot::Sender<Option<Activity>>);
 /// the end.
 pub(super) type LeaveCall = (Duration, oneshot::Sender<()>);
 
+/// What came of opening the store.
+pub(super) struct Opening {
+    /// The grant of its latest salvage.
+    pub(super) salvaged: u64,
+    /// The store, or the damage that keeps it closed.
+    pub(super) store: Result<AttachedStore, String>,
+}
+
 /// The store's ends that the data thread uses.
 pub(super) struct AttachedStore {
     pub(super) reader: StoreReader,
@@ -94,7 +102,7 @@ pub(super) struct DataLoopParts {
     pub(super) memory: Memory,
     pub(super) front: Box<dyn FnOnce() -> Box<dyn Frontend> + Send>,
     /// The store, once it is open: at the start, or when the cluster is born.
-    pub(super) store: oneshot::Receiver<AttachedStore>,
+    pub(super) store: oneshot::Receiver<Opening>,
     pub(super) store_done: Arc<DoneQueue>,
     pub(super) clients: Vec<ClientPort>,
     pub(super) clients_max: usize,
@@ -139,6 +147,7 @@ pub(super) struct Health {
     pub(super) stopped: Option<String>,
     /// Why not everything can be done, though reads go on.
     pub(super) hindrance: Option<String>,
+    pub(super) repair_step: Option<crate::core::RepairStep>,
 }
 
 /// The data thread's state, shared by its tasks.
@@ -316,6 +325,7 @@ impl DataLoop {
         health.usable_peers = core.usable_peers();
         health.hints = core.hints_pending();
         health.away = core.away(now);
+        health.repair_step = core.repair_step(now);
         health.ring = Some(core.ring().clone());
         if health.stopped.is_none() {
             health.stopped = core.stopped().map(str::to_owned);
@@ -473,11 +483,16 @@ async fn timer_task(shared: Rc<DataLoop>) {
     }
 }
 
-async fn attach_task(shared: Rc<DataLoop>, store: oneshot::Receiver<AttachedStore>) {
-    let Ok(store) = store.await else {
+async fn attach_task(shared: Rc<DataLoop>, store: oneshot::Receiver<Opening>) {
+    let Ok(Opening { salvaged, store }) = store.await else {
         return;
     };
     let mut core = shared.core.borrow_mut();
+    core.on_salvaged(salvaged);
+    let store = match store {
+        Ok(store) => store,
+        Err(damage) => return core.on_store_damaged(clock::machine(), damage),
+    };
     match ReadThreads::spawn(
         &store.reader,
         shared.answers.clone(),

@@ -1,23 +1,26 @@
 //! Opening the data directory, and the store in it: at the start, or when the cluster that it will
 //! be of is born.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
+use std::thread::JoinHandle;
 
 use mds_cluster::ClusterView;
+use mds_commands::database::{DATABASE_COUNT, slot_of_database};
+use mds_storage::Disk;
 use mds_storage::datadir::{self, DataDir, DataDirError, DirLock, Place};
 use mds_storage::disk::RealDisk;
-use mds_storage::engine::{EngineKind, EngineOptions};
+use mds_storage::engine::{EngineKind, EngineOptions, EnginesOnDisk};
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::space::Reserve;
+use mds_storage::store::salvage::{self, Engines, Salvage};
 use mds_storage::store::{Store, StoreOptions, StoreReader};
-use mds_storage::{Disk, engine};
 use mds_types::{ClusterId, IncarnationId, NodeId};
 use tokio::runtime::Builder;
 use tokio::sync::{oneshot, watch};
 
 use super::courtesy::RequestThreads;
-use super::data_loop::AttachedStore;
+use super::data_loop::{AttachedStore, Opening};
 use super::{NodeConfig, NodeError, StoreThread, store_thread};
 use crate::store_io::{StoreIo, row_seed};
 
@@ -90,7 +93,8 @@ pub(super) struct StoreOpener {
     pub(super) done: Arc<store_thread::DoneQueue>,
     pub(super) thread: StoreThread,
     pub(super) reader: Arc<OnceLock<StoreReader>>,
-    pub(super) attach: oneshot::Sender<AttachedStore>,
+    pub(super) attach: oneshot::Sender<Opening>,
+    pub(super) stopped: watch::Receiver<bool>,
     pub(super) requests: Arc<RequestThreads>,
 }
 
@@ -109,16 +113,42 @@ impl StoreOpener {
             cache_bytes: self.engine_cache_bytes,
             reserve,
         };
-        let engine = engine::open_with(kind, &engine_path(&self.root), &options)
-            .map_err(|error| NodeError::new(at("cannot open the engine in"), error))?;
-        let options = StoreOptions {
-            partition_count,
-            row_seed: row_seed(cluster),
-            segment_bytes_max: reserve.segment_bytes(self.options.segment_bytes_max),
-            ..self.options
+        let engines = EnginesOnDisk {
+            root: self.root.clone(),
+            kind,
+            options,
         };
-        let store = Store::open(self.disk.clone(), engine, options)
-            .map_err(|error| NodeError::new(at("cannot open the store in"), error))?;
+        let salvage = Salvage {
+            disk: self.disk.clone(),
+            engines: &engines,
+            options: StoreOptions {
+                partition_count,
+                row_seed: row_seed(cluster),
+                segment_bytes_max: reserve.segment_bytes(self.options.segment_bytes_max),
+                ..self.options
+            },
+            reserve,
+            sequences: (0..DATABASE_COUNT).map(slot_of_database).collect(),
+            is_cancelled: &|| *self.stopped.borrow(),
+        };
+        let salvaged = salvage
+            .finish()
+            .map_err(|error| NodeError::new(at("cannot salvage the store in"), error))?;
+        let opened = match engines.open() {
+            Ok(engine) => Store::open(self.disk.clone(), engine, salvage.options)
+                .map_err(|error| ("cannot open the store in", error)),
+            Err(error) => Err(("cannot open the engine in", error.into())),
+        };
+        let store = match opened {
+            Ok(store) => store,
+            Err((what, error)) if error.is_data_loss() => {
+                let store = Err(format!("{}: {error}", at(what)));
+                // A data thread that has ended already needs no store.
+                let _ = self.attach.send(Opening { salvaged, store });
+                return Ok(());
+            }
+            Err((what, error)) => return Err(NodeError::new(at(what), error)),
+        };
         let hints = HintStore::open(self.disk.clone(), self.hints)
             .map_err(|error| NodeError::new(at("cannot open the hints in"), error))?;
         let mut io = StoreIo::new(self.disk, store, hints);
@@ -131,14 +161,36 @@ impl StoreOpener {
         *self.thread.lock() = Some(thread);
         // Set once: an opener opens once.
         let _ = self.reader.set(reader.clone());
-        // A data thread that has ended already needs no store.
-        let _ = self.attach.send(AttachedStore {
+        let store = Ok(AttachedStore {
             reader,
             batches,
             ledger,
             hints_pending,
         });
+        // A data thread that has ended already needs no store.
+        let _ = self.attach.send(Opening { salvaged, store });
         Ok(())
+    }
+
+    /// Opens the store of a cluster that exists. A salvage may take minutes, so it gets a thread
+    /// and the node answers Raft and HTTP meanwhile.
+    pub(super) fn open_existing(
+        self,
+        partition_count: u16,
+        cluster: ClusterId,
+        fatal: watch::Sender<Option<String>>,
+    ) -> Result<Option<JoinHandle<()>>, NodeError> {
+        if !salvage::is_pending(&*self.disk).map_err(|error| NodeError(error.to_string()))? {
+            return self.open(partition_count, cluster).map(|()| None);
+        }
+        let open = move || {
+            if let Err(error) = self.open(partition_count, cluster) {
+                fatal.send_replace(Some(error.to_string()));
+            }
+        };
+        let thread = std::thread::Builder::new().name("mds-salvage".to_owned());
+        let spawned = thread.spawn(open).map(Some);
+        spawned.map_err(|error| NodeError::new("cannot start a thread", error))
     }
 
     pub(super) fn open_when_born(
@@ -173,10 +225,6 @@ impl StoreOpener {
             .map(drop)
             .map_err(|error| NodeError::new("cannot start a thread", error))
     }
-}
-
-pub(super) fn engine_path(root: &Path) -> PathBuf {
-    root.join(mds_storage::datadir::ENGINE_DIR)
 }
 
 /// Bytes that nobody can guess.

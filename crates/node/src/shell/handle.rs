@@ -175,6 +175,11 @@ impl NodeHandle {
         self.fatal.borrow().clone()
     }
 
+    /// What the process has to do for the repair of a damaged store.
+    pub fn repair_step(&self) -> Option<crate::core::RepairStep> {
+        self.health.lock().repair_step.clone()
+    }
+
     /// Counters and gauges, at most a moment old.
     pub fn stats(&self) -> NodeStats {
         let (core, clients) = {

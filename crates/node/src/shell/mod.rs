@@ -144,6 +144,8 @@ pub struct Node {
     data: JoinHandle<std::io::Result<()>>,
     control: JoinHandle<std::io::Result<()>>,
     store: StoreThread,
+    /// The thread that salvages the store before it opens it.
+    salvage: Option<JoinHandle<()>>,
     disk: Arc<dyn Disk>,
     // Held for as long as the node runs.
     _lock: DirLock,
@@ -240,13 +242,16 @@ impl Node {
             thread: StoreThread::default(),
             reader: Arc::default(),
             attach,
+            stopped: stopped.clone(),
             requests: requests.clone(),
         };
         let (store, reader) = (opener.thread.clone(), opener.reader.clone());
-        match opened.partition_count {
-            Some(partition_count) => opener.open(partition_count, cluster)?,
-            None => opener.open_when_born(view.clone(), fatal_tx.clone())?,
-        }
+        let salvage = match opened.partition_count {
+            Some(count) => opener.open_existing(count, cluster, fatal_tx.clone())?,
+            None => opener
+                .open_when_born(view.clone(), fatal_tx.clone())
+                .map(|()| None)?,
+        };
         let core = Core::new(config.core, view.borrow().clone(), opened.mark);
         let data_parts = DataLoopParts {
             core,
@@ -312,6 +317,7 @@ impl Node {
             data,
             control,
             store,
+            salvage,
             disk: opened.disk,
             _lock: opened.lock,
         })
@@ -341,6 +347,9 @@ impl Node {
         self.stop.send_replace(true);
         let panicked = |name: &str| NodeError(format!("the {name} thread panicked"));
         let data = self.data.join().map_err(|_| panicked("data"))?;
+        if let Some(salvage) = self.salvage {
+            salvage.join().map_err(|_| panicked("salvage"))?;
+        }
         let store = match self.store.lock().take() {
             Some(thread) => thread.join().map_err(|_| panicked("store"))?,
             None => Ok(()),

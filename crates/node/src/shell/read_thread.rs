@@ -157,9 +157,9 @@ impl ReadThreads {
             ReadQuery::Count { .. } | ReadQuery::Garbage(GarbageQuery::Scan { .. }) => {
                 self.counts.next.push(question)
             }
-            ReadQuery::Page { .. } | ReadQuery::Garbage(GarbageQuery::Orphans { .. }) => {
-                self.scans.next.push(question)
-            }
+            ReadQuery::Page { .. }
+            | ReadQuery::ReadablePage { .. }
+            | ReadQuery::Garbage(GarbageQuery::Orphans { .. }) => self.scans.next.push(question),
             ReadQuery::Sync(_) => self.walks.next.push(question),
             ReadQuery::Pin(_) => self.pins.next.push(question),
         }

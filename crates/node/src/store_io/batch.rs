@@ -260,6 +260,8 @@ pub struct StoreDone {
     pub rebuilt: u64,
     /// Partitions that turned out to be wrong here: another replica has settled with another chain.
     pub wrong: Vec<PartitionId>,
+    /// The partitions in which the engine has met damage, when there is more of it.
+    pub damaged: Option<Vec<u16>>,
 }
 
 impl StoreDone {
@@ -268,6 +270,7 @@ impl StoreDone {
     /// they must not be dropped.
     pub(super) fn is_news(&self) -> bool {
         self.failed.is_some()
+            || self.damaged.is_some()
             || self.ledger.is_some()
             || self.disk.is_some()
             || self.collected > 0

@@ -43,6 +43,15 @@ pub enum ReadQuery {
         /// Records at most.
         limit: u32,
     },
+    /// A page of a partition that skips damaged records. It says nothing about absent keys.
+    ReadablePage {
+        /// The partition.
+        partition: PartitionId,
+        /// Only keys after this one.
+        after: Option<Bytes>,
+        /// Records at most.
+        limit: u32,
+    },
     /// Something that anti-entropy wants to know.
     Sync(SyncQuery),
     /// Something that garbage collection wants to know.
@@ -158,6 +167,21 @@ pub fn read(
             let settled = reader.ledger().partition(*partition).settled;
             let (records, more) =
                 reader.scan_page(*partition, after.as_deref(), limit, PAGE_BYTES_MAX)?;
+            Ok(ReadAnswer::Page {
+                records,
+                more,
+                settled,
+                flushes: Flushes::in_partition(reader, *partition),
+            })
+        }
+        ReadQuery::ReadablePage {
+            partition,
+            after,
+            limit,
+        } => {
+            let settled = reader.ledger().partition(*partition).settled;
+            let bounds = (*limit as usize, PAGE_BYTES_MAX);
+            let (records, more) = reader.readable_page(*partition, after.as_deref(), bounds)?;
             Ok(ReadAnswer::Page {
                 records,
                 more,

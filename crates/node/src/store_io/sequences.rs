@@ -20,6 +20,8 @@ pub enum SequenceStep {
     Accept(Version, TopologyVersion, Arc<Batch>),
     /// Merge the pending batch if these commits include it.
     Commit(Commits),
+    /// Replace a forgotten acceptor by this one.
+    Adopt(Box<Acceptor>),
 }
 
 /// A step of a database's acceptor, and who waits for it.
@@ -38,7 +40,7 @@ impl SequenceOp {
     pub(super) fn records(&self) -> usize {
         match &self.step {
             SequenceStep::Accept(.., batch) => batch.writes().len(),
-            SequenceStep::Prepare(_) | SequenceStep::Commit(_) => 0,
+            SequenceStep::Prepare(_) | SequenceStep::Commit(_) | SequenceStep::Adopt(_) => 0,
         }
     }
 }
@@ -100,6 +102,9 @@ impl StoreIo {
             SequenceStep::Prepare(ballot) => {
                 self.behind_flusher(|store| store.prepare_sequence(slot, *ballot))
             }
+            SequenceStep::Adopt(acceptor) => {
+                self.behind_flusher(|store| store.adopt_acceptor(slot, acceptor).map(Ok))
+            }
             SequenceStep::Commit(commits) => {
                 let applied = self.behind_flusher(|store| store.commit_batch(slot, commits))?;
                 self.on_applied(op.database, applied, done);
@@ -140,7 +145,7 @@ impl StoreIo {
         let mut synced = Ok(());
         for step in &mut steps {
             synced = synced.and_then(|()| match step.op.step {
-                SequenceStep::Prepare(_) => self.store.sync(),
+                SequenceStep::Prepare(_) | SequenceStep::Adopt(_) => self.store.sync(),
                 SequenceStep::Accept(..) => self.store.sync_promises(),
                 SequenceStep::Commit(_) => Ok(()),
             });

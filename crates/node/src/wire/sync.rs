@@ -246,6 +246,9 @@ pub struct Stream {
     /// too.
     #[prost(uint64, tag = "9")]
     pub newer_than: u64,
+    /// The replica answers only if this epoch is closed there and has no pending batch.
+    #[prost(uint64, tag = "10")]
+    pub fence: u64,
 }
 
 /// A vote on several keys that is not known to be decided.

@@ -322,6 +322,7 @@ fn one_of_each() -> Vec<Message> {
             takes_undecided: true,
             taken: vec![Seen { hlc: 5, node: 6 }],
             newer_than: 7,
+            fence: 0,
         }),
         Message::StreamReply(StreamReply {
             id: 1,

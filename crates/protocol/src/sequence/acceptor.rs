@@ -12,6 +12,12 @@ use super::{Batch, BatchId, Commits};
 /// The gap of a replica that does not know what it has missed, until it accepts a batch.
 const UNKNOWN_GAP: Epoch = Epoch(u64::MAX);
 
+/// The promise of a replica that has lost its state. It refuses every ballot.
+const FORGOTTEN: Version = Version {
+    hlc: mds_types::Hlc(u64::MAX),
+    node: mds_types::NodeId(u64::MAX),
+};
+
 /// The durable state of one replica for one sequence.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Acceptor {
@@ -43,6 +49,30 @@ impl Default for Acceptor {
 }
 
 impl Acceptor {
+    /// The state of a replica that has lost its promise and its last batch.
+    pub fn forgotten() -> Acceptor {
+        Acceptor {
+            promise: FORGOTTEN,
+            ..Acceptor::default()
+        }
+    }
+
+    /// Whether it is [`Acceptor::forgotten`].
+    pub fn is_forgotten(&self) -> bool {
+        self.promise == FORGOTTEN
+    }
+
+    /// The state that replaces a forgotten one, once *all* other replicas have promised a ballot
+    /// above the forgotten promise. It has the highest of their batches, and a gap.
+    pub fn recovered<'a>(others: impl Iterator<Item = &'a Acceptor> + Clone) -> Acceptor {
+        let highest = others.clone().max_by_key(|it| it.position());
+        Acceptor {
+            promise: others.map(|it| it.promise).max().unwrap_or_default(),
+            applied: BatchId::default(),
+            ..highest.cloned().unwrap_or_default().with_gap()
+        }
+    }
+
     /// Promises a ballot.
     ///
     /// # Errors

@@ -205,6 +205,22 @@ pub enum Command {
     },
     /// Notes a successful backup. Only once [`FeatureLevel::BACKUPS`] is in force.
     NoteBackup(LastBackup),
+    /// A member reports on its store. Only once [`FeatureLevel::SELF_REPAIR`] is in force.
+    ReportStore {
+        /// The member.
+        member: NodeId,
+        /// Its start number. The report of an earlier start is refused.
+        boot: u64,
+        /// What it says.
+        report: super::StoreReport,
+    },
+    /// Lets a member give up the partitions that it cannot read.
+    GrantRepair {
+        /// The member.
+        member: NodeId,
+        /// The time, in milliseconds since 1970.
+        at_ms: u64,
+    },
 }
 
 impl fmt::Display for Command {
@@ -250,6 +266,8 @@ impl fmt::Display for Command {
                 None => write!(f, "end the load"),
             },
             Command::NoteBackup(backup) => write!(f, "note backup {}", backup.name.escape_debug()),
+            Command::ReportStore { member, .. } => write!(f, "{member} reports on its store"),
+            Command::GrantRepair { member, .. } => write!(f, "grant a repair to {member}"),
             // What is kept of passwords is for no log.
             Command::SetUser { name, becomes, .. } => match becomes {
                 Some(_) => write!(f, "set user `{}`", name.escape_debug()),

@@ -34,8 +34,8 @@ pub(super) const STATE_FORMAT_6: u8 = 6;
 /// Format 6 with the load behind it. Only while there is one.
 pub(super) const STATE_FORMAT_7: u8 = 7;
 
-/// Format 6 with the load and the last backup behind it, each as an option. Only once there has
-/// been a backup.
+/// Format 6 with the load and the last backup behind it, each as an option, and then the repairs.
+/// Only once there has been a backup or a repair.
 pub(super) const STATE_FORMAT_8: u8 = 8;
 
 /// What format 1 held.
@@ -65,10 +65,11 @@ impl ClusterState {
     /// # Errors
     /// Never for a state that `apply` built; the encoder's type says otherwise.
     pub fn encode(&self) -> Result<Vec<u8>, postcard::Error> {
-        if self.last_backup.is_some() {
+        if self.last_backup.is_some() || !self.repairs.is_empty() {
             let bytes = postcard::to_extend(self, vec![STATE_FORMAT_8])?;
             let behind = (&self.past, self.level, &self.access, &self.bounds);
-            return postcard::to_extend(&(behind, &self.load, &self.last_backup), bytes);
+            let behind = (behind, &self.load, &self.last_backup, &self.repairs);
+            return postcard::to_extend(&behind, bytes);
         }
         if let Some(load) = &self.load {
             let bytes = postcard::to_extend(self, vec![STATE_FORMAT_7])?;
@@ -153,7 +154,7 @@ impl ClusterState {
             }
             Some((&STATE_FORMAT_8, rest)) => {
                 let (state, rest) = first(rest)?;
-                let (past, level, access, bounds, load, last_backup) = whole(rest)?;
+                let (past, level, access, bounds, load, last_backup, repairs) = whole(rest)?;
                 sound(ClusterState {
                     past,
                     level,
@@ -161,6 +162,7 @@ impl ClusterState {
                     bounds,
                     load,
                     last_backup,
+                    repairs,
                     ..state
                 })
             }

@@ -26,6 +26,7 @@ mod encoding;
 mod load;
 mod member;
 mod past;
+mod repair;
 #[cfg(test)]
 mod tests;
 mod transition;
@@ -50,6 +51,9 @@ pub use encoding::encoded;
 pub use load::{LOAD_CHANGED, LOAD_NOTE_BYTES_MAX, Load};
 pub use member::{MemberStage, MemberView};
 pub use past::{EPOCHS_SKIPPED, FORMER_MAX, Past};
+pub use repair::{
+    Damage, Grant, Obstacle, REPAIR_INTERVAL_MS, Repair, RepairStage, Repairs, StoreReport,
+};
 pub use transition::{
     Blocker, REMOVED_MAX, REQUESTS_MAX, RequestFate, RequestRecord, Transition, WaitsFor,
 };
@@ -102,6 +106,9 @@ pub struct ClusterState {
     /// The last successful backup. Encoded behind the others, if there is one.
     #[serde(skip)]
     pub last_backup: Option<LastBackup>,
+    /// The repairs of damaged stores. Encoded behind the others, if there are any.
+    #[serde(skip)]
+    pub repairs: Repairs,
 }
 
 impl ClusterState {
@@ -156,6 +163,12 @@ impl ClusterState {
             }
             Command::SetLoad { was, becomes } => self.set_load(was.as_ref(), becomes.as_ref()),
             Command::NoteBackup(backup) => self.note_backup(backup),
+            Command::ReportStore {
+                member,
+                boot,
+                report,
+            } => self.report_store(*member, *boot, report),
+            Command::GrantRepair { member, at_ms } => self.grant_repair(*member, *at_ms),
             Command::SetUser { name, was, becomes } => {
                 self.set_user(name, was.as_deref(), becomes.as_deref())
             }

@@ -68,6 +68,7 @@ impl ClusterState {
             state.past.clusters.remove(0);
         }
         state.past.clusters.push(state.cluster);
+        state.repairs.revoke_grants();
         state.cluster = cluster;
         state.epoch = Epoch(state.epoch.0 + EPOCHS_SKIPPED);
         let floor = state.floors.latest();

@@ -5,6 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 
+mod repairs;
 mod transitions;
 
 fn directory(n: u128) -> IncarnationId {

@@ -230,6 +230,12 @@ impl ClusterState {
                 self.names(missing)
             ));
         }
+        if let Some(node) = self.repairs.holding_up(&change.remove_dead) {
+            return Response::NotYet(format!(
+                "node {node} is repairing its damaged store: wait until it serves again. If it is \
+                 permanently dead, remove it in the same change"
+            ));
+        }
         self.remember(request, asked);
         self.accepted_from = self.topology.version;
         self.transition = Some(Transition {
@@ -375,6 +381,7 @@ impl ClusterState {
             return;
         };
         self.acked.remove(&node);
+        self.repairs.forget(node);
         if self.removed.len() >= REMOVED_MAX {
             self.removed.remove(0);
         }

@@ -14,6 +14,7 @@ mod level;
 mod life;
 mod log;
 mod rejoin;
+mod repair;
 mod secrecy;
 mod settings;
 mod simulator;
@@ -93,7 +94,7 @@ pub fn main(effective: Effective) -> Result<ExitCode, ServeError> {
     Ok(match main_with(effective, None)? {
         Exit::Code(code) => code,
         // Only a `Startup` asks for that.
-        Exit::ForInit => ExitCode::from(EXIT_FAILED),
+        Exit::ForInit | Exit::ForSalvage => ExitCode::from(EXIT_FAILED),
     })
 }
 
@@ -136,9 +137,11 @@ fn live(mut effective: Effective, mut startup: Option<Startup>) -> Result<Exit, 
         effective.config.data_dir = slot.data_dir.clone();
     }
     let roams = slot.is_some() || startup.as_ref().is_some_and(|startup| startup.is_alone);
+    let has_startup = startup.is_some();
     loop {
         match run(effective.clone(), roams, startup.take())? {
-            Ended::Removed | Ended::GoesOver => {}
+            Ended::Salvage if has_startup => return Ok(Exit::ForSalvage),
+            Ended::Removed | Ended::GoesOver | Ended::Salvage => {}
             Ended::Stopped => return Ok(Exit::Code(ExitCode::SUCCESS)),
             Ended::ForInit => return Ok(Exit::ForInit),
         }
@@ -155,6 +158,8 @@ enum Ended {
     GoesOver,
     /// See [`Exit::ForInit`].
     ForInit,
+    /// The same node is to start again, and to salvage its store.
+    Salvage,
 }
 
 /// Runs a node until it is told to stop, cannot go on, or is to make room for another. Whether its
@@ -203,6 +208,7 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
     let leaving = Leaving::of(config)?;
     let notice = Duration::from_millis(config.stop_notice_ms);
     let (rejoin, data_dir) = (Rejoin::of(config.on_removed), config.data_dir.clone());
+    let repair = repair::RepairSteps::new(data_dir.clone());
     let begins_anew = config.on_removed == OnRemoved::Rejoin;
     let init = Arc::new(Notify::new());
     let yields = startup.as_ref().is_some_and(|it| it.yields_to_init);
@@ -245,13 +251,16 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
             std::future::pending::<Result<(), String>>().await
         };
         let end = tokio::select! {
-            end = wait_for_end(signals, &node, &handle, (leaving, notice), rejoin) => end,
+            end = wait_for_end(signals, &node, &handle, (leaving, notice), (rejoin, repair)) => end,
             () = init.notified() => End::ForInit,
             Err(reason) = startup => End::Failure(reason),
             () = &mut serving => return Err(ServeError("the HTTP server failed".to_owned())),
         };
         // A service manager kills a process that says so and then runs on.
-        if !matches!(end, End::Removed | End::GoesOver | End::ForInit) {
+        if !matches!(
+            end,
+            End::Removed | End::GoesOver | End::ForInit | End::Salvage
+        ) {
             supervisor::stopping();
         }
         drop(close);
@@ -283,6 +292,15 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
         End::GoesOver => {
             stopped?;
             Ok(Ended::GoesOver)
+        }
+        End::Salvage => {
+            // A damaged store may fail to close. If a thread hangs, the next start finds the
+            // directory locked.
+            if let Err(error) = stopped {
+                tracing::warn!("{error}");
+            }
+            repair::order_salvage(&data_dir, &handle)?;
+            Ok(Ended::Salvage)
         }
         End::ForInit => {
             stopped?;
@@ -389,6 +407,8 @@ enum End {
     GoesOver,
     /// Its cluster is unused, and a client asks for a new one.
     ForInit,
+    /// The cluster has granted the repair of its store.
+    Salvage,
     /// It cannot go on.
     Failure(String),
 }
@@ -399,7 +419,7 @@ async fn wait_for_end(
     node: &Node,
     handle: &NodeHandle,
     (leaving, notice): (Option<Leaving>, Duration),
-    mut rejoin: Rejoin,
+    (mut rejoin, mut repair): (Rejoin, repair::RepairSteps),
 ) -> End {
     let mut check = tokio::time::interval(FAILURE_CHECK_INTERVAL);
     let (mut news, mut is_running) = (handle.clone(), true);
@@ -418,6 +438,9 @@ async fn wait_for_end(
         }
         if let Some(reason) = handle.fatal() {
             break End::Failure(reason);
+        }
+        if let Some(end) = repair.take(handle) {
+            break end;
         }
         if node.has_failed() {
             let reason = "a thread of this node exited unexpectedly: see the preceding log lines";
@@ -445,6 +468,10 @@ async fn wait_for_end(
         }
         End::GoesOver => {
             tracing::info!("restarting in the cluster created by `mydatastore reform`")
+        }
+        End::Salvage => {
+            tracing::warn!("the cluster has granted a repair: restarting to salvage the store");
+            handle.take_leave(notice).await;
         }
         End::Failure(_) => tracing::error!("stopping after a fatal error"),
     }

@@ -27,6 +27,8 @@ pub(crate) enum Exit {
     Code(ExitCode),
     /// A client waits to run `init`: the caller is to start the node again, without its cluster.
     ForInit,
+    /// The caller is to start the node again, which then salvages its damaged store.
+    ForSalvage,
 }
 
 /// Lets the client ports open. Each port drops its receiver when it listens.

@@ -23,7 +23,8 @@ pub(crate) fn is_unused(mut effective: Effective) -> Result<bool, ServeError> {
     let clients = ClientShares { resp: 1, http: 1 };
     let node = super::start(config, true, clients, secrecy::open(config)?, may_open)?;
     let (handle, until) = (node.handle(), Instant::now() + START_TIMEOUT);
-    while !handle.condition().is_ready() && !node.has_failed() && Instant::now() < until {
+    let has_failed = || node.has_failed() || handle.stopped().is_some();
+    while !handle.condition().is_ready() && !has_failed() && Instant::now() < until {
         std::thread::sleep(POLL);
     }
     let is_unused = handle.is_unused();

@@ -60,6 +60,7 @@ pub(crate) fn main(args: &StartArgs, check: Check) -> Result<ExitCode, Failure> 
         match run(args, check, is_init_pending)? {
             Exit::Code(code) => return Ok(code),
             Exit::ForInit => is_init_pending = true,
+            Exit::ForSalvage => is_init_pending = false,
         }
     }
 }

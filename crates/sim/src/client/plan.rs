@@ -107,8 +107,10 @@ impl Clients {
     fn plan(&mut self, index: usize, env: &mut Env) -> Plan {
         let random = &mut self.clients[index].random;
         let faults = &env.network.faults;
+        // A damaged disk may lose what only one replica holds.
+        let least = 1 + u8::from(env.repairs.are_drawn);
         let drawn = [(); 2].map(|()| match random.below(5) {
-            0 => Some(random.between(1, u64::from(self.replicas)) as u8),
+            0 => Some((random.between(1, u64::from(self.replicas)) as u8).max(least)),
             _ => None,
         });
         let kind = match random.below(20) {

@@ -155,6 +155,7 @@ impl MapStore {
             }
             // Nobody asks.
             ReadQuery::Page { .. }
+            | ReadQuery::ReadablePage { .. }
             | ReadQuery::Count { .. }
             | ReadQuery::Sync(_)
             | ReadQuery::Fetch { .. }

@@ -241,6 +241,16 @@ pub enum Action {
         /// It is started again after this long, nanoseconds.
         down_ns: u64,
     },
+    /// Bytes of the engine, a run file, the ledger or the WAL are damaged for good. The node has to
+    /// repair itself.
+    Damage {
+        /// Which node.
+        node: usize,
+        /// Chooses the bytes.
+        draw: u64,
+        /// If the node loses its power for it, it is started again after this long, nanoseconds.
+        down_ns: u64,
+    },
     /// Every sync of the disk takes longer.
     SlowDisk {
         /// Which node.

@@ -101,6 +101,7 @@ impl Process {
                 ControlInput::Report(report) => {
                     lane.control.on_acked(report.acked);
                     lane.control.want_epoch(report.wanted_epoch);
+                    lane.control.on_store_report(report.store);
                     if report.is_ready {
                         lane.control.on_ready(report.acked);
                     }

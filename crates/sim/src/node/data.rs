@@ -206,7 +206,7 @@ impl Process {
         }
         let is_loss_planted = env.counts.0.contains_key("record silently lost");
         // What a disk that is damaged just now says is looked at elsewhere.
-        let is_sound = self.origin == Origin::Itself;
+        let is_sound = self.origin == Origin::Itself && !env.is_damaged(self.node);
         if let Some(broken) = under_hood::check(self.node, &stats.scrub, is_loss_planted)
             && is_sound
         {

@@ -16,6 +16,7 @@ mod heard;
 mod machines;
 mod outputs;
 mod report;
+mod salvage;
 mod store;
 mod words;
 
@@ -117,6 +118,8 @@ pub(crate) struct Process {
     data: DataLane,
     front: FrontLane,
     store: Option<StoreLane>,
+    /// The store does not open, and the node waits for its repair.
+    is_store_damaged: bool,
 }
 
 /// The peer address of a machine that has been moved so many times.
@@ -280,23 +283,34 @@ impl Machine {
             true => FeatureLevel::KNOWN,
             false => FeatureLevel::FIRST,
         });
-        let store = match partitions {
-            Some(count) => Some(StoreLane::open(
-                &self.disk,
-                &self.engine,
-                (incarnation, cluster),
-                count,
+        let (mut store, mut salvaged, mut damage) = (None, 0, None);
+        if let Some(count) = partitions {
+            let options = store::options((incarnation, cluster), count, env);
+            salvaged = self.salvage(options.clone(), env)?;
+            match StoreLane::open(
+                (&self.disk, &self.engine),
+                (incarnation, options),
                 (self.node, self.life),
                 self.is_true_to_its_past(),
                 env,
-            )?),
-            None => None,
-        };
+            ) {
+                Ok(lane) => store = Some(lane),
+                Err(error) if error.is_data_loss() && env.is_damaged(self.node) => {
+                    damage = Some(error.to_string());
+                }
+                Err(error) => return Err(error.to_string()),
+            }
+        }
         let mut core = Core::new(
             queues_are_bounded::limits(env.scrubs, control.view().me),
             control.view().clone(),
             mark,
         );
+        core.on_salvaged(salvaged);
+        let is_store_damaged = damage.is_some();
+        if let Some(damage) = damage {
+            core.on_store_damaged(self.clock.at(env.now_ns), damage);
+        }
         if let Some(store) = &store {
             core.on_store_open(
                 store.ledger(),
@@ -316,6 +330,7 @@ impl Machine {
             front: FrontLane::new(),
             control: ControlLane::new(control),
             store,
+            is_store_damaged,
         })
     }
 

@@ -18,7 +18,8 @@ use mds_node::sync_io::RootOf;
 use mds_storage::engine::MemoryEngine;
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::store::{
-    Flusher, FsyncPolicy, Ledger, PartitionState, RUN_FILES_MAX, Store, StoreOptions, StoreReader,
+    Flusher, FsyncPolicy, Ledger, PartitionState, RUN_FILES_MAX, Store, StoreError, StoreOptions,
+    StoreReader,
 };
 use mds_storage::{Disk, FaultyDisk};
 use mds_types::slot::partition_of;
@@ -82,41 +83,50 @@ enum Work {
     Orders(Box<Begun>, Vec<RootOf>),
 }
 
+/// The options of a node's store.
+pub(super) fn options(
+    (incarnation, cluster): (IncarnationId, ClusterId),
+    partitions: u16,
+    env: &Env,
+) -> StoreOptions {
+    StoreOptions {
+        partition_count: partitions,
+        bucket_count: 8,
+        fsync: FsyncPolicy::Always,
+        segment_bytes_max: SEGMENT_BYTES_MAX,
+        log_reserve_bytes: LOG_RESERVE_BYTES,
+        wipe_keys_max: WIPE_KEYS_MAX,
+        search_rows_max: SEARCH_ROWS_MAX,
+        cache_bytes_max: CACHE_BYTES_MAX,
+        run_files_max: env.run_files_max.unwrap_or(RUN_FILES_MAX),
+        secret: (incarnation.0 >> 64) as u64,
+        row_seed: row_seed(cluster),
+        ..StoreOptions::default()
+    }
+}
+
 impl StoreLane {
     /// Opens the store and the hints, and has the watch look at all that is there.
     pub(super) fn open(
-        disk: &FaultyDisk,
-        engine: &MemoryEngine,
-        (incarnation, cluster): (IncarnationId, ClusterId),
-        partitions: u16,
+        (disk, engine): (&FaultyDisk, &MemoryEngine),
+        (incarnation, options): (IncarnationId, StoreOptions),
         (node, life): (usize, u64),
         is_true_to_its_past: bool,
         env: &mut Env,
-    ) -> Result<StoreLane, String> {
+    ) -> Result<StoreLane, StoreError> {
         let machine_disk = disk;
         let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-        let options = StoreOptions {
-            partition_count: partitions,
-            bucket_count: 8,
-            fsync: FsyncPolicy::Always,
-            segment_bytes_max: SEGMENT_BYTES_MAX,
-            log_reserve_bytes: LOG_RESERVE_BYTES,
-            wipe_keys_max: WIPE_KEYS_MAX,
-            search_rows_max: SEARCH_ROWS_MAX,
-            cache_bytes_max: CACHE_BYTES_MAX,
-            run_files_max: env.run_files_max.unwrap_or(RUN_FILES_MAX),
-            secret: (incarnation.0 >> 64) as u64,
-            row_seed: row_seed(cluster),
-            ..StoreOptions::default()
-        };
+        let partitions = options.partition_count;
         let engine = Arc::new(EngineOnDisk::new(engine.clone(), machine_disk.clone()));
-        let store = Store::open(disk.clone(), engine, options).map_err(|e| e.to_string())?;
+        let store = Store::open(disk.clone(), engine, options)?;
         let mut hint_limits = HintLimits::default();
         if env.run_files_max.is_some() {
             hint_limits.bytes_per_target_max = FEW_HINTS_BYTES_MAX;
         }
-        let hints =
-            HintStore::open(disk.clone(), hint_limits).map_err(|error| error.to_string())?;
+        let hints = HintStore::open(disk.clone(), hint_limits).map_err(|error| StoreError::Io {
+            doing: "open the hints".to_owned(),
+            source: std::io::Error::other(error),
+        })?;
         let mut io = StoreIo::new(disk, store, hints);
         let (reader, flusher) = (io.store().reader(), io.store().flusher());
         // Merges that find the flusher behind let it go first.
@@ -135,7 +145,13 @@ impl StoreLane {
             is_flush_due: false,
             idle_seq: 0,
         };
-        let records = lane.all_records()?;
+        env.watch
+            .pending_at_start(node, &pending_records(&lane.reader));
+        let records = match lane.all_records() {
+            // Its records are checked after the salvage.
+            Err(error) if error.is_damage() && env.is_damaged(node) => return Ok(lane),
+            records => records?,
+        };
         env.line(|| {
             format!(
                 "node {} has opened its store: {} records",
@@ -143,8 +159,6 @@ impl StoreLane {
                 records.len()
             )
         });
-        env.watch
-            .pending_at_start(node, &pending_records(&lane.reader));
         // An old copy shows what was; it may as long as nobody asks it. Damage is looked at
         // elsewhere.
         if is_true_to_its_past {
@@ -169,15 +183,14 @@ impl StoreLane {
     }
 
     /// All records of the replica.
-    pub(super) fn all_records(&self) -> Result<Vec<Record>, String> {
+    pub(super) fn all_records(&self) -> Result<Vec<Record>, StoreError> {
         let mut all = Vec::new();
         for partition in (0..self.partitions).map(PartitionId) {
             let mut after: Option<Bytes> = None;
             loop {
                 let page = self
                     .reader
-                    .scan(partition, after.as_deref(), CHUNK_RECORDS)
-                    .map_err(|error| error.to_string())?;
+                    .scan(partition, after.as_deref(), CHUNK_RECORDS)?;
                 let is_last = page.len() < CHUNK_RECORDS;
                 after = page.last().map(|record| record.key.clone());
                 all.extend(page);
@@ -193,21 +206,25 @@ impl StoreLane {
 impl Process {
     /// Opens the store at the moment when the cluster is born.
     pub(super) fn open_store(&mut self, partitions: u16, env: &mut Env) {
-        if self.store.is_some() {
+        if self.store.is_some() || self.is_store_damaged {
             return;
         }
         let written = mds_storage::datadir::write_partition_count(&self.disk, partitions);
         let opened = written.map_err(|error| error.to_string()).and_then(|()| {
             let name = (self.node, self.life);
-            StoreLane::open(
-                &self.disk,
-                &self.engine,
+            let options = options(
                 (self.incarnation, self.control.view().cluster),
                 partitions,
+                env,
+            );
+            StoreLane::open(
+                (&self.disk, &self.engine),
+                (self.incarnation, options),
                 name,
                 self.origin != Origin::Copy,
                 env,
             )
+            .map_err(|error| error.to_string())
         });
         match opened {
             _ if self.disk.is_stopped() => {}
@@ -313,7 +330,7 @@ impl Process {
                 // Refused, as when the flusher is behind, and never written before.
                 Ok(None) => {}
                 // The disk's fault; whoever asks hears of a failure.
-                Err(_) if env.sick.contains(&self.node) => {}
+                Err(_) if env.sick.contains(&self.node) || env.is_damaged(self.node) => {}
                 Err(error) => env.violated("an undamaged store is readable", error.to_string()),
             }
         }
@@ -507,7 +524,9 @@ impl Process {
     }
 
     pub(super) fn on_store_done(&mut self, done: StoreDone, env: &mut Env) {
-        if let Some(reason) = &done.failed {
+        // As on a real node, Raft goes on, so the repair can be granted.
+        let awaits_repair = env.is_damaged(self.node) && self.has_met_damage();
+        if let Some(reason) = done.failed.as_ref().filter(|_| !awaits_repair) {
             env.node_failed(self.name(), format!("its store stopped: {reason}"));
         }
         env.note(|tape| tape.hears_from_store(self.node, &done));
@@ -579,6 +598,7 @@ impl Process {
             .as_ref()
             .ok_or("its store is not open")?
             .all_records()
+            .map_err(|error| error.to_string())
     }
 
     /// Hints that wait on this node's disk for one of these.

@@ -155,6 +155,7 @@ pub(crate) fn heal(world: &mut World, random: &Random) {
     let are_idle = |world: &World| world.redis.are_idle();
     world.heal();
     world.redis.stop();
+    world.await_repair();
     bounded(world, READ_NS_MAX, "every request ends", are_idle);
     world.redis.finish(read_all, &mut world.env);
     bounded(world, READ_NS_MAX, "a healthy cluster answers", are_idle);

@@ -66,6 +66,7 @@ const COUNTING_EFFORT: u64 = 20_000;
 
 pub(super) fn heal(world: &mut World) {
     world.heal();
+    world.await_repair();
     world.clients.forget_successes();
     bounded(
         world,

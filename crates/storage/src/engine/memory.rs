@@ -35,6 +35,8 @@ struct Content {
     bytes: AtomicU64,
     faults: Mutex<Faults>,
     behind: AtomicBool,
+    /// What a salvage has copied so far.
+    copy: Mutex<Option<MemoryEngine>>,
 }
 
 #[derive(Default)]
@@ -122,6 +124,16 @@ impl MemoryEngine {
         self.content.faults.lock().damaged.extend(keys.cloned());
     }
 
+    /// Ends the fault of [`MemoryEngine::damage`]. False if no pair is damaged.
+    pub fn undo_damage(&self) -> bool {
+        !std::mem::take(&mut self.content.faults.lock().damaged).is_empty()
+    }
+
+    /// The copy that a salvage makes. Like the content, it outlives all handles.
+    pub fn copy(&self) -> MemoryEngine {
+        self.content.copy.lock().get_or_insert_default().clone()
+    }
+
     fn check_undamaged(&self, key: &[u8]) -> Result<(), EngineError> {
         match self
             .content
@@ -176,6 +188,32 @@ impl MemoryEngine {
         if faults.failing_reads > 0 {
             faults.failing_reads -= 1;
             return Err(EngineError::Io(io::Error::other("injected read error")));
+        }
+        Ok(())
+    }
+}
+
+impl crate::store::salvage::Engines for MemoryEngine {
+    fn open(&self) -> Result<Arc<dyn Engine>, EngineError> {
+        Ok(Arc::new(self.clone()))
+    }
+
+    fn open_copy(&self) -> Result<Arc<dyn Engine>, EngineError> {
+        Ok(Arc::new(self.copy()))
+    }
+
+    fn remove_copy(&self) -> io::Result<()> {
+        *self.content.copy.lock() = None;
+        Ok(())
+    }
+
+    fn swap(&self, _aside: &str) -> io::Result<()> {
+        if let Some(copy) = self.content.copy.lock().take() {
+            *self.content.map.write() = copy.content.map.read().clone();
+            self.content
+                .bytes
+                .store(copy.disk_bytes(), Ordering::Relaxed);
+            self.undo_damage();
         }
         Ok(())
     }

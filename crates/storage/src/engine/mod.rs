@@ -34,6 +34,7 @@ mod kind;
 #[cfg(feature = "engine-leveldb")]
 pub mod leveldb;
 pub mod memory;
+mod on_disk;
 mod purging;
 mod reopen;
 
@@ -52,6 +53,7 @@ pub use self::kind::{
 #[cfg(feature = "engine-leveldb")]
 pub use self::leveldb::LevelDbEngine;
 pub use self::memory::MemoryEngine;
+pub use self::on_disk::EnginesOnDisk;
 pub use self::reopen::{Opener, ReopeningEngine};
 
 /// Longest key that an engine takes, in bytes; a run with a longer one is refused. The store's keys

@@ -216,7 +216,8 @@ impl Flusher {
                 || (planted!(TombstoneDropped) && entry.record().is_ok_and(is_tombstone));
             (key, (!is_gone).then(|| entry.encoded.clone()))
         });
-        self.shared.engine.ingest(&mut run)?;
+        let ingested = self.shared.engine.ingest(&mut run);
+        self.shared.noting_damage(None, ingested)?;
         if table.superseded_bytes() > 0 {
             self.shared.engine.note_superseded(table.superseded_bytes());
         }

@@ -247,6 +247,7 @@ fn replay_newest(
             }
             planted!(TornTailKept => segment.bytes.len(), else at)
         }
+        End::Corrupt { at } if planted!(DamagedFrameSkipped) => at,
         End::Corrupt { at } => {
             let what = "a record is damaged, and valid records follow it";
             return Err(StoreError::corrupt(segment.path, at, what));

@@ -108,7 +108,8 @@ impl StoreReader {
         self.shared.check_sound()?;
         let tables = self.table_part(partition, after, limit, bytes_max);
         let (from, to) = range_up_to(partition, after, tables.horizon.as_deref());
-        let page = self.shared.engine.scan(&from, &to, limit, bytes_max)?;
+        let page = self.shared.engine.scan(&from, &to, limit, bytes_max);
+        let page = self.shared.noting_damage(Some(partition), page)?;
         let engine_end = match page.pairs.last() {
             Some((key, _)) if page.more => Some(user_key(key)),
             _ => None,
@@ -245,7 +246,10 @@ impl StoreReader {
                 last = Bytes::copy_from_slice(key);
             }
             goes_on && damage.is_none()
-        })?;
+        });
+        let engine_has_more = self
+            .shared
+            .noting_damage(Some(partition), engine_has_more)?;
         if let Some(damage) = damage {
             return Err(damage);
         }

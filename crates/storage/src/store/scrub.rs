@@ -66,7 +66,6 @@ use bytes::Bytes;
 use mds_types::{Epoch, Kind, PartitionId, Record};
 
 use super::{Dead, PartitionState, Store, StoreError, StoreReader};
-use crate::engine::EngineError;
 use crate::epoch_index::{IndexChange, Leaves};
 use crate::ledger::has_passed;
 use crate::row::{IndexRow, RowRange};
@@ -131,7 +130,7 @@ pub enum ScrubFinding {
         /// The row.
         row: IndexRow,
     },
-    /// Stored bytes are damaged; the walk ends here.
+    /// Stored bytes are damaged. The walk skips the records that it cannot read.
     Damaged {
         /// Which, and how.
         what: String,
@@ -210,14 +209,17 @@ impl Scrub {
             let left = looks_max - step.looked_at as usize;
             match self.advance(reader, left, &mut step) {
                 Ok(()) => {}
-                Err(StoreError::Engine(EngineError::Corrupt(what))) => {
-                    step.findings.push(ScrubFinding::Damaged { what });
-                    self.stage = Stage::Done;
-                }
-                Err(error @ StoreError::Corrupt { .. }) => {
+                Err(error) if error.is_damage() => {
                     let what = error.to_string();
                     step.findings.push(ScrubFinding::Damaged { what });
-                    self.stage = Stage::Done;
+                    step.looked_at += 1;
+                    let after = match &self.stage {
+                        Stage::Records { after } => {
+                            reader.key_past_damage(self.partition, after.as_deref())?
+                        }
+                        Stage::Rows { .. } | Stage::Done => None,
+                    };
+                    self.stage = after.map_or(Stage::Done, |it| Stage::Records { after: Some(it) });
                 }
                 Err(error) => return Err(error),
             }
@@ -356,7 +358,11 @@ impl Scrub {
         let rows = reader.index_rows(epoch, range)?;
         step.looked_at += rows.len().max(1) as u64;
         for row in rows {
-            let current = reader.get_uncached(&row.key)?;
+            let current = match reader.get_uncached(&row.key) {
+                // The walk over the records has reported it.
+                Err(error) if error.is_damage() => continue,
+                current => current?,
+            };
             let is_there = current.is_some_and(|current| current.version >= row.version);
             if !is_there && !is_settled(reader, self.partition, epoch) {
                 // Else what comes back would be taken for what is there.

@@ -118,6 +118,32 @@ impl Store {
         tables.acceptors.get(&slot).cloned().unwrap_or_default()
     }
 
+    /// Records durably that the promises and batches of these sequences are lost.
+    pub(super) fn forget_acceptors(&mut self, slots: &[u16]) -> Result<(), StoreError> {
+        for slot in slots {
+            self.replace_acceptor(*slot, Acceptor::forgotten())?;
+        }
+        self.sync()
+    }
+
+    /// Replaces a forgotten acceptor, and no other. It must not be used before [`Store::sync`].
+    ///
+    /// # Errors
+    /// As [`Store::merge_for`].
+    pub fn adopt_acceptor(&mut self, slot: u16, next: &Acceptor) -> Result<(), StoreError> {
+        match self.acceptor(slot).is_forgotten() {
+            true => self.replace_acceptor(slot, next.clone()),
+            false => Ok(()),
+        }
+    }
+
+    fn replace_acceptor(&mut self, slot: u16, next: Acceptor) -> Result<(), StoreError> {
+        self.make_room_for_promises(next.last().bytes().len() + STATE_BYTES)?;
+        self.log_acceptor(slot, &next, TAKES_BATCH)?;
+        self.shared.tables.write().acceptors.insert(slot, next);
+        Ok(())
+    }
+
     /// Promises a ballot. The promise must not be sent before [`Store::sync`].
     ///
     /// # Errors

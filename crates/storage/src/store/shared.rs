@@ -36,6 +36,8 @@ pub(super) struct Shared {
     pub(super) flushing: Mutex<Flushing>,
     /// Held for moments only.
     pub(super) chores: Mutex<Chores>,
+    /// See [`StoreReader::damaged_partitions`](super::StoreReader::damaged_partitions).
+    pub(super) damaged: Mutex<Option<std::collections::BTreeSet<PartitionId>>>,
     poison: OnceLock<Arc<str>>,
     epoch: AtomicU64,
     counters: [AtomicU64; Counter::COUNT],
@@ -128,6 +130,8 @@ pub struct StoreStats {
     pub engine_bytes: u64,
     /// Whether the store has stopped after a failure.
     pub poisoned: bool,
+    /// Partitions in which the engine has met damage since the store was opened.
+    pub damaged_partitions: u64,
 }
 
 impl Shared {
@@ -150,6 +154,7 @@ impl Shared {
             ledger,
             flushing: Mutex::default(),
             chores: Mutex::default(),
+            damaged: Mutex::default(),
             poison: OnceLock::new(),
             epoch: AtomicU64::new(0),
             counters: std::array::from_fn(|_| AtomicU64::new(0)),
@@ -297,19 +302,19 @@ impl Shared {
     ) -> Result<Option<Bytes>, StoreError> {
         self.add(Counter::EngineGets, 1);
         let engine_key = engine_key(partition, Keyspace::Eventual, key);
-        Ok(self.engine.get(&engine_key)?)
+        self.noting_damage(Some(partition), self.engine.get(&engine_key))
     }
 
     /// Reads an engine value, which must be a record of this key.
     pub(super) fn decode_engine(&self, key: &[u8], value: Bytes) -> Result<Record, StoreError> {
         let file = || format!("engine {}", self.engine.name());
-        let record =
-            Record::decode(value).map_err(|error| StoreError::record(&file(), 0, error))?;
-        if record.key != key {
-            let what = "a record is stored under the wrong key";
-            return Err(StoreError::corrupt(file(), 0, what));
-        }
-        Ok(record)
+        let error = match Record::decode(value) {
+            Ok(record) if record.key == key => return Ok(record),
+            Ok(_) => StoreError::corrupt(file(), 0, "a record is stored under the wrong key"),
+            Err(error) => StoreError::record(&file(), 0, error),
+        };
+        let partition = partition_of(key, self.options.partition_count);
+        self.noting_damage(Some(partition), Err(error))
     }
 
     /// Reads a table's entry. It was valid when it went in, so a failure is broken memory.
@@ -391,6 +396,7 @@ impl Shared {
             run_bytes: runs.iter().map(|info| info.bytes).sum(),
             engine_bytes: self.engine.disk_bytes(),
             poisoned: self.is_poisoned(),
+            damaged_partitions: self.damaged.lock().iter().flatten().count() as u64,
         }
     }
 }

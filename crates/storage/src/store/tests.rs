@@ -17,6 +17,7 @@ mod model;
 mod order;
 mod pin;
 mod replaced;
+mod salvage;
 mod scan;
 mod scrub;
 mod sequence;

@@ -160,7 +160,7 @@ impl Flusher {
         for &partition in &wanted {
             let (from, to) = engine_range(partition, Keyspace::Eventual, None);
             let (mut is_any, mut end) = (false, None);
-            shared.engine.visit(&from, &to, &mut |key, _| {
+            let visited = shared.engine.visit(&from, &to, &mut |key, _| {
                 if keys_left == 0 || bytes_left == 0 {
                     end = Some(Bytes::copy_from_slice(key));
                     return false;
@@ -169,7 +169,8 @@ impl Flusher {
                 keys_left -= 1;
                 bytes_left = bytes_left.saturating_sub(key.len());
                 true
-            })?;
+            });
+            shared.noting_damage(None, visited)?;
             let is_whole = end.is_none();
             if is_any {
                 ranges.push((from, end.unwrap_or(to)));
@@ -180,8 +181,8 @@ impl Flusher {
             emptied.push(partition);
         }
         if !ranges.is_empty() {
-            let dropped = shared.engine.drop_ranges(&ranges);
-            dropped.map_err(|error| shared.poison_unless_short(StoreError::from(error)))?;
+            let dropped = shared.noting_damage(None, shared.engine.drop_ranges(&ranges));
+            dropped.map_err(|error| shared.poison_unless_short(error))?;
             shared.cache.forget_partitions(&wanted);
         }
         shared.chores.lock().are_empty(emptied);

@@ -51,6 +51,8 @@ pub(super) fn store_samples(store: &StoreStats) -> Vec<Sample> {
         gauge "store_engine_bytes" = store.engine_bytes,
             "Approximate size of the storage engine on disk, in bytes.";
         gauge "store_poisoned" = store.poisoned.into(), "1 if the store stopped after a failure.";
+        gauge "store_damaged_partitions" = store.damaged_partitions,
+            "Partitions in which the storage engine has met damaged data since it was opened.";
     });
     samples
 }

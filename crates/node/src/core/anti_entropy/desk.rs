@@ -8,7 +8,7 @@ use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_storage::store::{Prepare, Purpose};
 use mds_types::planted;
-use mds_types::{HlcClock, NodeId, Record};
+use mds_types::{Epoch, HlcClock, NodeId, PartitionId, Record};
 
 use super::AntiEntropy;
 use crate::api::Now;
@@ -17,6 +17,7 @@ use crate::core::keyspace::KeyspaceEvents;
 use crate::core::links::Links;
 use crate::core::outbox::Outbox;
 use crate::core::rings::RingMap;
+use crate::core::sequencer::Sequencers;
 use crate::core::{Core, LinkId, Pending};
 use crate::store_io::{LedgerOrder, ReadQuery, ReplyTo, Ticket};
 use crate::sync_io::SyncQuery;
@@ -44,12 +45,25 @@ pub(in crate::core) struct Desk<'a> {
     links: &'a mut Links,
     events: &'a mut KeyspaceEvents,
     store: &'a mut Outbox,
+    sequencers: &'a Sequencers,
 }
 
 impl Desk<'_> {
     /// Whether another node can be asked now.
     pub(super) fn is_usable(&self, node: NodeId) -> bool {
         self.links.is_usable(node)
+    }
+
+    /// No write that this replica has acknowledged, and no promise, has a later epoch.
+    pub(super) fn latest_epoch(&self) -> Epoch {
+        self.view.epoch.max(self.store.latest_epoch())
+    }
+
+    /// Whether this replica has still to recover its acceptor for a database in this partition.
+    pub(super) fn has_forgotten_acceptor(&self, partition: PartitionId) -> bool {
+        let count = self.rings.partition_count();
+        let mut slots = self.sequencers.forgotten_slots();
+        slots.any(|slot| mds_types::slot::partition_of_slot(slot, count) == partition)
     }
 
     /// Sends a question to a member. False: nothing was sent.
@@ -154,6 +168,7 @@ impl Core {
             links: &mut self.links,
             events: &mut self.keyspace.events,
             store: &mut self.store,
+            sequencers: &self.sequencers,
         };
         (&mut self.sync, desk)
     }

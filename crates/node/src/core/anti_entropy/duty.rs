@@ -14,6 +14,7 @@
 
 use std::collections::BTreeSet;
 
+use mds_cluster::state::StoreReport;
 use mds_storage::store::PartitionState;
 use mds_types::{Epoch, NodeId, PartitionId, RingStage, RingUse, TopologyVersion};
 
@@ -49,15 +50,18 @@ impl RingDuty {
 }
 
 /// What this node says of itself to those that lead the change.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RingReport {
     /// It has acknowledged this version: all requests begun under older ones have ended, and it is
     /// durable.
     pub acked: TopologyVersion,
     /// Under this version it holds everything that the next ring gives it.
     pub is_ready: bool,
-    /// This epoch would let anti-entropy close a gap in the batches of a database.
+    /// This epoch would let anti-entropy close a gap in the batches of a database, or refill a
+    /// partition.
     pub wanted_epoch: Epoch,
+    /// The state of its store, while that needs a repair.
+    pub store: Option<StoreReport>,
 }
 
 impl AntiEntropy {
@@ -79,14 +83,22 @@ impl AntiEntropy {
         rings: &RingMap,
         me: NodeId,
         (has_joint_batches, wanted_epoch): (bool, Epoch),
+        store: Option<StoreReport>,
     ) -> Option<RingReport> {
-        let acked = self.ledger.as_ref()?.acked;
+        if self.ledger.is_none() && store.is_none() {
+            return None;
+        }
+        let acked = self
+            .ledger
+            .as_ref()
+            .map_or(TopologyVersion(0), |it| it.acked);
         let report = RingReport {
             acked,
             is_ready: acked == rings.version() && has_joint_batches && self.is_ready(rings, me),
-            wanted_epoch,
+            wanted_epoch: wanted_epoch.max(self.streams.fences.closing_epoch()),
+            store,
         };
-        (self.duty.told.replace(report) != Some(report)).then_some(report)
+        (self.duty.told.replace(report.clone()).as_ref() != Some(&report)).then_some(report)
     }
 
     /// Does what the ring asks of this node now.

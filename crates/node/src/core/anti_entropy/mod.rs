@@ -26,6 +26,7 @@ mod desk;
 mod duty;
 mod full_repair;
 mod pacing;
+mod refill;
 mod repair;
 mod report;
 mod rounds;
@@ -184,6 +185,7 @@ impl AntiEntropy {
         if let Some(before) = &before {
             self.stats.note_ledger(before, &ledger);
         }
+        self.streams.fences.on_ledger(&ledger);
         let was_closed = before.map_or(Epoch(0), |before| before.closed);
         if ledger.closed > was_closed {
             // There is something to compare: at once.

@@ -11,7 +11,7 @@
 //! - Hashes that are not those of the rows: counted, logged, forgotten. They are rebuilt from the
 //!   rows, which are the truth.
 //! - Dead records: collected, by the same rule of the floor as everywhere.
-//! - Damaged bytes: counted and logged; the walk of the partition ends there.
+//! - Damaged bytes: counted and logged; the walk skips them, and the node asks for a repair.
 //! - A page of settled records: compared with all other replicas of the same past, as below.
 //!
 //! **Comparing a page** costs one question and one answer per replica, about 150 bytes for
@@ -91,7 +91,7 @@ pub struct ScrubStats {
     pub rebuilt: u64,
     /// Epochs of partitions whose hashes were not those of their rows, and were rebuilt.
     pub hashes_rebuilt: u64,
-    /// Partitions in which stored bytes are damaged.
+    /// Places at which stored bytes are damaged.
     pub damaged: u64,
     /// Records that were lost here and were found on no other replica.
     pub unfound: u64,

@@ -90,6 +90,7 @@ impl AntiEntropy {
                     is_probe: stream.is_probe,
                     begun_at: Epoch(stream.begun_at),
                     newer_than: Epoch(stream.newer_than),
+                    fence: Epoch(stream.fence),
                     taken: stream.takes_undecided.then(|| {
                         let taken = stream.taken.iter();
                         taken.map(|vote| version(vote.hlc, vote.node)).collect()

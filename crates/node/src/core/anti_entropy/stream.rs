@@ -25,15 +25,10 @@
 //! What is written while the stream passes does not depend on it: writes reach this node by
 //! themselves, and what of closed epochs is missing is brought by verification.
 //!
-//! **What was given up is copied from everybody.** A partition that this node had to give up may
-//! have been one of the few that had a write when it was acknowledged. Its first source may be one
-//! that missed the write, and a read that asked just these two would miss it too. So the partition
-//! answers again only when all other replicas that can be asked have been its source, one after
-//! another: the first with all that it has, the others with what came after the watermark. One that
-//! is away is not waited for: what it alone has left is as if two disks were lost. A partition that
-//! is *gained* needs no more than one source: it is read only after it was verified.
+//! A partition that this node has lost is copied from all other replicas ([`super::refill`]). One
+//! that is *gained* needs no more than one source: it is read only after it was verified.
 //!
-//! **Nor does it wait for votes.** As long as a partition of the present ring is being filled here,
+//! **It does not wait for votes.** As long as a partition of the present ring is being filled here,
 //! votes on its keys get no promise from this replica. With another one dead they may need it to
 //! end, so a copy that waited for them would wait for ever. What the source has of a vote that is
 //! not known to be decided comes with the tie between its keys, all of it in one piece: so it
@@ -59,6 +54,7 @@ use mds_storage::store::{
 };
 use mds_types::{Epoch, NodeId, PartitionId, Record, RingStage, RingUse, Version};
 
+use super::refill::{Fences, Refill, is_refill};
 use super::repair::row_of;
 use super::serve::version;
 use super::{AntiEntropy, Desk, STEP_TIMEOUT_NS, SyncOp, decode_all};
@@ -101,6 +97,7 @@ pub(super) struct Streams {
     not_before_ns: BTreeMap<PartitionId, u64>,
     /// What was given up here and is filled again.
     refills: BTreeMap<PartitionId, Refill>,
+    pub(super) fences: Fences,
     /// Up to which key each has come, ahead of what the ledger knows, and pages since that was
     /// told.
     at: BTreeMap<PartitionId, (Bytes, u32)>,
@@ -111,16 +108,6 @@ pub(super) struct Streams {
     finished_until_ns: u64,
     /// The chain of a partition in which nothing was ever written, up to this epoch.
     nothing: (Epoch, u128),
-}
-
-/// How far a partition is that is filled again. Of this only a start of the node knows: the next
-/// one begins anew.
-#[derive(Debug, Default)]
-struct Refill {
-    /// Whose copy is coming.
-    source: Option<NodeId>,
-    /// Who has nothing more to bring.
-    done: BTreeSet<NodeId>,
 }
 
 impl Streams {
@@ -207,6 +194,7 @@ impl AntiEntropy {
         let Some(ledger) = self.ledger.clone() else {
             return;
         };
+        self.streams.fences.update(desk, &ledger);
         if self.pacing.may_go_on(desk.now) {
             self.begin_streams(desk, &ledger);
         }
@@ -306,6 +294,7 @@ impl AntiEntropy {
             takes_undecided: false,
             taken: Vec::new(),
             newer_than: 0,
+            fence: 0,
         });
         for source in sources {
             if !self.send(desk, source, &message) {
@@ -357,6 +346,10 @@ impl AntiEntropy {
             return;
         };
         let (begun_at, mut after) = (settled.0, after.clone());
+        let fence = self.streams.fences.of(partition);
+        if ledger.closed < fence || desk.has_forgotten_acceptor(partition) {
+            return self.rest_stream(desk, partition);
+        }
         let sources = sources(desk, partition);
         // One after another gets its turn when the last one failed.
         let turn = self.stats.messages as usize;
@@ -369,7 +362,8 @@ impl AntiEntropy {
         };
         let Some((source, is_first)) = source else {
             let refill = self.streams.refills.get(&partition);
-            let is_there = refill.is_some_and(|refill| !refill.done.is_empty());
+            let others = other_replicas(desk, partition);
+            let is_there = refill.is_some_and(|it| it.is_complete(desk, &others));
             return match is_there || is_left_by_all(desk, partition) {
                 true => self.finish_stream(desk, partition),
                 false => self.rest_stream(desk, partition),
@@ -398,6 +392,7 @@ impl AntiEntropy {
             takes_undecided: true,
             taken,
             newer_than: if is_first { 0 } else { begun_at },
+            fence: fence.0,
         });
         if !self.send(desk, source, &message) {
             self.ops.remove(id);
@@ -574,8 +569,7 @@ impl AntiEntropy {
     fn on_copied(&mut self, desk: &mut Desk<'_>, partition: PartitionId) {
         if let Some(refill) = self.streams.refills.get_mut(&partition) {
             refill.done.extend(refill.source.take());
-            let sources = sources(desk, partition);
-            if !sources.iter().all(|node| refill.done.contains(node)) {
+            if !refill.is_complete(desk, &other_replicas(desk, partition)) {
                 self.streams.at.remove(&partition);
                 return;
             }
@@ -636,15 +630,15 @@ fn may_stream(desk: &Desk<'_>, partition: PartitionId) -> bool {
     }
 }
 
-/// Whether a partition is being filled that this node has in the present ring: it had to give it
-/// up.
-fn is_refill(desk: &Desk<'_>, partition: PartitionId) -> bool {
-    let (rings, me) = (desk.rings, desk.view.me);
-    rings.holds_in(RingUse::CURRENT, partition, me)
+/// The other replicas of a partition that can be asked now.
+fn sources(desk: &Desk<'_>, partition: PartitionId) -> Vec<NodeId> {
+    let mut sources = other_replicas(desk, partition);
+    sources.retain(|node| desk.is_usable(*node));
+    sources
 }
 
 /// The replicas that a partition may be copied from.
-fn sources(desk: &Desk<'_>, partition: PartitionId) -> Vec<NodeId> {
+fn other_replicas(desk: &Desk<'_>, partition: PartitionId) -> Vec<NodeId> {
     let rings = match desk.rings.stage() {
         RingStage::Cleanup => RingUse::NEXT,
         _ => RingUse::CURRENT,
@@ -654,7 +648,6 @@ fn sources(desk: &Desk<'_>, partition: PartitionId) -> Vec<NodeId> {
     let nodes = replicas.nodes().iter().copied();
     nodes
         .filter(|node| *node != desk.view.me && !excluded.contains(node))
-        .filter(|node| desk.is_usable(*node))
         .collect()
 }
 

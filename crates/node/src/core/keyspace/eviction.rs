@@ -165,7 +165,7 @@ impl Evictor {
             id: self.last_read_id,
             bytes: 0,
         };
-        let query = ReadQuery::Page {
+        let query = ReadQuery::ReadablePage {
             partition: cx.partition_of(&prefix(database)),
             after: cache.after.clone(),
             limit: STEP_RECORDS,

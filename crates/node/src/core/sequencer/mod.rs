@@ -12,7 +12,8 @@
 //!   [`overlay`] and its store, and [replicates](replicate) them in [rounds](round). Its
 //!   [`sessions`] make a command that is sent again run only once, and [`placement`] moves it to a
 //!   better replica. It also keeps the [`count`] of the keys.
-//! - The [`replica`] promises ballots and accepts batches.
+//! - The [`replica`] promises ballots and accepts batches. If it has lost its WAL, [`recovery`]
+//!   comes first.
 //!
 //! They talk through the [`post`], on this node as between nodes. [`requests`] turns the requests
 //! of clients into commands, and [`wiring`] connects the roles to the rest of the core.
@@ -33,6 +34,7 @@ mod forwarder;
 mod overlay;
 mod placement;
 mod post;
+mod recovery;
 mod replica;
 mod replicate;
 mod requests;
@@ -83,6 +85,7 @@ struct Database {
     forwarder: Forwarder,
     term: Option<Box<Term>>,
     replica: Replica,
+    recovery: recovery::Recovery,
 }
 
 impl Default for Sequencers {
@@ -154,6 +157,13 @@ impl Sequencers {
         self.wanted_epoch.0
     }
 
+    /// The slots of the databases whose acceptor on this node is forgotten.
+    pub(super) fn forgotten_slots(&self) -> impl Iterator<Item = u16> {
+        let databases = (0..).zip(&self.databases);
+        let forgotten = databases.filter(|(_, it)| it.replica.is_forgotten());
+        forgotten.map(|(number, _)| slot_of_database(number))
+    }
+
     /// The databases whose sequencer is this node.
     pub(super) fn leading(&self) -> usize {
         self.terms().filter(|term| term.is_established).count()
@@ -215,11 +225,16 @@ impl Database {
 
     fn on_peer_lost(&mut self, cx: &mut Scope<'_>, peer: NodeId) {
         self.forwarder.on_peer_lost(cx, peer);
+        self.recovery.on_peer_lost(peer);
         self.with_term(cx, |term, cx| term.on_peer_lost(cx, peer));
     }
 
     fn tick(&mut self, cx: &mut Scope<'_>) {
         self.forwarder.tick(cx);
+        match self.replica.is_forgotten() {
+            true => self.recovery.tick(cx),
+            false => self.recovery = recovery::Recovery::default(),
+        }
         self.with_term(cx, Term::tick);
         if self.replica.tick(cx) && self.forwarder.is_empty() {
             self.forwarder.submit_barrier(cx);

@@ -68,7 +68,15 @@ pub(super) struct Replica {
 
 impl Replica {
     pub(super) fn restore(&mut self, acceptor: Acceptor) {
-        (self.seen, self.acceptor) = (acceptor.promise(), acceptor);
+        if !acceptor.is_forgotten() {
+            self.seen = self.seen.max(acceptor.promise());
+        }
+        self.acceptor = acceptor;
+    }
+
+    /// Whether it has lost its acceptor with its WAL, and has not recovered it yet.
+    pub(super) fn is_forgotten(&self) -> bool {
+        self.acceptor.is_forgotten()
     }
 
     pub(super) fn seen(&self) -> Version {
@@ -189,7 +197,7 @@ impl Replica {
         let ballot = Version::from(request.ballot.ok_or(Status::Malformed)?);
         let (ring, database) = (TopologyVersion(request.topology), cx.database);
         let (rings, partition) = (cx.rings, cx.partition());
-        if !cx.is_serving {
+        if !cx.is_serving || self.is_forgotten() {
             return Err(Status::NotServing);
         }
         if ring < rings.rings().accepted_from && step != Step::Commit {
@@ -205,6 +213,7 @@ impl Replica {
         };
         let commits = || Commits::take(&mut request.payload.clone()).map_err(|_| Status::Malformed);
         let step = match step {
+            Step::Prepare if ballot < self.seen => return Err(Status::Outvoted),
             Step::Prepare => {
                 observe(cx, ballot.hlc)?;
                 let bytes = self.acceptor.last().bytes().len();
@@ -350,6 +359,7 @@ impl Replica {
         reply.top = top.map(Into::into);
         match done.op.step {
             SequenceStep::Commit(_) => return self.committing = None,
+            SequenceStep::Adopt(_) => return self.restore(self.acceptor.clone()),
             SequenceStep::Accept(_, _, batch) => {
                 self.in_store.pop_front_if(|_| batch.changes_keys());
                 cx.time.note_stored(batch.header().top);

@@ -244,6 +244,9 @@ impl Core {
             Letter::ToSequencer(message) => it.on_message(cx, from, message),
             Letter::ToForwarder(attempt, message) => it.forwarder.on_message(cx, attempt, message),
             Letter::Request(request) => it.on_request(cx, from, request),
+            Letter::Reply(reply) if it.recovery.awaits(node, &reply) => {
+                it.recovery.on_reply(cx, node, reply);
+            }
             Letter::Reply(reply) => it.with_term(cx, |term, cx| term.on_reply(cx, node, reply)),
         });
     }

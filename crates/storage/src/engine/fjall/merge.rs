@@ -49,7 +49,7 @@ impl Merger {
                 tracing::error!(
                     error,
                     "compaction cannot read a damaged file: the node keeps serving, but its disk \
-                     usage grows and its reads get slower. Replace this node"
+                     usage grows and its reads get slower until it is repaired"
                 );
                 Abandoned::Damaged
             }

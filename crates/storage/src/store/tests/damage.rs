@@ -159,3 +159,40 @@ fn the_tombstones_beside_it_are_collected() {
     );
     assert!(store.reader().get(b"e").is_err());
 }
+
+#[test]
+fn the_store_remembers_where_it_has_met_damage() {
+    let (_bench, store) = damaged();
+    assert_eq!(store.reader().damaged_partitions(), None);
+    assert!(store.reader().get(b"b").is_err());
+    assert_eq!(
+        store.reader().damaged_partitions(),
+        Some([PARTITION].into())
+    );
+}
+
+#[test]
+fn the_scrub_and_a_readable_page_go_on_past_it() {
+    let (_bench, mut store) = damaged();
+    let page = store
+        .reader()
+        .readable_page(PARTITION, Some(b"a"), (9, 999));
+    let (records, more) = page.unwrap();
+    assert_eq!((records, more), (vec![record("c", 110, "value")], false));
+
+    store.merge(&[tombstone("d", 150)]).unwrap();
+    store.close_epochs(Epoch(1)).unwrap();
+    settle(&mut store, 1);
+    let options = ScrubOptions {
+        dead_by_ms: 0,
+        left_out_ms: 0,
+    };
+    let mut scrub = Scrub::new(PARTITION, options);
+    let steps = (0..5).map(|_| scrub.step(&store.reader(), 100).unwrap());
+    let found: Vec<ScrubFinding> = steps.flat_map(|step| step.findings).collect();
+    let is_past = matches!(
+        found[..],
+        [ScrubFinding::Damaged { .. }, ScrubFinding::Dead(_)]
+    );
+    assert!(is_past, "{found:?}");
+}

@@ -107,7 +107,14 @@ fn a_scrub_finds_what_is_lost_below() {
     bench.engine.ingest(&mut items.into_iter()).unwrap();
     let damaged = findings(&store);
     assert!(
-        matches!(&damaged[..], [ScrubFinding::Damaged { .. }]),
+        matches!(
+            &damaged[..],
+            [
+                ScrubFinding::Damaged { .. },
+                ScrubFinding::Lost { .. },
+                ScrubFinding::Lost { .. }
+            ]
+        ),
         "{damaged:?}"
     );
 }

@@ -1,0 +1,56 @@
+//! Findings about damaged stores and their automatic repair.
+
+use mds_cluster::state::{Obstacle, Repair, RepairStage};
+
+use super::Draft;
+use crate::cluster::{Cluster, Node};
+use crate::health::Level;
+
+/// One finding for each node whose repair is not finished.
+pub(super) fn of(cluster: &Cluster) -> Vec<Draft> {
+    let open = &cluster.view.repairs.open;
+    let finding = |node: &Node| Some(describe(cluster, node, open.get(&node.id)?).about(&[node]));
+    cluster.nodes.iter().filter_map(finding).collect()
+}
+
+fn describe(cluster: &Cluster, node: &Node, repair: &Repair) -> Draft {
+    let (view, label) = (cluster.view, &node.label);
+    let running = |why: &str| {
+        let clause = format!("{label} is repairing its damaged store");
+        Draft::new("repairing", Level::Warning, clause)
+            .why(why)
+            .advise("Keep all other nodes running until it ends, and check this node's disk.")
+            .remedy("keep the other nodes running")
+    };
+    let now_ms = view.floors.latest().physical_us() / 1_000;
+    match (
+        repair.stage,
+        view.repairs.obstacle(node.id, &view.rings, now_ms),
+    ) {
+        (RepairStage::Granted, _) => running("It restarts and copies what it can still read."),
+        (RepairStage::Refilling, _) => {
+            running("It copies the lost partitions, and needs all their other replicas for that.")
+        }
+        (RepairStage::Reported, None) => running("The repair starts when all nodes are up."),
+        (RepairStage::Reported, Some(it)) if it.passes() => {
+            running(&format!("The repair has not started, because {it}."))
+        }
+        (RepairStage::Reported, Some(obstacle)) => {
+            let clause = format!("{label} has a damaged store that cannot be repaired");
+            let draft = Draft::new("repair_refused", Level::Critical, clause).why(format!(
+                "There is no automatic repair, because {obstacle}. Nothing has been discarded."
+            ));
+            match obstacle {
+                Obstacle::OneCopy => draft
+                    .advise("Keep its data directory, and restore a backup into a new cluster.")
+                    .remedy("restore a backup"),
+                _ => draft
+                    .advise("Stop it, keep its data directory, and start a node on a new disk.")
+                    .solve(
+                        "Then replace it:",
+                        &format!("replace {} --with NEW --wait", node.argument),
+                    ),
+            }
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! The repair of this node's damaged store: what it reports, and what its shell has to do.
+//!
+//! 1. The node reports damage to Raft, whose log keeps the report. It serves what it can read.
+//! 2. The leader grants the repair ([`mds_cluster::state::Repairs`]).
+//! 3. The shell restarts the node, which [salvages](mds_storage::store::salvage) its store.
+//! 4. Anti-entropy refills the lost partitions, and the sequencers recover their acceptors.
+//! 5. The shell deletes the damaged files.
+//!
+//! **Invariants**
+//!
+//! 1. The node gives up data only under a grant, and uses each grant once.
+//! 2. The damaged files are deleted only after the refill, and only if the ring is still that of
+//!    the grant. A ring change may have given up the replicas that the refill needed.
+//! 3. A node whose store does not open exits unless it gets a grant, so that the cluster can
+//!    replace it like any dead node.
+
+use mds_cluster::state::{Damage, Obstacle, StoreReport};
+use mds_cluster::{ClusterView, Standing};
+use mds_storage::store::PartitionState;
+use mds_storage::store::salvage::Order;
+use mds_types::{Epoch, FeatureLevel, RingStage, RingUse};
+
+use super::{CLOSED_BEHIND, Core};
+use crate::api::MachineTime;
+
+/// A node whose store does not open waits so long for a grant.
+const GRANT_WAIT_NS: u64 = 60_000_000_000;
+
+/// What the shell has to do for the repair of the store.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum RepairStep {
+    /// Stop the node, write the [`salvage_order`] of its last view, and start it again.
+    Salvage,
+    /// Delete the files that the salvage under this grant has set aside, if they still exist.
+    Discard(u64),
+    /// Exit with this message.
+    GiveUp(String),
+}
+
+/// What the core knows about damage.
+#[derive(Debug, Default)]
+pub(super) struct SelfRepair {
+    /// The grant of the latest salvage. `None` until the shell has tried to open the store.
+    salvaged: Option<u64>,
+    damage: Option<Damage>,
+    /// Why the store does not open, and since when.
+    refusal: Option<(String, u64)>,
+}
+
+/// The salvage that a view allows its node.
+pub fn salvage_order(view: &ClusterView) -> Option<Order> {
+    let is_current = matches!(view.standing, Standing::Active | Standing::Waiting);
+    let grant = view.repairs.granted(view.me)?;
+    (is_current && view.rings.stage == RingStage::Stable).then(|| Order {
+        grant: grant.at_ms,
+        closed: Epoch(view.epoch.0.saturating_sub(CLOSED_BEHIND)),
+        ring: view.rings.version,
+    })
+}
+
+impl Core {
+    /// The store was last salvaged under this grant, or never if it is zero.
+    pub fn on_salvaged(&mut self, grant: u64) {
+        self.repair.salvaged = Some(grant);
+    }
+
+    /// The store does not open, because its files are damaged.
+    pub fn on_store_damaged(&mut self, now: MachineTime, why: String) {
+        tracing::error!(why, "the store is damaged: asking the cluster for a repair");
+        self.stop(format!("the store is damaged and awaits a repair: {why}"));
+        self.repair.refusal = Some((why, now.mono_ns));
+        self.repair.damage.get_or_insert_default().is_total = true;
+    }
+
+    /// The engine has met damage, in these partitions as far as that is known.
+    pub(super) fn on_damage(&mut self, partitions: Vec<u16>) {
+        tracing::error!(
+            ?partitions,
+            "the storage engine has damaged data: asking the cluster for a repair"
+        );
+        let damage = self.repair.damage.get_or_insert_default();
+        damage.partitions.extend(partitions);
+    }
+
+    /// What Raft has to know about the store. `None` while nothing is wrong.
+    pub(super) fn store_report(&self) -> Option<StoreReport> {
+        let damage = &self.repair.damage;
+        if damage.is_none() && !self.view.repairs.open.contains_key(&self.view.me) {
+            return None;
+        }
+        Some(StoreReport {
+            salvaged_ms: self.repair.salvaged?,
+            damage: damage.clone(),
+            missing: self.missing_partitions().collect(),
+        })
+    }
+
+    fn missing_partitions(&self) -> impl Iterator<Item = u16> {
+        let entries = self
+            .sync
+            .ledger()
+            .into_iter()
+            .flat_map(|it| it.partitions());
+        entries.filter_map(|(partition, entry)| {
+            let is_mine = || {
+                self.rings
+                    .holds_in(RingUse::CURRENT, partition, self.view.me)
+            };
+            (entry.state != PartitionState::Held && is_mine()).then_some(partition.0)
+        })
+    }
+
+    /// What the shell has to do now.
+    pub fn repair_step(&self, now: MachineTime) -> Option<RepairStep> {
+        let (view, salvaged) = (&*self.view, self.repair.salvaged?);
+        if salvage_order(view).is_some_and(|order| order.grant != salvaged) {
+            return Some(RepairStep::Salvage);
+        }
+        if let Some((damage, since_ns)) = &self.repair.refusal {
+            let why = self.why_no_grant(now.mono_ns >= since_ns + GRANT_WAIT_NS)?;
+            return Some(RepairStep::GiveUp(format!(
+                "{damage}. It cannot be repaired automatically, because {why}. {}",
+                mds_storage::datadir::KEEP
+            )));
+        }
+        let grant = view.repairs.grants.get(&view.me)?;
+        let is_over = self.is_member_serving()
+            && (grant.at_ms, grant.ring) == (salvaged, view.rings.version)
+            && !view.repairs.open.contains_key(&view.me)
+            && self.missing_partitions().next().is_none();
+        is_over.then_some(RepairStep::Discard(salvaged))
+    }
+
+    /// Why there is no grant, once further waiting is of no use.
+    fn why_no_grant(&self, is_late: bool) -> Option<String> {
+        let view = &*self.view;
+        if !matches!(view.standing, Standing::Active | Standing::Waiting) {
+            return is_late.then(|| "this node reaches no majority of the cluster".to_owned());
+        }
+        let now_ms = view.floors.latest().physical_us() / 1_000;
+        match view.repairs.obstacle(view.me, &view.rings, now_ms) {
+            Some(obstacle) if is_late || obstacle == Obstacle::OneCopy => {
+                Some(obstacle.to_string())
+            }
+            None if view.level < FeatureLevel::SELF_REPAIR => Some(format!(
+                "that needs feature level {}",
+                FeatureLevel::SELF_REPAIR
+            )),
+            _ => is_late.then(|| "another node is down".to_owned()),
+        }
+    }
+}

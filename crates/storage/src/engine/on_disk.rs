@@ -1,0 +1,54 @@
+//! The engine of a data directory, and the copy that a salvage makes of it.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::{fs, io};
+
+use super::directory::sync_directory;
+use super::{Engine, EngineError, EngineKind, EngineOptions, open_with};
+use crate::datadir::ENGINE_DIR;
+use crate::store::salvage::Engines;
+
+const COPY_DIR: &str = "engine.copy";
+
+/// The engine directories in a data directory.
+pub struct EnginesOnDisk {
+    /// The data directory.
+    pub root: PathBuf,
+    /// The kind of both engines.
+    pub kind: EngineKind,
+    /// Their options.
+    pub options: EngineOptions,
+}
+
+impl Engines for EnginesOnDisk {
+    fn open(&self) -> Result<Arc<dyn Engine>, EngineError> {
+        open_with(self.kind, &self.root.join(ENGINE_DIR), &self.options)
+    }
+
+    fn open_copy(&self) -> Result<Arc<dyn Engine>, EngineError> {
+        open_with(self.kind, &self.root.join(COPY_DIR), &self.options)
+    }
+
+    fn remove_copy(&self) -> io::Result<()> {
+        match fs::remove_dir_all(self.root.join(COPY_DIR)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
+    }
+
+    fn swap(&self, aside: &str) -> io::Result<()> {
+        let [engine, copy, aside] = [ENGINE_DIR, COPY_DIR, aside].map(|it| self.root.join(it));
+        if copy.try_exists()? {
+            if !aside.join(ENGINE_DIR).try_exists()? {
+                fs::create_dir_all(&aside)?;
+                fs::rename(&engine, aside.join(ENGINE_DIR))?;
+            }
+            sync_directory(&aside)?;
+            sync_directory(&self.root)?;
+            // A start after a crash here has created an empty directory, which this replaces.
+            fs::rename(&copy, &engine)?;
+        }
+        sync_directory(&self.root)
+    }
+}

@@ -1,0 +1,122 @@
+//! What the store knows about damage in its engine, and how a walk gets past it.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+
+use bytes::Bytes;
+use mds_types::{PartitionId, Record};
+
+use super::shared::Shared;
+use super::{StoreError, StoreReader};
+use crate::engine::EngineError;
+
+/// The error number of a sector that the disk cannot read.
+const EIO: i32 = 5;
+/// The search for the end of a damaged range compares so many bytes beyond the last readable key's
+/// length, and never more than [`SEARCHED_BYTES_MAX`]. It takes eight reads for each.
+const SEARCHED_BYTES_MORE: usize = 32;
+const SEARCHED_BYTES_MAX: usize = 256;
+
+impl StoreError {
+    /// Whether stored data is lost, so that a salvage is needed: [damage](StoreError::is_damage),
+    /// or an engine's file with an unreadable sector or a missing end.
+    pub fn is_data_loss(&self) -> bool {
+        match self {
+            StoreError::Engine(EngineError::Io(error)) => {
+                error.raw_os_error() == Some(EIO) || error.kind() == ErrorKind::UnexpectedEof
+            }
+            error => error.is_damage(),
+        }
+    }
+}
+
+impl Shared {
+    /// Passes on the result of a call to the engine, and remembers if it shows damage.
+    pub(super) fn noting_damage<T>(
+        &self,
+        partition: Option<PartitionId>,
+        result: Result<T, impl Into<StoreError>>,
+    ) -> Result<T, StoreError> {
+        result.map_err(Into::into).inspect_err(|error| {
+            if error.is_data_loss() {
+                let mut damaged = self.damaged.lock();
+                damaged.get_or_insert_default().extend(partition);
+            }
+        })
+    }
+}
+
+impl StoreReader {
+    /// The partitions in which the engine has met damage since the store was opened. `None` if it
+    /// has met none. The set is empty if only a flush has met it.
+    pub fn damaged_partitions(&self) -> Option<BTreeSet<PartitionId>> {
+        self.shared.damaged.lock().clone()
+    }
+
+    /// As [`StoreReader::scan_page`], but it skips damaged records and perhaps their neighbours.
+    ///
+    /// # Errors
+    /// If a read fails for another reason than damage.
+    pub fn readable_page(
+        &self,
+        partition: PartitionId,
+        after: Option<&[u8]>,
+        (limit, bytes_max): (usize, usize),
+    ) -> Result<(Vec<Record>, bool), StoreError> {
+        match self.scan_page(partition, after, limit, bytes_max) {
+            Err(error) if error.is_damage() => match self.key_past_damage(partition, after)? {
+                Some(after) => self.scan_page(partition, Some(&after), limit, bytes_max),
+                None => Ok((Vec::new(), false)),
+            },
+            page => page,
+        }
+    }
+
+    /// For a walk whose page after `after` is damaged: a key after which it can continue, or `None`
+    /// if it has reached the end of the partition. Readable records between two damaged ranges may
+    /// be skipped too, so the walk must not take a skipped key for absent.
+    ///
+    /// # Errors
+    /// If a read fails for another reason than damage.
+    pub(super) fn key_past_damage(
+        &self,
+        partition: PartitionId,
+        after: Option<&[u8]>,
+    ) -> Result<Option<Bytes>, StoreError> {
+        let is_readable = |after: &[u8]| match self.scan_page(partition, Some(after), 1, 1) {
+            Err(error) if error.is_damage() => Ok(false),
+            page => page.map(|_| true),
+        };
+        // Engines cannot list the keys of a damaged block, so this bisects the keys as numbers.
+        let mut low = after.unwrap_or_default().to_vec();
+        low.resize((low.len() + SEARCHED_BYTES_MORE).min(SEARCHED_BYTES_MAX), 0);
+        let mut high = vec![u8::MAX; low.len()];
+        if after >= Some(&high) || !is_readable(&high)? {
+            return Ok(None);
+        }
+        loop {
+            let middle = middle_of(&low, &high);
+            if middle == low {
+                return Ok(Some(high.into()));
+            }
+            match is_readable(&middle)? {
+                true => high = middle,
+                false => low = middle,
+            }
+        }
+    }
+}
+
+/// The mean of two big-endian numbers of the same length, rounded down.
+fn middle_of(low: &[u8], high: &[u8]) -> Vec<u8> {
+    let (mut middle, mut carry) = (vec![0; low.len()], 0);
+    for index in (0..low.len()).rev() {
+        let sum = u16::from(low[index]) + u16::from(high[index]) + carry;
+        (middle[index], carry) = (sum as u8, sum >> 8);
+    }
+    for byte in &mut middle {
+        let both = carry << 8 | u16::from(*byte);
+        (*byte, carry) = ((both >> 1) as u8, both & 1);
+    }
+    middle
+}

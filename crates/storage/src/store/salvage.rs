@@ -1,0 +1,364 @@
+//! Salvage: replacing a damaged store by one that holds what is still readable.
+//!
+//! An engine cannot drop a block that it cannot read, so each partition that reads cleanly is
+//! copied into a new engine, and the others are wiped. If the WAL, the ledger or the engine's list
+//! of files is damaged, the new store is empty: a lost tombstone could uncover an old value in any
+//! partition. The node then refills the wiped partitions from the other replicas.
+//!
+//! The cell `salvage` holds the [`Order`] and the stage, so a crash at any point is resumed.
+//!
+//! ```text
+//! format 1 | stage 1 | grant 8 | closed epoch 8 | ring version 8
+//! ```
+//!
+//! **Invariants**
+//!
+//! 1. The store is opened for service only in the stage `Done`.
+//! 2. The ledger marks a partition as lost before an engine without it takes the old one's place.
+//! 3. A store that has lost its WAL knows that it has forgotten the acceptors of all databases. It
+//!    keeps the closed epochs and the acknowledged ring, which the order repeats.
+//! 4. Nothing is deleted. The old files move to [`aside_name`], and the node deletes that directory
+//!    after the refill.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes};
+use mds_types::format::NEWER;
+use mds_types::{Epoch, PartitionId, Record, TopologyVersion, planted};
+
+use super::{Store, StoreError, StoreOptions};
+use crate::cell::DurableCell;
+use crate::datadir::{EPOCHS, LOG_DIR, RUNS_DIR};
+use crate::disk::Disk;
+use crate::engine::{Engine, EngineError, RunItem};
+use crate::keys::{ENGINE_KEY_PREFIX_BYTES, Keyspace, engine_range};
+use crate::ledger::LedgerFile;
+use crate::log::FramedWriter;
+use crate::space::Reserve;
+
+const CELL: &str = "salvage";
+const FORMAT_1: u8 = 1;
+/// The records and bytes that are read from the old engine at a time.
+const PAGE_RECORDS: usize = 4_096;
+const PAGE_BYTES: usize = 4 * 1024 * 1024;
+
+/// The directories of a store's engine and of its copy.
+pub trait Engines {
+    /// Opens the store's engine.
+    fn open(&self) -> Result<Arc<dyn Engine>, EngineError>;
+    /// Opens the copy, which is empty if it does not exist.
+    fn open_copy(&self) -> Result<Arc<dyn Engine>, EngineError>;
+    /// Deletes the copy, if there is one.
+    fn remove_copy(&self) -> io::Result<()>;
+    /// Moves the store's engine into the directory `aside` and the copy into its place, durably. It
+    /// resumes an interrupted call, and does nothing after a complete one.
+    fn swap(&self, aside: &str) -> io::Result<()>;
+}
+
+/// The cluster's permission to salvage, with what a lost ledger would have to say.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Order {
+    /// Identifies the permission. Zero if there has never been one.
+    pub grant: u64,
+    /// The store has closed no later epoch.
+    pub closed: Epoch,
+    /// The store has acknowledged no later ring.
+    pub ring: TopologyVersion,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stage {
+    Copying = 1,
+    /// The copy is complete, and the ledger marks what it lacks.
+    Swapping,
+    /// The copy is empty, and all files of the store move aside.
+    Clearing,
+    /// The files of the store, if any, belong to an unfinished new one.
+    Creating,
+    Done,
+}
+
+/// The directory, within the data directory, of the files that a salvage has replaced.
+pub fn aside_name(grant: u64) -> String {
+    format!("damaged-{grant}")
+}
+
+/// Has the next start salvage the store, which must not be open.
+///
+/// # Errors
+/// If the disk fails.
+pub fn order(disk: &dyn Disk, order: Order) -> Result<(), StoreError> {
+    write(disk, order, Stage::Copying)
+}
+
+/// Whether [`Salvage::finish`] has work to do.
+///
+/// # Errors
+/// If the cell cannot be read.
+pub fn is_pending(disk: &dyn Disk) -> Result<bool, StoreError> {
+    Ok(read(disk)?.1 != Stage::Done)
+}
+
+/// A store that may have to be salvaged.
+pub struct Salvage<'a> {
+    /// The data directory.
+    pub disk: Arc<dyn Disk>,
+    /// Its engine.
+    pub engines: &'a dyn Engines,
+    /// The options of the store.
+    pub options: StoreOptions,
+    /// The copy must fit on the disk without using this.
+    pub reserve: Reserve,
+    /// The slots of all databases.
+    pub sequences: Vec<u16>,
+    /// Whether the node is stopping. The next start then repeats the copy.
+    pub is_cancelled: &'a dyn Fn() -> bool,
+}
+
+impl Salvage<'_> {
+    /// Finishes the salvage that was ordered, if there is one, and returns the latest grant. A copy
+    /// that fails is given up, and the store stays as it is.
+    ///
+    /// # Errors
+    /// If it is cancelled, or if the disk fails. The store must not be opened then.
+    pub fn finish(&self) -> Result<u64, StoreError> {
+        let (order, mut stage) = read(&*self.disk)?;
+        let aside = aside_name(order.grant);
+        while stage != Stage::Done {
+            stage = match stage {
+                Stage::Copying => self.copy(order)?,
+                Stage::Swapping => self.swap(&aside).map(|()| Stage::Done)?,
+                Stage::Clearing => self.clear(&aside).map(|()| Stage::Creating)?,
+                Stage::Creating | Stage::Done => self.create(order).map(|()| Stage::Done)?,
+            };
+            write(&*self.disk, order, stage)?;
+        }
+        Ok(order.grant)
+    }
+
+    fn copy(&self, order: Order) -> Result<Stage, StoreError> {
+        let remove_copy = || self.engines.remove_copy().map_err(failed("delete a copy"));
+        remove_copy()?;
+        let mut store = match self.open() {
+            Err(error) if error.is_data_loss() => {
+                tracing::warn!(%error, "salvage: the store does not open, so it starts empty");
+                self.engines.open_copy()?.close()?;
+                return Ok(Stage::Clearing);
+            }
+            store => store?,
+        };
+        let next = match self.copy_readable(&store) {
+            Ok(lost) => {
+                let numbers: Vec<u16> = lost.iter().map(|it| it.0).collect();
+                tracing::warn!(lost = ?numbers, "salvage: copied all partitions except these");
+                planted!(SwapBeforeMark => {
+                    write(&*self.disk, order, Stage::Swapping)?;
+                    self.swap(&aside_name(order.grant))?;
+                });
+                store.begin_wipe(&Vec::from_iter(lost))?;
+                Stage::Swapping
+            }
+            Err(error) if (self.is_cancelled)() => return Err(error),
+            Err(error) => {
+                tracing::error!(%error, "salvage failed: the store stays damaged");
+                remove_copy()?;
+                Stage::Done
+            }
+        };
+        // It reports the damage again, if compaction has met it.
+        let _ = store.shared.engine.close();
+        Ok(next)
+    }
+
+    fn open(&self) -> Result<Store, StoreError> {
+        let engine = self.engines.open()?;
+        Store::open(self.disk.clone(), engine, self.options.clone())
+    }
+
+    /// Returns the partitions of which the copy has only a part. Their wipe removes that.
+    fn copy_readable(&self, store: &Store) -> Result<BTreeSet<PartitionId>, StoreError> {
+        let (engine, ledger) = (&*store.shared.engine, store.shared.ledger.get());
+        let needed = engine.disk_bytes().saturating_add(self.reserve.bytes());
+        if self
+            .disk
+            .capacity()
+            .is_some_and(|it| it.free_bytes < needed)
+        {
+            let why = format!(
+                "it needs {} MiB of free disk space",
+                needed.div_ceil(1 << 20)
+            );
+            return Err(failed("copy the engine")(io::Error::other(why)));
+        }
+        tracing::warn!(
+            bytes = engine.disk_bytes(),
+            "salvage: copying the readable partitions into a new engine"
+        );
+        let here = ledger.partitions().filter(|(_, entry)| entry.is_indexed());
+        let mut walk = Walk {
+            engine,
+            left: here.map(|(partition, _)| partition).collect(),
+            after: None,
+            lost: BTreeSet::new(),
+        };
+        let mut failure = None;
+        let pages = std::iter::from_fn(|| {
+            let page = match (self.is_cancelled)() {
+                true => Err(failed("copy the engine")(io::ErrorKind::Interrupted.into())),
+                false => walk.next_page(),
+            };
+            page.map_err(|error| failure = Some(error)).ok()?
+        });
+        let copy = self.engines.open_copy()?;
+        let ingested = copy.ingest(&mut pages.fuse().flatten());
+        ingested.and(copy.close())?;
+        failure.map_or(Ok(walk.lost), Err)
+    }
+
+    fn swap(&self, aside: &str) -> Result<(), StoreError> {
+        let swapped = self.engines.swap(aside);
+        swapped.map_err(failed("replace the damaged engine"))
+    }
+
+    fn clear(&self, aside: &str) -> Result<(), StoreError> {
+        self.swap(aside)?;
+        let disk = &*self.disk;
+        let move_all = || {
+            for directory in [LOG_DIR, RUNS_DIR] {
+                disk.create_dir(&format!("{aside}/{directory}"))?;
+            }
+            // A crash must not lose the directories after files have moved into them.
+            disk.sync_dir("")?;
+            disk.sync_dir(aside)?;
+            for path in files_of_store(disk)? {
+                disk.rename(&path, &format!("{aside}/{path}"))?;
+            }
+            for directory in [LOG_DIR, RUNS_DIR] {
+                disk.sync_dir(&format!("{aside}/{directory}"))?;
+            }
+            [aside, "", LOG_DIR, RUNS_DIR]
+                .into_iter()
+                .try_for_each(|directory| disk.sync_dir(directory))
+        };
+        move_all().map_err(failed("move the damaged files aside"))
+    }
+
+    fn create(&self, order: Order) -> Result<(), StoreError> {
+        let (disk, options) = (&*self.disk, self.options.clone().sane());
+        let remove_all = |paths: Vec<String>| paths.iter().try_for_each(|path| disk.remove(path));
+        let removed = files_of_store(disk).and_then(remove_all);
+        removed.map_err(failed("delete an unfinished store"))?;
+        // The number of a segment salts its checksums, so no number is used twice.
+        let old = disk.list(&format!("{}/{LOG_DIR}", aside_name(order.grant)));
+        let old = old.map_err(failed("list the damaged WAL"))?;
+        let number = |name: &String| name.split('.').next()?.parse::<u64>().ok();
+        let last = old.iter().filter_map(number).max().unwrap_or(0);
+        LedgerFile::open(disk, options.partition_count, options.secret, true)?;
+        FramedWriter::create(disk, last.saturating_add(1), options.secret)?;
+
+        let mut store = self.open()?;
+        store.close_epochs(order.closed)?;
+        store.acknowledge_topology(order.ring)?;
+        store.forget_acceptors(&self.sequences)?;
+        let all: Vec<PartitionId> = (0..options.partition_count).map(PartitionId).collect();
+        store.begin_wipe(&all)?;
+        Ok(store.shared.engine.close()?)
+    }
+}
+
+/// A walk over the partitions of a damaged engine.
+struct Walk<'a> {
+    engine: &'a dyn Engine,
+    left: BTreeSet<PartitionId>,
+    after: Option<Bytes>,
+    lost: BTreeSet<PartitionId>,
+}
+
+impl Walk<'_> {
+    fn next_page(&mut self) -> Result<Option<Vec<RunItem>>, StoreError> {
+        let Some(&partition) = self.left.first() else {
+            return Ok(None);
+        };
+        let page = match self.read_page(partition) {
+            Err(error) if error.is_data_loss() => {
+                tracing::warn!(%partition, %error, "salvage: a partition is damaged");
+                self.lost.insert(partition);
+                Vec::new()
+            }
+            page => page?,
+        };
+        if self.after.is_none() {
+            self.left.pop_first();
+        }
+        Ok(Some(page))
+    }
+
+    fn read_page(&mut self, partition: PartitionId) -> Result<Vec<RunItem>, StoreError> {
+        let (from, to) = engine_range(partition, Keyspace::Eventual, self.after.take().as_deref());
+        let page = self.engine.scan(&from, &to, PAGE_RECORDS, PAGE_BYTES)?;
+        let user_key = |key: &Bytes| key.slice(ENGINE_KEY_PREFIX_BYTES.min(key.len())..);
+        for (key, value) in &page.pairs {
+            if !Record::decode(value.clone()).is_ok_and(|record| record.key == user_key(key)) {
+                return Err(StoreError::corrupt(
+                    "engine",
+                    0,
+                    "a value is not its record",
+                ));
+            }
+        }
+        let last = page.pairs.last().filter(|_| page.more);
+        self.after = last.map(|(key, _)| user_key(key));
+        let pairs = page.pairs.into_iter();
+        Ok(pairs.map(|(key, value)| (key, Some(value))).collect())
+    }
+}
+
+/// The paths of the WAL segments, the run files and the ledger.
+fn files_of_store(disk: &dyn Disk) -> io::Result<Vec<String>> {
+    let mut paths = disk.list("")?;
+    paths.retain(|name| name == EPOCHS);
+    for directory in [LOG_DIR, RUNS_DIR] {
+        let names = disk.list(directory)?.into_iter();
+        paths.extend(names.map(|name| format!("{directory}/{name}")));
+    }
+    Ok(paths)
+}
+
+fn failed(doing: &'static str) -> impl Fn(io::Error) -> StoreError {
+    move |error| StoreError::io(doing, error)
+}
+
+fn write(disk: &dyn Disk, order: Order, stage: Stage) -> Result<(), StoreError> {
+    let mut bytes = vec![FORMAT_1, stage as u8];
+    for number in [order.grant, order.closed.0, order.ring.0] {
+        bytes.put_u64_le(number);
+    }
+    let written = DurableCell::new(CELL).write(disk, &bytes);
+    written.map_err(|error| failed("record the salvage")(io::Error::other(error)))
+}
+
+/// A damaged cell is not reported as damage of the store, because no salvage could cure it.
+fn read(disk: &dyn Disk) -> Result<(Order, Stage), StoreError> {
+    let bytes = DurableCell::new(CELL).read(disk);
+    let bytes = bytes.map_err(|error| failed("read the salvage")(io::Error::other(error)))?;
+    let Some(bytes) = bytes else {
+        return Ok((Order::default(), Stage::Done));
+    };
+    let decode = |mut bytes: &[u8]| {
+        use Stage::{Clearing, Copying, Creating, Done, Swapping};
+        bytes.try_get_u8().ok().filter(|it| *it == FORMAT_1)?;
+        let number = bytes.try_get_u8().ok()?;
+        let stages = [Copying, Swapping, Clearing, Creating, Done];
+        let stage = stages.into_iter().find(|it| *it as u8 == number)?;
+        let order = Order {
+            grant: bytes.try_get_u64_le().ok()?,
+            closed: Epoch(bytes.try_get_u64_le().ok()?),
+            ring: TopologyVersion(bytes.try_get_u64_le().ok()?),
+        };
+        Some((order, stage))
+    };
+    let newer = || StoreError::newer(CELL, format!("its content is {NEWER}"));
+    decode(&bytes).ok_or_else(newer)
+}
