@@ -105,6 +105,22 @@ class Cluster:
     def client(self, keyspace: str, node: int = 0) -> Client:
         return Client(self.nodes[node].resp_port if keyspace == "cluster" else self.nodes[node].single_port)
 
+    def write(self, keyspace: str, commands: Iterable[Command]) -> None:
+        """Pipelines commands that create their keys. A busy machine may time some out, and those start over."""
+        client, rest = self.client(keyspace), iter(commands)
+        while batch := list(itertools.islice(rest, 1000)):
+            for attempt in itertools.count():
+                try:
+                    client.pipeline([("DEL", command[1]) for command in batch if attempt] + batch)
+                    break
+                except AnsweredError as error:
+                    assert attempt < 5, error
+                    print(f"writing keys again after: {error}")
+                    # The rest of the pipeline must end before the next attempt begins.
+                    client.socket.sendall(b"ECHO end\r\n")
+                    while client.input.readline() not in (b"end\r\n", b""):
+                        pass
+
     def cpu_s(self) -> float:
         paths = [Path(f"/proc/{node.process.pid}/stat") for node in self.nodes if node.process]
         return sum(sum(map(int, path.read_text().split()[13:15])) for path in paths) / os.sysconf("SC_CLK_TCK")
@@ -142,13 +158,6 @@ def short_value(n: int, generation: int) -> tuple[Command, Command, Any]:
             return ("SET", key, value), ("GET", key), value
 
 
-def send(client: Client, commands: Iterable[Command]) -> None:
-    """Pipelines any number of commands, and keeps no replies."""
-    rest = iter(commands)
-    while client.pipeline(itertools.islice(rest, 10_000)):
-        pass
-
-
 class Lab:
     """The cluster that is backed up, and what it holds."""
 
@@ -173,8 +182,8 @@ class Lab:
         """Grows the source to so many keys. Each long value has one element for every 200 of them."""
         numbers = range(self.filled, keys // 2)
         for keyspace in KEYSPACES:
+            self.source.write(keyspace, (short_value(n, 0)[0] for n in numbers))
             client = self.source.client(keyspace)
-            send(client, (short_value(n, 0)[0] for n in numbers))
             for n in (n for n in numbers if n % 100 == 0):
                 commands: list[Command] = [("RPUSH", "long:list", text(n)), ("HSET", "long:hash", n, text(n))]
                 commands += [("SADD", "long:set", text(n)), ("ZADD", "long:zset", n, text(n))]
@@ -204,7 +213,7 @@ def check_cost(lab: Lab) -> None:
             nodes_s, seconds = target.cpu_s() - before_s, time.monotonic() - began
             if keys == lab.keys:
                 count, before_s = lab.filled // 2, target.cpu_s()
-                send(target.client(keyspace), (("SET", f"set:{n}", text(n)) for n in range(count)))
+                target.write(keyspace, (("SET", f"set:{n}", text(n)) for n in range(count)))
                 set_us = 1e6 * (target.cpu_s() - before_s) / count
                 nodes_us, own_us = (1e6 * cpu_s / lab.filled for cpu_s in (nodes_s, restore.cpu_s))
                 print(f"restore --db {keyspace}: {seconds:.1f} s; a key takes {nodes_us:.1f} us in the nodes and")
@@ -223,7 +232,7 @@ def check_increment(lab: Lab) -> None:
     lab.changed = set(random.Random(1).sample(range(lab.filled), lab.filled // 100))
     for keyspace in KEYSPACES:
         rewrites = ((("DEL", f"key:{n}"), short_value(n, 1)[0]) for n in lab.changed)
-        send(lab.source.client(keyspace), itertools.chain.from_iterable(rewrites))
+        lab.source.write(keyspace, itertools.chain.from_iterable(rewrites))
 
     def stored() -> int:
         return sum(path.stat().st_size for path in (lab.home / "increment").rglob("*") if path.is_file())

@@ -122,7 +122,7 @@ impl Default for Sizes {
     fn default() -> Sizes {
         Sizes {
             block_bytes: 64 * 1024,
-            file_bytes: 4 * 1024 * 1024,
+            file_bytes: 2 * 1024 * 1024,
             cut_bytes: 4 << 30,
         }
     }

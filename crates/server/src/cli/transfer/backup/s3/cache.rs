@@ -18,7 +18,7 @@ use crate::cli::transfer::backup::directory::read_range;
 use crate::cli::transfer::in_file;
 
 /// The copies that are kept. Each takes a file descriptor.
-const FILES_MAX: usize = 256;
+const FILES_MAX: usize = 512;
 const BYTES_MAX: u64 = 1 << 30;
 
 struct Copy {
