@@ -85,7 +85,13 @@ impl Cuts for Node {
         let body = json!(wanted).to_string();
         let call = Call::new(Method::POST, "/v1/cuts").body(body.as_bytes());
         let reply = self.attempt(call, &TAKE_PAUSES_MS)?;
-        let reply = reply.map_err(Error::Unavailable)?;
+        let reply = reply.map_err(|why| match wanted.whatever_is_left {
+            true => Error::Unavailable(why),
+            false => Error::Unavailable(format!(
+                "{why}\nIf a quorum is lost for good, --whatever-is-left saves what single \
+                 replicas have."
+            )),
+        })?;
         reply.json().map_err(|_| strange("a cut"))
     }
 

@@ -16,8 +16,8 @@ use crate::output::{self, Failure};
 
 fn row(manifest: &Manifest) -> Vec<String> {
     let state = match manifest.gaps.is_empty() {
-        true => "complete".to_owned(),
-        false => format!("incomplete: {}", gaps(manifest)),
+        true => "complete",
+        false => "incomplete",
     };
     let age_h = super::super::node::now_ms().saturating_sub(manifest.taken_at_ms()) / 3_600_000;
     let age = match age_h {
@@ -31,7 +31,7 @@ fn row(manifest: &Manifest) -> Vec<String> {
         manifest.key_count().to_string(),
         output::bytes(manifest.bytes()),
         output::bytes(manifest.added_bytes()),
-        state,
+        state.to_owned(),
         manifest.cluster.clone(),
     ]
 }
@@ -43,6 +43,9 @@ pub(super) fn list(args: &ListArgs) -> Result<ExitCode, Failure> {
     for id in repository.ids()? {
         match repository.manifest(&id) {
             Ok(manifest) => {
+                if !manifest.gaps.is_empty() && !args.json {
+                    output::note(format!("{id} is incomplete: {}", gaps(&manifest)));
+                }
                 rows.push(row(&manifest));
                 documents.push(document(&manifest));
             }

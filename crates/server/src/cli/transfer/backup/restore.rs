@@ -93,6 +93,8 @@ fn with_advice(error: Error, node: &Node, id: &str) -> Error {
         Error::Unavailable(why) => Error::Unavailable(format!(
             "{why}\nIf the restore had begun, its databases {advice}"
         )),
+        // This command has not begun anything: it was refused because of another.
+        Error::Refused(why) if why.contains("import abort") => Error::Refused(why),
         Error::Input(why) | Error::Refused(why) if is_begun() => Error::Refused(format!(
             "{why}\nThe restore is unfinished, and its databases {advice}"
         )),
