@@ -5,21 +5,23 @@
 //! use a node that has joined or come back. Clients that know nothing of clusters must not hear it.
 //!
 //! **Who goes by the map.** Whoever says `READONLY`; and whoever names keys of many partitions, one
-//! after the other, and this node comes first for all of them. By chance that happens to one
-//! connection in 2^40 / 16. A client whose keys are elsewhere again and again is not looked at any
-//! longer.
+//! after the other, and this node comes first for all of them in one map. That map may omit nodes,
+//! because they were down when the client loaded it. By chance that happens to one connection in
+//! 2^36. A client whose keys are elsewhere again and again is not looked at any longer.
 //!
 //! **When it hears of a change.** When another node comes first for its key, and once whenever a
-//! node has come or gone: some libraries leave commands with a dead node until somebody says
-//! `MOVED`. The client then looks at the map, and until it has, it is served as anybody.
+//! node has come or gone since its first command, also before the client was recognised: some
+//! libraries leave commands with a dead node until somebody says `MOVED`. The client then looks at
+//! the map, and until it has, it is served as anybody.
 
 use std::time::Duration;
 
 use mds_protocol::Placement;
 use mds_types::{NodeId, PartitionId, TopologyVersion};
 
-/// Bits of chance against which a client goes by the map.
-const CERTAIN_BITS: f32 = 40.0;
+/// Bits of chance against which a client goes by the map. [`MISSES_MAX`] runs cost four of them,
+/// and the choice among maps less than two.
+const CERTAIN_BITS: f32 = 42.0;
 
 /// Whoever has named so many keys of others does not go by it.
 const MISSES_MAX: u8 = 16;
@@ -53,17 +55,63 @@ impl Map {
     }
 }
 
+/// Different partitions that were named in a row, all of them this node's in one map.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(super) struct Run {
+    partitions: Vec<PartitionId>,
+    /// The nodes that this map has to omit.
+    omitted: Vec<NodeId>,
+}
+
+impl Run {
+    /// Adds a partition. False if no map that leaves it a majority sends a client here for it.
+    fn add(&mut self, partition: PartitionId, placement: &Placement, me: NodeId) -> bool {
+        let replicas = placement.replicas(partition);
+        let Some(place) = replicas.iter().position(|node| *node == me) else {
+            return false;
+        };
+        let later = replicas[place..].iter();
+        if 2 * later.filter(|node| !self.omitted.contains(node)).count() <= replicas.len() {
+            return false;
+        }
+        for node in &replicas[..place] {
+            if !self.omitted.contains(node) {
+                self.omitted.push(*node);
+            }
+        }
+        if !self.partitions.contains(&partition) {
+            self.partitions.push(partition);
+        }
+        true
+    }
+
+    /// Whether it is too long to be chance. `own_bits`: [`share_bits`] in the complete map.
+    fn is_certain(&self, placement: &Placement, me: NodeId, own_bits: f32) -> bool {
+        let keys = self.partitions.len() as f32;
+        // No map gives more than the complete one, so most runs need no look at all partitions.
+        if keys * own_bits < CERTAIN_BITS {
+            return false;
+        }
+        let choice_bits = self.omitted.len() as f32 * (placement.loads().count() as f32).log2();
+        keys * share_bits(placement, me, &self.omitted) >= CERTAIN_BITS + choice_bits
+    }
+}
+
 /// What one connection's keys say of its client.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub(super) enum Routing {
+    /// It has sent no command yet.
+    #[default]
+    New,
     /// Not known yet.
     Watched {
-        /// Different partitions that were named in a row, all of them this node's.
-        run: Vec<PartitionId>,
-        /// The ring by which they are.
+        run: Run,
+        /// The ring of the run.
         ring: TopologyVersion,
-        /// Keys that were not.
+        /// Keys that have ended a run.
         misses: u8,
+        /// The changes of the map until its first command.
+        heard: u32,
     },
     /// It asks whomever it is connected to.
     Anywhere,
@@ -72,27 +120,28 @@ pub(super) enum Routing {
         /// It reads from any replica.
         reads: bool,
         next_ns: u64,
-        /// The changes of the map until it was told last; none: it has just been recognised.
+        /// The changes of the map that it knows of; none: all so far.
         heard: Option<u32>,
     },
 }
 
-impl Default for Routing {
-    fn default() -> Routing {
+impl Routing {
+    /// A connection at its first command, after so many changes of the [`Map`].
+    pub(super) fn watched(changes: u32) -> Routing {
         Routing::Watched {
-            run: Vec::new(),
+            run: Run::default(),
             ring: TopologyVersion(0),
             misses: 0,
+            heard: changes,
         }
     }
-}
 
-impl Routing {
     /// Its client reads from replicas, so it knows a cluster.
     pub(super) fn reads_replicas(&mut self, reads: bool) {
         let (next_ns, heard) = match self {
             Routing::ByMap { next_ns, heard, .. } => (*next_ns, *heard),
-            _ => (0, None),
+            Routing::Watched { heard, .. } => (0, Some(*heard)),
+            Routing::New | Routing::Anywhere => (0, None),
         };
         *self = Routing::ByMap {
             reads,
@@ -101,38 +150,40 @@ impl Routing {
         };
     }
 
-    /// A key was named. `share_bits`: see [`share_bits`].
+    /// A key was named. `own_bits`: [`share_bits`] in the complete map.
     pub(super) fn note(
         &mut self,
         partition: PartitionId,
         placement: &Placement,
         me: NodeId,
-        share_bits: f32,
+        own_bits: f32,
     ) {
-        let Routing::Watched { run, ring, misses } = self else {
+        let Routing::Watched {
+            run,
+            ring,
+            misses,
+            heard,
+        } = self
+        else {
             return;
         };
         if *ring != placement.version() {
-            (*ring, *misses) = (placement.version(), 0);
-            run.clear();
+            (*ring, *misses, *run) = (placement.version(), 0, Run::default());
         }
-        if placement.replicas(partition).first() != Some(&me) {
-            run.clear();
+        let known = run.partitions.len();
+        if !run.add(partition, placement, me) {
+            run.partitions.clear();
+            run.omitted.clear();
             *misses += 1;
             if *misses >= MISSES_MAX {
                 *self = Routing::Anywhere;
             }
-            return;
-        }
-        if !run.contains(&partition) {
-            run.push(partition);
-            if run.len() as f32 * share_bits >= CERTAIN_BITS {
-                *self = Routing::ByMap {
-                    reads: false,
-                    next_ns: 0,
-                    heard: None,
-                };
-            }
+        } else if run.partitions.len() > known && run.is_certain(placement, me, own_bits) {
+            *self = Routing::ByMap {
+                reads: false,
+                next_ns: 0,
+                heard: Some(*heard),
+            };
         }
     }
 
@@ -168,11 +219,14 @@ impl Routing {
     }
 }
 
-/// How many bits of chance it takes that a key is this node's: 1 if it comes first for half of the
-/// partitions.
-pub(super) fn share_bits(placement: &Placement, me: NodeId) -> f32 {
+/// How many bits of chance it takes that a key is this node's, in a map without the `omitted`
+/// nodes: 1 if it comes first for half of the partitions.
+pub(super) fn share_bits(placement: &Placement, me: NodeId, omitted: &[NodeId]) -> f32 {
     let partitions = (0..placement.partition_count()).map(PartitionId);
-    let own = partitions.filter(|&one| placement.replicas(one).first() == Some(&me));
+    let own = partitions.filter(|&one| {
+        let mut replicas = placement.replicas(one).iter();
+        replicas.find(|node| !omitted.contains(node)) == Some(&me)
+    });
     let own = own.count().max(1) as f32;
     (f32::from(placement.partition_count().max(1)) / own).log2()
 }
@@ -210,8 +264,8 @@ mod tests {
         seed: u64,
         may: impl Fn(PartitionId) -> bool,
     ) -> Routing {
-        let (mut random, mut routing) = (SplitMix64::new(seed), Routing::default());
-        let bits = share_bits(ring, ME);
+        let (mut random, mut routing) = (SplitMix64::new(seed), Routing::watched(0));
+        let bits = share_bits(ring, ME, &[]);
         for _ in 0..keys {
             let partition = loop {
                 let count = u64::from(ring.partition_count());
@@ -244,6 +298,21 @@ mod tests {
             partition.0 < 20 && is_first(&ring(3), partition)
         });
         assert!(matches!(few, Routing::Watched { .. }), "chance may do that");
+    }
+
+    #[test]
+    fn they_are_known_whichever_node_their_map_omits() {
+        for nodes in [3, 4, 5, 12] {
+            let ring = ring(nodes);
+            for omitted in (2..=nodes).map(NodeId) {
+                let by_map = after(400, &ring, omitted.0, |partition| {
+                    let mut replicas = ring.replicas(partition).iter();
+                    replicas.find(|node| **node != omitted) == Some(&ME)
+                });
+                let is_known = matches!(by_map, Routing::ByMap { .. });
+                assert!(is_known, "{nodes} without {omitted}");
+            }
+        }
     }
 
     #[test]

@@ -59,8 +59,14 @@ pub(super) fn cluster(call: &mut Call<'_>) -> Planned {
 
 /// What a client hears that goes by the map, when it is to look at it again.
 pub(super) fn moved(call: &mut Call<'_>, spec: &Spec) -> Option<Cow<'static, str>> {
+    if !call.is_cluster() {
+        return None;
+    }
+    if matches!(call.conn.routing, Routing::New) {
+        call.conn.routing = Routing::watched(map_changes(call));
+    }
     let has_one_key = spec.keys.range() == [1; 3];
-    if !has_one_key || !call.is_cluster() {
+    if !has_one_key {
         return None;
     }
     let is_serving = call.core.serves(call.view.me);
@@ -75,7 +81,7 @@ pub(super) fn moved(call: &mut Call<'_>, spec: &Spec) -> Option<Cow<'static, str
     let partition = partition_of_slot(slot, placement.partition_count());
     let (version, share) = &mut call.shared.own_share;
     if *version != placement.version() {
-        (*version, *share) = (placement.version(), share_bits(&placement, me));
+        (*version, *share) = (placement.version(), share_bits(&placement, me, &[]));
     }
     call.conn.routing.note(partition, &placement, me, *share);
     // Among others some libraries do not follow it.
@@ -88,14 +94,18 @@ pub(super) fn moved(call: &mut Call<'_>, spec: &Spec) -> Option<Cow<'static, str
     if !matches!(call.conn.routing, Routing::ByMap { .. }) {
         return None;
     }
-    let now_ns = call.now.mono_ns;
-    let on_ring = call.view.topology.members.iter().map(|member| member.node);
-    let serving = on_ring.filter(|&node| call.core.serves(node));
-    let changes = call.shared.map.changes(now_ns, serving);
+    let (now_ns, changes) = (call.now.mono_ns, map_changes(call));
     let replicas = placement.replicas(partition).iter().copied();
     let serving = replicas.filter(|&node| call.core.serves(node));
     let other = call.conn.routing.hears_of(now_ns, me, changes, serving)?;
     moved_to(call.view, slot, other)
+}
+
+/// How often a node has come or gone.
+fn map_changes(call: &mut Call<'_>) -> u32 {
+    let on_ring = call.view.topology.members.iter().map(|member| member.node);
+    let serving = on_ring.filter(|&node| call.core.serves(node));
+    call.shared.map.changes(call.now.mono_ns, serving)
 }
 
 /// Another replica for a Cluster client to try, if this node is cut off and would only answer

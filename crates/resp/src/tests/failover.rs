@@ -1,8 +1,12 @@
 //! Clients are moved away from a node that has stopped serving.
 
+use std::sync::Arc;
+
+use mds_node::api::Submit;
 use mds_node::front::Frontend;
 use mds_node::wire::News;
-use mds_types::NodeId;
+use mds_types::slot::partition_of;
+use mds_types::{ClusterConfig, NodeId};
 
 use super::{CONN, Client, ClientSettings};
 
@@ -151,4 +155,64 @@ fn a_node_that_is_cut_off_redirects_lasting_connections_from_hosts_of_cluster_cl
     assert!(myself.ends_with("connected"), "it has no slots: {myself}");
     client.front.open(CONN, "192.0.2.1:5556".to_owned());
     assert_eq!(client.text("get k"), "$-1\r\n", "as from redis-cli");
+}
+
+/// A Cluster client's connection to node 1, in a cluster with the default number of partitions.
+struct Routed {
+    client: Client,
+    keys: std::ops::RangeFrom<u32>,
+}
+
+impl Routed {
+    fn open(down: &[NodeId]) -> Routed {
+        let mut client = Client::new();
+        Arc::make_mut(&mut client.core.view).config = Some(ClusterConfig::default());
+        client.core.unready = down.to_vec();
+        client.text("client setinfo lib-name node-redis");
+        Routed { client, keys: 0.. }
+    }
+
+    fn set_down(&mut self, down: &[NodeId]) {
+        self.client.core.unready = down.to_vec();
+        pass(&mut self.client, 1_000);
+    }
+
+    /// Reads so many keys that are node 1's in a slot map without the `omitted` nodes. Returns
+    /// whether one was answered with `MOVED`.
+    fn is_moved_within(&mut self, count: usize, omitted: &[NodeId]) -> bool {
+        let ring = self.client.core.ring();
+        let is_here = |key: &String| {
+            let replicas = ring.replicas(partition_of(key.as_bytes(), ring.partition_count()));
+            replicas.iter().find(|node| !omitted.contains(node)) == Some(&ALL[0])
+        };
+        let keys = self.keys.by_ref().map(|number| format!("key:{number}"));
+        let mut keys = keys.filter(is_here).take(count);
+        keys.any(|key| {
+            self.client
+                .text(&format!("get {key}"))
+                .starts_with("-MOVED")
+        })
+    }
+}
+
+#[test]
+fn a_cluster_client_that_connects_during_an_outage_hears_of_the_next_one() {
+    let mut routed = Routed::open(&ALL[1..2]);
+    assert!(!routed.is_moved_within(100, &ALL[1..2]), "its map is right");
+    routed.set_down(&ALL[2..]);
+    assert!(routed.is_moved_within(1, &ALL[1..2]));
+}
+
+#[test]
+fn a_cluster_client_whose_map_lacks_a_node_that_is_back_hears_of_it() {
+    assert!(Routed::open(&[]).is_moved_within(100, &ALL[1..2]));
+}
+
+#[test]
+fn a_cluster_client_hears_of_a_failure_from_before_it_was_recognised() {
+    let mut routed = Routed::open(&[]);
+    routed.set_down(&ALL[1..2]);
+    assert!(routed.is_moved_within(50, &[]));
+    routed.set_down(&ALL[1..2]);
+    assert!(!routed.is_moved_within(50, &ALL[1..2]), "once is enough");
 }
