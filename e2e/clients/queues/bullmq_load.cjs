@@ -20,7 +20,9 @@ class QuickWorker extends Worker {
 
 /** @type {() => Promise<void>} */
 const run = async () => console.log(Date.now());
-new QuickWorker("ticks", run, { connection, runRetryDelay: 100 }).on("error", console.error);
+const worker = new QuickWorker("ticks", run, { connection, runRetryDelay: 100 }).on("error", console.error);
+// Otherwise its idle connection would begin to time out only after the blocking one has.
+setInterval(async () => (await worker.getBackend().client).ping().catch(console.error), 200);
 const queue = new Queue("ticks", { connection }).on("error", console.error);
 // A delayed job makes a worker block for longer than its drainDelay.
 queue.add("later", null, { delay: 3_600_000 }).catch(console.error);

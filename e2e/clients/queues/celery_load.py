@@ -27,7 +27,7 @@ def tick() -> None:
 
 task = app.task(name="tick")(tick)
 if os.fork() == 0:
-    app.worker_main(["--quiet", "worker", "--pool=solo", "--without-mingle", "--without-gossip"])
+    app.worker_main(["--quiet", "worker", "--pool=solo", "--without-mingle", "--without-gossip", "--without-heartbeat"])
     sys.exit()
 while True:
     time.sleep(0.2)
