@@ -1,6 +1,7 @@
 //! The oracle's looks at all machines together: what clients were told against what lies on the
 //! quorums of the agreed rings, and how far closed epochs are settled.
 
+use mds_commands::database::database_of;
 use mds_storage::store::PartitionState;
 use mds_types::slot::partition_of;
 use mds_types::{Epoch, NodeId, PartitionId};
@@ -49,7 +50,13 @@ impl World {
             let state = &ledger.partition(partition).state;
             matches!(state, PartitionState::Wiping | PartitionState::Absent)
         });
+        // A committed batch may still be pending. The WAL of a node that is down is not read.
+        let process = machine.process.as_ref();
+        let pending = || process.and_then(|it| it.pending_version(&told.key));
+        let may_be_pending = database_of(&told.key).is_some()
+            && pending().is_none_or(|version| version >= Some(told.version));
         machine.origin == Origin::Copy
+            || may_be_pending
             || self.env.sick.contains(&at)
             || is_removed
             || is_lost

@@ -23,7 +23,7 @@ use mds_storage::store::{
 };
 use mds_storage::{Disk, FaultyDisk};
 use mds_types::slot::partition_of;
-use mds_types::{ClusterId, IncarnationId, NodeId, PartitionId, Record};
+use mds_types::{ClusterId, IncarnationId, NodeId, PartitionId, Record, Version};
 
 use super::engine::EngineOnDisk;
 use super::{Origin, Process};
@@ -556,6 +556,12 @@ impl Process {
     /// What this node holds of a key, for the oracle.
     pub(crate) fn record(&self, key: &[u8]) -> Option<Record> {
         self.store.as_ref()?.reader.get(key).ok()?
+    }
+
+    /// The version of a key in this node's pending batches. `None` if its store is not open.
+    pub(crate) fn pending_version(&self, key: &[u8]) -> Option<Option<Version>> {
+        let mut records = pending_records(&self.store.as_ref()?.reader).into_iter();
+        Some(records.find(|it| it.key == key).map(|it| it.version))
     }
 
     /// What this node holds of a partition, if it is a replica of it like any other.

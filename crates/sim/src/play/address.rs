@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use mds_commands::database::{DATABASE_COUNT, key_in};
 use mds_types::ClusterConfig;
 
 use super::act::{self, Act};
@@ -45,6 +46,8 @@ pub struct Play {
     pub quorums: (u8, u8, u8),
     /// Whether the nodes know votes. Those of the first release do not.
     pub votes: bool,
+    /// The database of the single-Redis port that its keys are in. None: the Cluster port.
+    pub database: Option<u8>,
     /// When it is over, nanoseconds.
     pub until_ns: u64,
     /// What happens when, in order.
@@ -60,6 +63,7 @@ impl Default for Play {
             nodes: 5,
             quorums: (3, 2, 2),
             votes: true,
+            database: None,
             until_ns: UNTIL_NS,
             acts: Vec::new(),
             layers: Layer::ALL.into(),
@@ -85,6 +89,10 @@ impl Play {
             let nodes = play.nodes;
             let why = format!("n={n}: {nodes} nodes cannot hold {n} replicas (r={r}, w={w})");
             return Err(PlayError(why));
+        }
+        if play.database.is_some() && !play.votes {
+            let why = "db needs votes=yes: a sequencer is a form of Paxos";
+            return Err(PlayError(why.to_owned()));
         }
         play.acts.sort_by_key(|(at_ns, _)| *at_ns);
         play.check_nodes()?;
@@ -116,6 +124,7 @@ impl Play {
                     _ => return Err(wrong("it must be yes or no".to_owned())),
                 }
             }
+            "db" => self.database = Some(number(u64::from(DATABASE_COUNT) - 1)? as u8),
             "until" => {
                 self.until_ns = act::time_ns(value).map_err(wrong)?;
                 if self.until_ns > UNTIL_NS_MAX {
@@ -142,7 +151,7 @@ impl Play {
                 self.acts = acts.into_iter().map(act::parse).collect::<Result<_, _>>()?;
             }
             _ => {
-                let known = "seed, nodes, n, r, w, votes, until, layers or acts";
+                let known = "seed, nodes, n, r, w, votes, db, until, layers or acts";
                 return Err(PlayError(format!(
                     "unknown parameter `{name}`; expected {known}"
                 )));
@@ -183,10 +192,15 @@ impl Play {
         Ok(())
     }
 
-    /// Every key that a client asks for.
+    /// A client's key as it is stored.
+    pub(super) fn stored(&self, key: &Bytes) -> Bytes {
+        (self.database).map_or_else(|| key.clone(), |database| key_in(database, key))
+    }
+
+    /// Every key that a client asks for, as it is stored.
     pub(super) fn keys(&self) -> BTreeSet<Bytes> {
         let key = |(_, act): &(u64, Act)| match act {
-            Act::Ask { key, .. } => Some(key.clone()),
+            Act::Ask { key, .. } => Some(self.stored(key)),
             _ => None,
         };
         self.acts.iter().filter_map(key).collect()
@@ -237,6 +251,8 @@ mod tests {
             ("until=-1", "`-1` is not a time"),
             ("layers=data,sound", "unknown layer `sound`"),
             ("votes=maybe", "it must be yes or no"),
+            ("db=16", "db=16: it must be a number up to 15"),
+            ("db=0&votes=no", "db needs votes=yes"),
             ("speed=3", "unknown parameter `speed`"),
             ("acts=5.kill.6", "there is no node 6 among 5"),
             ("acts=5.kill.6,6.join", "there is no node 6 among 5"),

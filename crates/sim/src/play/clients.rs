@@ -64,7 +64,7 @@ impl Tape {
         });
         let asker = (from.client, from.attempt);
         self.requests.by_asker.insert(asker, index);
-        let (key, value) = (text(key), value.map(text));
+        let (key, value) = (self.name(key), value.map(text));
         let replicas = self.replicas(&self.requests.asks[index].key);
         self.tell(What::Request {
             request: number,

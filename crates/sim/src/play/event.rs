@@ -74,6 +74,9 @@ pub struct Cluster {
     pub epoch_interval_ms: u64,
     /// Whether the nodes know votes.
     pub votes: bool,
+    /// The database of the single-Redis port that the keys are in, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub db: Option<u8>,
     /// Where the keys lie that the play is about.
     pub keys: BTreeMap<String, Place>,
 }
@@ -143,6 +146,9 @@ pub struct Sent {
     /// The term that it is about.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,
+    /// The number of the batch that it carries.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub batch: Option<u64>,
     /// It was lost before: the stream sends it again.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub again: bool,
@@ -258,6 +264,33 @@ pub enum What {
         node: usize,
         key: String,
         ballot: f64,
+    },
+    /// A replica begins a takeover of the database, or has completed it.
+    Sequencer { node: usize, is: &'static str },
+    /// A replica has synced its promise to a candidate, and reports its pending batch.
+    Promised {
+        node: usize,
+        to: usize,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pending: Option<u64>,
+    },
+    /// A sequencer proposes a batch or knows it to be committed, or a replica has accepted it.
+    Batch {
+        node: usize,
+        batch: u64,
+        is: &'static str,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        key: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        record: Option<Seen>,
+    },
+    /// A node sends a command to the sequencer, or that repeats an earlier sequencer's answer.
+    Forward {
+        request: u64,
+        node: usize,
+        sequencer: usize,
+        command: u64,
+        is: &'static str,
     },
     /// It is decided what the client hears.
     Answer(Told),
@@ -393,6 +426,7 @@ impl What {
             What::Clock { node, offset } => (place("clock", node, &0), *offset == 0.0),
             What::Believes { node, of, is } => (place("believes", node, of), *is == "alive"),
             What::Raft { node, .. } => (place("raft", node, &0), false),
+            What::Sequencer { is: "serving", .. } => (place("sequencer", &0, &0), false),
             What::Epoch { node, .. } => (place("epoch", node, &0), false),
             What::Stage { node, stage, .. } => (place("stage", node, &0), stage == "stable"),
             What::Settled {

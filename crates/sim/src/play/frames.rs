@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use mds_node::wire::{Message, Purpose, RootItem, RootsReply, Status, Verdict, decode, next_frame};
 use mds_types::{Epoch, Hlc, NodeId, PartitionId, Record, Version};
 
-use super::event::{Layer, Sent, What, text};
+use super::event::{Layer, Sent, What};
 use super::requests::{Count, Op};
 use super::tape::Tape;
 use crate::network::{ConnId, Side};
@@ -257,10 +257,13 @@ impl Tape {
                 said.request?;
                 said.what = word(reply.status, "did it");
             }
+            other if other.database().is_some() => {
+                return Some((self.say_sequence(ends, other, takes_ns)?, Meaning::Nothing));
+            }
             other => return self.say_sync(conn, ends, other, takes_ns),
         }
         let key = said.key.or_else(|| Some(said.record.as_ref()?.key.clone()));
-        let key = key.map(|key| text(&key));
+        let key = key.map(|key| self.name(&key));
         let record = said.record.as_ref().map(|record| self.seen(record));
         let ends = (from + 1, to + 1);
         let sent = self.send(ends, (Layer::Data, said.what), takes_ns, |sent| {
@@ -306,7 +309,7 @@ impl Tape {
                 let records = reply.records.into_iter();
                 let mut records = records.filter_map(|record| Record::decode(record).ok());
                 let record = records.find(|record| self.follows(&record.key))?;
-                let (key, record) = (text(&record.key), self.seen(&record));
+                let (key, record) = (self.name(&record.key), self.seen(&record));
                 let ends = (from + 1, to + 1);
                 let sent = self.send(ends, (Layer::Epochs, "records"), takes_ns, |sent| {
                     (sent.key, sent.record) = (Some(key), Some(record));
@@ -334,7 +337,7 @@ impl Tape {
             Meaning::Delivered(key) => self.tell(What::Hint {
                 node: to,
                 target: from,
-                key: text(&key),
+                key: self.name(&key),
                 is: "delivered",
             }),
             Meaning::HandedOver(request) => self.requests.handed_over(request, to - 1),
@@ -381,7 +384,7 @@ fn is_ok(status: i32) -> bool {
 }
 
 /// The word for an answer, or why there is none.
-fn word(status: i32, ok: &'static str) -> &'static str {
+pub(super) fn word(status: i32, ok: &'static str) -> &'static str {
     match Status::try_from(status) {
         Ok(Status::Ok) => ok,
         Ok(Status::Outvoted) => "outvoted",

@@ -16,6 +16,7 @@ mod event;
 mod frames;
 mod nodes;
 mod requests;
+mod sequence;
 mod stage;
 mod tape;
 

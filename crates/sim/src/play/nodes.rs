@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use mds_cluster::{ClusterView, RaftRole};
-use mds_node::store_io::StoreBatch;
+use mds_node::store_io::{SequenceStep, StoreBatch};
 use mds_protocol::Placement;
 use mds_storage::store::{Ledger, PartitionState, Purpose};
 use mds_types::{ClusterConfig, FeatureLevel, NodeId, Record, RingStage, TopologyVersion, Version};
 
-use super::event::{Place, What, ms, text};
+use super::event::{Place, What, ms};
 use super::tape::Tape;
 use crate::faults::Traffic;
 
@@ -86,7 +86,9 @@ impl Tape {
             partition: self.partition_of(key).0,
             replicas: self.replicas(key),
         };
-        self.keys().map(|key| (text(key), place(key))).collect()
+        self.keys()
+            .map(|key| (self.name(key), place(key)))
+            .collect()
     }
 
     fn look_at_ring(&mut self, view: &ClusterView) {
@@ -256,12 +258,19 @@ impl Tape {
     pub(crate) fn syncs(&mut self, node: usize, group: &StoreBatch, takes_ns: u64) {
         let merges = group.merges.iter().map(|(_, record)| &record.key);
         let promises = group.asks.iter().filter_map(|(_, ask)| ask.keys.first());
-        let keys = merges.chain(promises).filter(|key| self.follows(key));
+        let batches = group.sequences.iter().flat_map(|op| match &op.step {
+            SequenceStep::Accept(.., batch) => batch.writes(),
+            _ => &[],
+        });
+        let keys = merges
+            .chain(promises)
+            .chain(batches.map(|record| &record.key));
+        let keys = keys.filter(|key| self.follows(key));
         let keys: BTreeSet<&Bytes> = keys.collect();
         for key in keys {
             self.tell(What::Sync {
                 node: node + 1,
-                key: text(key),
+                key: self.name(key),
                 takes: ms(takes_ns),
             });
         }
@@ -284,12 +293,19 @@ impl Tape {
         for (purpose, record) in &group.merges {
             self.merged_one(node, *purpose, record, group.held.get(&record.key));
         }
+        // What else has changed came with a committed batch.
+        for record in group.held.values() {
+            let is_merged = group.merges.iter().any(|(_, it)| it.key == record.key);
+            if self.database.is_some() && self.follows(&record.key) && !is_merged {
+                self.merged_one(node, Purpose::Batch, record, Some(record));
+            }
+        }
         if are_hints_kept {
             for (target, record) in &group.hints {
                 self.tell(What::Hint {
                     node: node + 1,
                     target: self.number(*target),
-                    key: text(&record.key),
+                    key: self.name(&record.key),
                     is: "kept",
                 });
             }
@@ -306,7 +322,7 @@ impl Tape {
             Purpose::Sync => "sync",
             Purpose::Rebuild { .. } => "rebuild",
         };
-        let (node, key) = (at + 1, text(&record.key));
+        let (node, key) = (at + 1, self.name(&record.key));
         let had = self.shown.entry(at).or_default().holds.get(&record.key);
         let had = had.copied();
         let has = held.map(|held| held.version);
@@ -373,7 +389,7 @@ impl Tape {
             if shown.holds.remove(key).is_some() {
                 self.tell(What::Collected {
                     node: node + 1,
-                    key: text(key),
+                    key: self.name(key),
                 });
             }
         }

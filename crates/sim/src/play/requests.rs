@@ -11,7 +11,7 @@ use mds_node::store_io::{MergeResult, ReadAnswer, ReplyTo, StoreBatch, StoreDone
 use mds_storage::store::{PrepareReply, Purpose};
 use mds_types::{PartitionId, Record, Version};
 
-use super::event::{What, text};
+use super::event::What;
 use super::tape::Tape;
 
 /// An operation of a coordinator: the machine, and its number there.
@@ -192,7 +192,7 @@ impl Tape {
             self.tell(What::Vote {
                 request,
                 node: op.0 + 1,
-                key: text(key),
+                key: self.name(key),
                 ballot,
             });
         }
@@ -280,6 +280,9 @@ impl Tape {
                 _ => None,
             };
         }
+        for op in &batch.sequences {
+            self.hands_over_step(node, op);
+        }
         for (ticket, ask) in &batch.asks {
             if ticket.reply_to == ReplyTo::Me
                 && let Some(key) = ask.keys.first()
@@ -300,6 +303,9 @@ impl Tape {
             if ticket.reply_to == ReplyTo::Me {
                 self.count((node, ticket.id), node, Count::Ack { is_newest });
             }
+        }
+        for step in &done.sequenced {
+            self.has_done_step(node, step);
         }
         for (ticket, asked) in &done.asked {
             if ticket.reply_to == ReplyTo::Me

@@ -52,6 +52,9 @@ const BIRTH_NS_MAX: u64 = 30 * SECOND_NS;
 /// its first reads would ask one replica too many.
 const WARM_UP_READS: usize = 4;
 
+/// A database has its first sequencer after this long, nanoseconds.
+const FIRST_TAKEOVER_NS: u64 = 400 * MILLISECOND_NS;
+
 /// A play begins so long after everybody has heard of a new epoch, nanoseconds.
 const REST_NS: u64 = 60 * MILLISECOND_NS;
 
@@ -125,7 +128,8 @@ impl Stage {
             keys: Some(play.keys()),
             layers: play.layers.clone(),
         };
-        let tape = Tape::new(focus, world.config.partition_count);
+        let mut tape = Tape::new(focus, world.config.partition_count);
+        tape.database = play.database;
         world.env.tape = Some(Box::new(tape));
         for (node, machine) in world.machines.iter_mut().enumerate() {
             machine.name_first(name_of(node));
@@ -155,9 +159,10 @@ impl Stage {
             world.env.after(0, WorldEvent::Init { node: 0 });
             world.run(world.env.now_ns + INIT_AGAIN_NS, is_formed);
         }
-        let level = match play.votes {
-            true => FeatureLevel::VOTES,
-            false => FeatureLevel::FIRST,
+        let level = match (play.database, play.votes) {
+            (Some(_), _) => FeatureLevel::SEQUENCER,
+            (None, true) => FeatureLevel::VOTES,
+            (None, false) => FeatureLevel::FIRST,
         };
         let is_ready = |process: &Process| {
             let view = process.view();
@@ -170,9 +175,17 @@ impl Stage {
         for round in 0..WARM_UP_READS {
             for node in 0..play.nodes {
                 let key = Bytes::from(format!("nothing {round}"));
-                self.ask(node, &Wish::Get, &key);
+                self.ask(play, node, &Wish::Get, &key);
             }
             let until_ns = self.world.env.now_ns + 60 * MILLISECOND_NS;
+            self.world.run(until_ns, |_| false);
+        }
+        if play.database.is_some() {
+            // The database gets its sequencer, and every node learns which that is.
+            for node in 0..play.nodes {
+                self.ask(play, node, &Wish::Delete, &Bytes::from("nothing"));
+            }
+            let until_ns = self.world.env.now_ns + FIRST_TAKEOVER_NS;
             self.world.run(until_ns, |_| false);
         }
         // It is quiet then for the longest time.
@@ -198,7 +211,7 @@ impl Stage {
                 break;
             }
             self.run_to(zero_ns + at_ns, hear)?;
-            self.act(act);
+            self.act(play, act);
         }
         self.run_to(zero_ns + play.until_ns, hear)?;
         let hash = format!("{:016x}", self.world.env.trace.hash());
@@ -233,14 +246,14 @@ impl Stage {
         events.into_iter().try_for_each(hear)
     }
 
-    fn act(&mut self, act: &Act) {
+    fn act(&mut self, play: &Play, act: &Act) {
         let world = &mut self.world;
         match *act {
             Act::Ask {
                 node,
                 ref wish,
                 ref key,
-            } => self.ask(node, wish, key),
+            } => self.ask(play, node, wish, key),
             Act::Kill(node) => {
                 if world.machines[node].process.is_some() {
                     world.machines[node].kill(&mut world.env);
@@ -284,8 +297,8 @@ impl Stage {
     }
 
     /// A client asks a node, and waits for an answer for a while.
-    fn ask(&mut self, node: usize, wish: &Wish, key: &Bytes) {
-        let key = key.clone();
+    fn ask(&mut self, play: &Play, node: usize, wish: &Wish, name: &Bytes) {
+        let key = play.stored(name);
         let command = |words: &[&[u8]]| Op::Update {
             keys: vec![key.clone()],
             program: Program::builtin(words.iter().map(|word| Bytes::copy_from_slice(word))),
@@ -298,8 +311,8 @@ impl Stage {
                 expires_at_ms: None,
             },
             Wish::Delete => Op::Delete { key },
-            Wish::Incr => command(&[b"INCR", &key]),
-            Wish::Add(value) => command(&[b"SET", &key, value, b"NX"]),
+            Wish::Incr => command(&[b"INCR", name]),
+            Wish::Add(value) => command(&[b"SET", name, value, b"NX"]),
         };
         self.asked += 1;
         let client = FIRST + self.asked;

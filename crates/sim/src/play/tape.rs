@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use mds_cluster::Overheard;
+use mds_commands::database::client_key;
 use mds_types::slot::partition_of;
 use mds_types::{Body, NodeId, PartitionId, Record, Version};
 
@@ -18,6 +19,7 @@ use super::event::{Change, Cluster, Event, Layer, Place, Seen, Sent, State, What
 use super::frames::Streams;
 use super::nodes::{Placed, Shown};
 use super::requests::Requests;
+use super::sequence::Sequence;
 use crate::clock::true_wall_us;
 
 /// What is recorded.
@@ -38,6 +40,8 @@ pub(crate) struct Tape {
     /// Simulated time, as the world last said.
     pub(super) now_ns: u64,
     focus: Focus,
+    /// The database that a play's keys are in.
+    pub(super) database: Option<u8>,
     /// What was true already when the recording began.
     standing: BTreeMap<State, What>,
     /// Where the keys lay then.
@@ -58,6 +62,7 @@ pub(crate) struct Tape {
     packets: BTreeMap<(u64, usize), VecDeque<Sent>>,
     pub(super) streams: Streams,
     pub(super) requests: Requests,
+    pub(super) sequence: Sequence,
     pub(super) shown: BTreeMap<usize, Shown>,
     pub(super) placed: Option<Placed>,
 }
@@ -70,6 +75,7 @@ impl Tape {
         Tape {
             now_ns: 0,
             focus,
+            database: None,
             standing: BTreeMap::new(),
             first_places: BTreeMap::new(),
             partitions,
@@ -82,6 +88,7 @@ impl Tape {
             packets: BTreeMap::new(),
             streams: Streams::default(),
             requests: Requests::default(),
+            sequence: Sequence::default(),
             shown: BTreeMap::new(),
             placed: None,
         }
@@ -120,6 +127,7 @@ impl Tape {
             epoch: 0,
             epoch_interval_ms: 0,
             votes: self.knows_votes(),
+            db: self.database,
             keys: std::mem::take(&mut self.first_places),
         };
         for what in &standing {
@@ -203,6 +211,14 @@ impl Tape {
         self.focus.keys.iter().flatten()
     }
 
+    /// A stored key as the play's clients name it.
+    pub(super) fn name(&self, key: &Bytes) -> String {
+        match self.database {
+            Some(_) => text(&client_key(key)),
+            None => text(key),
+        }
+    }
+
     pub(super) fn partition_of(&self, key: &[u8]) -> PartitionId {
         partition_of(key, self.partition_count)
     }
@@ -257,6 +273,7 @@ impl Tape {
             value: None,
             outcome: None,
             term: None,
+            batch: None,
             again: false,
         };
         more(&mut sent);

@@ -28,6 +28,8 @@ type Cast = BTreeMap<String, String>;
 struct Experiment {
     id: String,
     key: String,
+    /// The database that the key is in.
+    db: Option<u8>,
     quorum: [u8; 3],
     /// When its first step begins.
     #[serde(default)]
@@ -67,10 +69,13 @@ fn experiments() -> Vec<Experiment> {
 }
 
 /// What happens in a play, as programs are told.
-fn events(seed: u64, [n, r, w]: [u8; 3], until_ms: f64, acts: &str) -> Vec<Value> {
+fn events(seed: u64, [n, r, w]: [u8; 3], db: Option<u8>, until_ms: f64, acts: &str) -> Vec<Value> {
     let address =
         format!("seed={seed}&nodes={NODES}&n={n}&r={r}&w={w}&until={until_ms}&acts={acts}");
-    let events = play(&Play::parse(&address).unwrap());
+    let events = play(&Play {
+        database: db,
+        ..Play::parse(&address).unwrap()
+    });
     let parsed = events
         .iter()
         .map(|event| serde_json::to_value(event).unwrap());
@@ -128,7 +133,7 @@ fn unmet<'a>(events: &[&Value], patterns: &'a [Pattern], cast: &Cast) -> Option<
 /// What a text says and a run does not show.
 fn untrue(experiment: &Experiment, quorum: [u8; 3], seed: u64) -> Vec<String> {
     let key = &experiment.key;
-    let opening = events(seed, quorum, 0.0, &format!("0.get.1.{key}"));
+    let opening = events(seed, quorum, experiment.db, 0.0, &format!("0.get.1.{key}"));
     let cast = cast(&opening[0], key);
     let (mut at_ms, mut acts, mut windows) = (experiment.from_ms, Vec::new(), Vec::new());
     for step in &experiment.steps {
@@ -140,7 +145,7 @@ fn untrue(experiment: &Experiment, quorum: [u8; 3], seed: u64) -> Vec<String> {
         windows.push((at_ms, at_ms + step.watch_ms));
         at_ms += step.watch_ms;
     }
-    let events = events(seed, quorum, at_ms, &acts.join(","));
+    let events = events(seed, quorum, experiment.db, at_ms, &acts.join(","));
     let mut untrue = Vec::new();
     if let Some(broken) = events.iter().find(|event| event["kind"] == "broken") {
         untrue.push(format!("an invariant is broken: {broken}"));

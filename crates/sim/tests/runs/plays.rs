@@ -206,6 +206,25 @@ fn nodes_join_and_leave_and_quorums_change() {
 }
 
 #[test]
+fn the_keys_of_a_database_are_named_as_their_clients_name_them() {
+    let events = events(
+        "db=3&until=900&acts=0.put.1.cart.milk,150.get.2.cart,300.add.3.cart.tea,\
+         450.delete.4.cart,600.incr.5.cart",
+    );
+    let heard = heard(&events);
+    assert!(heard.iter().all(|told| told.outcome == "ok"), "{heard:?}");
+    assert_eq!(value(heard[1]), Some("milk"));
+    assert_eq!(heard[2].reply.as_deref(), Some("nothing"));
+    assert_eq!(heard[4].reply.as_deref(), Some("1"));
+    let is_serving = |what: &What| matches!(what, What::Sequencer { is: "serving", .. });
+    assert_eq!(first(&events, is_serving), Some(0.0));
+    let applied = events.iter().filter(
+        |event| matches!(&event.what, What::Holds { key, how: "batch", .. } if key == "cart"),
+    );
+    assert_eq!(applied.count(), 3 * 3, "three changes on three replicas");
+}
+
+#[test]
 fn layers_can_be_left_out() {
     let events = events("until=1000&layers=raft&acts=10.put.1.cart.milk");
     let layers: BTreeSet<_> = events

@@ -64,9 +64,10 @@ export function read(text) {
 }
 
 /** The question for the node that simulates. @param {Recipe} recipe @param {number} until */
-export function query({ seed, nodes, n, r, w, acts }, until) {
+export function query({ seed, nodes, n, r, w, db, acts }, until) {
   const head = new URLSearchParams(
     Object.entries({ seed, nodes, n, r, w, until: Math.ceil(until) }).map(([k, v]) => [k, String(v)]),
   )
+  if (db !== undefined) head.set('db', String(db))
   return `${head}${acts.length ? `&acts=${write(acts)}` : ''}`
 }

@@ -31,6 +31,7 @@ export async function experiment(e, all) {
     n: start.n,
     r: start.r,
     w: start.w,
+    db: e.db,
     acts: /** @type {Act[]} */ ([]),
   }
   const [cluster] = await simulate({ ...recipe, acts: [{ at: 0, what: 'get', args: ['1', e.key] }] }, 1)

@@ -8,7 +8,7 @@ import { parse } from './acts.js'
  * What an event has to be like: its fields, a dot leading further in. @typedef {Record<string, any>} Pattern
  * @typedef {{do: string, acts: string[], watch_ms: number, see: string, shows?: Pattern[], never?: Pattern[]}} Step
  * @typedef {{
- *   id: string, title: string, chapter: string, course: string, question: string, given?: string, key: string, quorum: [number, number, number], layer: string,
+ *   id: string, title: string, chapter: string, course: string, question: string, given?: string, key: string, db?: number, quorum: [number, number, number], layer: string,
  *   guess: {ask: string, options: string[], right: number}, steps: Step[], learnt: string, from_ms?: number,
  *   again?: {do: string, quorum: [number, number, number], learnt: string, shows: Pattern[]},
  * }} Experiment

@@ -67,7 +67,7 @@ export function hands(act, closed) {
         button('Delete', 'delete', id, key),
       ),
       row(
-        'Paxos',
+        state.cluster.db === undefined ? 'Paxos' : 'Atomic',
         button('Increment', 'incr', id, key),
         h('button', { type: 'button', onclick: put('add') }, 'Write if absent'),
       ),

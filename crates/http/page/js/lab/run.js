@@ -11,7 +11,7 @@ import { once, sentence } from './story.js'
 /** @typedef {import('./types.js').Happening} Happening @typedef {import('./types.js').Recipe} Recipe */
 
 /** What is told at the very beginning is how things were, no news. */
-const OPENING = new Set(['epoch', 'raft', 'stage'])
+const OPENING = new Set(['epoch', 'raft', 'stage', 'sequencer'])
 /** So long is a message shown where there is none to measure by, milliseconds. */
 const USUAL_MS = 1
 

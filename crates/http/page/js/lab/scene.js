@@ -26,7 +26,7 @@ const STORY_MAX = 60
 /** So long a button says what it has done. */
 const LINK_MS = 2500
 /** What is announced besides being written. */
-const LOUD = new Set(['done', 'disagree', 'node', 'settled', 'raft', 'stage', 'broken'])
+const LOUD = new Set(['done', 'disagree', 'node', 'settled', 'raft', 'sequencer', 'stage', 'broken'])
 
 export class Scene {
   /** @param {Owner} owner */

@@ -126,7 +126,7 @@ export function stage(choose) {
     moving.replaceChildren(...parts)
     for (const [i, g] of discs.entries()) dress(g, state.node(i + 1), has.get(i + 1), view, disc)
     above.replaceChildren(
-      ...asked.map((q) => counter(q, total, disc)),
+      ...asked.filter((q) => isCounted(q, state)).map((q) => counter(q, total, disc)),
       ...(asked.length ? asked.map((q) => client(q, clients.get(q.id) ?? [0, 0])) : [nobody()]),
       ...tokens,
     )
@@ -183,7 +183,7 @@ function token(m, looks, at) {
 }
 
 /** What is said under a node. @param {Peer} node @param {View} view */
-function notes(node, { state, layer }) {
+function notes(node, { state, key, layer }) {
   const up = node.is === 'up'
   const doubts = state.nodes.filter(
     (o) => o.id && o.id !== node.id && o.is === 'up' && (o.believes[node.id] ?? 'alive') !== 'alive',
@@ -199,6 +199,8 @@ function notes(node, { state, layer }) {
         : node.leader
           ? `follows ${node.leader}`
           : 'no leader'),
+    { candidate: 'taking over', serving: 'sequencer' }[node.role],
+    node.pending?.key === key && `batch ${node.pending.batch} pending`,
     node.slow > 0 && 'slow disk',
     node.offset !== 0 && `clock ${node.offset > 0 ? '+' : '−'}${span(Math.abs(node.offset))}`,
     node.hints.length &&
@@ -248,7 +250,7 @@ function dress(g, node, mine, view, disc) {
   // Below the disc; at the uppermost beside it, where no client is.
   const [x, y] = seat(node.id, total)
   const top = Math.abs(x) < 20 && y < 0
-  const below = disc + (state.asking(key).some((q) => q.by === node.id) ? 44 : 19)
+  const below = disc + (state.asking(key).some((q) => q.by === node.id && isCounted(q, state)) ? 44 : 19)
   parts.push(
     ...said.map((note, i) =>
       s(
@@ -260,6 +262,9 @@ function dress(g, node, mine, view, disc) {
   )
   g.replaceChildren(...parts)
 }
+
+/** Whether the client's node counts the replicas. For the writes of a database, the sequencer does. @param {Asked} q @param {State} state */
+const isCounted = (q, state) => state.cluster.db === undefined || q.op === 'get'
 
 /** The coordinator counts. The bar stands where it is enough. @param {Asked} q @param {number} total @param {number} disc */
 function counter(q, total, disc) {

@@ -7,11 +7,12 @@
  */
 
 /**
- * A node at one moment. `is`: up, down, paused or absent; `offset` and `slow` in milliseconds.
+ * A node at one moment. `is`: up, down, paused or absent; `offset` and `slow` in milliseconds;
+ * `role`: candidate or serving, for a sequencer; `pending`: the batch that it has accepted and not applied.
  * @typedef {{
  *   id: number, is: string, slow: number, offset: number, holds: Map<string, Stored>, hints: {for: number, key: string}[],
  *   believes: Record<number, string>, term: number, leader: number, epoch: number, settled: number,
- *   syncs: {from: number, to: number}[],
+ *   syncs: {from: number, to: number}[], role: string, pending: {batch: number, key: string} | null,
  * }} Peer
  */
 
@@ -32,6 +33,8 @@ const newcomer = (id, cluster) => ({
   epoch: cluster.epoch ?? 0,
   settled: 0,
   syncs: [],
+  role: '',
+  pending: null,
 })
 
 export class State {
@@ -133,6 +136,14 @@ const APPLY = {
   done: (x, e) => change(x, e, () => ({ outcome: e.outcome, result: e.record, reply: e.reply, ended: e.at })),
   holds: (x, e) => {
     x.node(e.node).holds.set(e.key, { ...e.record, since: e.at })
+    if (e.how === 'batch') x.node(e.node).pending = null
+  },
+  sequencer: (x, e) => {
+    if (e.is === 'serving') for (const node of x.nodes) node.role = ''
+    x.node(e.node).role = e.is
+  },
+  batch: (x, e) => {
+    if (e.is === 'pending') x.node(e.node).pending = e.record ? { batch: e.batch, key: e.key } : null
   },
   had: (x, e) => {
     if (e.record) x.node(e.node).holds.set(e.key, e.record)
@@ -152,7 +163,7 @@ const APPLY = {
     }
   },
   node: (x, e) => {
-    Object.assign(x.node(e.node), { is: e.is, syncs: [] })
+    Object.assign(x.node(e.node), { is: e.is, syncs: [] }, e.is === 'down' && { role: '' })
   },
   disk: (x, e) => {
     x.node(e.node).slow = e.slow

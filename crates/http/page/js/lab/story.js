@@ -64,6 +64,26 @@ const COUNTS = {
   accepted: (e) => `${Node(e.from)} accepts the proposal`,
 }
 
+/** A batch with what it writes. @param {Happening} e */
+const batch = (e) => `batch ${e.batch} (${e.record ? name(e.record) : 'no change of this key'})`
+
+/** What happens to a batch. @type {Record<string, (e: Happening) => string>} */
+const BATCHES = {
+  proposed: (e) => `${Node(e.node)}, the sequencer, sends ${batch(e)} to the replicas.`,
+  adopted: (e) => `${Node(e.node)} cannot tell whether ${batch(e)} was committed, and proposes it again.`,
+  pending: (e) => `${Node(e.node)} accepts batch ${e.batch}, and keeps it on disk as pending.`,
+  committed: (e) => `A majority has accepted batch ${e.batch}. ${Node(e.node)} announces the commit.`,
+}
+
+/** What happens to a command for the sequencer. @type {Record<string, (e: Happening) => string>} */
+const COMMANDS = {
+  sent: (e) => `${Node(e.node)} forwards the request as command ${e.command} to node ${e.sequencer}.`,
+  resent: (e) =>
+    `${Node(e.node)} has no answer to command ${e.command}, and resends it to node ${e.sequencer}.`,
+  repeated: (e) =>
+    `${Node(e.sequencer)} finds the answer to command ${e.command} in the batch, and does not run it again.`,
+}
+
 /** @type {Record<string, (e: any) => string | null>} */
 const TELL = {
   request: (e) => `A client ${ASKS[e.op]?.(e) ?? e.op} through node ${e.by}.`,
@@ -74,6 +94,7 @@ const TELL = {
       repair: `Read repair: node ${e.node} stores ${name(e.record)}.`,
       hint: `Hinted handoff: node ${e.node} stores ${name(e.record)}.`,
       sync: `Anti-entropy: node ${e.node} stores ${name(e.record)}.`,
+      batch: `${Node(e.node)} applies the committed batch, and stores ${name(e.record)}.`,
       copy: `Node ${e.node} has copied ${name(e.record)}.`,
     })[/** @type {string} */ (e.how)] ?? `${Node(e.node)} has ${name(e.record)} on disk.`,
   older: (e) =>
@@ -91,6 +112,14 @@ const TELL = {
   disagree: (e) =>
     `The answers differ. Read repair sends the newest version, ${name(e.record)}, to ${nodes(e.behind)}.`,
   vote: (e) => `Node ${e.node} starts a Paxos round as the proposer.`,
+  sequencer: (e) =>
+    e.is === 'serving'
+      ? `${Node(e.node)} is the sequencer.`
+      : `${Node(e.node)} begins a takeover: it asks the replicas to promise a higher ballot.`,
+  promised: (e) =>
+    `${Node(e.node)} promises to reject lower ballots${e.pending ? `, and reports batch ${e.pending} as pending` : ''}.`,
+  batch: (e) => BATCHES[e.is]?.(e) ?? null,
+  forward: (e) => COMMANDS[e.is]?.(e) ?? null,
   done: (e) => `The client at node ${e.by} receives: ${heard(e)}.`,
   hint: (e) =>
     ({

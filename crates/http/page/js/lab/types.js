@@ -12,7 +12,7 @@
 
 /**
  * All that a run follows from.
- * @typedef {{seed: number, nodes: number, n: number, r: number, w: number, acts: Act[]}} Recipe
+ * @typedef {{seed: number, nodes: number, n: number, r: number, w: number, db?: number, acts: Act[]}} Recipe
  */
 
 /** A request of a client, as far as it has come. @typedef {{id: string, op: string, key: string, value?: string, by: number, need: number, of: number, replicas: number[], at: number, got: number, from: number[], record?: Stored | null, outcome: string | null, ended: number | null, result?: Stored | null, reply?: string, votes: boolean}} Asked */
