@@ -121,7 +121,7 @@ pub enum Op {
     Count {
         /// The partition.
         partition: PartitionId,
-        /// Only keys that begin so.
+        /// Only keys that begin so. Empty: the keys of the Cluster port, which are in no database.
         prefix: Bytes,
     },
     /// Delete all keys of a database in one step. It needs feature level 11.

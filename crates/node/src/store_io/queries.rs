@@ -1,7 +1,7 @@
 //! Questions for the store's reader, which any thread may answer.
 
 use bytes::Bytes;
-use mds_commands::database::{database_of, prefix, slot_of_database};
+use mds_commands::database::{LIBRARIES, database_of, prefix, slot_of_database};
 use mds_protocol::sequence::Commits;
 use mds_storage::pace::Pace;
 use mds_storage::store::{Lookup, StoreError, StoreReader};
@@ -195,7 +195,11 @@ pub fn read(
             wall_ms,
         } => {
             let flushes = Flushes::in_partition(reader, *partition);
-            let census = reader.census(*partition, prefix, *wall_ms, &|it| flushes.hide(it))?;
+            let is_hidden = |it: &Record| match prefix.is_empty() {
+                true => database_of(&it.key).is_some() || it.key == LIBRARIES,
+                false => flushes.hide(it),
+            };
+            let census = reader.census(*partition, prefix, *wall_ms, &is_hidden)?;
             Ok(ReadAnswer::Count(census))
         }
     }

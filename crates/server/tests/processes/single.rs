@@ -45,6 +45,25 @@ fn scripts_and_listeners_are_known_at_all_nodes_also_after_a_restart() {
 }
 
 #[test]
+fn the_cluster_port_counts_only_its_own_keys() {
+    let lab = voting("counts");
+    let library = "#!lua name=one\nredis.register_function('one', function() return 1 end)";
+    let mut single = connect(&lab, 1);
+    assert_eq!(single.call(&["SET", "job", "1"]).unwrap(), "+OK");
+    assert_eq!(single.call(&["FUNCTION", "LOAD", library]).unwrap(), "one");
+    let mut cluster = Client::connect(lab.resp_port(1)).unwrap();
+    assert_eq!(cluster.call(&["SET", "own", "1"]).unwrap(), "+OK");
+    lab.wait_equal();
+    assert_eq!(cluster.call(&["DBSIZE"]).unwrap(), ":1");
+    assert_eq!(single.call(&["DBSIZE"]).unwrap(), ":1");
+    lab.wait_until("INFO counts one key", || {
+        let info = cluster.call(&["INFO", "keyspace"]).unwrap();
+        info.contains("db0:keys=1,")
+    });
+    lab.stop();
+}
+
+#[test]
 fn a_bound_is_agreed_on_outlasts_a_restart_and_is_kept() {
     let lab = voting("bounds");
     for (path, body, status) in [

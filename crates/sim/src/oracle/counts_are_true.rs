@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use mds_commands::database::database_of;
 use mds_types::slot::partition_of;
 use mds_types::{Body, ClusterConfig, Record, Version};
 
@@ -32,7 +33,9 @@ pub(super) fn check(
     config: &ClusterConfig,
 ) -> Vec<Broken> {
     let mut newest: BTreeMap<&Bytes, &Record> = BTreeMap::new();
-    for record in replicas.iter().flatten() {
+    // A partition's count leaves out the keys of databases.
+    let records = replicas.iter().flatten();
+    for record in records.filter(|record| database_of(&record.key).is_none()) {
         let held = newest.entry(&record.key).or_insert(record);
         if record.version > held.version {
             *held = record;
