@@ -74,6 +74,9 @@ pub struct NodeHealth {
     /// Since when it has been unreachable, milliseconds since 1970, if that is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub down_since_ms: Option<u64>,
+    /// `host:port` of its single-Redis port, if it has reported one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub single: Option<String>,
     /// Hints that other nodes store for it.
     pub missed_writes: u64,
     /// Whether it may be restarted now.

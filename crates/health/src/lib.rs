@@ -51,6 +51,7 @@ pub fn assess(view: &ClusterView, layout: &Layout, answers: &BTreeMap<NodeId, An
         label: node.label.clone(),
         state: node.state(),
         down_since_ms: node.down_since_ms(),
+        single: node.report().and_then(|report| report.single.clone()),
         missed_writes: node.missed_writes,
         restart,
     });

@@ -26,6 +26,8 @@ pub struct Report {
     pub ready: bool,
     /// The text of its `/ready`.
     pub reason: String,
+    /// `host:port` of its single-Redis port, if it has one.
+    pub single: Option<String>,
     /// What makes requests fail there, by the kinds of the metric `trouble`.
     pub troubles: Vec<String>,
     /// The version of the ring that it knows.

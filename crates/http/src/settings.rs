@@ -13,6 +13,8 @@ use super::simulate::Simulator;
 pub struct Settings {
     /// What the node says of itself to others: browsers may know it by these addresses.
     pub info: MemberInfo,
+    /// `host:port` of the node's single-Redis port, if it has one.
+    pub single_addr: Option<String>,
     /// Peer addresses that the node finds its cluster by.
     pub seeds: Vec<String>,
     /// Further names that browsers reach this front-end by.
@@ -39,6 +41,7 @@ impl Default for Settings {
     fn default() -> Settings {
         Settings {
             info: MemberInfo::default(),
+            single_addr: None,
             seeds: Vec::new(),
             further_names: Vec::new(),
             request_timeout_ms: 2_000,

@@ -31,8 +31,19 @@ impl From<Effective> for Settings {
         let fields = config_fields(&effective);
         let config = effective.config;
         let protection = crate::serve::protection(&config);
+        let info = config.member_info();
+        let single_addr = config
+            .single_addr()
+            .map(|addr| match addr.starts_with(':') {
+                true => {
+                    let host = info.resp_addr.rsplit_once(':').unwrap_or_default().0;
+                    format!("{host}{addr}")
+                }
+                false => addr,
+            });
         Settings {
-            info: config.member_info(),
+            info,
+            single_addr,
             seeds: config.seeds,
             further_names: config.http_names,
             request_timeout_ms: config.request_timeout_ms,

@@ -16,6 +16,7 @@ const SAMPLES = 60 // kept for the small curves, one for each document
  * @property {number} weight
  * @property {string} http
  * @property {string} resp
+ * @property {string | null} single its single-Redis port; null if it has not reported one
  * @property {string} peer
  * @property {number} boot
  * @property {string | null} version null if it has not reported one
@@ -153,6 +154,7 @@ export function model(document, history) {
       silent: here && !told,
       boot: status?.boot ?? m.boot,
       version: status?.version ?? null,
+      single: status?.single ?? null,
       ready: said?.state === 'serving',
       restart: said?.restart ?? null,
       raft: status?.raft ?? null,

@@ -93,6 +93,7 @@ function facts(node, disk) {
           node.http &&
           h('a', { href: `${location.protocol}//${node.http}/`, rel: 'noreferrer' }, node.http),
       ),
+      fact('Single-Redis port', code(node.single)),
       fact('Redis Cluster port', code(node.resp)),
       fact('Peer address', code(node.peer)),
       fact('Version', versionOf(node)),

@@ -101,6 +101,7 @@ pub(super) fn portrait(app: &App, times: &mut Times, now_ms: u64) -> Value {
             },
             "boot": view.my_boot,
             "version": env!("CARGO_PKG_VERSION"),
+            "single": app.settings.single_addr,
             "numbers": numbers,
         },
         "epochs": epochs,

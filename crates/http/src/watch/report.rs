@@ -24,6 +24,7 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
     Some(Report {
         ready: status["ready"].as_bool()?,
         reason: status["reason"].as_str()?.to_owned(),
+        single: status["single"].as_str().map(str::to_owned),
         troubles: troubles.map(str::to_owned).collect(),
         ring_version: status["ring_version"].as_u64()?,
         leader: id(&status["raft"]["leader"]),

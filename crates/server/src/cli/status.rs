@@ -76,8 +76,8 @@ pub(super) fn status(StatusArgs { wide, node: args }: &StatusArgs) -> Result<Exi
     let health = health.ok();
     // What stands further right in this order is left out first.
     let heads = [
-        "node", "alive", "stage", "raft", "restart", "http", "redis", "zone", "id", "weight",
-        "starts",
+        "node", "alive", "stage", "raft", "restart", "single", "http", "redis", "zone", "id",
+        "weight", "starts",
     ];
     let mut members = Vec::from_iter(&status.members);
     members.sort_by_key(|member| output::name_order(&member.name));
@@ -150,6 +150,8 @@ fn row(status: &StatusBody, health: Option<&Health>, member: &MemberBody) -> Vec
         member.stage.clone(),
         raft.to_owned(),
         restart.to_owned(),
+        node.and_then(|node| node.single.clone())
+            .unwrap_or_default(),
         member.http.clone(),
         member.resp.clone(),
         member.zone.clone(),

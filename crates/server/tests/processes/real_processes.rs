@@ -233,6 +233,13 @@ fn a_full_cycle_of_stop_and_start_keeps_everything_and_sigterm_ends_a_node_in_ti
 }
 
 #[test]
+fn config_fits_a_pager() {
+    let (code, said) = mydatastore(&["config"]);
+    let widest = said.lines().map(|line| line.chars().count()).max();
+    assert_eq!((code, widest), (0, Some(100)));
+}
+
+#[test]
 fn the_command_line_talks_to_a_cluster() {
     let lab = Lab::start("cli");
     let node = format!("127.0.0.1:{}", lab.http_port(2));

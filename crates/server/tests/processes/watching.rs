@@ -118,6 +118,11 @@ fn status_tells_of_a_killed_node_at_once_and_its_advice_replaces_a_lost_disk() {
     let status = |node| String::from_utf8(lab.client(&[node], &["status"]).stdout).unwrap();
     let is_well = || status(1).starts_with("all is well: 3 nodes are serving\n");
     lab.wait_until("all is well", is_well);
+    let said = status(1);
+    for node in 1..=3 {
+        let single = format!(" 127.0.0.1:{} ", lab.resp_port(node) - 1_000);
+        assert!(said.contains(&single), "{said}");
+    }
 
     lab.act("wipe-node", 3);
     let said = status(1);

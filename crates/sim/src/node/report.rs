@@ -28,6 +28,7 @@ pub(super) fn report(
     Report {
         ready: condition.is_ready(),
         reason: condition.to_string(),
+        single: None,
         troubles: troubles.map(|it| it.kind().to_owned()).collect(),
         ring_version: view.topology.version.0,
         leader: view.raft.leader,
