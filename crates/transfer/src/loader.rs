@@ -38,8 +38,8 @@ const BATCH_BYTES_MAX: usize = 512 * 1024;
 /// Failures do not make batches smaller than this: a small one does not fail because of its size.
 const RETRIED_COMMANDS_MIN: usize = 128;
 
-/// A request gets no further batch once it has this many bytes or commands. Each key of a batch
-/// takes one of the 16,384 promises that a replica can hold.
+/// The most that a request has, unless it is a single batch. Each key of a batch takes one of the
+/// 16,384 promises that a replica can hold.
 const REQUEST_BYTES: usize = 4 * 1024 * 1024;
 const REQUEST_COMMANDS: usize = 2_000;
 
@@ -200,12 +200,12 @@ impl<'a> Loader<'a> {
             };
             for id in ids.take(ITEMS_MAX) {
                 let (batch, count, its_bytes) = self.batch(*id);
-                sent.push((*id, count));
-                batches.push((id.0, batch));
                 (bytes, commands) = (bytes + its_bytes, commands + count);
-                if bytes >= REQUEST_BYTES || commands >= REQUEST_COMMANDS {
+                if !sent.is_empty() && (bytes > REQUEST_BYTES || commands > REQUEST_COMMANDS) {
                     break;
                 }
+                sent.push((*id, count));
+                batches.push((id.0, batch));
             }
             if sent.is_empty() {
                 return Ok(());

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Keyspace, Page};
 
-/// The longest body of a request. It has room for the largest element beside a full request.
-pub const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The longest body of a request. It has room for a batch with the largest value.
+pub const BODY_BYTES_MAX: usize = mds_types::limits::FRAME_BYTES_MAX;
 
 /// The most batches in one request, and the most keys that one request reads.
 pub const ITEMS_MAX: usize = 256;

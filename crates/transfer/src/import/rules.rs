@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Keyspace, Obstacle, Skip, Slots};
 
-/// The longest element. A round writes it beside a marker and pages, in at most 8 MiB and a little.
+/// The longest element. A round may have to write it together with its neighbour, in 16 MiB.
 const ELEMENT_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Which databases of a source go where.

@@ -15,7 +15,7 @@ use mds_types::limits::FRAME_BYTES_MAX;
 use mds_types::{Body, Record, Version, planted};
 
 use super::Context;
-use super::evaluate::{Change, DryRun, Evaluation, Evaluator, Ran, Replies};
+use super::evaluate::{Change, DryRun, Evaluation, Evaluator, Program, Ran, Replies};
 use super::prepare::Preparing;
 use super::recover::Earlier;
 use super::round::Round;
@@ -52,6 +52,19 @@ pub(super) fn too_large(bytes: usize, limit: usize) -> RequestError {
 }
 
 impl Round {
+    /// A load writes a marker beside a value that a client could write alone, so its single
+    /// commands get all the room. No round joins the intents of two of its lanes.
+    fn produced_bytes_max(&self) -> usize {
+        let batch = match self.batch() {
+            [only] => only.program().and_then(Program::load),
+            _ => None,
+        };
+        match batch.is_some_and(|it| it.commands.len() == 1) {
+            true => MULTI_KEY_BYTES_MAX,
+            false => PRODUCED_BYTES_MAX,
+        }
+    }
+
     /// `is_waiting`: more promises may arrive. `ran`: the result of a worker thread, computed from
     /// exactly these promises.
     pub(super) fn decide(
@@ -136,7 +149,7 @@ impl Round {
             return unchanged(evaluation.replies);
         }
         if self.keys.len() > 1 {
-            if let Err(error) = check_size(&evaluation.changes, &found) {
+            if let Err(error) = check_size(&evaluation.changes, &found, self.produced_bytes_max()) {
                 return Decision::Refuse(error);
             }
             let copies = copies(&evaluation.changes);
@@ -147,14 +160,18 @@ impl Round {
 }
 
 /// Checks the limits of a result on several keys.
-fn check_size(changes: &[Change], found: &[Option<&Record>]) -> Result<(), RequestError> {
+fn check_size(
+    changes: &[Change],
+    found: &[Option<&Record>],
+    produced_max: usize,
+) -> Result<(), RequestError> {
     let bytes = changes.iter().map(|change| match &change.body {
         Body::Value(bytes) | Body::Collection(_, bytes) => bytes.len(),
         Body::Tombstone => 0,
     });
     let bytes: usize = bytes.sum();
-    if bytes > PRODUCED_BYTES_MAX {
-        return Err(too_large(bytes, PRODUCED_BYTES_MAX));
+    if bytes > produced_max {
+        return Err(too_large(bytes, produced_max));
     }
     // A round that resolves this one's intent has to write the unchanged keys too.
     let mut unchanged = found.to_vec();

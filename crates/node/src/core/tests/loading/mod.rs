@@ -108,6 +108,30 @@ fn only_the_load_is_served_in_its_keyspaces() {
     assert!(ask(get, None).is_ok());
 }
 
+#[test]
+fn a_single_command_of_a_load_can_write_the_largest_value() {
+    let nodes = Nodes::new();
+    let session = begin(&nodes, None).unwrap();
+    let value = Bytes::from(vec![0; VALUE_BYTES_MAX - 1_000]);
+    let batch = LoadBatch {
+        load: session.id(),
+        marker: marker_key(slot_of(b"k"), 0),
+        step: Some((0, 1)),
+        commands: vec![Program::builtin(["RPUSH".into(), "k".into(), value])],
+    };
+    let answer = nodes.world().ask(1, op_of(None, &batch), Some(batch.load));
+    assert!(
+        matches!(
+            answer,
+            Ok(Outcome::Updated {
+                reply: Reply::Ok,
+                ..
+            })
+        ),
+        "{answer:?}"
+    );
+}
+
 /// Counters that are wrong, because their keys expired or were evicted between two commands.
 fn expired_early() -> usize {
     let is_wrong = |keyspace: &Keyspace| {
