@@ -378,6 +378,11 @@ impl Mutation {
                 // `crates/node/src/core/anti_entropy/full_repair/tests.rs` has this one. It needs
                 // a replica that was excluded from a ring change and has also lost its index.
                 | Mutation::FullRepairKeepsDeleted
+                // `crates/node/src/core/tests/loading/mod.rs` has these.
+                | Mutation::MarkerWrittenApart
+                | Mutation::SweepWhileLoading
+                | Mutation::ExpiryWhileLoading
+                | Mutation::LoadKeepsOldEpochs
                 // `crates/resp/src/tests/planted.rs` has these.
                 | Mutation::LooksOnce
                 | Mutation::WatchSeesNoVersion
