@@ -6,10 +6,11 @@
 //! 2. A cut-over that fails leaves the source writable and the import running, unless it may have
 //!    taken effect.
 
+use bytes::Bytes;
 use mds_exec::Libraries;
 
 use crate::error::refuse;
-use crate::redis::{Master, Reply};
+use crate::redis::{Master, Reply, channel};
 use crate::verify::{Report, Verifier};
 use crate::{Error, Result, Session, Stage};
 
@@ -17,6 +18,9 @@ use crate::{Error, Result, Session, Stage};
 /// written faster than it is loaded would otherwise keep a command, or a fence, waiting for ever.
 const POLL_MS: u64 = 10;
 const WAIT_MS_MAX: u64 = 30_000;
+
+/// A barrier is published again at this poll, because the follower may have been reconnecting.
+const POLLS_PER_BARRIER: u64 = 50;
 
 /// A source without a fence must have no writes for this long, in one of so many tries. Its pings
 /// to replicas look like writes.
@@ -37,7 +41,7 @@ const FENCE: [(&str, &str); 2] = [
 pub struct Options {
     /// Whether the source is made to refuse writes. Otherwise its writers must have stopped.
     pub fences: bool,
-    /// Whether all keys are compared. Otherwise a sample is.
+    /// Whether all keys are compared. Otherwise a sample is, if the import is a replica.
     pub compares_all: bool,
 }
 
@@ -65,7 +69,8 @@ pub fn check_source(session: &Session<'_>, masters: &mut [Master]) -> Result<()>
     let mut is_same = note.links.len() == masters.len();
     for (link, master) in note.links.iter().zip(masters) {
         let replication = master.replication()?;
-        is_same &= replication.is_master && replication.ids.contains(&link.replication_id);
+        let id = link.replication_id.as_ref();
+        is_same &= replication.is_master && id.is_none_or(|id| replication.ids.contains(id));
         is_same &= link.slots == master.slots;
     }
     match is_same {
@@ -78,36 +83,71 @@ pub fn check_source(session: &Session<'_>, masters: &mut [Master]) -> Result<()>
     }
 }
 
-/// Waits until the import has all that a master has now, and returns the master's offset.
-pub(crate) fn catch_up(session: &Session<'_>, link: usize, master: &mut Master) -> Result<u64> {
-    let (cluster, wanted) = (session.records().cluster, master.replication()?.offset);
+/// Whether an import follows by notifications, and not as a replica.
+pub(crate) fn is_rescanned(session: &Session<'_>) -> bool {
+    (session.note().links.iter()).any(|link| link.replication_id.is_none())
+}
+
+/// Waits until the import has all that a master has now. If it follows by notifications, that
+/// includes the present values of these keys.
+pub(crate) fn catch_up(
+    session: &Session<'_>,
+    link: usize,
+    master: &mut Master,
+    (database, keys): (u64, &[Bytes]),
+) -> Result<()> {
+    let cluster = session.records().cluster;
+    let reached = || Ok::<_, Error>(session.checkpoint(link as u16)?.map(|it| it.offset));
+    let channel = is_rescanned(session).then(|| channel(session.id(), link));
+    let wanted = match &channel {
+        None => master.replication()?.offset,
+        Some(channel) => {
+            master.name_keys(channel, database, keys)?;
+            master.next_barrier(reached()?.unwrap_or(0))?
+        }
+    };
     let until_ms = cluster.now_ms() + WAIT_MS_MAX;
-    loop {
-        let offset = session.checkpoint(link as u16)?.map(|it| it.offset);
+    for poll in 0.. {
+        if let Some(channel) = channel.as_ref().filter(|_| poll % POLLS_PER_BARRIER == 0) {
+            master.publish_barrier(channel, wanted)?;
+        }
+        let offset = reached()?;
         if offset >= Some(wanted) {
-            return Ok(wanted);
+            break;
         }
         if cluster.now_ms() > until_ms {
+            let lag = match channel {
+                None => format!("{} bytes ", wanted - offset.unwrap_or(0)),
+                Some(_) => String::new(),
+            };
             return Err(Error::Unavailable(format!(
-                "the import is still {} bytes behind {}: check that `import --follow` is running, \
-                 and try again when it has caught up",
-                wanted - offset.unwrap_or(0),
+                "the import is still {lag}behind {}: check that `import --follow` is running, and \
+                 try again when it has caught up",
                 master.connection.address
             )));
         }
         cluster.pause(POLL_MS);
     }
+    Ok(())
 }
 
-fn catch_up_all(session: &Session<'_>, masters: &mut [Master]) -> Result<Vec<u64>> {
-    let masters = masters.iter_mut().enumerate();
-    masters
-        .map(|(link, master)| catch_up(session, link, master))
-        .collect()
+fn catch_up_all(session: &Session<'_>, masters: &mut [Master]) -> Result<()> {
+    let mut masters = masters.iter_mut().enumerate();
+    masters.try_for_each(|(link, master)| catch_up(session, link, master, (0, &[])))
+}
+
+/// Figures of each master that change when it is written.
+fn activity(session: &Session<'_>, masters: &mut [Master]) -> Result<Vec<Vec<String>>> {
+    let of = |master: &mut Master| match is_rescanned(session) {
+        true => master.write_counts(),
+        // The offset moves only while a server has replicas.
+        false => Ok(vec![master.replication()?.offset.to_string()]),
+    };
+    masters.iter_mut().map(of).collect()
 }
 
 /// Makes a master refuse writes, and adds the commands that undo that.
-fn fence(master: &mut Master, undo: &mut Vec<[bytes::Bytes; 4]>) -> Result<()> {
+fn fence(master: &mut Master, undo: &mut Vec<[Bytes; 4]>) -> Result<()> {
     for (name, value) in FENCE {
         let reply = master.connection.call(&["CONFIG", "GET", name])?;
         let Some(old) = reply.elements().get(1).map(Reply::text) else {
@@ -160,7 +200,7 @@ pub fn finish(session: Session<'_>, masters: &mut [Master], options: Options) ->
     Ok(Finished { report, pause_ms })
 }
 
-fn unfence(masters: &mut [Master], undo: &[Vec<[bytes::Bytes; 4]>], error: Error) -> Error {
+fn unfence(masters: &mut [Master], undo: &[Vec<[Bytes; 4]>], error: Error) -> Error {
     let mut fenced = Vec::new();
     for (master, commands) in masters.iter_mut().zip(undo) {
         if commands
@@ -182,10 +222,11 @@ fn unfence(masters: &mut [Master], undo: &[Vec<[bytes::Bytes; 4]>], error: Error
 /// Compares, once the import has all writes of the source.
 fn compare(session: &Session<'_>, masters: &mut [Master], options: Options) -> Result<Report> {
     for _ in 0..QUIET_TRIES {
-        let offsets = catch_up_all(session, masters)?;
+        let before = activity(session, masters)?;
+        catch_up_all(session, masters)?;
         let (records, mapping) = (session.records(), session.note().mapping);
         let mut verifier = Verifier::new(records, Some(session), mapping, masters);
-        match options.compares_all {
+        match options.compares_all || is_rescanned(session) {
             true => verifier.compare_all(&mut |_| ())?,
             false => verifier.compare_sample(SAMPLE_KEYS)?,
         }
@@ -196,13 +237,15 @@ fn compare(session: &Session<'_>, masters: &mut [Master], options: Options) -> R
                 "{count} keys differ from the source, such as {first}"
             ));
         }
+        if is_rescanned(session) && report.changing.count > 0 {
+            continue;
+        }
         // Behind a fence only expired keys are deleted, and they expire here too.
         if options.fences {
             return Ok(report);
         }
         records.cluster.pause(QUIET_MS);
-        let later = masters.iter_mut().map(|it| Ok(it.replication()?.offset));
-        if later.collect::<Result<Vec<_>>>()? == offsets {
+        if activity(session, masters)? == before {
             return Ok(report);
         }
     }

@@ -10,6 +10,7 @@
 //! | [`redis`] | a running Redis: as a source, as a master, as a target |
 //! | `import/` | keys and replayed commands become the commands of a load |
 //! | `loader.rs`, `session.rs` | those commands take effect exactly once, in closed keyspaces |
+//! | [`rescan`] | following a master by its keyspace notifications |
 //! | [`export`] | stored records become keys in pieces |
 //! | [`verify`], [`cutover`] | comparing with the source, and the end of a followed import |
 //! | [`backup`] | the files of backups, and writing, checking and restoring them |
@@ -32,6 +33,7 @@ mod obstacle;
 mod output;
 pub mod rdb;
 pub mod redis;
+pub mod rescan;
 mod session;
 #[cfg(test)]
 mod tests;

@@ -81,8 +81,8 @@ impl Slots {
 /// A master that is followed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Link {
-    /// The ID of its replication stream.
-    pub replication_id: String,
+    /// The ID of its replication stream. `None` if it is followed by its notifications.
+    pub replication_id: Option<String>,
     /// Its slots.
     pub slots: Slots,
 }
@@ -90,7 +90,7 @@ pub struct Link {
 /// How much of a master's replication stream has taken effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Checkpoint {
-    /// The offset behind the last command.
+    /// The offset behind the last command, or without a stream the last barrier.
     pub offset: u64,
     /// The database that is selected there.
     pub database: u64,
@@ -356,6 +356,16 @@ impl<'a> Session<'a> {
     pub fn restart(&mut self) -> Result<()> {
         self.enter(Stage::Emptying, true)?;
         self.start_loading()
+    }
+
+    /// Keeps the imported keys, and makes all markers count as zero. It is for loaders whose
+    /// commands may be repeated, and are not the same each time.
+    ///
+    /// # Errors
+    /// As [`Session::restart`].
+    pub fn take_over(&mut self) -> Result<()> {
+        self.note.links.clear();
+        self.enter(Stage::Loading, true)
     }
 
     /// Records that the snapshots of these masters are loaded.

@@ -3,6 +3,9 @@
 //! The source may be written meanwhile. A key that differs is read there again, and here once the
 //! import has passed the source's offset of that moment. It counts as different only if both sides
 //! stayed the same in all these looks, and as changing otherwise.
+//!
+//! An import that follows by notifications hears nothing of some writes. It is therefore told to
+//! read each key that differs again, and each stream, whose deliveries are not compared.
 
 use std::ops::ControlFlow;
 
@@ -15,7 +18,7 @@ use crate::cluster::{scan_keyspace, stored_key};
 use crate::digest::{Digest, Summary};
 use crate::error::shown;
 use crate::export::{Read, Reader};
-use crate::redis::{Master, Reply};
+use crate::redis::Master;
 use crate::{Key, Keyspace, Kind, Live, Mapping, Records, Result, Rules, Session, cutover, rdb};
 
 /// How often a key that differs is looked at.
@@ -179,20 +182,7 @@ impl<'a> Verifier<'a> {
         let live = page.iter().filter(|record| record.is_visible_key(now_ms));
         let keys: Vec<Bytes> = live.map(|record| client_key(&record.key)).collect();
         for index in 0..self.masters.len() {
-            let master = &mut self.masters[index];
-            let own: Vec<&Bytes> = keys.iter().filter(|key| master.slots.hold(key)).collect();
-            if own.is_empty() {
-                continue;
-            }
-            master.select(database)?;
-            own.iter()
-                .for_each(|key| master.connection.send(&[b"EXISTS", &key[..]]));
-            let mut missing = Vec::new();
-            for key in own {
-                if master.connection.success("EXISTS")? == Reply::Integer(0) {
-                    missing.push(key.clone());
-                }
-            }
+            let missing = self.masters[index].missing(database, keys.iter().cloned())?;
             self.compare(index, database, missing)?;
         }
         Ok(())
@@ -211,13 +201,15 @@ impl<'a> Verifier<'a> {
         };
         // For each key that differs: the first look at it, and whether all others were the same.
         let mut suspects: Vec<((Seen, Seen), bool)> = Vec::new();
+        let is_rescanned = self.session.is_some_and(cutover::is_rescanned);
         for look in 0..LOOKS {
             if keys.is_empty() {
                 return Ok(());
             }
             let in_source = self.read_source(master, database, &keys)?;
             if let Some(session) = self.session.filter(|_| look > 0) {
-                cutover::catch_up(session, master, &mut self.masters[master])?;
+                let suspects = (database, &keys[..]);
+                cutover::catch_up(session, master, &mut self.masters[master], suspects)?;
             }
             let is_exact = self.masters[master].has_exact_expiry()?;
             let in_target = self.read_target(keyspace, &keys)?;
@@ -227,7 +219,11 @@ impl<'a> Verifier<'a> {
                 .zip(in_source.into_iter().zip(in_target))
             {
                 let both = (rounded(both.0, is_exact), rounded(both.1, is_exact));
-                let (first, is_steady) = earlier.next().unwrap_or((both, true));
+                let earlier = earlier.next().filter(|_| !is_rescanned || look > 1);
+                let (first, is_steady) = earlier.unwrap_or((both, true));
+                let is_stream =
+                    matches!(both.0, Seen::Present(it) if it.kind == Kind::Stream.name());
+                let is_due = is_rescanned && look == 0 && is_stream;
                 match both {
                     (Seen::Unsupported, Seen::Absent) => {
                         self.report
@@ -235,7 +231,7 @@ impl<'a> Verifier<'a> {
                             .add(database, &key, "its type does not exist here");
                     }
                     (Seen::Absent, Seen::Absent) => {}
-                    (source, target) if source == target => self.report.equal += 1,
+                    (source, target) if source == target && !is_due => self.report.equal += 1,
                     (_, target) => {
                         suspects.push((
                             first,

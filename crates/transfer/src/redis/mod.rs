@@ -5,13 +5,17 @@
 //! | `protocol.rs` | commands and replies in RESP 2, on a connection |
 //! | `source.rs` | the masters of a source, and a snapshot of one by `SCAN` |
 //! | `replica.rs` | acting as a replica of one |
+//! | `notifications.rs` | hearing from one which keys have changed |
 //! | `target.rs` | writing keys to one |
 
+mod notifications;
 mod protocol;
 mod replica;
 mod source;
 mod target;
 
+pub use notifications::Notifications;
+pub(crate) use notifications::channel;
 pub use protocol::{Connection, Reply, Socket, read_command};
 pub use replica::{Synced, receive_snapshot, receive_stream, sync};
 pub use source::{Connect, Master, Replication, masters};

@@ -123,6 +123,7 @@ pub struct Connection {
     pub address: String,
     pub(super) socket: BufReader<Box<dyn Socket>>,
     unsent: Vec<u8>,
+    has_failed: bool,
 }
 
 impl Connection {
@@ -132,18 +133,33 @@ impl Connection {
             address,
             socket: BufReader::with_capacity(64 * 1024, socket),
             unsent: Vec::new(),
+            has_failed: false,
         }
     }
 
-    pub(super) fn lost(&self, why: impl std::fmt::Display) -> Error {
+    /// Whether an error has made it useless.
+    pub fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    /// Checks that the server has loaded its data after a restart.
+    ///
+    /// # Errors
+    /// It has not, or the connection has failed.
+    pub fn check_loaded(&mut self) -> Result<()> {
+        self.call(&["EXISTS", ""]).map(drop)
+    }
+
+    pub(super) fn lost(&mut self, why: impl std::fmt::Display) -> Error {
+        self.has_failed = true;
         Error::Unavailable(format!("the connection to {} failed: {why}", self.address))
     }
 
-    pub(super) fn closed(&self) -> Error {
+    pub(super) fn closed(&mut self) -> Error {
         self.lost("the server closed it")
     }
 
-    pub(super) fn failed(&self, error: &std::io::Error) -> Error {
+    pub(super) fn failed(&mut self, error: &std::io::Error) -> Error {
         match error.kind() {
             ErrorKind::WouldBlock | ErrorKind::TimedOut => self.lost("the server did not respond"),
             _ => self.lost(error),
@@ -231,6 +247,7 @@ impl Connection {
     /// The connection or the command has failed.
     pub fn success(&mut self, what: &str) -> Result<Reply> {
         match self.reply()? {
+            Reply::Error(why) if why.starts_with("LOADING") => Err(self.lost(why)),
             Reply::Error(why) => refuse(format!("{} refused {what}: {why}", self.address)),
             reply => Ok(reply),
         }

@@ -119,6 +119,40 @@ impl Master {
         })
     }
 
+    /// Goes on with a new connection to the same server.
+    pub fn reconnect(&mut self, connection: Connection) {
+        (self.connection, self.database) = (connection, 0);
+    }
+
+    /// Figures that change with every write. A server that does not report them has none.
+    pub(crate) fn write_counts(&mut self) -> Result<Vec<String>> {
+        let mut info = info(&mut self.connection, "persistence")?;
+        let names = ["rdb_changes_since_last_save", "rdb_last_save_time"];
+        Ok(names.iter().filter_map(|it| info.remove(*it)).collect())
+    }
+
+    /// Those of these keys that are in its slots, and that it does not have.
+    pub(crate) fn missing(
+        &mut self,
+        database: u64,
+        keys: impl Iterator<Item = Bytes>,
+    ) -> Result<Vec<Bytes>> {
+        let (own, mut missing) = (
+            Vec::from_iter(keys.filter(|it| self.slots.hold(it))),
+            vec![],
+        );
+        if !own.is_empty() {
+            self.select(database)?;
+        }
+        (own.iter()).for_each(|key| self.connection.send(&[b"EXISTS", &key[..]]));
+        for key in own {
+            if self.connection.success("EXISTS")? == Reply::Integer(0) {
+                missing.push(key);
+            }
+        }
+        Ok(missing)
+    }
+
     /// The databases that have keys.
     pub(crate) fn databases(&mut self) -> Result<Vec<u64>> {
         let names = info(&mut self.connection, "keyspace")?.into_keys();

@@ -193,7 +193,7 @@ fn following<'a>(cluster: &'a Fake, commands: &str) -> Session<'a> {
         .unwrap();
     assert_eq!(session.checkpoint(0), Ok(Some(checkpoint)));
     let link = Link {
-        replication_id: "id".to_owned(),
+        replication_id: Some("id".to_owned()),
         slots: Slots::all(),
     };
     session.follow(vec![link]).unwrap();

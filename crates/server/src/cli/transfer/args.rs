@@ -31,7 +31,7 @@ Examples:
   mydatastore import redis://old:6379                a snapshot of a server or a Redis Cluster
 
 Moving from a Redis that keeps serving:
-  mydatastore import redis://old:6379 --follow       leave it running
+  mydatastore import redis://old:6379 --follow       leave it running; add --scan without PSYNC
   mydatastore import verify redis://old:6379
   mydatastore import finish redis://old:6379 --fence then point the clients here";
 
@@ -47,10 +47,11 @@ pub(in crate::cli) struct ImportArgs {
     /// Only read the source, and list what cannot be held; exit with code 1 if there is anything
     #[arg(long, conflicts_with_all = ["follow", "replace"])]
     pub(super) check: bool,
-    /// Keep replaying the server's writes, as its replica, until `import finish`
-    #[arg(long, conflicts_with = "scan")]
+    /// Keep copying the server's writes until `import finish`
+    #[arg(long)]
     pub(super) follow: bool,
-    /// Read the server with SCAN and DUMP, if it forbids PSYNC; stop its writers first
+    /// Read the server with SCAN and DUMP, if it forbids PSYNC. Stop its writers first, or add
+    /// --follow, which then needs keyspace notifications
     #[arg(long)]
     pub(super) scan: bool,
     /// Leave out what cannot be held, if it is of these kinds

@@ -218,8 +218,8 @@ fn take_snapshots(
 
 pub(super) fn forbidden(address: &str, why: &str) -> Error {
     Error::Refused(format!(
-        "{address} refused PSYNC: {why}\nAllow the user +psync +replconf, or stop the writers and \
-         import with --scan"
+        "{address} refused PSYNC: {why}\nAllow the user +psync +replconf, or import with \
+         --scan"
     ))
 }
 

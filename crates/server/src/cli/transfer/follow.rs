@@ -36,7 +36,7 @@ use super::{ImportArgs, in_file, summary};
 use crate::output::{self, Failure};
 
 /// How often a thread that waits looks whether it is to stop.
-const TICK: Duration = Duration::from_millis(250);
+pub(super) const TICK: Duration = Duration::from_millis(250);
 
 /// How often a master hears the checkpoint. It closes a link that is silent.
 const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);
@@ -139,6 +139,10 @@ pub(super) fn import(args: &ImportArgs, server: &Server) -> std::result::Result<
         Ok(()) | Err(Error::Ended) => directory.remove(),
         Err(error) => return Err(unfinished(error).into()),
     }
+    report_end(args, &name)
+}
+
+pub(super) fn report_end(args: &ImportArgs, name: &str) -> std::result::Result<ExitCode, Failure> {
     match args.node.json {
         true => output::json(&json!({ "source": name, "ended": true }))?,
         false => output::line(format!(
@@ -183,6 +187,23 @@ fn follow(
     })
 }
 
+/// Fails if another command has ended the import.
+pub(super) fn check_current(session: &Session<'_>) -> Result<()> {
+    let load = session.records().cluster.state()?.load;
+    // A node that has just started may not know the load. Reading a marker makes sure.
+    if load.is_none_or(|load| load.id != session.id()) {
+        session.checkpoint(0)?;
+    }
+    Ok(())
+}
+
+pub(super) fn say_following(source: &str) {
+    output::note(format!(
+        "following {source}. Leave this running, and in another terminal run `mydatastore import \
+         verify` and `mydatastore import finish` with the same URL"
+    ));
+}
+
 /// Shows the lag, and records when all snapshots are loaded, until a thread or the import ends.
 fn watch(
     session: &mut Session<'_>,
@@ -195,11 +216,7 @@ fn watch(
             Ok(end) => return end,
             Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => {}
         }
-        let load = session.records().cluster.state()?.load;
-        // A node that has just started may not know the load. Reading a marker makes sure.
-        if load.is_none_or(|load| load.id != session.id()) {
-            session.checkpoint(0)?;
-        }
+        check_current(session)?;
         if !followers.iter().all(|it| it.has_checkpoint.load(SeqCst)) {
             continue;
         }
@@ -207,10 +224,7 @@ fn watch(
         if !std::mem::replace(&mut is_following, true) {
             let origins = followers.iter().filter_map(|it| it.origin.get());
             session.follow(origins.map(|it| it.link.clone()).collect())?;
-            output::note(format!(
-                "following {source}. Leave this running, and in another terminal run `mydatastore \
-                 import verify` and `mydatastore import finish` with the same URL"
-            ));
+            say_following(&source);
         }
         let lag = |it: &Follower<'_>| {
             Some(
@@ -296,7 +310,10 @@ impl<'a> Follower<'a> {
     }
 
     fn receive(&self, server: &Server) -> Never {
-        let mut id = self.origin.get().map(|it| it.link.replication_id.clone());
+        let mut id = self
+            .origin
+            .get()
+            .and_then(|it| it.link.replication_id.clone());
         let mut attempt = 0;
         loop {
             let end = self.stream.get().map(Stream::end);
@@ -335,7 +352,7 @@ impl<'a> Follower<'a> {
                 let slots = self.slots.clone();
                 let origin = Origin {
                     link: Link {
-                        replication_id,
+                        replication_id: Some(replication_id),
                         slots,
                     },
                     offset,
@@ -452,7 +469,7 @@ impl<'a> Follower<'a> {
 }
 
 /// Names what was left out since `reported`: the first of each kind, and then each tenfold count.
-fn report_obstacles(survey: &Survey, reported: &mut Survey) {
+pub(super) fn report_obstacles(survey: &Survey, reported: &mut Survey) {
     for (kind, (count, examples)) in &survey.obstacles {
         let (old_count, old_examples) = reported.obstacles.entry(*kind).or_default();
         for obstacle in &examples[old_examples.len()..] {

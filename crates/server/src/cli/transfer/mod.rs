@@ -5,6 +5,7 @@
 //! | `args.rs` | the command line of `import` |
 //! | `files.rs` | checking and importing files, and snapshots of a running Redis |
 //! | `follow.rs`, `spool.rs` | following a running Redis, and the local copy of its stream |
+//! | `rescan.rs` | following a running Redis that forbids `PSYNC` |
 //! | `steps.rs` | `import status`, `verify`, `finish` and `abort` |
 //! | `export.rs` | `export` |
 //! | `backup/` | `backup` |
@@ -19,6 +20,7 @@ mod follow;
 mod node;
 mod progress;
 mod redis;
+mod rescan;
 mod spool;
 mod steps;
 mod summary;
@@ -51,6 +53,7 @@ pub(super) fn import(args: &ImportArgs) -> Result<ExitCode, Failure> {
         Some(Step::Abort(node)) => return steps::abort(node),
     };
     match Server::at(source, &args.redis)? {
+        Some(server) if args.follow && args.scan => rescan::import(args, &server),
         Some(server) if args.follow => follow::import(args, &server),
         Some(server) => files::import_snapshot(args, &server),
         None if args.follow || args.scan => Err(Failure::usage(

@@ -1,0 +1,210 @@
+//! `import --follow --scan`: follows each master by its keyspace notifications.
+//!
+//! A master has two threads. One holds the subscription, and the other reads and loads the keys.
+//! Each reconnects by itself, and a lost connection leads to a new pass over all keys.
+
+use std::convert::Infallible;
+use std::net::{Shutdown, TcpStream};
+use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::{Mutex, PoisonError, mpsc};
+use std::time::Duration;
+
+use mds_transfer::redis::{Master, Notifications};
+use mds_transfer::rescan::Rescan;
+use mds_transfer::{COMMANDS_FORMAT, Cluster, Error, Link, Result, Rules, Session, Stage, Survey};
+
+use super::ImportArgs;
+use super::files::unfinished;
+use super::follow::{TICK, check_current, report_end, report_obstacles, say_following};
+use super::node::{Node, back_off};
+use super::progress::Progress;
+use super::redis::Server;
+use crate::output::{self, Failure};
+
+/// A silent subscription is probed this often.
+const PING_EVERY: Duration = Duration::from_secs(10);
+
+/// The pause between two rounds of reads. A key that changes all the time is read once in each.
+const ROUND_PAUSE: Duration = Duration::from_millis(20);
+
+/// What the two threads of a master share.
+struct Follower<'a> {
+    server: &'a Server,
+    address: String,
+    notifications: Notifications,
+    socket: Mutex<Option<TcpStream>>,
+    keys: AtomicU64,
+    has_all: AtomicBool,
+    is_stopped: AtomicBool,
+}
+
+pub(super) fn import(args: &ImportArgs, server: &Server) -> std::result::Result<ExitCode, Failure> {
+    let (node, name) = (Node::connect(&args.node)?, server.name());
+    let mut rules = args.rules(Some(server))?;
+    rules.value_bytes_max = node.state()?.value_bytes_max;
+    let mut masters = server.masters()?;
+    for master in &mut masters {
+        let address = master.connection.address.clone();
+        if !master.replication()?.is_master {
+            let why = format!("{address} is a replica: follow its master");
+            return Err(Failure::usage(why));
+        }
+        if !master.check_notifications()? {
+            output::note(format!(
+                "{address} does not show its settings. Make sure that notify-keyspace-events has \
+                 the flags EA: otherwise its changes are copied only during `import finish`"
+            ));
+        }
+        // A user who may not subscribe learns of it before any database is closed.
+        Notifications::new(0, 0).subscribe(&mut server.connect(&address)?.0)?;
+    }
+    let fingerprint = format!("{COMMANDS_FORMAT} follow by scan {name}");
+    let mut session = Session::begin(&node, &args.plan(name.clone(), fingerprint, &rules))?;
+    let ended = match session.note().stage {
+        Stage::Loaded => session.finish(&[], &mut []),
+        _ => follow(&mut session, server, masters, &rules).map(drop),
+    };
+    match ended {
+        Ok(()) | Err(Error::Ended) => report_end(args, &name),
+        Err(error) => Err(unfinished(error).into()),
+    }
+}
+
+fn follow(
+    session: &mut Session<'_>,
+    server: &Server,
+    masters: Vec<Master>,
+    rules: &Rules,
+) -> Result<Infallible> {
+    session.expect_loaders(masters.len() as u16)?;
+    session.take_over()?;
+    let link = |master: &Master| Link {
+        replication_id: None,
+        slots: master.slots.clone(),
+    };
+    let (links, count) = (Vec::from_iter(masters.iter().map(link)), masters.len());
+    let follower = |(number, master): (usize, &Master)| Follower {
+        server,
+        address: master.connection.address.clone(),
+        notifications: Notifications::new(session.id(), number),
+        socket: Mutex::default(),
+        keys: AtomicU64::new(0),
+        has_all: AtomicBool::new(false),
+        is_stopped: AtomicBool::new(false),
+    };
+    let followers = Vec::from_iter(masters.iter().enumerate().map(follower));
+    let (shared, (ended, ends)) = (&session.clone(), mpsc::channel());
+    std::thread::scope(|scope| {
+        for ((number, follower), master) in (0..).zip(&followers).zip(masters) {
+            let (first, second, slots) = (ended.clone(), ended.clone(), master.slots.clone());
+            let rules = Rules {
+                slots,
+                ..rules.clone()
+            };
+            scope.spawn(move || drop(first.send(follower.listen())));
+            scope.spawn(move || {
+                let rescan = Rescan::new(shared, (number, count), rules, &follower.notifications);
+                drop(second.send(follower.load(rescan, master)));
+            });
+        }
+        let end = watch(session, links, &followers, &ends);
+        followers.iter().for_each(Follower::stop);
+        end
+    })
+}
+
+/// Shows the progress, and records the end of the first pass, until a thread or the import ends.
+fn watch(
+    session: &mut Session<'_>,
+    links: Vec<Link>,
+    followers: &[Follower<'_>],
+    ends: &mpsc::Receiver<Result<Infallible>>,
+) -> Result<Infallible> {
+    let (mut progress, mut links) = (Progress::new(), Some(links));
+    loop {
+        if let Ok(end) = ends.recv_timeout(TICK) {
+            return end;
+        }
+        check_current(session)?;
+        let has_all = followers.iter().all(|it| it.has_all.load(SeqCst));
+        if let Some(links) = links.take_if(|_| has_all) {
+            session.follow(links)?;
+            say_following(&session.note().source);
+        }
+        let keys: u64 = followers.iter().map(|it| it.keys.load(SeqCst)).sum();
+        let doing = if has_all { "following" } else { "scanning" };
+        progress.show(|| format!("{doing} {}: {keys} keys read", session.note().source));
+    }
+}
+
+impl Follower<'_> {
+    fn check_running(&self) -> Result<()> {
+        match self.is_stopped.load(SeqCst) {
+            true => Err(Error::Ended),
+            false => Ok(()),
+        }
+    }
+
+    fn stop(&self) {
+        self.is_stopped.store(true, SeqCst);
+        let socket = self.socket.lock().unwrap_or_else(PoisonError::into_inner);
+        let _ = socket.as_ref().map(|it| it.shutdown(Shutdown::Both));
+    }
+
+    /// Tries until the master answers again, or the user has waited long enough.
+    fn insist<T>(&self, mut connect: impl FnMut() -> Result<T>) -> Result<T> {
+        let mut attempt = 0;
+        loop {
+            attempt += 1;
+            self.check_running()?;
+            match connect() {
+                Err(Error::Unavailable(why)) => back_off(attempt, &why)?,
+                outcome => return outcome,
+            }
+        }
+    }
+
+    fn listen(&self) -> Result<Infallible> {
+        loop {
+            let mut connection = self.insist(|| {
+                let (mut connection, socket) = self.server.connect(&self.address)?;
+                socket.set_read_timeout(Some(PING_EVERY))?;
+                *self.socket.lock().unwrap_or_else(PoisonError::into_inner) = Some(socket);
+                self.check_running()?;
+                self.notifications.subscribe(&mut connection)?;
+                Ok(connection)
+            })?;
+            match self.notifications.listen(&mut connection) {
+                Error::Unavailable(why) => {
+                    self.check_running()?;
+                    output::note(format!("{why}: reading all keys again"));
+                }
+                error => return Err(error),
+            }
+        }
+    }
+
+    fn load(&self, mut rescan: Rescan<'_>, mut master: Master) -> Result<Infallible> {
+        let mut reported = Survey::default();
+        let mut watcher = |rescan: &Rescan<'_>| {
+            self.keys.store(rescan.keys, SeqCst);
+            self.has_all.store(rescan.passes > 0, SeqCst);
+            report_obstacles(rescan.survey(), &mut reported);
+            self.check_running()
+        };
+        loop {
+            match rescan.step(&mut master, &mut watcher) {
+                Err(Error::Unavailable(why)) if master.connection.has_failed() => {
+                    output::note(format!("{why}: reading all keys again"));
+                    master.reconnect(self.insist(|| {
+                        let (mut connection, _) = self.server.connect(&self.address)?;
+                        connection.check_loaded().map(|()| connection)
+                    })?);
+                }
+                outcome => outcome?,
+            }
+            std::thread::sleep(ROUND_PAUSE);
+        }
+    }
+}
