@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Imports from real Redis and Valkey servers into three real nodes, and exports back to them.
 
-    python3 e2e/transfer.py BINARY SERVER... [--only files,follow] [--keys 100000]
+    python3 e2e/transfer.py BINARY SERVER... [--only files,follow] [--keys 1000000]
 
 BINARY is `mydatastore`. Each SERVER is a `redis-server` or `valkey-server`, of version 6.2 or later. Everything
 listens on the loopback interface. The checks:
@@ -10,10 +10,15 @@ listens on the loopback interface. The checks:
     bad        damaged files and occupied databases change nothing; abort
     resume     the command and a node are killed during an import
     follow     a replica link under writes: killed, cut, overrun, verified, cut over
-    scan       a user without PSYNC
-    cluster    a Redis Cluster of three masters, followed into the Cluster port
+    scan       a user without PSYNC: a copy, and following by notifications through lost connections
+    cluster    a Redis Cluster of three masters, followed into the Cluster port in both ways
+    tls        a rediss:// server that wants a client certificate; needs `openssl`
+    snapshot   `export` and the `--rdb` of the server's CLI show one instant while clients write
     jobs       only if named: a cut-over under BullMQ and Sidekiq, with the programs of clients/jobs.py
     cost       only if named: CPU per key against pipelined SET, and memory at ten times the keys
+
+The last two have limits that are meant for an optimised build, and `cost` for at least 500,000 keys. A figure above
+its limit is marked, and makes the exit code 1.
 """
 
 from __future__ import annotations
@@ -31,6 +36,7 @@ import sys
 import tempfile
 import threading
 import time
+import urllib.request
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
@@ -45,6 +51,12 @@ LIBRARY = "#!lua name=greetings\nredis.register_function('hello', function() ret
 QUEUES = Path(__file__).resolve().parent / "clients" / "queues"
 PORTS = itertools.count(FIRST_PORT + 100)
 PATIENCE_S = 120.0
+MISSED: list[str] = []
+
+
+def report(name: str, figure: float, limit: float) -> None:
+    print(f"{name}: {figure:.2f}, {'within' if figure <= limit else 'ABOVE'} the limit of {limit}")
+    MISSED.extend([name] * (figure > limit))
 
 
 class Client:
@@ -133,10 +145,10 @@ class Lab:
         self.keys = 0
         self.started: list[subprocess.Popen[Any]] = []
 
-    def form(self) -> None:
+    def form(self, partitions: int) -> None:
         for node in self.nodes:
             node.start(self.binary)
-        init = [str(self.binary), "init", "--nodes", str(NODES), "--partitions", "16", "--wait-s", "30"]
+        init = [str(self.binary), "init", "--nodes", str(NODES), "--partitions", str(partitions), "--wait-s", "30"]
         subprocess.run([*init, "--node", f"127.0.0.1:{self.nodes[0].http_port}"], check=True, capture_output=True)
         wait_for("all nodes serve", lambda: settled(list(self.nodes)))
         wait_for("the level is in force", lambda: all(it.metric("mydatastore_feature_level") for it in self.nodes))
@@ -170,11 +182,13 @@ class Lab:
         return json.loads(load["note"])["stage"] if load else None
 
     def follow(self, server: Server, *options: object) -> subprocess.Popen[bytes]:
+        before = self.nodes[0].fetch("/v1/load") if "--scan" in options else None
         follower = self.start("import", server.url, "--follow", *options)
 
         def is_following() -> bool:
             assert follower.poll() is None, (self.home / "import.log").read_text()
-            return self.stage() == "following"
+            # A command with --scan begins with a pass, also where another one has followed.
+            return self.nodes[0].fetch("/v1/load") != before and self.stage() == "following"
 
         wait_for("the import follows", is_following, PATIENCE_S)
         return follower
@@ -190,8 +204,9 @@ class Lab:
             self.started.pop().wait()
 
 
-def fill(server: Server, length: int, string_mib: int) -> None:
+def fill(server: Server, length: int, string_mib: int, *, fields_expire: bool = True) -> None:
     """Short and long values of all types."""
+    fields_expire &= server.major >= 8 + server.is_valkey
     numbers, noise = range(length), random.Random(1).randbytes
     commands: list[Command] = [("SET", f"key:{n}", n * 37, *("PXAT", FAR_MS + n) * (n % 2)) for n in numbers]
     commands += [("SET", b"\0\xff\r\n", noise(300)), ("SET", "", ""), ("SET", "repeats", "abc" * 500_000)]
@@ -204,7 +219,7 @@ def fill(server: Server, length: int, string_mib: int) -> None:
         commands += [("XGROUP", "CREATE", f"{name}:stream", "g", 0), ("PEXPIREAT", f"{name}:set", FAR_MS)]
         commands += [("XREADGROUP", "GROUP", "g", "c", "COUNT", count // 2 + 1, "STREAMS", f"{name}:stream", ">")]
         commands += [("XDEL", f"{name}:stream", "1-1")]
-        commands += [("HPEXPIREAT", f"{name}:hash", FAR_MS, "FIELDS", 1, "f1")] * (server.major >= 8)
+        commands += [("HPEXPIREAT", f"{name}:hash", FAR_MS, "FIELDS", 1, "f1")] * fields_expire
     commands += [("FUNCTION", "LOAD", LIBRARY)] * (server.major >= 7)
     server.client.pipeline([*commands, ("SELECT", 15), ("SET", "key:1", "other"), ("SELECT", 0)])
 
@@ -363,12 +378,43 @@ def check_follow(lab: Lab) -> None:
 def check_scan(lab: Lab) -> None:
     source = lab.server()
     fill(source, 300, 1)
-    source.client.call("ACL", "SETUSER", "ann", "on", ">s@cret", "~*", "+@all", "-psync", "-sync", "-replconf")
-    url = source.url.replace("//", "//ann:s%40cret@")
-    refusal = lab.run("import", url, "--replace", codes=(2,))
+    source.client.call("ACL", "SETUSER", "ann", "on", ">s@cret", "~*", "&*", "+@all", "-psync", "-sync", "-replconf")
+    source.url = source.url.replace("//", "//ann:s%40cret@")
+    refusal = lab.run("import", source.url, "--replace", codes=(2,))
     assert "--scan" in refusal and "cret" not in refusal
-    print(lab.run("import", url, "--replace", "--scan").strip())
+    print(lab.run("import", source.url, "--replace", "--scan").strip())
     lab.verify(source)
+
+    assert "add the flags EA" in lab.run("import", source.url, "--follow", "--scan", "--replace", codes=(2,))
+    source.client.call("CONFIG", "SET", "notify-keyspace-events", "EA")
+
+    def has(key: str) -> bool:
+        """Looks without `import verify`, which would have the key read again."""
+        load = json.loads(lab.nodes[0].fetch("/v1/load"))["load"]["id"]
+        url = f"http://127.0.0.1:{lab.nodes[0].http_port}/v1/records/scan?load={load}&partition="
+        return any(key.encode() in urllib.request.urlopen(f"{url}{n}", b"").read() for n in range(16))
+
+    source.client.pipeline([("SELECT", 9), ("SET", "first marked key", 1), ("SELECT", 0)])
+    with writing(source.port, has_databases=True):
+        follower = lab.follow(source, "--scan", "--replace")
+        other = Client(source.port)
+        other.pipeline([("SELECT", 9), ("SET", "second marked key", 1)])
+        wait_for("a notified key is loaded", lambda: has("second marked key"))
+        other.pipeline([("MULTI",), ("CLIENT", "KILL", "USER", "ann"), ("DEL", "first marked key"), ("EXEC",)])
+        wait_for("a pass finds the deletion", lambda: not has("first marked key"), PATIENCE_S)
+        follower.kill()
+        follower.wait()
+        other.call("DEL", "second marked key")
+        follower = lab.follow(source, "--scan")
+        assert not has("second marked key")
+        # Nobody is notified of these.
+        source.client.pipeline([("SWAPDB", 15, 14), ("XCLAIM", "long:stream", "g", "c", 0, "2-1", "RETRYCOUNT", 7)])
+        assert "is still being written" in lab.run("import", "finish", source.url, codes=(2,))
+        print(lab.run("import", "finish", source.url, "--fence").strip())
+    assert follower.wait(PATIENCE_S) == 0
+    assert lab.client().call("XPENDING", "long:stream", "g", "2-1", "2-1", 1)[0][3] == 7
+    lab.verify(source)
+    assert syncs(source) == (0, 0)
 
 
 def check_cluster(lab: Lab) -> None:
@@ -387,6 +433,92 @@ def check_cluster(lab: Lab) -> None:
         masters[1].client.call("FLUSHALL")
         print(lab.run("import", "finish", masters[0].url, "--fence", "--verify").strip())
     assert 380 < lab.verify(masters[0], "--db", "cluster") < 480
+    for master in masters:
+        master.client.call("CONFIG", "SET", "min-replicas-to-write", 0)
+        master.client.call("CONFIG", "SET", "notify-keyspace-events", "KA")
+    lab.follow(masters[0], "--db", "cluster", "--replace", "--scan")
+    masters[0].client.call("FLUSHALL")
+    print(lab.run("import", "finish", masters[0].url).strip())
+    assert 180 < lab.verify(masters[0], "--db", "cluster") < 280
+
+
+def check_tls(lab: Lab) -> None:
+    def certificate(name: str, *options: str) -> None:
+        command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
+        command += ["-subj", f"/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.crt", *options]
+        subprocess.run(command, cwd=lab.home, check=True, capture_output=True)
+
+    certificate("ca")
+    certificate("other")
+    extensions = ("-addext", "basicConstraints=CA:FALSE", "-addext", "subjectAltName=IP:127.0.0.1")
+    certificate("own", "-CA", "ca.crt", "-CAkey", "ca.key", *extensions)
+
+    def server() -> Server:
+        port = next(PORTS)
+        files = ("--tls-cert-file", "../own.crt", "--tls-key-file", "../own.key", "--tls-ca-cert-file", "../ca.crt")
+        started = lab.server("--tls-port", str(port), *files)
+        started.url = f"rediss://127.0.0.1:{port}"
+        return started
+
+    source, own = server(), ("--redis-cert", "own.crt", "--redis-cert-key", "own.key")
+    login = ("--redis-ca", "ca.crt", *own)
+    fill(source, 300, 1)
+    for wrong, cause in ((("--redis-ca", "other.crt", *own), "UnknownIssuer"), (login[:2], "CertificateRequired")):
+        refusal = lab.run("import", source.url, *wrong, codes=(2, 3))
+        assert cause in refusal, refusal
+    with writing(source.port, has_databases=False):
+        lab.follow(source, *login)
+        print(lab.run("import", "finish", source.url, "--fence", *login).strip())
+    target = server()
+    lab.run("export", target.url, *login)
+    assert lab.verify(source, *login) == lab.verify(target, *login)
+
+
+def check_snapshot(lab: Lab) -> None:
+    source, port, accounts = lab.server(), lab.nodes[0].resp_port + 30, 2000
+    # `--rdb` writes fields that expire in Redis' format.
+    fill(source, 1000, 2, fields_expire=not source.is_valkey)
+    lab.run("import", source.url)
+
+    def cli(*words: object) -> subprocess.CompletedProcess[str]:
+        command = [lab.redis.with_name(lab.redis.name.replace("server", "cli")), "-p", port, *words]
+        return subprocess.run([*map(str, command)], cwd=lab.home, capture_output=True, text=True, timeout=PATIENCE_S)
+
+    def loaded(*words: object) -> Server:
+        done = cli(*words, "out.rdb")
+        assert done.returncode == 0, done.stderr
+        return lab.server(dump=lab.home / "out.rdb")
+
+    assert loaded("--rdb").client.call("DEBUG", "DIGEST") == source.client.call("DEBUG", "DIGEST")
+    functions = loaded("--functions-rdb").client
+    assert functions.call("FCALL", "hello", 0) == "hello" and functions.call("DBSIZE") == 0
+    lab.client().call("ACL", "SETUSER", "ann", "on", ">secret", "+@all", "~app:*")
+    refused = cli("--user", "ann", "--pass", "secret", "--rdb", "refused.rdb")
+    assert refused.returncode != 0 and "NOPERM" in refused.stderr, refused.stderr
+
+    bank, is_over, transfers = lab.client(3), threading.Event(), itertools.count()
+    bank.pipeline(("SET", f"account:{n:04}:{'x' * 1000}", 100) for n in range(accounts))
+    bank.pipeline(("RPUSH", "jobs:a", f"{n:0100}") for n in range(accounts))
+
+    def transfer() -> None:
+        while not is_over.wait(0.005):
+            one, other = (f"account:{random.randrange(accounts):04}:{'x' * 1000}" for _ in range(2))
+            move = ("LMOVE", "jobs:a", "jobs:z", "LEFT", "RIGHT")
+            bank.pipeline([("MULTI",), ("DECR", one), ("INCR", other), move, ("EXEC",)])
+            next(transfers)
+
+    def exported() -> Server:
+        lab.run("export", "out.rdb", "--db", 3)
+        return lab.server(dump=lab.home / "out.rdb")
+
+    threading.Thread(target=transfer, daemon=True).start()
+    for copy in (exported, lambda: loaded("--rdb")):
+        before, client = next(transfers), copy().client
+        assert next(transfers) > before + 2, "nothing was written meanwhile"
+        client.call("SELECT", 3)
+        assert sum(map(int, client.call("MGET", *client.call("KEYS", "account:*")))) == 100 * accounts
+        assert client.call("LLEN", "jobs:a") + client.call("LLEN", "jobs:z") == accounts
+    is_over.set()
 
 
 class Switch:
@@ -458,9 +590,11 @@ def check_jobs(lab: Lab) -> None:
     push_more()
     print(lab.run("import", "verify", source.url, codes=(0, 3)).strip())
     switch.is_open.clear()
+    held = time.monotonic()
     print(lab.run("import", "finish", source.url, "--fence", "--verify").strip())
     switch.target = lab.nodes[0].resp_port + 30
     switch.is_open.set()
+    report("seconds for which clients were held", time.monotonic() - held, 2)
     source.client.call("CLIENT", "KILL", "TYPE", "normal")
     push_more()
     is_over.set()
@@ -469,7 +603,8 @@ def check_jobs(lab: Lab) -> None:
     wait_for("all jobs have run", lambda: all(set(pushed[name]) <= set(done(name)) for name in programs), PATIENCE_S)
     for name in programs:
         assert max(done(name).values()) == 1, done(name).most_common(5)
-        print(f"{name}: {len(pushed[name])} jobs ran once each; the longest push took {longest_s[name]:.2f} s")
+        print(f"{name}: {len(pushed[name])} jobs ran once each")
+        report(f"{name}, seconds of the longest push", longest_s[name], 2)
     lab.clean_up()
     back = lab.server()
     lab.run("export", back.url)
@@ -481,7 +616,8 @@ def check_cost(lab: Lab) -> None:
         paths = [Path(f"/proc/{node.process.pid}/stat") for node in lab.nodes if node.process]
         return sum(sum(map(int, path.read_text().split()[13:15])) for path in paths) / os.sysconf("SC_CLK_TCK")
 
-    def measure(name: str, count: int, *words: object) -> None:
+    def measure(name: str, count: int, *words: object) -> tuple[float, int]:
+        """The microseconds of CPU for a key, of the nodes and the command together, and the command's memory."""
         before, process = nodes_cpu_s(), lab.start(*words)
         peak_kib = 0
         # The peak in `wait4` would include this process, which the child was forked from.
@@ -492,19 +628,36 @@ def check_cost(lab: Lab) -> None:
         assert ended[1] == 0, (lab.home / "import.log").read_text()
         nodes, own = (1e6 * s / count for s in (nodes_cpu_s() - before, ended[2].ru_utime + ended[2].ru_stime))
         print(f"{name}, {count} keys: nodes {nodes:.1f} us/key, command {own:.1f} us/key, {peak_kib / 1024:.1f} MiB")
+        return nodes + own, peak_kib
 
-    def sets(first: int, last: int) -> Iterator[Command]:
-        return (("SET", f"key:{n:012}", random.randbytes(100)) for n in range(first, last))
+    def sets(prefix: str, first: int, last: int) -> Iterator[Command]:
+        return (("SET", f"{prefix}:{n:012}", random.randbytes(100)) for n in range(first, last))
 
-    before = nodes_cpu_s()
-    lab.client(6).pipeline(sets(0, lab.keys))
-    print(f"pipelined SET, {lab.keys} keys: nodes {1e6 * (nodes_cpu_s() - before) / lab.keys:.1f} us/key")
-    source = lab.server()
+    def set_us(name: str, client: Client) -> float:
+        before = nodes_cpu_s()
+        client.pipeline(sets("set", 0, lab.keys))
+        us = 1e6 * (nodes_cpu_s() - before) / lab.keys
+        print(f"pipelined SET {name}, {lab.keys} keys: nodes {us:.1f} us/key")
+        return us
+
+    source, cluster_port, sizes = lab.server(), Client(lab.nodes[0].resp_port), []
+    dump = source.home / "dump.rdb"
     for database, first, count in ((7, 0, lab.keys // 10), (8, lab.keys // 10, lab.keys)):
-        source.client.pipeline([*sets(first, count), ("SAVE",)])
-        measure("import", count, "import", source.home / "dump.rdb", "--db", database)
-        measure("export", count, "export", "cost.rdb", "--db", database, "--replace")
-    measure("import --db cluster", lab.keys, "import", source.home / "dump.rdb", "--db", "cluster")
+        source.client.pipeline([*sets("key", first, count), ("SAVE",)])
+        cluster_port.call("FLUSHDB")
+        commands = {
+            "import": ("import", dump, "--db", database),
+            "import --db cluster": ("import", dump, "--db", "cluster"),
+            "export": ("export", "cost.rdb", "--db", database, "--replace"),
+            "import verify": ("import", "verify", source.url, "--db", database),
+        }
+        sizes.append({name: measure(name, count, *words) for name, words in commands.items()})
+    small, large = sizes
+    baselines = set_us("in a database", lab.client(6)), set_us("on the Cluster port", cluster_port)
+    for name, us in zip(("import", "import --db cluster"), baselines, strict=True):
+        report(f"{name}, CPU against SET on the same port", large[name][0] / us, 2.5)
+    for name in large:
+        report(f"{name}, memory at ten times the keys", large[name][1] / small[name][1], 1.2)
 
 
 CHECKS: dict[str, Callable[[Lab], None]] = {
@@ -514,6 +667,8 @@ CHECKS: dict[str, Callable[[Lab], None]] = {
     "follow": check_follow,
     "scan": check_scan,
     "cluster": check_cluster,
+    "tls": check_tls,
+    "snapshot": check_snapshot,
     "jobs": check_jobs,
     "cost": check_cost,
 }
@@ -523,8 +678,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=Path)
     parser.add_argument("servers", type=Path, nargs="+")
-    parser.add_argument("--only", default="files,bad,resume,follow,scan,cluster", help="the checks to run")
-    parser.add_argument("--keys", type=int, default=100_000, help="the keys of the check `cost`")
+    parser.add_argument("--only", default="files,bad,resume,follow,scan,cluster,tls,snapshot", help="the checks to run")
+    parser.add_argument("--keys", type=int, default=1_000_000, help="the keys of the check `cost`")
     arguments = parser.parse_args()
     if unknown := set(arguments.only.split(",")) - set(CHECKS):
         sys.exit(f"no such check: {', '.join(unknown)}")
@@ -533,12 +688,14 @@ def main() -> None:
             lab = Lab(arguments.binary.resolve(), Path(home))
             lab.redis, lab.keys = redis.absolute(), arguments.keys
             try:
-                lab.form()
+                lab.form(256 if name == "cost" else 16)
                 CHECKS[name](lab)
                 print(f"ok: {name}, with {redis}", flush=True)
             finally:
                 lab.started += [node.process for node in lab.nodes if node.process]
                 lab.clean_up()
+    if MISSED:
+        sys.exit(f"above the limit: {'; '.join(MISSED)}")
 
 
 if __name__ == "__main__":

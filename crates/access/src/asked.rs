@@ -83,7 +83,7 @@ impl Asked {
             Channels::All | Channels::Patterns => words.get(1..),
         };
         let databases = match spec.handler {
-            Handler::FlushAll | Handler::Monitor => Databases::All,
+            Handler::FlushAll | Handler::Monitor | Handler::Sync => Databases::All,
             Handler::Select => {
                 let number = words
                     .get(1)
@@ -101,7 +101,7 @@ impl Asked {
             naming: Naming::Either,
             channels: channels.unwrap_or_default().to_vec(),
             are_patterns: spec.channels == Channels::Patterns,
-            finds_keys: spec.handler == Handler::Monitor
+            finds_keys: matches!(spec.handler, Handler::Monitor | Handler::Sync)
                 || spec.has(Flags::KEY_PATTERNS) && sorts_by_pattern(words),
         })
     }

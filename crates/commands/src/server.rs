@@ -59,6 +59,7 @@ pub enum Handler {
     RandomKey,
     ReadOnly,
     ReadWrite,
+    ReplConf,
     Reset,
     Restore,
     Role,
@@ -74,6 +75,7 @@ pub enum Handler {
     Ssubscribe,
     Subscribe,
     Sunsubscribe,
+    Sync,
     Time,
     Type,
     Unsubscribe,
@@ -308,6 +310,10 @@ pub(crate) const SERVER: &[Spec] = commands! { Server:
         categories: &[Acl::ADMIN, Acl::DANGEROUS];
     "SHUTDOWN" -1 [ADMIN NOSCRIPT ANYTIME ALLOW_BUSY] NO_KEYS, "Stops this node, as SIGTERM does",
         handler: Handler::Shutdown;
+    "SYNC" 1 [ADMIN NOSCRIPT] NO_KEYS, "Sends an RDB file to `redis-cli --rdb`",
+        handler: Handler::Sync;
+    "REPLCONF" -1 [ADMIN NOSCRIPT ANYTIME ALLOW_BUSY] NO_KEYS, "Sets the options of SYNC",
+        handler: Handler::ReplConf;
     "LOLWUT" -1 [READONLY FAST DEFERRED] NO_KEYS, "Returns the version", handler: Handler::Lolwut;
     "COMMANDLOG" -2 [DEFERRED] NO_KEYS, "Manages this node's logs of slow and large commands",
         handler: Handler::CommandLog, subcommands: COMMANDLOG, level: FeatureLevel::REDIS_7_4;

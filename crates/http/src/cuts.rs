@@ -57,7 +57,7 @@ async fn supported(app: &App) -> Result<u16, Refusal> {
     }
 }
 
-async fn ask(app: &App, op: CutOp) -> Result<CutOutcome, Refusal> {
+pub(super) async fn ask(app: &App, op: CutOp) -> Result<CutOutcome, Refusal> {
     let options = RequestOptions {
         timeout_ms: Some(TIMEOUT_MS),
         ..RequestOptions::default()
@@ -136,7 +136,7 @@ pub(super) async fn take(
     respond(taken.await)
 }
 
-fn body_of(taken: &Cut) -> cut::Cut {
+pub(super) fn body_of(taken: &Cut) -> cut::Cut {
     let partition = |(token, has_quorum): &(Token, bool)| cut::CutPartition {
         partition: token.partition().0,
         token: token.to_string(),
@@ -173,7 +173,7 @@ async fn reading<'a>(
 }
 
 /// Answers a [`CutOp::Page`] or a [`CutOp::Get`].
-async fn read(app: &App, op: CutOp) -> Result<Page, Refusal> {
+pub(super) async fn read(app: &App, op: CutOp) -> Result<Page, Refusal> {
     match ask(app, op).await? {
         CutOutcome::Page { records, next } => Ok(Page { records, next }),
         CutOutcome::Gone(node) => {
@@ -219,7 +219,7 @@ pub(super) async fn get(
 }
 
 /// The records of the first keys, and of one at least.
-async fn read_keys(
+pub(super) async fn read_keys(
     app: &App,
     token: &Token,
     mut keys: &[Bytes],

@@ -70,6 +70,7 @@ mod page;
 mod pages;
 pub mod profile;
 mod query;
+pub mod rdb;
 mod records;
 mod reform;
 mod replicas;

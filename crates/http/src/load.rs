@@ -35,7 +35,7 @@ const BATCH_TIMEOUT_MS: u32 = 10_000;
 const VIEW_WAIT: Duration = Duration::from_secs(2);
 const VIEW_POLL: Duration = Duration::from_millis(2);
 
-/// The same for the two epochs that begin before a new load is served.
+/// How long, and how often, a node looks whether the fence of a new load has closed.
 const FENCE_WAIT: Duration = Duration::from_secs(8);
 const FENCE_POLL: Duration = Duration::from_millis(100);
 
@@ -105,6 +105,7 @@ pub(super) async fn show(State(app): Shared) -> Response {
         load: app.database.view().load.as_ref().map(body_of),
         partition_count,
         value_bytes_max: app.settings.value_bytes_max,
+        has_cuts: app.database.view().level >= FeatureLevel::BACKUPS,
     };
     match scan::partition_count(&app) {
         Ok(count) => reply::json(StatusCode::OK, &state(count)),

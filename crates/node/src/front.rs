@@ -146,6 +146,15 @@ pub struct Caller {
     pub database: Option<u8>,
 }
 
+/// What a client has said about the RDB file that it wants.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct RdbOptions {
+    /// It wants the file, and no replication stream after it.
+    pub is_wanted: bool,
+    /// It wants the function libraries without any keys.
+    pub has_only_functions: bool,
+}
+
 /// A protocol for clients.
 pub trait Frontend {
     /// A client has connected; `peer` is its address, for people.
@@ -167,6 +176,12 @@ pub trait Frontend {
     /// Whether a client has asked the node to stop since the last call.
     fn take_shutdown(&mut self) -> bool {
         false
+    }
+
+    /// The connections that have asked for an RDB file since the last call. The front-end writes
+    /// nothing more to them. The shell replies, and closes them.
+    fn take_rdb_requests(&mut self) -> Vec<(u64, RdbOptions)> {
+        Vec::new()
     }
 
     /// Opens a connection that is logged in already. If its user is gone or disabled, or this

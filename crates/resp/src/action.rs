@@ -32,6 +32,8 @@ pub(super) enum Action {
     Monitor,
     /// Stop the node, when all before it is answered. There is no reply.
     Shutdown,
+    /// Leave the connection to the shell for an RDB file, when all before it is answered.
+    SendRdb,
     /// One request.
     Ask {
         op: Op,

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use mds_access::{User, Users};
 use mds_commands::{Flags, Reply};
 use mds_node::api::{Now, Op, RequestOptions};
-use mds_node::front::Endpoint;
+use mds_node::front::{Endpoint, RdbOptions};
 use mds_types::Version;
 
 use super::action::Action;
@@ -142,6 +142,8 @@ pub(super) struct Conn {
     /// The job of its blocking command.
     pub(super) blocked: Option<Key>,
     pub(super) is_monitor: bool,
+    /// What it has set with `REPLCONF`.
+    pub(super) rdb_options: RdbOptions,
     /// What it has declared with `READONLY`, `CLIENT CAPA` and `CLIENT NO-TOUCH`.
     pub(super) is_readonly: bool,
     pub(super) follows_redirects: bool,
@@ -220,6 +222,7 @@ impl Conn {
             is_held: false,
             blocked: None,
             is_monitor: false,
+            rdb_options: RdbOptions::default(),
             is_readonly: false,
             follows_redirects: false,
             is_no_touch: false,

@@ -33,7 +33,9 @@ use mds_node::activity::{Activity, Topic};
 use mds_node::api::{
     FRONT_RESP, Now, Op, Outcome, Request, RequestError, RequestOptions, Submit, Tag,
 };
-use mds_node::front::{Caller, ChangeReport, Endpoint, Errand, ErrandDone, ErrandError, Frontend};
+use mds_node::front::{
+    Caller, ChangeReport, Endpoint, Errand, ErrandDone, ErrandError, Frontend, RdbOptions,
+};
 use mds_node::memory::{LARGE_BYTES, Memory, Pressure};
 use mds_node::wire::{News, Publish};
 use mds_types::{NodeId, planted};
@@ -88,6 +90,7 @@ pub struct RespFront {
     /// Whether those, or paused ones, are being resumed: that must not nest.
     pub(super) is_resuming: bool,
     is_shutdown_wanted: bool,
+    wanted_rdbs: Vec<(u64, RdbOptions)>,
     /// The command in hand; kept for its memory.
     command: Command,
     /// Requests that a job wants to submit; kept for its memory.
@@ -137,6 +140,7 @@ impl RespFront {
             unblocked: Vec::new(),
             is_resuming: false,
             is_shutdown_wanted: false,
+            wanted_rdbs: Vec::new(),
             command: Command::default(),
             wanted: Vec::new(),
             batch: Batch::default(),
@@ -366,6 +370,11 @@ impl RespFront {
                 conn.is_waiting_for_errand = true;
                 self.is_shutdown_wanted = true;
             }
+            Action::SendRdb => {
+                conn.reserve_slot();
+                conn.is_waiting_for_errand = true;
+                self.wanted_rdbs.push((conn.id, conn.rdb_options));
+            }
             Action::Ask {
                 op,
                 access,
@@ -537,6 +546,7 @@ fn may_start(conn: &Conn, action: &Action) -> bool {
         | Action::Listen(_)
         | Action::Monitor
         | Action::Shutdown
+        | Action::SendRdb
         | Action::Publish(_)
         | Action::ChooseEvents(_)
         | Action::Errand(..) => conn.hazards.allows_everything(),
@@ -605,6 +615,10 @@ impl Frontend for RespFront {
 
     fn take_shutdown(&mut self) -> bool {
         std::mem::take(&mut self.is_shutdown_wanted)
+    }
+
+    fn take_rdb_requests(&mut self) -> Vec<(u64, RdbOptions)> {
+        std::mem::take(&mut self.wanted_rdbs)
     }
 
     fn open_for(&mut self, conn: u64, caller: Caller) {

@@ -423,6 +423,21 @@ impl Export<'_> {
     }
 }
 
+/// Checks that none of the keyspaces that an import has closed is wanted.
+///
+/// # Errors
+/// One is.
+pub fn check_open(closed: &[Keyspace], is_wanted: impl Fn(Keyspace) -> bool) -> Result<()> {
+    closed
+        .iter()
+        .find(|it| is_wanted(**it))
+        .map_or(Ok(()), |it| {
+            let name = keyspace_name(*it);
+            let why = format!("{name} is being imported: see `mydatastore import status`");
+            Err(crate::Error::Unavailable(why))
+        })
+}
+
 /// Whether a keyspace has a key that is alive at this time.
 ///
 /// # Errors

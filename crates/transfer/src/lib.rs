@@ -11,7 +11,7 @@
 //! | `import/` | keys and replayed commands become the commands of a load |
 //! | `loader.rs`, `session.rs` | those commands take effect exactly once, in closed keyspaces |
 //! | [`rescan`] | following a master by its keyspace notifications |
-//! | [`export`] | stored records become keys in pieces |
+//! | [`export`], `pinned.rs` | stored records, or those of a cut, become keys in pieces |
 //! | [`verify`], [`cutover`] | comparing with the source, and the end of a followed import |
 //! | [`backup`] | the files of backups, and writing, checking and restoring them |
 //! | `cluster.rs`, [`wire`] | what is asked of a node, and its encoding |
@@ -31,6 +31,7 @@ pub mod json_lines;
 mod loader;
 mod obstacle;
 mod output;
+mod pinned;
 pub mod rdb;
 pub mod redis;
 pub mod rescan;
@@ -47,6 +48,7 @@ pub use import::{Importer, Mapping, Rules, Survey};
 pub use loader::Loader;
 pub use obstacle::{Obstacle, Skip};
 pub use output::Storage;
+pub use pinned::{Pinned, Pins};
 pub use session::{Checkpoint, Link, Note, Plan, Scope, Session, Slots, Stage};
 pub use value::{Key, Kind, Piece, Sink};
 

@@ -14,7 +14,7 @@
 //!    asked to replace them.
 //! 2. The keyspaces open only when they hold the whole source, or nothing.
 //! 3. A stage that must not meet a running loader, or a delayed batch, begins with a new ID, which
-//!    refuses them. It is the next number: nodes tell by that that the keyspaces have stayed closed.
+//!    refuses them. It is the next number, which tells nodes that the keyspaces have stayed closed.
 
 use std::collections::BTreeSet;
 

@@ -47,6 +47,9 @@ pub struct State {
     pub partition_count: u16,
     /// This node's limit on the size of a value.
     pub value_bytes_max: usize,
+    /// Whether the feature level allows cuts.
+    #[serde(default)]
+    pub has_cuts: bool,
 }
 
 /// The body of `PUT /v1/load`.

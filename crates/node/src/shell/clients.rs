@@ -119,6 +119,9 @@ impl DataLoop {
         for (number, errand) in front.take_errands() {
             self.spawn(errand_task(self.clone(), number, errand));
         }
+        for (conn, options) in front.take_rdb_requests() {
+            self.spawn(super::rdb::send_task(self.clone(), conn, options));
+        }
         if front.take_shutdown() {
             self.shutdown.notify_one();
         }
@@ -157,7 +160,7 @@ impl DataLoop {
         }
     }
 
-    fn write_again(self: &Rc<Self>, conn: u64) {
+    pub(super) fn write_again(self: &Rc<Self>, conn: u64) {
         if let Some(client) = self.clients.borrow_mut().get_mut(&conn) {
             self.write_client(conn, client, &mut **self.front.borrow_mut());
         }
@@ -433,7 +436,7 @@ impl Taking {
 
 /// Takes in and forgets what a client sends that is to go, until it has gone, or is silent for too
 /// long.
-async fn hear_out(outlet: &Outlet, has_taken_all: impl Fn() -> bool) {
+pub(super) async fn hear_out(outlet: &Outlet, has_taken_all: impl Fn() -> bool) {
     let mut ignored = BytesMut::new();
     let mut end = None;
     while !outlet.is_ended() {

@@ -123,6 +123,7 @@ pub(super) struct DataLoopParts {
     pub(super) leaving: mpsc::Receiver<LeaveCall>,
     /// Whoever answers for this node when others ask how it is.
     pub(super) inquiries: mpsc::Sender<(Bytes, oneshot::Sender<Bytes>)>,
+    pub(super) rdb_calls: mpsc::Sender<super::rdb::RdbCall>,
     pub(super) activity: mpsc::Receiver<ActivityCall>,
     /// Notified when a client sends `SHUTDOWN`.
     pub(super) shutdown: Arc<Notify>,
@@ -187,6 +188,7 @@ pub(super) struct DataLoop {
     reports: watch::Sender<Option<RingReport>>,
     requests: Arc<RequestThreads>,
     inquiries: mpsc::Sender<(Bytes, oneshot::Sender<Bytes>)>,
+    pub(super) rdb_calls: mpsc::Sender<super::rdb::RdbCall>,
 }
 
 /// Runs the data thread until it is told to stop and has drained.
@@ -229,6 +231,7 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
         reports: parts.reports,
         requests: parts.requests,
         inquiries: parts.inquiries,
+        rdb_calls: parts.rdb_calls,
     });
     let mut essential = JoinSet::new();
     essential.spawn_local(flush_task(shared.clone()));

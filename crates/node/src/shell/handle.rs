@@ -17,6 +17,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use super::access::AccessDesk;
 use super::data_loop::{ActivityCall, Call, Health, LeaveCall};
 use super::pipelines::{Pipeline, PipelineCall, PipelineOutput};
+use super::rdb::RdbCalls;
 use super::usage::{Count, Recount, UsageMeter};
 use super::{clock, control_loop};
 use crate::activity::{Activity, Topic};
@@ -46,6 +47,7 @@ pub struct NodeHandle {
     pub(super) memory: Memory,
     pub(super) access: AccessDesk,
     pub(super) inquiries: Arc<Mutex<Option<Inquiries>>>,
+    pub(super) rdb_calls: Arc<Mutex<Option<RdbCalls>>>,
     pub(super) activity: mpsc::Sender<ActivityCall>,
     pub(super) usage: UsageMeter,
 }
@@ -243,6 +245,11 @@ impl NodeHandle {
     /// What other nodes ask, for whoever answers for this one. None: somebody does already.
     pub fn inquiries(&self) -> Option<Inquiries> {
         self.inquiries.lock().take()
+    }
+
+    /// The requests of `redis-cli --rdb`, for whoever makes the files. None: somebody does already.
+    pub fn rdb_calls(&self) -> Option<RdbCalls> {
+        self.rdb_calls.lock().take()
     }
 
     /// What this node's clients are doing. None: the node is stopping, or too many callers wait.

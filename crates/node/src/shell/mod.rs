@@ -29,6 +29,7 @@ mod patient_disk;
 mod peers;
 mod pipelines;
 mod protection;
+mod rdb;
 mod read_thread;
 mod script_threads;
 mod store_thread;
@@ -58,6 +59,7 @@ pub use directory::random_bytes;
 pub use handle::{Inquiries, NodeHandle, NodeStats};
 pub use pipelines::{Pipeline, PipelineOutput};
 pub use protection::{PROTECTED, Protection};
+pub use rdb::RdbCalls;
 pub use usage::{Count, Progress, Recount};
 
 use crate::core::{Core, CoreConfig};
@@ -219,6 +221,7 @@ impl Node {
             .map_err(|error| NodeError::new("cannot get random numbers", error))?;
         let (peers_tx, peers) = mpsc::channel(ACCEPTED_PEERS_MAX);
         let (inquiries_tx, inquiries) = mpsc::channel(INQUIRIES_MAX);
+        let (rdb_calls_tx, rdb_calls) = mpsc::channel(INQUIRIES_MAX);
         let (activity_tx, activity) = mpsc::channel(INQUIRIES_MAX);
         let store_done = Arc::new(store_thread::DoneQueue::default());
         let health = Arc::new(Mutex::new(Health::default()));
@@ -276,6 +279,7 @@ impl Node {
             leaving,
             shutdown: shutdown.clone(),
             inquiries: inquiries_tx,
+            rdb_calls: rdb_calls_tx,
             activity,
             stop: stopped.clone(),
         };
@@ -308,6 +312,7 @@ impl Node {
             memory,
             access,
             inquiries: Arc::new(Mutex::new(Some(inquiries))),
+            rdb_calls: Arc::new(Mutex::new(Some(rdb_calls))),
             activity: activity_tx,
             usage,
         };

@@ -3,7 +3,7 @@
 const NO_MASTER: &str = "there is no master: every node accepts writes. Use `mydatastore join` and \
     `mydatastore leave` to change the nodes";
 
-const NO_STREAM: &str = "there is no replication stream: `mydatastore export` writes an RDB file";
+const NO_STREAM: &str = "there is no replication stream: `redis-cli --rdb` writes an RDB file";
 
 const NO_SLOT_MOVES: &str = "the cluster places its slots itself: use `mydatastore join` and \
     `mydatastore leave` to change the nodes";
@@ -18,7 +18,7 @@ pub(super) fn refusal(name: &str) -> Option<String> {
         "FAILOVER" | "REPLICAOF" | "SLAVEOF" | "CLUSTER|FAILOVER" | "CLUSTER|REPLICATE" => {
             NO_MASTER
         }
-        "SYNC" | "PSYNC" | "REPLCONF" => NO_STREAM,
+        "PSYNC" => NO_STREAM,
         "RESTORE-ASKING" => "slots are never migrated by clients: use RESTORE",
         "TRIMSLOTS" => NO_SLOT_MOVES,
         "CLUSTERSCAN" => "SCAN covers the whole cluster",

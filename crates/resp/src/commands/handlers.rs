@@ -4,7 +4,7 @@ use mds_commands::{Handler, Spec};
 
 use super::{
     Call, Planned, acl, channels, cluster, config, connection, functions, info, keyed, keyspace,
-    monitoring, object, persistence, scripts, sentinel, server, strings, transactions,
+    monitoring, object, persistence, replication, scripts, sentinel, server, strings, transactions,
 };
 
 /// Plans a command whose arity and permissions have been checked.
@@ -61,6 +61,8 @@ pub(super) fn run(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
         Handler::Save => persistence::save(call),
         Handler::Shutdown => persistence::shutdown(call),
         Handler::WaitAof => persistence::waitaof(call),
+        Handler::ReplConf => replication::replconf(call),
+        Handler::Sync => replication::sync(call),
         Handler::Eval | Handler::EvalSha => scripts::eval(call, spec),
         Handler::Script => scripts::script(call),
         Handler::Sentinel => sentinel::sentinel(call),

@@ -29,6 +29,7 @@ mod keyspace;
 mod monitoring;
 mod object;
 mod persistence;
+mod replication;
 mod scripts;
 mod sentinel;
 mod server;

@@ -11,6 +11,7 @@ mod pipelines;
 #[cfg(feature = "mutations")]
 mod planted;
 mod questions;
+mod replication;
 mod rights;
 mod scans;
 mod scripts;

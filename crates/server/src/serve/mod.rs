@@ -216,13 +216,17 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
     let database = Arc::new(database.with_restart_for_init(yields.then(|| init.clone())));
     let openness = secrecy::warn_of_openness(config.clone(), handle.clone());
     let level = level::tell(config.clone(), handle.clone());
-    let router = http::router(App::new(
+    let app = App::new(
         database,
         http::Settings {
             memory: handle.memory().clone(),
             ..effective.into()
         },
-    ));
+    );
+    if let Some(calls) = handle.rdb_calls() {
+        runtime.spawn(mds_http::rdb::serve(app.clone(), calls, data_dir.clone()));
+    }
+    let router = http::router(app);
     let ended = runtime.block_on(async {
         let listener = tokio::net::TcpListener::from_std(listener)
             .map_err(|error| ServeError::new("cannot serve HTTP", error))?;

@@ -1,7 +1,7 @@
 //! `import` and `export` on real nodes, with files and with a scripted master.
 
 use std::fs;
-use std::io::{BufReader, Write};
+use std::io::{BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
@@ -33,6 +33,7 @@ fn data_gets_in_and_out() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path().to_str().unwrap();
     files_go_in_and_out(&lab, directory);
+    sync_sends_the_exported_file(&lab, directory);
     a_master_is_followed_exactly_once(&lab, directory);
     restricted_users_are_refused(&lab, directory);
     lab.stop();
@@ -92,6 +93,19 @@ fn files_go_in_and_out(lab: &Lab, directory: &str) {
         fs::read_to_string(format!("{directory}/out.jsonl")).unwrap(),
         lines
     );
+}
+
+fn sync_sends_the_exported_file(lab: &Lab, directory: &str) {
+    let mut socket = TcpStream::connect(("127.0.0.1", lab.resp_port(1) - 1_000)).unwrap();
+    socket
+        .write_all(b"REPLCONF rdb-only 1\r\nSYNC\r\n")
+        .unwrap();
+    let mut reply = Vec::new();
+    socket.read_to_end(&mut reply).unwrap();
+    let file = fs::read(format!("{directory}/out.rdb")).unwrap();
+    let expected = [format!("${}\r\n", file.len()).into_bytes(), file].concat();
+    let reply = reply.strip_prefix(b"+OK\r\n").unwrap().trim_ascii_start();
+    assert!(reply == expected, "{}", reply[..20].escape_ascii());
 }
 
 /// A master's replication stream, the replica that it goes to, and its full syncs.

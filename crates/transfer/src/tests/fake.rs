@@ -185,6 +185,7 @@ impl Cluster for Fake {
             load: self.lock().load.clone(),
             partition_count: PARTITIONS,
             value_bytes_max: VALUE_BYTES_MAX,
+            has_cuts: false,
         })
     }
 

@@ -8,7 +8,10 @@ use mds_commands::Reply;
 
 use super::*;
 use crate::cutover::{Options, finish};
-use crate::redis::{Connection, Master, Synced, masters, read_command, receive_snapshot, sync};
+use crate::redis::{
+    Connection, Master, Notifications, Synced, masters, read_command, receive_snapshot, sync,
+};
+use crate::rescan::{Rescan, Watcher};
 use crate::verify::Verifier;
 
 /// Answers each command by a function, and hands out a few bytes at a time.
@@ -198,6 +201,42 @@ fn following<'a>(cluster: &'a Fake, commands: &str) -> Session<'a> {
     };
     session.follow(vec![link]).unwrap();
     session
+}
+
+#[test]
+fn a_follower_by_notifications_records_a_barrier_only_when_it_has_all_before_it() {
+    let (cluster, source) = (Fake::default(), source());
+    let mut session = following(&cluster, "SET a wrong;SET gone 1");
+    session.take_over().unwrap();
+    let (notifications, mut masters) = (Notifications::new(session.id(), 0), connect(&source));
+    let mut rescan = Rescan::new(&session, (0, 1), Rules::default(), &notifications);
+    let barrier = || session.checkpoint(0).unwrap().map(|it| it.offset);
+    let mut step = |watcher: Watcher<'_>| rescan.step(&mut masters[0], watcher);
+
+    // The subscription is lost again during the pass.
+    notifications.heard().has_gap = true;
+    notifications.heard().barrier = Some(5);
+    step(&mut |_| {
+        notifications.heard().has_gap = true;
+        Ok(())
+    })
+    .unwrap();
+    assert_eq!(barrier(), None);
+    assert_eq!(content(&cluster), content(&source.data));
+
+    step(&mut |_| Ok(())).unwrap();
+    source.data.ask(Some(0), "INCR b");
+    source.data.ask(Some(0), "DEL a");
+    notifications.heard().add_key(0, b"a");
+    notifications.heard().barrier = Some(6);
+    step(&mut |_| Ok(())).unwrap();
+    assert_eq!(barrier(), Some(6));
+    assert_eq!(cluster.ask(Some(0), "EXISTS a"), Reply::Integer(0));
+    assert_eq!(
+        cluster.ask(Some(0), "GET b"),
+        Reply::text("1"),
+        "not notified"
+    );
 }
 
 #[test]

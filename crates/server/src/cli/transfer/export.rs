@@ -7,17 +7,18 @@ use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
 use mds_http::Keyspace;
-use mds_transfer::export::{Export, Exported, has_keys};
+use mds_transfer::export::{Export, Exported, check_open, has_keys};
 use mds_transfer::rdb::Dialect;
 use mds_transfer::redis::Target;
-use mds_transfer::{Error, Live, Mapping, Result, Sink, json_lines, keyspace_name, rdb};
+use mds_transfer::{Cluster, Error, Mapping, Result, Sink, json_lines, rdb};
 use serde_json::json;
 
 use super::args::database_in_url;
 use super::in_file;
-use super::node::{Node, now_ms};
+use super::node::Node;
 use super::progress::Progress;
 use super::redis::{RedisArgs, Server};
+use super::snapshot::{Snapshot, read_cut, read_live};
 use super::summary::counted;
 use crate::cli::NodeArgs;
 use crate::output::{self, Failure};
@@ -25,8 +26,8 @@ use crate::output::{self, Failure};
 pub(in crate::cli) const EXPORT_ABOUT: &str = "\
 Export the keys to an RDB file, to JSON Lines, or to a running Redis or Valkey.
 
-The cluster keeps serving. Each key is exported whole, as it was at one moment during the export, \
-but different keys are read at different moments. For a consistent copy, stop the writers first.
+The cluster keeps serving. The export is a snapshot of one instant: it has all writes that were \
+acknowledged before it began, and each transaction whole or not at all.
 
 A file appears only when it is complete.";
 
@@ -36,6 +37,9 @@ Examples:
   mydatastore export dump.rdb --for valkey           needed only if hash fields expire
   mydatastore export keys.jsonl --db 3
   mydatastore export redis://new:6379 --db cluster   the keys of the Cluster port";
+
+/// How often an export to a file starts over after its snapshot was lost.
+const RESTARTS_MAX: u32 = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum Format {
@@ -66,7 +70,10 @@ pub(in crate::cli) struct ExportArgs {
     /// Overwrite the file, or write to a server that has keys and replace those of the same name
     #[arg(long)]
     replace: bool,
-    /// Leave out a long value that changes too fast to be read whole, instead of stopping
+    /// Read the live data, each key at its own moment; nodes then keep no files for the export
+    #[arg(long)]
+    no_snapshot: bool,
+    /// Without a snapshot, leave out a long value that changes too fast to be read whole
     #[arg(long)]
     skip_changing: bool,
     #[command(flatten)]
@@ -84,28 +91,36 @@ pub(in crate::cli) fn export(args: &ExportArgs) -> std::result::Result<ExitCode,
         .only
         .map(Keyspace::database)
         .or(database_in_url(&args.node)?.map(Some));
-    let records = node.records()?;
-    let mut export = Export {
-        records: &records,
-        keyspaces: keyspaces(&records, only)?,
-        skips_changing: args.skip_changing,
-        clock: &now_ms,
+    let write = |snapshot: &Snapshot<'_>| {
+        let mut export = Export {
+            records: snapshot.records,
+            keyspaces: keyspaces(snapshot, only)?,
+            skips_changing: args.skip_changing,
+            clock: &|| snapshot.now_ms(),
+        };
+        let (done, remark) = match &server {
+            Some(server) => (to_server(args, &mut export, server)?, String::new()),
+            None => to_file(args, &export, args.target.as_ref())?,
+        };
+        Ok((done, remark, snapshot.at_ms))
     };
-    let (name, (done, remark)) = match &server {
-        Some(server) => (
-            server.name(),
-            (to_server(args, &mut export, server)?, String::new()),
-        ),
-        None => (
-            args.target.clone(),
-            to_file(args, &export, args.target.as_ref())?,
-        ),
+    let has_cuts = node.state()?.has_cuts;
+    if !has_cuts && !args.no_snapshot {
+        output::note("a snapshot needs feature level 11: each key is read at its own moment");
+    }
+    let (done, remark, at_ms) = match has_cuts && !args.no_snapshot {
+        // A server keeps the keys of a lost snapshot, so they could not be replaced.
+        true if server.is_some() => read_cut(&node, only.flatten(), 0, write)?,
+        true => read_cut(&node, only.flatten(), RESTARTS_MAX, write)?,
+        false => read_live(&node, write)?,
     };
+    let name = server.as_ref().map_or(args.target.clone(), Server::name);
     if args.node.json {
         let (keys, libraries, changing) = (done.keys, done.libraries, &done.changing);
-        output::json(
-            &json!({ "target": name, "keys": keys, "libraries": libraries, "changing": changing }),
-        )?;
+        output::json(&json!({
+            "target": name, "keys": keys, "libraries": libraries, "changing": changing,
+            "snapshot_at_ms": at_ms,
+        }))?;
         return Ok(ExitCode::SUCCESS);
     }
     let mut text = format!("exported {}", counted(done.keys, "key", "keys"));
@@ -127,33 +142,20 @@ pub(in crate::cli) fn export(args: &ExportArgs) -> std::result::Result<ExitCode,
 
 /// The keyspaces to export, each with its database in the target. Without a choice, these are the
 /// databases that have keys, or else the keys of the Cluster port.
-fn keyspaces(records: &Live<'_>, only: Option<Option<u8>>) -> Result<Vec<(Option<u8>, u64)>> {
-    let closed = records
-        .cluster
-        .state()?
-        .load
-        .map(|it| it.keyspaces())
-        .unwrap_or_default();
-    if let Some(closed) = closed
-        .iter()
-        .find(|it| only.is_none_or(|only| only == **it))
-    {
-        let name = keyspace_name(*closed);
-        return Err(Error::Unavailable(format!(
-            "{name} is being imported: see `mydatastore import status`"
-        )));
-    }
+fn keyspaces(snapshot: &Snapshot<'_>, only: Option<Option<u8>>) -> Result<Vec<(Option<u8>, u64)>> {
+    let (records, now_ms) = (snapshot.records, snapshot.now_ms());
+    check_open(&snapshot.closed, |it| only.is_none_or(|only| only == it))?;
     if let Some(only) = only {
         return Ok(vec![(only, only.unwrap_or(0).into())]);
     }
     let mut chosen = Vec::new();
     for (database, keyspace) in Mapping::All.pairs() {
-        chosen.extend(has_keys(records, keyspace, now_ms())?.then_some((keyspace, database)));
+        chosen.extend(has_keys(records, keyspace, now_ms)?.then_some((keyspace, database)));
     }
     if chosen.is_empty() {
         return Ok(vec![(None, 0)]);
     }
-    if has_keys(records, None, now_ms())? {
+    if has_keys(records, None, now_ms)? {
         output::note(
             "the Cluster port has keys too, which are not included: export them with --db cluster",
         );

@@ -7,8 +7,8 @@
 //! | `follow.rs`, `spool.rs` | following a running Redis, and the local copy of its stream |
 //! | `rescan.rs` | following a running Redis that forbids `PSYNC` |
 //! | `steps.rs` | `import status`, `verify`, `finish` and `abort` |
-//! | `export.rs` | `export` |
 //! | `backup/` | `backup` |
+//! | `export.rs`, `snapshot.rs` | `export`, and the cut that it reads |
 //! | `node.rs`, `redis.rs` | connections to the cluster, and to Redis |
 //! | `progress.rs`, `summary.rs` | what is printed meanwhile, and in the end |
 
@@ -21,6 +21,7 @@ mod node;
 mod progress;
 mod redis;
 mod rescan;
+mod snapshot;
 mod spool;
 mod steps;
 mod summary;
