@@ -410,6 +410,14 @@ impl Mutation {
                 | Mutation::BatchInClosedEpoch
                 | Mutation::PendingBatchSettled
                 | Mutation::WipeLeavesNoGap
+                // `crates/node/src/core/anti_entropy/refill/tests.rs` has these. Each needs a write
+                // that only the damaged replica and one other have when the refill ends.
+                | Mutation::RefillCountsEarly
+                | Mutation::RefillFromOneSource
+                | Mutation::CopyIgnoresPending
+                // `crates/storage/src/store/tests/salvage.rs` has this one. It needs a power loss
+                // between two writes of a salvage.
+                | Mutation::SwapBeforeMark
                 // `crates/node/src/core/tests/sequencer.rs` has these.
                 | Mutation::ReadReplyNotKept
                 | Mutation::ReadsUnconfirmed
