@@ -124,11 +124,6 @@ impl Token {
     pub fn partition(&self) -> PartitionId {
         self.partition
     }
-
-    /// The number of replicas that it reads.
-    pub fn replicas(&self) -> usize {
-        self.members.len()
-    }
 }
 
 impl fmt::Display for Token {

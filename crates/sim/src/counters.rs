@@ -13,6 +13,7 @@ use mds_commands::Reply;
 use mds_exec::{Program, Transaction};
 use mds_node::api::{Op, Outcome};
 
+use crate::backups::Backup;
 use crate::crowd::{Answer, Crowd, Turn};
 use crate::env::Env;
 use crate::event::ClientEvent;
@@ -52,6 +53,8 @@ struct Question {
     /// One or two.
     keys: Vec<u64>,
     is_increment: bool,
+    /// It was read from a backup, which may have an increment that the cluster has lost since.
+    is_of_backup: bool,
     begun_ns: u64,
     ended_ns: u64,
     heard: Heard,
@@ -182,10 +185,31 @@ impl Counters {
         self.questions.push(Question {
             keys,
             is_increment,
+            is_of_backup: false,
             begun_ns: env.now_ns,
             ended_ns: u64::MAX,
             heard: Heard::Nothing,
         });
+    }
+
+    /// Takes a backup as a read of each pair of counters.
+    pub(crate) fn add_backup(&mut self, backup: &Backup) {
+        let number = |counter: &u64| {
+            let value = backup.records.get(&key(*counter)).and_then(|it| it.value());
+            let parsed = |value| str::from_utf8(value).ok()?.parse().ok();
+            value.map_or(0, |value| parsed(value).unwrap_or(i64::MIN))
+        };
+        for first in 0..KEYS {
+            let keys = vec![first, (first + 1) % KEYS];
+            self.questions.push(Question {
+                heard: Heard::Numbers(keys.iter().map(number).collect()),
+                keys,
+                is_increment: false,
+                is_of_backup: true,
+                begun_ns: backup.asked_ns,
+                ended_ns: backup.taken_ns,
+            });
+        }
     }
 
     /// What no atomic counter would have answered, if anything.
@@ -213,7 +237,8 @@ impl Counters {
                     ));
                 }
                 let certain = || self.questions.iter().filter(counts);
-                let before = certain().filter(|one| one.ended_ns < question.begun_ns);
+                let before =
+                    certain().filter(|one| !one.is_of_backup && one.ended_ns < question.begun_ns);
                 let least = before.filter_map(|one| one.number(key)).max().unwrap_or(0);
                 let (answered, begun) = self.added(question, |one| one.has(key));
                 let own = i64::from(question.is_increment);
@@ -249,7 +274,10 @@ impl Counters {
         let (mut answered, mut begun) = (0, 0);
         for one in increments {
             answered += i64::from(one.is_answered() && one.ended_ns < question.begun_ns);
-            let may_have = one.begun_ns <= question.ended_ns && one.heard != Heard::Refused;
+            // A backup may have an increment that was in flight, and was refused later.
+            let was_open = question.is_of_backup && one.ended_ns >= question.begun_ns;
+            let is_refused = one.heard == Heard::Refused && !was_open;
+            let may_have = one.begun_ns <= question.ended_ns && !is_refused;
             begun += i64::from(may_have);
         }
         (answered, begun)

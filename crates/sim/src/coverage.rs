@@ -67,7 +67,7 @@ const FAULTS: [&str; 57] = [
 ];
 
 /// States of the nodes that every such batch reaches.
-const STATES: [&str; 33] = [
+const STATES: [&str; 34] = [
     "all closed epochs verified",
     "leader elected",
     "epoch closed",
@@ -101,10 +101,11 @@ const STATES: [&str; 33] = [
     "lost record restored",
     "counter incremented by Paxos",
     "element popped from a list",
+    "backup read",
 ];
 
 /// States that every such batch reaches in which the ring changes.
-const RING_STATES: [&str; 7] = [
+const RING_STATES: [&str; 8] = [
     "ring changed",
     "stage passed",
     "node joined",
@@ -112,6 +113,7 @@ const RING_STATES: [&str; 7] = [
     "n changed",
     "partition streamed",
     "change aborted",
+    "cut during a ring change",
 ];
 
 /// States that every such batch reaches in which the leader may look after the ring by itself.
@@ -127,7 +129,7 @@ const OPERATOR_STATES: [&str; 1] = ["node replaced"];
 
 /// What every such batch with Redis clients reaches. Its runs are short, so it is not asked for
 /// the lists above.
-const RESP_STATES: [&str; 16] = [
+const RESP_STATES: [&str; 18] = [
     "Cluster port serializable",
     "single port serializable",
     "transaction committed",
@@ -144,6 +146,8 @@ const RESP_STATES: [&str; 16] = [
     "request without a result",
     "more nodes than replicas",
     "hint delivered",
+    "backup amid writes checked",
+    "backup has a long collection",
 ];
 
 /// Faults that every such batch has in which a [`LongFault`](crate::faults::LongFault) is drawn.

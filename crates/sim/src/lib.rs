@@ -25,6 +25,7 @@ pub mod run;
 pub mod shrink;
 
 mod acts;
+mod backups;
 mod client;
 mod clock;
 mod counters;

@@ -125,6 +125,9 @@ struct ClusterArgs {
     /// Runs without ring changes.
     #[arg(long)]
     steady: bool,
+    /// A client always takes backups. Default: in half of the seeds.
+    #[arg(long)]
+    backups: bool,
     /// The Raft leader always makes the ring changes automatically. Default: in some seeds.
     #[arg(long, conflicts_with_all = ["steady", "operator"])]
     auto: bool,
@@ -162,6 +165,7 @@ impl ClusterArgs {
     fn replay_command(&self, seed: u64, bug: Option<&str>) -> String {
         let flags = [
             (self.steady, " --steady"),
+            (self.backups, " --backups"),
             (self.auto, " --auto"),
             (self.operator, " --operator"),
             (self.votes, " --votes"),
@@ -280,6 +284,7 @@ fn settings(cluster: &ClusterArgs) -> Settings {
         nodes: cluster.nodes.map(|nodes| nodes as usize),
         rings: cluster.steady.then(RingConfig::none),
         is_auto,
+        backups: cluster.backups.then_some(true),
         votes: votes.or(cluster.absence.then_some(true)).or(usual.votes),
         long_fault: cluster.absence.then_some(LongFault::ABSENCE),
         ..usual

@@ -65,6 +65,10 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         | Mutation::WeakWritePassesSequencer
         | Mutation::FrontOnMachineClock => Settings::resp(),
         Mutation::DamagedFrameSkipped => Settings::default().damaging(),
+        Mutation::CutOfMinority | Mutation::CutReadsStore => Settings {
+            backups: Some(true),
+            ..Settings::resp()
+        },
         Mutation::SilentNodeIsWell => Settings::checking_health(),
         Mutation::FullRepairUnconfirmed => Settings {
             votes: Some(true),

@@ -52,6 +52,9 @@ const UNSCRUBBED_ONE_IN: u64 = 3;
 /// A disk is damaged in one of so many runs that allow it.
 const DAMAGE_ONE_IN: u64 = 4;
 
+/// No backups are taken in one of so many runs.
+const WITHOUT_BACKUPS_ONE_IN: u64 = 2;
+
 /// How a run is made.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -88,6 +91,9 @@ pub struct Settings {
     pub has_damage: Option<bool>,
     /// Nodes assess the health of the cluster again and again, and that is checked.
     pub checks_health: bool,
+    /// A client takes backups, and these are checked. None: in a share of the runs whose schedule
+    /// is drawn.
+    pub backups: Option<bool>,
     /// How much of the run is written down.
     pub detail: Detail,
     /// What of it is told to programs.
@@ -164,6 +170,7 @@ impl Default for Settings {
             is_resp: false,
             checks_health: false,
             has_damage: None,
+            backups: None,
             detail: Detail::Nothing,
             focus: None,
         }
@@ -472,6 +479,19 @@ pub(crate) fn plan_faults(world: &mut World, drawn: Schedule, settings: &Setting
     world.look_after_ring();
 }
 
+pub(crate) fn start_backups(world: &mut World, random: &Random, settings: &Settings) {
+    let is_drawn = random
+        .part("takes backups", 0)
+        .below(WITHOUT_BACKUPS_ONE_IN)
+        > 0;
+    if settings
+        .backups
+        .unwrap_or(is_drawn && settings.schedule.is_none())
+    {
+        world.backups.start(&mut world.env);
+    }
+}
+
 fn suffer(world: &mut World, random: &Random, settings: &Settings, rings: &RingConfig) {
     let drawn = draw_faults(world, random, settings, rings);
     plan_faults(world, drawn, settings);
@@ -490,6 +510,7 @@ fn suffer(world: &mut World, random: &Random, settings: &Settings, rings: &RingC
     if world.env.votes {
         world.counters.count(&mut world.env);
         world.lists.work(&mut world.env);
+        start_backups(world, random, settings);
     }
     let until_ns = world.env.now_ns + settings.faults_ns;
     if settings.checks_health {

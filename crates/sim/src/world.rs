@@ -8,6 +8,7 @@ use mds_cluster::AdminRequest;
 use mds_types::slot::partition_of;
 use mds_types::{ClusterConfig, NodeId, Record, Version};
 
+use crate::backups::{self, Backups};
 use crate::client::{Clients, Workload};
 use crate::counters::{self, Counters};
 use crate::env::Env;
@@ -40,6 +41,7 @@ pub(crate) struct World {
     pub(crate) counters: Counters,
     pub(crate) lists: Lists,
     pub(crate) redis: RedisClients,
+    pub(crate) backups: Backups,
     pub(crate) config: ClusterConfig,
     /// Large faults in the schedule.
     pub(crate) scheduled: usize,
@@ -76,6 +78,7 @@ impl World {
             counters: Counters::new(random, nodes),
             lists: Lists::new(random, nodes),
             redis: RedisClients::new(random, nodes),
+            backups: Backups::new(random, nodes, PARTITION_COUNT),
             config,
             scheduled: 0,
             founders: nodes,
@@ -146,6 +149,9 @@ impl World {
             }
             // A play's: they only listen.
             Event::Client { client, .. } if client >= play::CLIENTS => {}
+            Event::Client { client, event } if client == backups::CLIENT => {
+                self.backups.on_event(event, &mut self.env);
+            }
             Event::Client { client, event } if client >= lists::FIRST => {
                 self.lists.on_event(client, event, &mut self.env);
             }
@@ -166,7 +172,10 @@ impl World {
                     }
                 }
             }
-            Event::RedisClient(client, input) => self.redis.on_input(client, input, &mut self.env),
+            Event::RedisClient(client, input) => {
+                self.redis.on_input(client, input, &mut self.env);
+                self.backups.aim_at(self.redis.begins_ns, &mut self.env);
+            }
             Event::Start { node } => self.start(node),
             Event::Resume { node, life } => self.resume(node, life),
             Event::Administer => self.administer(),

@@ -32,7 +32,7 @@ const PAUSE_NS_MAX: u64 = 600 * MILLISECOND_NS;
 const THINK_NS_MAX: u64 = 3 * MILLISECOND_NS;
 
 /// A client closes its connection if a pipeline is not answered in this time.
-const TIMEOUT_NS: u64 = 3 * SECOND_NS;
+pub(super) const TIMEOUT_NS: u64 = 3 * SECOND_NS;
 
 /// The pause after a request was refused or a connection was lost.
 const RETRY_NS: u64 = 100 * MILLISECOND_NS;
@@ -106,7 +106,7 @@ pub(crate) struct RedisClients {
     /// Some groups get a database of their own.
     pub(super) has_databases: bool,
     /// When the newest group begins.
-    begins_ns: u64,
+    pub(crate) begins_ns: u64,
     connections: u64,
     values: u64,
     /// The requests in flight are final ones.

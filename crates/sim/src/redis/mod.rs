@@ -15,10 +15,12 @@
 //! 4. After the faults, every key can be read.
 //! 5. Once all keys are deleted, garbage collection deletes all pages.
 //! 6. No sequencer finds the number of keys in its batches wrong.
+//! 7. A backup has each group as a power failure would have left it ([`backups`]).
 //!
 //! [`workload`] draws the requests, [`clients`] sends them and records the [`history`], [`reply`]
 //! parses the replies, [`search`] looks for the order, and [`run`] holds the phases of a run.
 
+mod backups;
 mod clients;
 mod history;
 mod model;

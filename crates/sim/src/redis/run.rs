@@ -19,7 +19,7 @@ use crate::faults::{Action, SECOND_NS, Schedule, Traffic};
 use crate::node::Process;
 use crate::random::Random;
 use crate::rings::RingConfig;
-use crate::run::{Settings, bounded, draw_faults, plan_faults};
+use crate::run::{Settings, bounded, draw_faults, plan_faults, start_backups};
 use crate::world::World;
 
 const SERIALIZABLE: &str =
@@ -147,6 +147,7 @@ pub(crate) fn suffer(world: &mut World, random: &Random, settings: &Settings, ri
     drawn.extend(draw_lasting_faults(world, &mut lasting, settings.faults_ns));
     plan_faults(world, drawn, settings);
     world.redis.start(&mut world.env);
+    start_backups(world, random, settings);
     world.run(world.env.now_ns + settings.faults_ns, |_| false);
 }
 
@@ -155,8 +156,15 @@ pub(crate) fn heal(world: &mut World, random: &Random) {
     let are_idle = |world: &World| world.redis.are_idle();
     world.heal();
     world.redis.stop();
+    world.backups.rest();
     world.await_repair();
     bounded(world, READ_NS_MAX, "every request ends", are_idle);
+    if world.env.violations.is_empty() {
+        for group in &world.redis.groups {
+            let rules = rules_of(group, &world.env);
+            super::backups::judge(group, &world.backups.complete, rules, &mut world.env);
+        }
+    }
     world.redis.finish(read_all, &mut world.env);
     bounded(world, READ_NS_MAX, "a healthy cluster answers", are_idle);
     if world.env.violations.is_empty() {
@@ -222,12 +230,16 @@ fn clock_error_ns(env: &Env) -> u64 {
     }
 }
 
-fn judge(group: &Group, env: &mut Env) {
-    let rules = Rules {
+fn rules_of(group: &Group, env: &Env) -> Rules {
+    Rules {
         port: group.port,
         keeps_order: group.port == Port::Single && env.sequencer_from_ns == 0,
         clock_error_ns: clock_error_ns(env),
-    };
+    }
+}
+
+fn judge(group: &Group, env: &mut Env) {
+    let rules = rules_of(group, env);
     match (check(&group.operations, rules), group.port) {
         (Verdict::Serializable, Port::Cluster) => env.reached.count("Cluster port serializable"),
         (Verdict::Serializable, Port::Single) => env.reached.count("single port serializable"),

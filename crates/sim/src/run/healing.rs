@@ -85,9 +85,14 @@ pub(super) fn heal(world: &mut World) {
     world.clients.rest();
     world.counters.rest();
     world.lists.rest();
+    world.backups.rest();
     bounded(world, PROGRESS_NS_MAX, "every request ends", |world| {
         world.clients.are_idle() && world.counters.are_idle() && world.lists.are_idle()
     });
+    for backup in std::mem::take(&mut world.backups.complete) {
+        backup.add_to(&mut world.clients.history, &mut world.env);
+        world.counters.add_backup(&backup);
+    }
     let are_reads_certain = world.config.read_quorum > world.env.replicas_max / 2;
     if let Some(wrong) = world.counters.wrong(are_reads_certain) {
         world.env.violated("counters are atomic", wrong);

@@ -5,10 +5,11 @@ use mds_sim::faults::LongFault;
 use mds_sim::rings::RingConfig;
 use mds_sim::{Report, Settings};
 
-/// A seed's run without a drawn long fault, which would replace or disturb its schedule.
+/// A seed's run without a drawn long fault or backups, which would replace or disturb its schedule.
 fn run(seed: u64, settings: &Settings) -> Report {
     let settings = Settings {
         long_fault: settings.long_fault.or(Some(LongFault::None)),
+        backups: Some(false),
         ..settings.clone()
     };
     mds_sim::run(seed, &settings)
