@@ -16,6 +16,8 @@ RUN cargo build --release --locked --no-default-features --features s3 -p mydata
     cp target/release/mydatastore /root-of-image/
 
 FROM scratch
+# For backups to S3.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build --chown=65532:65532 /root-of-image/ /
 USER 65532:65532
 # Protected mode is off, because publishing a container's ports is an explicit choice: see docs/security.md.

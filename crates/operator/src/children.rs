@@ -16,9 +16,8 @@ use kube::api::ApiResource;
 use mds_tls::NODE_NAME;
 use serde_json::{Value, json};
 
-use crate::crd::{
-    FailureDomain, MyDataStore, MyDataStoreSpec, Network, Pods, Retention, Service, TlsMode,
-};
+use crate::backups;
+use crate::crd::{FailureDomain, MyDataStore, MyDataStoreSpec, Pods, Retention, Service, TlsMode};
 use crate::defaults::{Inherited, MARK};
 use crate::settings;
 use crate::tls::Speech;
@@ -131,7 +130,7 @@ pub enum Invalid {
     TlsInUse,
 }
 
-fn resource(group: &str, version: &str, kind: &str, plural: &str) -> ApiResource {
+pub(crate) fn resource(group: &str, version: &str, kind: &str, plural: &str) -> ApiResource {
     let api_version = match group.is_empty() {
         true => version.to_owned(),
         false => format!("{group}/{version}"),
@@ -200,12 +199,7 @@ pub fn children(store: &MyDataStore, setting: &Setting<'_>) -> Result<Vec<Child>
         peers_service(&name),
         client_service(&name, &redis, &store.spec.service, setting.inherited),
         disruption_budget(&name, setting.evictable),
-        network_policy(
-            &name,
-            &store.spec.network,
-            &redis,
-            setting.operator_namespace,
-        ),
+        network_policy(&name, &store.spec, &redis, setting.operator_namespace),
         monitor(&name, store.tls_secret_name(), setting.speech),
     ];
     all.extend(setting.domains.map(|domains| hosts(&name, domains)));
@@ -221,24 +215,50 @@ pub fn children(store: &MyDataStore, setting: &Setting<'_>) -> Result<Vec<Child>
         }
         all.push(set);
     }
-    let owner = json!([{
-        "apiVersion": "mydatastore.dev/v1alpha1", "kind": "MyDataStore", "name": name,
-        "uid": store.uid().unwrap_or_default(), "controller": true, "blockOwnerDeletion": true,
-    }]);
-    for child in &mut all {
-        let metadata = &mut child.body["metadata"];
-        metadata["name"] = json!(child.name);
-        metadata["namespace"] = json!(namespace);
-        metadata["labels"] = labels(&name);
+    let own = |it: Child| {
+        let mut child = owned(store, it.resource, it.name, it.body);
         // Both Services have all nodes: metrics are asked for by way of one.
         if child.resource.kind == "Service" && child.name != name {
-            metadata["labels"][METRICS_LABEL] = json!("true");
+            child.body["metadata"]["labels"][METRICS_LABEL] = json!("true");
         }
-        metadata["ownerReferences"] = owner.clone();
-        child.body["apiVersion"] = json!(child.resource.api_version);
-        child.body["kind"] = json!(child.resource.kind);
-    }
-    Ok(all)
+        child
+    };
+    Ok(all.into_iter().map(own).collect())
+}
+
+/// A child with its kind, name, labels and owner in its document.
+pub(crate) fn owned(
+    store: &MyDataStore,
+    resource: ApiResource,
+    name: String,
+    mut body: Value,
+) -> Child {
+    let metadata = &mut body["metadata"];
+    metadata["name"] = json!(name);
+    metadata["namespace"] = json!(store.namespace().unwrap_or_default());
+    metadata["labels"] = labels(&store.name_any());
+    metadata["ownerReferences"] = json!([{
+        "apiVersion": "mydatastore.dev/v1alpha1", "kind": "MyDataStore", "name": store.name_any(),
+        "uid": store.uid().unwrap_or_default(), "controller": true, "blockOwnerDeletion": true,
+    }]);
+    body["apiVersion"] = json!(resource.api_version);
+    body["kind"] = json!(resource.kind);
+    child(resource, name, body)
+}
+
+/// With [`container_security`], it meets the `restricted` Pod Security Standard.
+pub(crate) fn pod_security() -> Value {
+    json!({
+        "runAsNonRoot": true, "runAsUser": 65532, "runAsGroup": 65532, "fsGroup": 65532,
+        "seccompProfile": {"type": "RuntimeDefault"},
+    })
+}
+
+pub(crate) fn container_security() -> Value {
+    json!({
+        "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true,
+        "capabilities": {"drop": ["ALL"]},
+    })
 }
 
 fn child(resource: ApiResource, name: String, body: Value) -> Child {
@@ -250,7 +270,7 @@ fn child(resource: ApiResource, name: String, body: Value) -> Child {
 }
 
 /// A pod's address: a name, since its IP changes with each start.
-fn address(pod: &str, name: &str, namespace: &str, port: u16) -> String {
+pub(crate) fn address(pod: &str, name: &str, namespace: &str, port: u16) -> String {
     format!("{pod}.{name}-peers.{namespace}.svc:{port}")
 }
 
@@ -424,7 +444,7 @@ fn disruption_budget(name: &str, evictable: u32) -> Child {
 /// Clients may come from where the resource says, peers only from among the nodes.
 fn network_policy(
     name: &str,
-    network: &Network,
+    spec: &MyDataStoreSpec,
     redis: &[(&str, u16)],
     operator_namespace: &str,
 ) -> Child {
@@ -444,12 +464,12 @@ fn network_policy(
         rule
     };
     let redis: Vec<&str> = redis.iter().map(|(name, _)| *name).collect();
-    let clients = match (&network.redis_from, &network.http_from) {
+    let backups = json!({"podSelector": {"matchLabels": backups::pod_labels(name)}});
+    let mut on_http = vec![&own, &operator];
+    on_http.extend((spec.backups.is_some() || spec.restore_from.is_some()).then_some(&backups));
+    let clients = match (&spec.network.redis_from, &spec.network.http_from) {
         (None, None) => vec![rule(&[&redis[..], &["http"]].concat(), &None, &[])],
-        (from, http) => vec![
-            rule(&redis, from, &[&own]),
-            rule(&["http"], http, &[&own, &operator]),
-        ],
+        (from, http) => vec![rule(&redis, from, &[&own]), rule(&["http"], http, &on_http)],
     };
     let peers = json!({"from": [own],
         "ports": [{"port": "peer", "protocol": "TCP"}, {"port": "gossip", "protocol": "UDP"}]});
@@ -507,6 +527,8 @@ pub fn kinds() -> Vec<ApiResource> {
     let core = core.map(|(kind, plural)| resource("", "v1", kind, plural));
     let others = [
         stateful_sets(),
+        backups::cron_jobs(),
+        backups::jobs(),
         resource(
             "policy",
             "v1",
@@ -608,10 +630,7 @@ fn pod(store: &MyDataStore, name: &str, namespace: &str, setting: &Setting<'_>) 
         "automountServiceAccountToken": false,
         "enableServiceLinks": false,
         "terminationGracePeriodSeconds": stop_s,
-        "securityContext": {
-            "runAsNonRoot": true, "runAsUser": 65532, "runAsGroup": 65532, "fsGroup": 65532,
-            "seccompProfile": {"type": "RuntimeDefault"},
-        },
+        "securityContext": pod_security(),
         "topologySpreadConstraints": spread,
         "containers": [container(store, name, namespace, setting)],
         "volumes": [],
@@ -775,10 +794,7 @@ fn container(store: &MyDataStore, name: &str, namespace: &str, setting: &Setting
         "readinessProbe": probe("/ready", 2, 2),
         // What a node says when it cannot start is in its log.
         "terminationMessagePolicy": "FallbackToLogsOnError",
-        "securityContext": {
-            "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true,
-            "capabilities": {"drop": ["ALL"]},
-        },
+        "securityContext": container_security(),
         "volumeMounts": [
             {"name": "data", "mountPath": DATA_DIRECTORY},
         ],

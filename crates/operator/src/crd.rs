@@ -260,6 +260,99 @@ pub struct MyDataStoreSpec {
     /// The Service that clients connect to.
     #[serde(default, skip_serializing_if = "Service::is_plain")]
     pub service: Service,
+
+    /// Scheduled backups, which the CronJob `NAME-backup` takes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backups: Option<Backups>,
+
+    /// A backup that a Job restores once, as soon as the cluster is ready. The cluster must have no
+    /// keys yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_from: Option<RestoreFrom>,
+}
+
+/// Scheduled backups.
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Backups {
+    /// When a backup is taken, in the format of cron. Defaults to 03:00 each day.
+    #[serde(default = "nightly")]
+    pub schedule: String,
+    /// The time zone of the schedule, such as `Europe/Paris`. Defaults to that of Kubernetes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
+    /// The number of backups that are kept.
+    #[schemars(range(min = 1))]
+    #[serde(default = "seven")]
+    pub keep: u32,
+    /// If true, no backup is started.
+    #[serde(default)]
+    pub suspend: bool,
+    /// Where they are stored.
+    #[serde(flatten)]
+    pub access: BackupAccess,
+}
+
+/// A backup to restore.
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
+pub struct RestoreFrom {
+    /// The ID of the backup. Defaults to the newest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<String>,
+    /// Where it is stored.
+    #[serde(flatten)]
+    pub access: BackupAccess,
+}
+
+/// Where backups are stored, and how a pod gets at them and at the database.
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupAccess {
+    /// `s3://BUCKET/PATH`, or a directory in the volume of `claimName`.
+    pub location: String,
+    /// Name of a PersistentVolumeClaim that holds the backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub claim_name: Option<String>,
+    /// Name of a Secret whose entries become environment variables, such as `AWS_ACCESS_KEY_ID`,
+    /// `AWS_SECRET_ACCESS_KEY`, `AWS_REGION` and `AWS_ENDPOINT_URL`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_name: Option<String>,
+    /// Name of a Secret with the encryption key in `key`, as 64 hexadecimal digits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_secret_name: Option<String>,
+    /// The entry of `users` to log in as, with its first password. Defaults to `default`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The service account of the pods, for workload identity. Defaults to that of the nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service_account_name: Option<String>,
+    /// If true, the credentials for S3 may come from the cloud's instance metadata service.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub instance_credentials: bool,
+    /// CPU and memory of the pods.
+    #[schemars(schema_with = "free_form")]
+    #[serde(default, skip_serializing_if = "Value::is_null")]
+    pub resources: Value,
+}
+
+/// The restore of `restoreFrom`.
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, JsonSchema)]
+pub struct RestoreStatus {
+    /// The name of its Job.
+    pub job: String,
+    /// How far it is.
+    pub state: RestoreState,
+}
+
+/// How far a restore is.
+#[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
+pub enum RestoreState {
+    /// Its Job has not ended.
+    Running,
+    /// The cluster has the data of the backup.
+    Complete,
+    /// Its Job has given up.
+    Failed,
 }
 
 /// The single-Redis port.
@@ -554,6 +647,9 @@ pub struct MyDataStoreStatus {
     /// The users that the operator manages.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<UserStatus>,
+    /// The restore of `restoreFrom`, once it has begun.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<RestoreStatus>,
     /// `Ready`, `Available`, `Progressing`, `Degraded`.
     #[serde(default)]
     pub conditions: Vec<Condition>,
@@ -605,6 +701,14 @@ pub struct Condition {
 
 fn three() -> u32 {
     3
+}
+
+fn seven() -> u32 {
+    7
+}
+
+fn nightly() -> String {
+    "0 3 * * *".to_owned()
 }
 
 fn required() -> TlsMode {

@@ -6,6 +6,7 @@
 //! keeps no state of its own.
 
 pub mod assessment;
+pub mod backups;
 mod certificates;
 mod chart;
 pub mod children;

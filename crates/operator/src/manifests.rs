@@ -78,6 +78,8 @@ fn rules() -> Value {
         // Those that a resource names, and those with the certificates that are made here. They
         // cannot be listed.
         {"apiGroups": [""], "resources": ["secrets"], "verbs": ["get", "create", "patch"]},
+        {"apiGroups": ["batch"], "resources": ["cronjobs", "jobs"],
+            "verbs": ["get", "list", "create", "patch", "delete"]},
         {"apiGroups": ["policy"], "resources": ["poddisruptionbudgets"], "verbs": all},
         {"apiGroups": ["networking.k8s.io"], "resources": ["networkpolicies"], "verbs": all},
         {"apiGroups": ["monitoring.coreos.com"], "resources": ["servicemonitors"], "verbs": all},

@@ -5,6 +5,7 @@
 //! kept between two rounds; a crash anywhere is followed by a round that looks again.
 
 mod apply;
+mod backups;
 mod publish;
 mod withdraw;
 
@@ -25,7 +26,7 @@ use serde_json::{Value, json};
 use ureq::http::Method;
 
 use crate::children::{self, HTTP_PORT, Setting};
-use crate::crd::{MyDataStore, Retention, TlsMode, UserStatus};
+use crate::crd::{MyDataStore, RestoreStatus, Retention, TlsMode, UserStatus};
 use crate::database::{self, Access, Address, Database, Report, Silence};
 use crate::decide::{self, Action, Change, Decision, Observed, Quorums, Wanted, ordinal};
 use crate::defaults::Inherited;
@@ -101,6 +102,18 @@ impl Round {
         }
     }
 
+    /// Something beside the decision has gone wrong.
+    fn add_problem(&mut self, problem: String) {
+        self.message = match self.message.is_empty() {
+            true => problem,
+            false => format!("{}; {problem}", self.message),
+        };
+        (self.failed, self.again) = (true, SOON);
+        if self.reason == "Done" {
+            self.reason = "Incomplete";
+        }
+    }
+
     pub(crate) fn failure(reason: &'static str, message: String, again: Duration) -> Round {
         Round {
             failed: true,
@@ -130,6 +143,7 @@ struct Seen {
     epoch: u64,
     /// Users that are as the resource describes them.
     users: Vec<UserStatus>,
+    restore: Option<RestoreStatus>,
     stateful_set: Option<StatefulSet>,
     /// By ordinal.
     pods: BTreeMap<u32, KubePod>,
@@ -225,14 +239,11 @@ impl<D: Database> Context<D> {
         let grown = self.grow_volumes(store, &namespace, &seen).await?;
         let kept = self.keep_users(store, &secrets, &mut seen).await;
         for problem in grown.err().into_iter().chain(kept.err()) {
-            round.message = match round.message.is_empty() {
-                true => problem,
-                false => format!("{}; {problem}", round.message),
-            };
-            (round.failed, round.again) = (true, SOON);
-            if round.reason == "Done" {
-                round.reason = "Incomplete";
-            }
+            round.add_problem(problem);
+        }
+        let kept = self.keep_backups((store, &namespace), &mut seen, &setting, &mut round);
+        if let Err(problem) = kept.await? {
+            round.add_problem(problem);
         }
         if let Decision::Act(action, _) = &decision {
             let refused = format!("{}; refused: ", round.message);
@@ -368,6 +379,7 @@ impl<D: Database> Context<D> {
             pods,
             too_small,
             users: store.status.clone().unwrap_or_default().users,
+            restore: store.status.as_ref().and_then(|it| it.restore.clone()),
             uids,
         })
     }
@@ -577,6 +589,10 @@ impl<D: Database> Context<D> {
             let found = match api.list(&own).await {
                 // There are no ServiceMonitors everywhere.
                 Err(kube::Error::Api(status)) if status.code == 404 => continue,
+                // The manifests of earlier versions permit no Jobs, so there are none.
+                Err(kube::Error::Api(status)) if status.code == 403 && kind.group == "batch" => {
+                    continue;
+                }
                 found => found?,
             };
             for child in found {

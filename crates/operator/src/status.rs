@@ -114,6 +114,7 @@ pub(crate) fn status_of(
         message: round.message.clone(),
         members: members.unwrap_or(before.members),
         users: users.to_vec(),
+        restore: before.restore,
         conditions: conditions(store, observed, ready, round),
     }
 }

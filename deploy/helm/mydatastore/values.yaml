@@ -4,6 +4,9 @@ image: mydatastore:0.1.0
 # Affinity of the pods.
 # affinity:
 
+# Scheduled backups, which the CronJob `NAME-backup` takes.
+# backups:
+
 # Additional node settings, named as in the configuration file, such as `request_timeout_ms:
 # "1000"`. The operator validates them before it restarts any node.
 # config:
@@ -60,6 +63,10 @@ image: mydatastore:0.1.0
 # Any text, usually the current time. Changing it causes a rolling restart, and `Ready` is
 # false until that has finished.
 # restartedAt:
+
+# A backup that a Job restores once, as soon as the cluster is ready. The cluster must have no
+# keys yet.
+# restoreFrom:
 
 # The Service that clients connect to.
 # service:

@@ -11,7 +11,7 @@ use crate::crd::MyDataStore;
 
 /// Codes with which the API server rejects a document. Server-side apply answers 500 to one that
 /// does not fit the schema, as with `memory: 512MB` or a misspelt field.
-const REJECTIONS: [u16; 4] = [400, 403, 422, 500];
+pub(super) const REJECTIONS: [u16; 4] = [400, 403, 422, 500];
 
 impl<D> Context<D> {
     /// Applies all children, including the StatefulSet if there is to be one. Returns whether the

@@ -19,7 +19,8 @@ impl<D> Context<D> {
         seen: &Seen,
         round: &Round,
     ) -> Result<(), Error> {
-        let status = status::status_of(store, &seen.observed, seen.epoch, &seen.users, round);
+        let mut status = status::status_of(store, &seen.observed, seen.epoch, &seen.users, round);
+        status.restore.clone_from(&seen.restore);
         if store.status.as_ref() == Some(&status) {
             return Ok(());
         }

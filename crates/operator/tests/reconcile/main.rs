@@ -8,6 +8,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod api_server;
+mod backups;
 mod children;
 mod lease;
 mod outages;

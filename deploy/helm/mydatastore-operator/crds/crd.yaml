@@ -64,6 +64,63 @@ spec:
                 description: Affinity of the pods.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
+              backups:
+                description: Scheduled backups, which the CronJob `NAME-backup` takes.
+                nullable: true
+                properties:
+                  claimName:
+                    description: Name of a PersistentVolumeClaim that holds the backups.
+                    nullable: true
+                    type: string
+                  instanceCredentials:
+                    description: If true, the credentials for S3 may come from the cloud's instance metadata service.
+                    type: boolean
+                  keep:
+                    default: 7
+                    description: The number of backups that are kept.
+                    format: uint32
+                    minimum: 1.0
+                    type: integer
+                  keySecretName:
+                    description: Name of a Secret with the encryption key in `key`, as 64 hexadecimal digits.
+                    nullable: true
+                    type: string
+                  location:
+                    description: '`s3://BUCKET/PATH`, or a directory in the volume of `claimName`.'
+                    type: string
+                  resources:
+                    description: CPU and memory of the pods.
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  schedule:
+                    default: 0 3 * * *
+                    description: When a backup is taken, in the format of cron. Defaults to 03:00 each day.
+                    type: string
+                  secretName:
+                    description: |-
+                      Name of a Secret whose entries become environment variables, such as `AWS_ACCESS_KEY_ID`,
+                      `AWS_SECRET_ACCESS_KEY`, `AWS_REGION` and `AWS_ENDPOINT_URL`.
+                    nullable: true
+                    type: string
+                  serviceAccountName:
+                    description: The service account of the pods, for workload identity. Defaults to that of the nodes.
+                    nullable: true
+                    type: string
+                  suspend:
+                    default: false
+                    description: If true, no backup is started.
+                    type: boolean
+                  timeZone:
+                    description: The time zone of the schedule, such as `Europe/Paris`. Defaults to that of Kubernetes.
+                    nullable: true
+                    type: string
+                  user:
+                    description: The entry of `users` to log in as, with its first password. Defaults to `default`.
+                    nullable: true
+                    type: string
+                required:
+                - location
+                type: object
               config:
                 additionalProperties:
                   type: string
@@ -233,6 +290,51 @@ spec:
                   false until that has finished.
                 nullable: true
                 type: string
+              restoreFrom:
+                description: |-
+                  A backup that a Job restores once, as soon as the cluster is ready. The cluster must have no
+                  keys yet.
+                nullable: true
+                properties:
+                  backup:
+                    description: The ID of the backup. Defaults to the newest.
+                    nullable: true
+                    type: string
+                  claimName:
+                    description: Name of a PersistentVolumeClaim that holds the backups.
+                    nullable: true
+                    type: string
+                  instanceCredentials:
+                    description: If true, the credentials for S3 may come from the cloud's instance metadata service.
+                    type: boolean
+                  keySecretName:
+                    description: Name of a Secret with the encryption key in `key`, as 64 hexadecimal digits.
+                    nullable: true
+                    type: string
+                  location:
+                    description: '`s3://BUCKET/PATH`, or a directory in the volume of `claimName`.'
+                    type: string
+                  resources:
+                    description: CPU and memory of the pods.
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  secretName:
+                    description: |-
+                      Name of a Secret whose entries become environment variables, such as `AWS_ACCESS_KEY_ID`,
+                      `AWS_SECRET_ACCESS_KEY`, `AWS_REGION` and `AWS_ENDPOINT_URL`.
+                    nullable: true
+                    type: string
+                  serviceAccountName:
+                    description: The service account of the pods, for workload identity. Defaults to that of the nodes.
+                    nullable: true
+                    type: string
+                  user:
+                    description: The entry of `users` to log in as, with its first password. Defaults to `default`.
+                    nullable: true
+                    type: string
+                required:
+                - location
+                type: object
               service:
                 description: The Service that clients connect to.
                 properties:
@@ -542,6 +644,24 @@ spec:
                 format: uint32
                 minimum: 0.0
                 type: integer
+              restore:
+                description: The restore of `restoreFrom`, once it has begun.
+                nullable: true
+                properties:
+                  job:
+                    description: The name of its Job.
+                    type: string
+                  state:
+                    description: How far it is.
+                    enum:
+                    - Running
+                    - Complete
+                    - Failed
+                    type: string
+                required:
+                - job
+                - state
+                type: object
               ringMembers:
                 default: 0
                 description: Number of nodes on the ring.
