@@ -93,3 +93,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A ring change has been in progress for an hour"
+      # A cluster that was never backed up reports 0, and raises nothing.
+      - alert: BackupTooOld
+        expr: time() - max by (job) (mydatastore_last_backup_timestamp_seconds > 0) > 26 * 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last successful backup is {{ $value | humanizeDuration }} old"

@@ -76,3 +76,17 @@ tests:
           - {labels: '{alertname="ScrubUnresolved"}', value: 1}
           - {labels: '{alertname="ClockSkew"}', value: 1}
           - {labels: '{alertname="TransitionStuck"}', value: 1}
+  - name: only a backup that exists can be too old
+    interval: 1m
+    input_series:
+      - {series: 'mydatastore_last_backup_timestamp_seconds{job="stale",instance="a"}', values: '60x1700'}
+      - {series: 'mydatastore_last_backup_timestamp_seconds{job="never",instance="a"}', values: '0x1700'}
+      - {series: 'mydatastore_last_backup_timestamp_seconds{job="daily",instance="a"}', values: '60x1440 86460x260'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="BackupTooOld",alertstate="firing"})
+        eval_time: 25h
+        exp_samples: []
+      - expr: count by (job) (ALERTS{alertname="BackupTooOld",alertstate="firing"})
+        eval_time: 27h
+        exp_samples:
+          - {labels: '{job="stale"}', value: 1}
