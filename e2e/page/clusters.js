@@ -230,6 +230,17 @@ const CLOCK =
 /** States by name, each worth a look. @type {Record<string, Wanted>} */
 export const STATES = {
   well: {},
+  'backed-up': {
+    all: (document) => {
+      document.last_backup = {
+        name: '20261217T145320Z',
+        location: 's3://shop-backups/production',
+        at_ms: 1797530000000 - 3 * 3600e3,
+        keys: 1204311,
+        bytes: 412e6,
+      }
+    },
+  },
   away: {
     nodes: named(5, ['oslo', 'riga', 'wien']),
     ...down('warning', '4 of 5 nodes alive: all requests are served, with reduced redundancy.', ['riga-1']),

@@ -67,3 +67,20 @@ test('names of nodes stay text, in whatever they are written', async () => {
   quiet()
   await close()
 })
+
+test('the last backup is shown once there is one', async () => {
+  for (const [state, expected] of /** @type {const} */ ([
+    ['well', []],
+    ['backed-up', ['Last backup 3 h ago: 1 204 311 keys, 412 MB in s3://shop-backups/production']],
+  ])) {
+    const { page, quiet, close } = await open(browser, server.url(state))
+    await page.waitForSelector('.usage .figure')
+    const lines = await page.locator('.usage .backup').allTextContents()
+    assert.deepEqual(
+      lines.map((line) => line.replace(/\s/g, ' ')),
+      expected,
+    )
+    quiet()
+    await close()
+  }
+})

@@ -58,6 +58,7 @@ const SAMPLES = 60 // kept for the small curves, one for each document
  * @property {string} via       who told it
  * @property {string} cluster
  * @property {{partition_count: number, n: number, r: number, w: number} | null} config null before there is a cluster
+ * @property {{name: string, location: string, at_ms: number, keys: number, bytes: number} | null} backup the last one
  * @property {any} ring         as `GET /v1/ring`, with `next` while it changes
  * @property {Health | null} health as the node has assessed it
  * @property {Node[]} nodes     by zone and name
@@ -180,6 +181,7 @@ export function model(document, history) {
     via: document.via,
     cluster: document.cluster,
     config: document.config ?? null,
+    backup: document.last_backup ?? null,
     ring,
     health,
     nodes,
