@@ -418,6 +418,16 @@ impl Mutation {
                 // `crates/storage/src/store/tests/salvage.rs` has this one. It needs a power loss
                 // between two writes of a salvage.
                 | Mutation::SwapBeforeMark
+                // `crates/storage/src/store/tests/pin.rs` has this one.
+                | Mutation::EnginePinnedFirst
+                // `crates/node/src/core/tests/cuts.rs` has these.
+                | Mutation::HoldUnconfirmed
+                | Mutation::StoresWhileHeld
+                | Mutation::CutOfStreamingReplica
+                | Mutation::CutOfOneRing
+                | Mutation::CutDropsTombstones
+                | Mutation::CutSkipsIntents
+                | Mutation::CutLacksHead
                 // `crates/node/src/core/tests/sequencer.rs` has these.
                 | Mutation::ReadReplyNotKept
                 | Mutation::ReadsUnconfirmed
