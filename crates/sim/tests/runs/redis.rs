@@ -24,14 +24,22 @@ fn a_run_with_redis_clients_follows_from_its_seed() {
     assert_ne!(hash(3), hash(4));
 }
 
+/// Backups would change the run of a seed that once failed.
+fn without_backups() -> Settings {
+    Settings {
+        backups: Some(false),
+        ..Settings::resp()
+    }
+}
+
 /// A node whose clock is an hour behind reaches only one of its two peers.
 #[test]
 fn a_node_that_is_behind_its_only_peer_loses_no_write_with_an_expiry() {
-    assert_eq!(run(9_209_671, &Settings::resp()).violations, []);
+    assert_eq!(run(9_209_671, &without_backups()).violations, []);
 }
 
 /// A node restarts with its clock an hour ahead, and reaches only one of its two peers.
 #[test]
 fn a_node_that_is_ahead_of_its_only_peer_expires_no_key_early() {
-    assert_eq!(run(9_408_591, &Settings::resp()).violations, []);
+    assert_eq!(run(9_408_591, &without_backups()).violations, []);
 }
