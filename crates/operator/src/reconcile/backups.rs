@@ -124,8 +124,8 @@ impl<D> Context<D> {
         Ok(
             match self.any(namespace, &child.resource).get_opt(name).await {
                 Err(kube::Error::Api(status)) if status.code == 403 => Err(format!(
-                    "the operator is not permitted to read a {kind}: apply the manifests that match \
-                 its version"
+                    "the operator is not permitted to read a {kind}: apply the manifests that \
+                     match its version"
                 )),
                 Ok(Some(found)) if !children::belongs_to(&found.metadata, store) => Err(format!(
                     "the {kind} {name} already exists and is not part of this database"
