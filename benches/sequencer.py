@@ -141,13 +141,17 @@ def script(body: str, count: int) -> Commands:
     return [["EVAL", f"for i = 1, {count} do {body} end return 1", 0]]
 
 
+def transaction(commands: Commands) -> Commands:
+    return [["MULTI"], *commands, ["EXEC"]]
+
+
 def pushes(mib: int) -> Commands:
     """A transaction that adds so many MiB to as many lists."""
-    return [["MULTI"], *(["RPUSH", f"l{key}", *[os.urandom(1024)] * 1024] for key in range(mib)), ["EXEC"]]
+    return transaction([["RPUSH", f"l{key}", *[os.urandom(1024)] * 1024] for key in range(mib)])
 
 
 def increments(count: int) -> Commands:
-    return [["MULTI"], *(["INCR", f"k{key % 1000}"] for key in range(count)), ["EXEC"]]
+    return transaction([["INCR", f"k{key % 1000}"] for key in range(count)])
 
 
 #: Each case has its full size, its commands, the keys that they leave, and a size beyond its limit.

@@ -35,7 +35,7 @@ const BATCH_TIMEOUT_MS: u32 = 10_000;
 const VIEW_WAIT: Duration = Duration::from_secs(2);
 const VIEW_POLL: Duration = Duration::from_millis(2);
 
-/// How long, and how often, a node looks whether the fence of a new load has closed.
+/// How long, and how often, a node checks whether the fence of a new load has closed.
 const FENCE_WAIT: Duration = Duration::from_secs(8);
 const FENCE_POLL: Duration = Duration::from_millis(100);
 

@@ -281,7 +281,8 @@ impl Store {
                 intent.ballot > ask.ballot || !intent.keys.iter().all(is_within)
             })
         };
-        let written: HashSet<&Bytes> = records.iter().map(|(_, record)| &record.key).collect();
+        let mut written = HashSet::with_capacity_and_hasher(records.len(), self.shared.hashing());
+        written.extend(records.iter().map(|(_, record)| &record.key));
         for key in &ask.keys {
             if is_wider(key) || self.promised(key) > Some(ask.ballot) {
                 return Ok(true);

@@ -45,7 +45,7 @@ use crate::log::{
 };
 use crate::row::{RowAlone, take_alone};
 use crate::runs::{RUNS_DIR, Runs};
-use crate::table::Table;
+use crate::table::{KeyHashing, Table};
 
 /// The first segment of a store.
 const FIRST_SEGMENT: u64 = 1;
@@ -66,7 +66,7 @@ pub(super) fn open(
         options.bucket_count,
     )?;
     let segments = finish_flushes(&*disk, &runs)?;
-    let mut votes = Votes::default();
+    let mut votes = Votes::new(&options);
     let (log, active, frozen) = match segments.split_last() {
         None => {
             votes.greatest = Some(Version::default());
@@ -115,13 +115,23 @@ pub(super) fn open(
 }
 
 /// What a segment says of votes.
-#[derive(Default)]
 struct Votes {
     promises: Promises,
     intents: Intents,
     /// The greatest version that was ever here, since there are votes.
     greatest: Option<Version>,
     sequences: Replay,
+}
+
+impl Votes {
+    fn new(options: &StoreOptions) -> Votes {
+        Votes {
+            promises: Promises::new(KeyHashing(options.secret)),
+            intents: Intents::new(KeyHashing(options.secret)),
+            greatest: None,
+            sequences: Replay::default(),
+        }
+    }
 }
 
 /// The hashes of what was recovered are not known; they are rebuilt when asked for.
@@ -218,7 +228,7 @@ fn replay_sealed(disk: &dyn Disk, id: u64, options: &StoreOptions) -> Result<Tab
     let (frames, end) = segment.frames();
     match end {
         End::Clean if !frames.is_empty() => {
-            replay(&segment, &frames, options, &mut Votes::default())
+            replay(&segment, &frames, options, &mut Votes::new(options))
         }
         End::Clean => Err(StoreError::corrupt(segment.path, 0, "it holds no record")),
         End::Torn { at } | End::Corrupt { at } => {

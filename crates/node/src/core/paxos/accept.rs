@@ -4,6 +4,7 @@
 //! version of the rings, or on the [fast path](super::fast_path).
 
 use bytes::Bytes;
+use mds_commands::is_in_pages;
 use mds_protocol::quorum::{InDoubt, Needs, Outcome as Quorum, ReplicaSet, WriteQuorum};
 use mds_types::{Body, Epoch, NodeId, Record, Version, planted};
 
@@ -11,7 +12,7 @@ use super::affinity::sole_origin;
 use super::decide::{MULTI_KEY_BYTES_MAX, too_large};
 use super::evaluate::{Evaluation, Replies, is_page};
 use super::round::{Phase, Round};
-use super::{Attempt, Context, Output, Proposer};
+use super::{Attempt, Context, Operation, Output, Proposer};
 use crate::api::RequestError;
 use crate::core::exchange::{ReplicaReply, ReplicaRequest};
 use crate::core::hinting::keep_hint;
@@ -264,9 +265,14 @@ impl Proposer {
         let is_multi_key = round.keys.len() > 1;
         let mut origin = None;
         if is_multi_key {
+            // A load writes most keys once, and would push all other results out.
+            let mut operations = round.commands.iter().map(|it| &it.submission.operation);
+            let is_load =
+                operations.any(|it| matches!(it, Operation::Run(it) if it.load().is_some()));
             for record in &records {
                 match is_page(&record.key) {
                     true => self.evaluator.cache_page(record),
+                    false if is_load && !is_in_pages(&record.body) => {}
                     false => self.recent.keep(record.clone(), round.ring, None),
                 }
             }

@@ -19,7 +19,7 @@
 //! 5. An intent that may have replaced forgotten ones ends only by a round that writes all of its
 //!    keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
@@ -28,6 +28,7 @@ use mds_types::{DecodeError, Epoch, Hlc, NodeId, Version, planted};
 
 use super::Prepare;
 use crate::frame::FRAME_HEADER_BYTES;
+use crate::table::KeyHashing;
 
 /// Marks the first format of both frames.
 const FORMAT_1: u8 = 1;
@@ -54,23 +55,25 @@ pub(in crate::store) struct Intent {
 impl Intent {
     /// The intent that a prepare on several keys creates.
     pub(in crate::store) fn of(prepare: &Prepare) -> Intent {
+        // One copy for all keys, so that they do not keep their input buffer alive.
+        let mut all = Bytes::from(prepare.keys.concat());
+        let keys = prepare.keys.iter().map(|key| all.split_to(key.len()));
         Intent {
             ballot: prepare.ballot,
             epoch: prepare.epoch,
-            // The keys must not keep their whole input buffer alive.
-            keys: prepare
-                .keys
-                .iter()
-                .map(|key| Bytes::copy_from_slice(key))
-                .collect(),
+            keys: keys.collect(),
         }
     }
 
     /// Its size in the WAL.
     pub(in crate::store) fn frame_bytes(&self) -> usize {
-        let keys = self.keys.iter().map(|key| 4 + key.len());
-        FRAME_HEADER_BYTES + HEADER_BYTES + keys.sum::<usize>()
+        frame_bytes(&self.keys)
     }
+}
+
+/// The bytes in the WAL of an intent on these keys.
+pub(in crate::store) fn frame_bytes(keys: &[Bytes]) -> usize {
+    FRAME_HEADER_BYTES + HEADER_BYTES + keys.iter().map(|key| 4 + key.len()).sum::<usize>()
 }
 
 /// The intents of one key. The last is in force, and has replaced those before it.
@@ -82,12 +85,18 @@ struct Stack {
 }
 
 /// The intents of all keys. No stack is empty.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(in crate::store) struct Intents {
-    by_key: BTreeMap<Bytes, Stack>,
+    by_key: HashMap<Bytes, Stack, KeyHashing>,
 }
 
 impl Intents {
+    pub(in crate::store) fn new(hashing: KeyHashing) -> Intents {
+        Intents {
+            by_key: HashMap::with_hasher(hashing),
+        }
+    }
+
     pub(in crate::store) fn is_empty(&self) -> bool {
         self.by_key.is_empty()
     }
@@ -271,7 +280,7 @@ mod tests {
 
     #[test]
     fn an_intent_ends_for_all_of_its_keys_and_gives_way_to_a_wider_one() {
-        let mut intents = Intents::default();
+        let mut intents = Intents::new(KeyHashing(7));
         let (narrow, wide) = (intent(&["a", "b"], 5), intent(&["a", "b", "c"], 7));
         intents.insert(&narrow);
         assert_eq!(intents.get(b"b"), Some(&narrow));

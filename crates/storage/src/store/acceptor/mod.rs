@@ -29,6 +29,7 @@ use super::{FsyncPolicy, Merged, PartitionState, Purpose, Store, StoreError, jud
 use crate::frame::{FRAME_HEADER_BYTES, FrameEncoder};
 use crate::ledger::has_passed;
 use crate::log::{FramedWriter, PAST_FRAME, PROMISE_FRAME, RELEASE_FRAME, TIE_FRAME};
+use crate::table::KeyHashing;
 
 /// The most bytes of records in one promise, which has to fit into one frame between nodes.
 const HELD_BYTES_MAX: usize = FRAME_BYTES_MAX - 64 * 1024;
@@ -133,18 +134,20 @@ impl Store {
         self.shared.check_sound()?;
         let bytes_of = |prepare: &Prepare| match &prepare.keys[..] {
             [key] => promises::frame_bytes(key),
-            _ => Intent::of(prepare).frame_bytes(),
+            keys => intents::frame_bytes(keys),
         };
         let bytes = prepares.iter().map(bytes_of).sum::<usize>() + self.released_bytes();
         self.make_room_for_promises(bytes)?;
         let mut encoder = self.log.encoder(bytes);
         self.put_released(&mut encoder);
         // Of two prepares for one key in a group, the later one sees the earlier.
-        let mut given: HashMap<Bytes, Promise> = HashMap::new();
-        let mut intents = Intents::default();
+        let mut given = HashMap::with_hasher(self.shared.hashing());
+        let (mut intents, mut new_intents) = (Intents::new(self.shared.hashing()), Vec::new());
+        let mut has_promised = false;
         let mut answers = Vec::with_capacity(prepares.len());
         let mut promised_bytes = 0;
-        for prepare in prepares {
+        for (index, prepare) in prepares.iter().enumerate() {
+            let is_last = index + 1 == prepares.len();
             if promised_bytes > self.shared.options.promised_bytes_max {
                 answers.push(PrepareReply::NotNow);
                 continue;
@@ -167,17 +170,23 @@ impl Store {
                     }
                     _ => {
                         let intent = Arc::new(Intent::of(prepare));
-                        intents.insert(&intent);
+                        if !is_last {
+                            intents.insert(&intent);
+                        }
+                        new_intents.push(intent.clone());
                         encoder.push_with(TIE_FRAME, |out| intents::put(&intent, 0, out))
                     }
                 };
-                let (index, what) = (answers.len(), "the keys are too long");
+                let what = "the keys are too long";
                 pushed.map_err(|_| StoreError::Limit { index, what })?;
-                given.extend(prepare.keys.iter().map(|key| (key.clone(), promise)));
+                has_promised = true;
+                if !is_last {
+                    given.extend(prepare.keys.iter().map(|key| (&key[..], promise)));
+                }
             }
             answers.push(answer);
         }
-        if !given.is_empty() && !planted!(PromiseForgotten) {
+        if has_promised && !planted!(PromiseForgotten) {
             self.append_unsynced(&encoder.finish())?;
             self.released.clear();
         }
@@ -194,7 +203,8 @@ impl Store {
                 }
             }
         }
-        for intent in intents.iter() {
+        new_intents.sort_by_key(|intent| intent.ballot);
+        for intent in &new_intents {
             self.shared.tables.write().intents.insert(intent);
         }
         Ok(answers)
@@ -204,7 +214,7 @@ impl Store {
     fn answer(
         &self,
         prepare: &Prepare,
-        given: &HashMap<Bytes, Promise>,
+        given: &HashMap<&[u8], Promise, KeyHashing>,
         intents: &Intents,
     ) -> Result<PrepareReply, StoreError> {
         let ledger = self.shared.ledger.get();
@@ -234,7 +244,7 @@ impl Store {
             }
             let record = self.reader().get(key)?;
             let newest = record.as_ref().map(|record| record.version);
-            let promised = given.get(key).copied().or(self.promises.get(key));
+            let promised = given.get(&key[..]).copied().or(self.promises.get(key));
             let promised = promised.map(|promise| promise.ballot);
             let is_reserved =
                 newest.is_some_and(|newest| judge::is_reserved(newest, prepare.ballot));

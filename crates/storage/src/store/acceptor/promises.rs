@@ -13,13 +13,14 @@
 //!    ([`Promises::oldest`]), so that a proposer writes their keys again. That must not depend on
 //!    an epoch being settled, because none is while a replica is dead.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use bytes::{Buf, BufMut, Bytes};
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::{DecodeError, Epoch, Hlc, NodeId, Version};
 
 use crate::frame::FRAME_HEADER_BYTES;
+use crate::table::KeyHashing;
 
 /// The most promises in force: those of running rounds, and of abandoned ones.
 pub const PROMISES_MAX: usize = 16_384;
@@ -55,9 +56,9 @@ struct Given {
 }
 
 /// All promises in force, by key.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(in crate::store) struct Promises {
-    by_key: BTreeMap<Bytes, Given>,
+    by_key: HashMap<Bytes, Given, KeyHashing>,
     /// Their size in the WAL.
     bytes: usize,
 }
@@ -67,6 +68,13 @@ pub(in crate::store) fn frame_bytes(key: &[u8]) -> usize {
 }
 
 impl Promises {
+    pub(in crate::store) fn new(hashing: KeyHashing) -> Promises {
+        Promises {
+            by_key: HashMap::with_hasher(hashing),
+            bytes: 0,
+        }
+    }
+
     pub(in crate::store) fn is_empty(&self) -> bool {
         self.by_key.is_empty()
     }
