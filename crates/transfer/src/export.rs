@@ -32,7 +32,7 @@ const CACHE_BYTES: usize = 16 * 1024 * 1024;
 
 /// The elements that the first command on a collection reads, and the most that any reads.
 const FIRST_COUNT: usize = 64;
-const COUNT_MAX: usize = 4_096;
+const COUNT_MAX: usize = 512;
 
 /// How the reading of a key has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

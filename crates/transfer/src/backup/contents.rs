@@ -8,7 +8,7 @@ use mds_commands::database::{LIBRARIES, PREFIX_BYTES, client_key, database_of, p
 use mds_commands::libraries_of_dump;
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::slot::partition_of;
-use mds_types::{FeatureLevel, Record};
+use mds_types::{Body, Collection, FeatureLevel, Record};
 
 use super::create::keyspace_of;
 use super::layers::Layers;
@@ -19,7 +19,7 @@ use crate::export::{Read, Reader};
 use crate::{Keyspace, Page, Records, Result, Sink};
 
 /// Pages that are kept while a long collection is read. Only its inner pages are used again.
-const PAGE_CACHE_BYTES: usize = 1024 * 1024;
+const PAGE_CACHE_BYTES: usize = 256 * 1024;
 
 /// The records of one [`Records::scan`].
 const PAGE_RECORDS: usize = 256;
@@ -78,7 +78,14 @@ impl<'a> Contents<'a> {
         let (partition, mut found_in) = (self.partition_of(key), self.found_in.borrow_mut());
         found_in.take_if(|(number, _)| *number != partition);
         let (_, layers) = found_in.get_or_insert_with(|| (partition, self.layers(partition)));
-        layers.find(key)
+        let mut record = layers.find(key)?;
+        // A page must not keep the whole block that it was read from alive.
+        if let Some(Body::Collection(Collection::Page, page)) =
+            record.as_mut().map(|it| &mut it.body)
+        {
+            *page = Bytes::copy_from_slice(page);
+        }
+        Ok(record)
     }
 
     /// The source texts of the function libraries.
