@@ -294,8 +294,14 @@ impl Process {
         let mut arrivals = arrivals::before(&group, &lane.seen, lane.partitions, held);
         let roots = roots_to_settle(&group);
         let mut recorded = env.tape.as_ref().map(|tape| tape.group(&group));
-        let batched = keys_of_batches(&group, reader);
+        let mut merged = records_of_batches(&group, reader);
+        let batched: BTreeSet<Bytes> = merged.iter().map(|it| it.key.clone()).collect();
         let mut begun = lane.io.begin(group);
+        if !merged.is_empty() && !arrivals.is_empty() {
+            let pending = pending_records(&lane.reader);
+            merged.retain(|record| !pending.contains(record));
+            arrivals::after_batches(&mut arrivals, &merged);
+        }
         if self.disk.is_stopped() {
             return;
         }
@@ -635,10 +641,10 @@ fn pending_records(reader: &StoreReader) -> Vec<Record> {
         .collect()
 }
 
-/// The keys that the sequencers' steps in a group may merge.
-fn keys_of_batches(group: &StoreBatch, reader: &StoreReader) -> BTreeSet<Bytes> {
+/// The records that the sequencers' steps in a group may merge.
+fn records_of_batches(group: &StoreBatch, reader: &StoreReader) -> Vec<Record> {
     if group.sequences.is_empty() {
-        return BTreeSet::new();
+        return Vec::new();
     }
     let mut records = pending_records(reader);
     for op in &group.sequences {
@@ -646,5 +652,5 @@ fn keys_of_batches(group: &StoreBatch, reader: &StoreReader) -> BTreeSet<Bytes> 
             records.extend_from_slice(batch.writes());
         }
     }
-    records.into_iter().map(|record| record.key).collect()
+    records
 }

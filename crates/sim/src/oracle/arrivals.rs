@@ -76,6 +76,17 @@ pub(crate) fn before(
     merges.chain(joints).collect()
 }
 
+/// The group has first merged these records of committed batches. A hint for one of them finds it
+/// there.
+pub(crate) fn after_batches(arrivals: &mut [Arrival], merged: &[Record]) {
+    for arrival in arrivals {
+        let is_it = |it: &Record| it.key == arrival.key && it.version == arrival.version;
+        if let Some(before) = arrival.before.as_mut().filter(|_| merged.iter().any(is_it)) {
+            *before = Some(arrival.version).max(*before);
+        }
+    }
+}
+
 /// Takes down what became of the group.
 pub(crate) fn after(arrivals: &mut [Arrival], done: &StoreDone) {
     for arrival in arrivals {
