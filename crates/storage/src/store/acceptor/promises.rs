@@ -110,6 +110,7 @@ impl Promises {
             all.select_nth_unstable(most);
             all.truncate(most);
         }
+        all.sort_unstable();
         let oldest = all.into_iter();
         oldest.map(|(ballot, key)| (ballot, key.clone())).collect()
     }
