@@ -12,6 +12,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
@@ -181,6 +182,15 @@ impl RealFile {
             syncs: 0,
         }
     }
+
+    /// Extends the file without writing. It calls the C library, where tests inject a full disk.
+    fn allocate(&self, bytes: u64) -> bool {
+        let (Ok(at), Ok(bytes)) = (self.end.try_into(), bytes.try_into()) else {
+            return false;
+        };
+        // SAFETY: the descriptor is open, and the call takes no pointer.
+        unsafe { libc::fallocate(self.file.as_raw_fd(), 0, at, bytes) == 0 }
+    }
 }
 
 impl DiskFile for RealFile {
@@ -206,8 +216,7 @@ impl DiskFile for RealFile {
         let syncs_share_blocks =
             self.end.saturating_sub(self.reserved_at) <= self.syncs * BLOCK_BYTES;
         (self.reserved_at, self.syncs) = (self.end, 0);
-        let flags = rustix::fs::FallocateFlags::empty();
-        if syncs_share_blocks && rustix::fs::fallocate(&self.file, flags, self.end, bytes).is_ok() {
+        if syncs_share_blocks && self.allocate(bytes) {
             return Ok(());
         }
         static ZEROES: [u8; 64 * 1024] = [0; 64 * 1024];
