@@ -173,6 +173,8 @@ fn salvage_real_engine(kind: EngineKind) {
         let records: Vec<Record> = keys(KEYS).map(|key| record(&key, 110, "value")).collect();
         store.merge(&records).unwrap();
         store.close().unwrap();
+        // LevelDB writes its table only when it opens again.
+        open().unwrap().close().unwrap();
 
         let table = largest_file(&root.path().join("engine")).unwrap().1;
         let mut bytes = std::fs::read(&table).unwrap();
