@@ -336,15 +336,15 @@ impl Cursor<'_> {
     /// The pair that it stands on; `None` at the end.
     ///
     /// # Errors
-    /// If the end was reached because a read failed.
+    /// If a read has failed. LevelDB skips a damaged block, and stays valid behind it.
     pub(super) fn pair(&self) -> Result<Option<Pair<'_>>, EngineError> {
         // SAFETY: a live iterator. While it is valid, key and value are readable for their lengths
         // until it moves, and moving needs the exclusive borrow that this one keeps away.
         unsafe {
+            let mut error = ErrorSlot::new();
+            ffi::leveldb_iter_get_error(self.iterator, error.as_mut());
+            error.into_result()?;
             if ffi::leveldb_iter_valid(self.iterator) == 0 {
-                let mut error = ErrorSlot::new();
-                ffi::leveldb_iter_get_error(self.iterator, error.as_mut());
-                error.into_result()?;
                 return Ok(None);
             }
             let (mut key_bytes, mut value_bytes) = (0, 0);
