@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::database::DATABASE_COUNT;
+use mds_commands::database::{DATABASE_COUNT, prefix};
 use mds_commands::{Flags, Need, glob};
 
 use crate::asked::{Asked, Databases};
@@ -287,6 +287,11 @@ impl User {
         };
         naming.commands(key, need).all(may_give)
             && (!self.has_databases() || database.is_none_or(may_use))
+    }
+
+    /// Whether it may select every database for reading, as an export or a backup does.
+    pub fn may_read_all_databases(&self) -> bool {
+        (0..DATABASE_COUNT).all(|it| self.may_use_name(Naming::Stored, &prefix(it), Need::READ))
     }
 
     /// Whether a rule restricts its databases.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use mds_access::Users;
 use mds_raft::Chain;
-use mds_raft::state::{Access, Blocker, ClusterState, GOES_OVER, REMOVED, RequestFate};
+use mds_raft::state::{Access, Blocker, ClusterState, GOES_OVER, Obstacle, REMOVED, RequestFate};
 pub use mds_raft::state::{MemberStage, MemberView};
 use mds_types::{
     ClusterConfig, ClusterId, Epoch, EpochFloors, FeatureLevel, MemberInfo, NodeId, RequestId,
@@ -180,6 +180,12 @@ impl TransitionView {
 }
 
 impl ClusterView {
+    /// Why a member's damaged store cannot be repaired now, by the time of the latest epoch.
+    pub fn repair_obstacle(&self, member: NodeId) -> Option<Obstacle> {
+        let now_ms = self.floors.latest().physical_us() / 1_000;
+        self.repairs.obstacle(member, &self.rings, now_ms)
+    }
+
     /// A node that is part of nothing yet.
     pub fn unborn(me: NodeId, my_info: MemberInfo, my_boot: u64) -> ClusterView {
         ClusterView {

@@ -8,10 +8,9 @@ use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use mds_access::{Naming, Need};
 use mds_cluster::state::LastBackup;
 use mds_cluster::{ClusterView, RingRequest};
-use mds_commands::database::{DATABASE_COUNT, prefix};
+use mds_commands::database::DATABASE_COUNT;
 use mds_node::api::{Op, Outcome, RequestOptions};
 use mds_node::cut::{Cut, CutOp, CutOutcome, Token};
 use mds_node::shell;
@@ -39,9 +38,8 @@ fn respond(answer: Answer) -> Response {
 }
 
 fn admit(asker: &Asker) -> Result<(), Refusal> {
-    let may_read = |key: &[u8]| asker.user.may_use_name(Naming::Stored, key, Need::READ);
     let why = "a backup needs a user who may read all databases: add the rule `+select`";
-    match (0..DATABASE_COUNT).all(|database| may_read(&prefix(database))) {
+    match asker.user.may_read_all_databases() {
         true => Ok(()),
         false => Err(Box::new(reply::error(StatusCode::FORBIDDEN, why))),
     }

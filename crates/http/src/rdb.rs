@@ -177,7 +177,7 @@ fn write(
         skips_changing: false,
         clock: &|| cut.at_ms,
     };
-    check_open(&records.closed(), |it| {
+    check_open(&cut.closed(), |it| {
         it.is_some() && !options.has_only_functions
     })?;
     let mut writer = Writer::new(file, Dialect::Redis);

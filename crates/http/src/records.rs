@@ -9,8 +9,6 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use mds_access::{Naming, Need};
-use mds_commands::database::{DATABASE_COUNT, prefix};
 use mds_node::api::{Op, Outcome, RequestOptions};
 use mds_transfer::{Page, wire};
 use mds_types::{Body, Epoch, PartitionId, Record};
@@ -32,8 +30,7 @@ struct Asked<'a> {
 }
 
 async fn asked<'a>(app: &'a App, asker: &Asker, request: Request) -> Result<Asked<'a>, Refusal> {
-    let may_read = |key: &[u8]| asker.user.may_use_name(Naming::Stored, key, Need::READ);
-    if !(0..DATABASE_COUNT).all(|database| may_read(&prefix(database))) {
+    if !asker.user.may_read_all_databases() {
         let why = "an export needs a user who may read all databases";
         return Err(Box::new(reply::error(StatusCode::FORBIDDEN, why)));
     }

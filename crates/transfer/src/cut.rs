@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Keyspace;
+
 /// The response to `GET /v1/cuts`: what a backup needs to know besides the records.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Source {
@@ -47,6 +49,15 @@ pub struct Cut {
     pub loading_databases: Vec<u8>,
     /// Whether the same applies to the keys of the Cluster port.
     pub loading_cluster_keys: bool,
+}
+
+impl Cut {
+    /// The keyspaces that it lacks, because an import was filling them.
+    pub fn closed(&self) -> Vec<Keyspace> {
+        let databases = self.loading_databases.iter().copied().map(Some);
+        let cluster_keys = self.loading_cluster_keys.then_some(None);
+        databases.chain(cluster_keys).collect()
+    }
 }
 
 /// One partition of a [`Cut`].

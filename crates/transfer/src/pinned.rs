@@ -6,7 +6,7 @@ use mds_types::slot::partition_of;
 
 use crate::cut::Cut;
 use crate::wire::ITEMS_MAX;
-use crate::{Error, Keyspace, Page, Records, Result};
+use crate::{Error, Page, Records, Result};
 
 /// Reads the partitions of cuts by their tokens.
 #[expect(clippy::missing_errors_doc, reason = "errors are the implementer's")]
@@ -29,13 +29,6 @@ pub struct Pinned<'a> {
 }
 
 impl Pinned<'_> {
-    /// The keyspaces that the cut lacks, because an import was filling them.
-    pub fn closed(&self) -> Vec<Keyspace> {
-        let databases = self.cut.loading_databases.iter().copied().map(Some);
-        let cluster_keys = self.cut.loading_cluster_keys.then_some(None);
-        databases.chain(cluster_keys).collect()
-    }
-
     fn token(&self, partition: u16) -> Result<&str> {
         let all = &self.cut.partitions;
         match all.binary_search_by_key(&partition, |it| it.partition) {

@@ -22,11 +22,7 @@ fn describe(cluster: &Cluster, node: &Node, repair: &Repair) -> Draft {
             .advise("Keep all other nodes running until it ends, and check this node's disk.")
             .remedy("keep the other nodes running")
     };
-    let now_ms = view.floors.latest().physical_us() / 1_000;
-    match (
-        repair.stage,
-        view.repairs.obstacle(node.id, &view.rings, now_ms),
-    ) {
+    match (repair.stage, view.repair_obstacle(node.id)) {
         (RepairStage::Granted, _) => running("It restarts and copies what it can still read."),
         (RepairStage::Refilling, _) => {
             running("It copies the lost partitions, and needs all their other replicas for that.")

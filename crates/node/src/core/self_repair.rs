@@ -137,8 +137,7 @@ impl Core {
         if !matches!(view.standing, Standing::Active | Standing::Waiting) {
             return is_late.then(|| "this node reaches no majority of the cluster".to_owned());
         }
-        let now_ms = view.floors.latest().physical_us() / 1_000;
-        match view.repairs.obstacle(view.me, &view.rings, now_ms) {
+        match view.repair_obstacle(view.me) {
             Some(obstacle) if is_late || obstacle == Obstacle::OneCopy => {
                 Some(obstacle.to_string())
             }

@@ -162,26 +162,20 @@ pub fn read(
             partition,
             after,
             limit,
-        } => {
-            let limit = *limit as usize;
-            let settled = reader.ledger().partition(*partition).settled;
-            let (records, more) =
-                reader.scan_page(*partition, after.as_deref(), limit, PAGE_BYTES_MAX)?;
-            Ok(ReadAnswer::Page {
-                records,
-                more,
-                settled,
-                flushes: Flushes::in_partition(reader, *partition),
-            })
         }
-        ReadQuery::ReadablePage {
+        | ReadQuery::ReadablePage {
             partition,
             after,
             limit,
         } => {
+            let (after, limit) = (after.as_deref(), *limit as usize);
             let settled = reader.ledger().partition(*partition).settled;
-            let bounds = (*limit as usize, PAGE_BYTES_MAX);
-            let (records, more) = reader.readable_page(*partition, after.as_deref(), bounds)?;
+            let (records, more) = match query {
+                ReadQuery::Page { .. } => {
+                    reader.scan_page(*partition, after, limit, PAGE_BYTES_MAX)?
+                }
+                _ => reader.readable_page(*partition, after, (limit, PAGE_BYTES_MAX))?,
+            };
             Ok(ReadAnswer::Page {
                 records,
                 more,

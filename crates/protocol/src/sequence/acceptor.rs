@@ -253,4 +253,12 @@ impl Acceptor {
         }
         Ok(acceptor)
     }
+
+    /// As [`Acceptor::decode`], with the last batch still encoded, as a replica sends it.
+    ///
+    /// # Errors
+    /// If either is truncated, or of a newer format.
+    pub fn decode_with_batch(bytes: Bytes, last: Bytes) -> Result<Acceptor, DecodeError> {
+        Acceptor::decode(bytes, Arc::new(Batch::decode(last)?))
+    }
 }

@@ -3,9 +3,7 @@
 //! There is no replication stream. A replica that got a snapshot would seem to be following, so
 //! `SYNC` is served only to a client that has asked for nothing but the file.
 
-use mds_access::{Naming, Need};
 use mds_commands::Args;
-use mds_commands::database::{DATABASE_COUNT, prefix};
 
 use super::{Action, Call, Planned, SYNTAX_ERROR, acl, ok, shown};
 
@@ -42,11 +40,7 @@ pub(super) fn replconf(call: &mut Call<'_>) -> Planned {
 
 pub(super) fn sync(call: &mut Call<'_>) -> Planned {
     let conn = &call.conn;
-    let may_read = |database| {
-        let mut user = conn.user.iter();
-        user.any(|it| it.may_use_name(Naming::Stored, &prefix(database), Need::READ))
-    };
-    if !(0..DATABASE_COUNT).all(may_read) {
+    if !conn.user.iter().any(|it| it.may_read_all_databases()) {
         return Err(NO_PERMISSION.into());
     }
     // The HTTP API has no socket to send the file on.

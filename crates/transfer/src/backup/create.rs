@@ -223,8 +223,7 @@ impl Run<'_> {
 
     /// Copies the partitions of a cut until it has served long enough. False if it was lost.
     fn copy_cut(&mut self, cut: &Cut) -> Result<bool> {
-        let closed = cut.loading_databases.iter().copied().map(Some);
-        for keyspace in closed.chain(cut.loading_cluster_keys.then_some(None)) {
+        for keyspace in cut.closed() {
             self.add_gap(gap_of(keyspace));
         }
         let read_before = self.read_bytes;

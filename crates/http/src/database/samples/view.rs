@@ -17,9 +17,8 @@ pub(super) fn view_samples(view: &ClusterView) -> Vec<Sample> {
     };
     let alive = view.peers.values().filter(|peer| peer.alive);
     let backup = view.last_backup.as_ref();
-    let (repairs, now_ms) = (&view.repairs, view.floors.latest().physical_us() / 1_000);
-    let obstacles = repairs.in_stage(RepairStage::Reported);
-    let obstacles = obstacles.filter_map(|node| repairs.obstacle(node, &view.rings, now_ms));
+    let reported = view.repairs.in_stage(RepairStage::Reported);
+    let obstacles = reported.filter_map(|node| view.repair_obstacle(node));
     let mut samples = vec![
         staged(MemberStage::Active, "active"),
         staged(MemberStage::Waiting, "waiting"),
@@ -38,7 +37,7 @@ pub(super) fn view_samples(view: &ClusterView) -> Vec<Sample> {
             "The Unix time of the data in the last successful backup; 0 if there is none.";
         gauge "last_backup_bytes" = backup.map_or(0, |it| it.bytes),
             "The size of the files that the last successful backup needs.";
-        gauge "repairs_open" = repairs.open.len() as u64,
+        gauge "repairs_open" = view.repairs.open.len() as u64,
             "Members whose store is damaged or is being repaired.";
         gauge "repairs_refused" = obstacles.filter(|it| !it.passes()).count() as u64,
             "Members whose damaged store cannot be repaired automatically.";

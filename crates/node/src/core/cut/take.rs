@@ -5,10 +5,9 @@
 //! longer hold, and avoids the replicas that have failed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use mds_commands::database::{DATABASE_COUNT, slot_of_database};
-use mds_protocol::sequence::{Acceptor, Batch};
+use mds_protocol::sequence::Acceptor;
 use mds_types::slot::partition_of_slot;
 use mds_types::{NodeId, PartitionId, RingUse, TopologyVersion, planted};
 use xxhash_rust::xxh3::xxh3_64;
@@ -18,7 +17,7 @@ use super::{Core, Event, HOLD_MS_MAX, NS_PER_MS, PINS_MAX, Progress, request};
 use crate::api::{Now, RequestError};
 use crate::cut::{Cut, CutOutcome, Keyspaces, Member, Token};
 use crate::store_io::Flushes;
-use crate::wire::{CutReply, CutRequest, CutStep, PinnedAcceptor, Status};
+use crate::wire::{CutReply, CutRequest, CutStep, Status};
 
 /// The longest hold of each attempt.
 const HOLDS_MS: [u32; 6] = [50, 100, HOLD_MS_MAX, HOLD_MS_MAX, HOLD_MS_MAX, HOLD_MS_MAX];
@@ -154,7 +153,8 @@ impl Taking {
             Phase::Hold(held) => {
                 for pinned in reply.acceptors {
                     let place = (node, pinned.database);
-                    held.acceptors.insert(place, acceptor_of(pinned)?);
+                    let acceptor = Acceptor::decode_with_batch(pinned.acceptor, pinned.last);
+                    held.acceptors.insert(place, acceptor.ok()?);
                 }
             }
             Phase::Pause | Phase::Release(..) => {}
@@ -372,11 +372,6 @@ impl Taking {
 
 fn read_rings(core: &Core) -> RingUse {
     planted!(CutOfOneRing => RingUse::CURRENT, else core.rings.stage().reads())
-}
-
-fn acceptor_of(pinned: PinnedAcceptor) -> Option<Acceptor> {
-    let last = Batch::decode(pinned.last).ok()?;
-    Acceptor::decode(pinned.acceptor, Arc::new(last)).ok()
 }
 
 fn named(partitions: &[PartitionId]) -> String {

@@ -15,10 +15,9 @@
 //! this replica. A database with two replicas has none.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use mds_commands::database::prefix;
-use mds_protocol::sequence::{Acceptor, Batch};
+use mds_protocol::sequence::Acceptor;
 use mds_types::{Hlc, NodeId, RingUse, Version};
 
 use super::post::Scope;
@@ -116,8 +115,7 @@ impl Recovery {
             self.top = cx.observe(top).map_or(self.top, |()| top.max(self.top));
             return;
         }
-        let last = Batch::decode(reply.batch).map(Arc::new);
-        match last.and_then(|last| Acceptor::decode(reply.acceptor, last)) {
+        match Acceptor::decode_with_batch(reply.acceptor, reply.batch) {
             Ok(acceptor) if reply.status == Status::Ok as i32 => {
                 self.promised.insert(from, acceptor);
             }

@@ -50,17 +50,11 @@ pub(super) struct Promises {
 
 impl Promises {
     /// Takes a replica's answer, and returns its status.
-    pub(super) fn take(
-        &mut self,
-        index: usize,
-        status: Status,
-        mut reply: SequenceReply,
-    ) -> Status {
+    pub(super) fn take(&mut self, index: usize, status: Status, reply: SequenceReply) -> Status {
         if status != Status::Ok {
             return status;
         }
-        let last = Batch::decode(std::mem::take(&mut reply.batch)).map(Arc::new);
-        let Ok(acceptor) = last.and_then(|last| Acceptor::decode(reply.acceptor.clone(), last))
+        let Ok(acceptor) = Acceptor::decode_with_batch(reply.acceptor.clone(), reply.batch.clone())
         else {
             return Status::Malformed;
         };

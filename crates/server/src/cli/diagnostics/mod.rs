@@ -75,7 +75,8 @@ fn exit_code(is_complete: bool) -> ExitCode {
     ExitCode::from(if is_complete { 0 } else { 3 })
 }
 
-fn database_name(database: Option<u8>) -> String {
+/// A keyspace as `--db` names it.
+pub(super) fn database_name(database: Option<u8>) -> String {
     database.map_or("cluster".to_owned(), |number| number.to_string())
 }
 

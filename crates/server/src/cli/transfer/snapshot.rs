@@ -102,7 +102,7 @@ pub(super) fn read_cut<T>(
         };
         let outcome = read(&Snapshot {
             records: &records,
-            closed: records.closed(),
+            closed: cut.closed(),
             at_ms: Some(cut.at_ms),
         });
         node.release(&cut.id);

@@ -12,6 +12,7 @@ use super::progress::Progress;
 use super::redis::Server;
 use super::summary::{counted, keyspaces};
 use crate::cli::NodeArgs;
+use crate::cli::diagnostics::database_name;
 use crate::output::{self, Failure};
 
 const NO_IMPORT: &str = "no import is in progress";
@@ -51,8 +52,7 @@ pub(super) fn status(args: &NodeArgs) -> Result<ExitCode, Failure> {
             "If it stays so, run `mydatastore import abort`.",
         ),
     };
-    let name = |it: Option<u8>| it.map_or("cluster".to_owned(), |it| it.to_string());
-    let closed = Vec::from_iter(session.keyspaces().into_iter().map(name));
+    let closed = Vec::from_iter(session.keyspaces().into_iter().map(database_name));
     let import = json!({ "source": note.source, "stage": note.stage, "closed": closed });
     let (source, closed) = (&note.source, keyspaces(session.keyspaces()));
     let text = format!("The import of {source} {stage}. Closed to clients: {closed}.\n{advice}");

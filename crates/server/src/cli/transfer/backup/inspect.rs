@@ -10,6 +10,7 @@ use serde_json::json;
 use super::args::{CatArgs, ListArgs, VerifyArgs};
 use super::terminal::Terminal;
 use super::{LOCATION_VARIABLE, Reads, bytes_of, document, gaps, print};
+use crate::cli::diagnostics::database_name;
 use crate::cli::transfer::summary::counted;
 use crate::client::environment;
 use crate::output::{self, Failure};
@@ -176,8 +177,7 @@ pub(super) fn cat(args: &CatArgs) -> Result<ExitCode, Failure> {
     let mut why = format!("backup {id} has no such key in {searched}");
     for other in manifest.keys().into_keys() {
         if contents.key(other, &name)?.is_some() {
-            let option = other.map_or("cluster".to_owned(), |it| it.to_string());
-            why += &format!("; try --db {option}");
+            why += &format!("; try --db {}", database_name(other));
             break;
         }
     }

@@ -31,6 +31,7 @@ pub(in crate::cli) use self::args::{
 };
 use self::args::{LocationArgs, Step};
 use self::directory::Directory;
+use crate::cli::diagnostics::database_name;
 use crate::client::read_text;
 use crate::output::{self, Failure};
 
@@ -144,8 +145,9 @@ fn bytes_of(word: &OsString) -> Bytes {
 
 /// An object with a field for each keyspace.
 fn by_keyspace(counts: impl IntoIterator<Item = (Option<u8>, u64)>) -> Value {
-    let name = |it: Option<u8>| it.map_or("cluster".to_owned(), |it| it.to_string());
-    let fields = counts.into_iter().map(|(it, n)| (name(it), n.into()));
+    let fields = counts
+        .into_iter()
+        .map(|(it, n)| (database_name(it), n.into()));
     Map::from_iter(fields).into()
 }
 
