@@ -407,7 +407,7 @@ def check_scan(lab: Lab) -> None:
         other.call("DEL", "second marked key")
         follower = lab.follow(source, "--scan")
         assert not has("second marked key")
-        # Nobody is notified of these.
+        # These send no keyspace notification.
         source.client.pipeline([("SWAPDB", 15, 14), ("XCLAIM", "long:stream", "g", "c", 0, "2-1", "RETRYCOUNT", 7)])
         assert "is still being written" in lab.run("import", "finish", source.url, codes=(2,))
         print(lab.run("import", "finish", source.url, "--fence").strip())

@@ -11,8 +11,8 @@
 //!
 //! **When it hears of a change.** When another node comes first for its key, and once whenever a
 //! node has come or gone since its first command, also before the client was recognised: some
-//! libraries leave commands with a dead node until somebody says `MOVED`. The client then looks at
-//! the map, and until it has, it is served as anybody.
+//! libraries leave commands with a dead node until another node replies `MOVED`. The client then
+//! reloads the slot map, and is served like any other client meanwhile.
 
 use std::time::Duration;
 

@@ -4,7 +4,7 @@
 //! follower that may have missed a notification makes a **pass** over all keys of both sides.
 //!
 //! **Invariant**: when a barrier is the checkpoint, each key has been read after every write that
-//! the master had notified of before that barrier. Some writes notify nobody (`XACK`, `FLUSHALL`),
+//! the master had notified of before that barrier. Some writes send no event (`XACK`, `FLUSHALL`),
 //! so only a [comparison](crate::verify) of all keys shows that the import is complete.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -434,11 +434,11 @@ impl Mutation {
                 | Mutation::OneStampPerBatch
                 | Mutation::IntentsNotRewritten
                 | Mutation::ReadyWithoutBatch
-| Mutation::BatchEpochFalls
-| Mutation::BootIgnored
+                | Mutation::BatchEpochFalls
+                | Mutation::BootIgnored
                 // `crates/node/src/core/tests/flushes.rs` has these.
-| Mutation::FlushIgnored
-| Mutation::PendingFlushIgnored
+                | Mutation::FlushIgnored
+                | Mutation::PendingFlushIgnored
         )
     }
 }

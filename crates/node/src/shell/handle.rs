@@ -247,7 +247,7 @@ impl NodeHandle {
         self.inquiries.lock().take()
     }
 
-    /// The requests of `redis-cli --rdb`, for whoever makes the files. None: somebody does already.
+    /// Takes the receiver of `redis-cli --rdb` requests. `None` if it has been taken already.
     pub fn rdb_calls(&self) -> Option<RdbCalls> {
         self.rdb_calls.lock().take()
     }

@@ -135,7 +135,7 @@ impl Blocks {
         match (cipher, key) {
             _ if format != FORMAT || cipher > AES_GCM => return bad_input("its header is damaged"),
             (PLAIN, None) => {}
-            // Otherwise whoever can write to the location could plant data.
+            // Otherwise an attacker with write access to the location could inject data.
             (PLAIN, Some(_)) => return refuse("it is not encrypted, but a key was given"),
             (_, None) => return refuse("it is encrypted: give its key with --key-file"),
             (_, Some(key)) => blocks.key = Some(key.of_file(name, &salt)?),

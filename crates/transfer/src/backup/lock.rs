@@ -5,7 +5,7 @@
 //!
 //! **Invariants**
 //!
-//! 1. A lock that is not renewed expires, and whoever waits for it deletes it.
+//! 1. A lock that is not renewed expires, and a waiting command deletes it.
 //! 2. A holder stops when it finds its lock deleted. So a wrong clock can make a command fail, but
 //!    does not let two go on.
 
@@ -115,7 +115,7 @@ impl<'a> Lock<'a> {
         }
     }
 
-    /// Checks that nobody has taken the lock over, and renews it.
+    /// Checks that no other command has taken the lock over, and renews it.
     pub(super) fn renew(&mut self) -> Result<()> {
         match self.store.get(&self.name, 0..LOCK_BYTES_MAX)? {
             Some(_) => self.write(),

@@ -42,7 +42,7 @@ const SCRATCH: &[u8] = b"\0restoring";
 /// batches are full without a larger buffer.
 const FLUSH_COMMANDS: usize = 4_000;
 
-/// The rules of a `default` user that nobody has changed.
+/// The rules of an unmodified `default` user.
 const UNTOUCHED_DEFAULT: &str = "on nopass ~* &* +@all";
 
 /// What happens to the keys that the target has already.

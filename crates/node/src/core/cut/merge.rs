@@ -90,7 +90,7 @@ pub(super) struct Assembly {
     /// The keys to look up, each with the trees whose fate depends on it. A tree is named by the
     /// stored key of its owner page.
     wanted: BTreeMap<Bytes, Vec<Bytes>>,
-    living_trees: BTreeSet<Bytes>,
+    live_trees: BTreeSet<Bytes>,
 }
 
 impl Assembly {
@@ -103,7 +103,7 @@ impl Assembly {
             records: Vec::new(),
             next: None,
             wanted: BTreeMap::new(),
-            living_trees: BTreeSet::new(),
+            live_trees: BTreeSet::new(),
         }
     }
 
@@ -124,8 +124,8 @@ impl Assembly {
             let trees: BTreeSet<Bytes> = records.iter().filter_map(tree_of).collect();
             for tree in trees {
                 match find(&records, &tree) {
-                    // Whoever asks for a page by its name has found that in a living tree.
-                    _ if matches!(first, Question::Keys(_)) => self.living_trees.extend([tree]),
+                    // A client that asks for a page by its key has found that key in a live tree.
+                    _ if matches!(first, Question::Keys(_)) => self.live_trees.extend([tree]),
                     Some(owner_page) => self.want_owner(tree, owner_page),
                     None => self.wanted.entry(tree.clone()).or_default().push(tree),
                 }
@@ -144,7 +144,7 @@ impl Assembly {
                 if key == tree {
                     self.want_owner(tree, record);
                 } else if name.is_some_and(|(name, _)| name.is_in(&record.body)) {
-                    self.living_trees.insert(tree);
+                    self.live_trees.insert(tree);
                 }
             }
         }
@@ -167,7 +167,7 @@ impl Assembly {
     /// The live records, and the key after which the next page begins.
     pub(super) fn finish(&mut self) -> (Vec<Record>, Option<Bytes>) {
         let mut records = std::mem::take(&mut self.records);
-        records.retain(|it| tree_of(it).is_none_or(|tree| self.living_trees.contains(&tree)));
+        records.retain(|it| tree_of(it).is_none_or(|tree| self.live_trees.contains(&tree)));
         (records, self.next.take())
     }
 }

@@ -18,8 +18,8 @@
 //!    every committed batch that is still pending. It includes no other pending batch.
 //! 4. A page comes from the pins of all members of one cut. Tombstones, and values that have
 //!    expired or were flushed, are dropped only after the merge.
-//! 5. A hold delays writes and refuses none. It ends within [`HOLD_MS_MAX`], whoever dies.
-//! 6. A node has at most [`PINS_MAX`] pins. One that nobody reads is dropped after
+//! 5. A hold delays writes and refuses none. It ends within [`HOLD_MS_MAX`], even if a node fails.
+//! 6. A node has at most [`PINS_MAX`] pins. One that is not read is dropped after
 //!    [`PIN_IDLE_MS_MAX`], and all are dropped when memory or disk space gets short.
 
 mod merge;

@@ -320,7 +320,7 @@ impl Core {
             self.drop_pins(|cut| cut == hold.request.cut);
         }
         let why = |pinned: &Pinned| match () {
-            () if pinned.expires_ns <= now.mono_ns => Some("nobody reads it"),
+            () if pinned.expires_ns <= now.mono_ns => Some("it is not being read"),
             () if self.disk_level() > pinned.disk => Some("the disk is filling up"),
             () if self.is_short_of_memory() => Some("memory is short"),
             () => self.stopped.as_ref().map(|_| "this node has stopped"),

@@ -1,4 +1,4 @@
-//! Restores into empty and living clusters, with the faults that a cluster can show.
+//! Restores into empty and serving clusters, with the faults that a cluster can show.
 
 use mds_types::random::SplitMix64;
 

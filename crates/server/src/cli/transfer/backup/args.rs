@@ -34,7 +34,7 @@ Examples:
 
 const CREATE_HELP: &str = "\
 The cluster keeps serving, and one node may be down. After an interruption, run the command again: \
-it reads the cluster anew, but does not store again what it has stored.
+it reads all data again, but reuses the files that it has already written.
 
 Examples:
   mydatastore backup create /var/backups/mds
