@@ -282,14 +282,6 @@ impl Process {
         }
     }
 
-    /// Whether this replica's last batch of a database has the number of its keys.
-    pub(crate) fn knows_size_of(&self, database: u8) -> bool {
-        let slot = mds_commands::database::slot_of_database(database);
-        let acceptor = |lane: &StoreLane| lane.reader.acceptors().remove(&slot);
-        let acceptor = self.store.as_ref().and_then(acceptor);
-        acceptor.is_some_and(|it| it.last().header().keys.is_some())
-    }
-
     /// Merges what is in a group, and has the oracle look at it.
     fn begin_group(&mut self, group: StoreBatch, env: &mut Env) {
         let name = self.name();

@@ -138,9 +138,7 @@ pub(crate) fn suffer(world: &mut World, random: &Random, settings: &Settings, ri
         world.env.reached.count("switch to the sequencer");
     } else {
         count_databases(world, 1..=OWN_DATABASES);
-        // If a replica has missed a database's first batch, `DBSIZE` is an estimate for a while.
-        let is_counted = |database| world.processes().any(|it| it.knows_size_of(database));
-        world.redis.has_databases = (1..=OWN_DATABASES).all(is_counted);
+        world.redis.has_databases = true;
     }
     let mut drawn = draw_faults(world, random, settings, rings);
     // Keys are linearizable only while R and W are majorities.
