@@ -5,11 +5,10 @@
 //! The [first batch](first_batch) of a database has further duties.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 use mds_commands::database::prefix;
 use mds_protocol::quorum::ReplicaSet;
-use mds_protocol::sequence::{Acceptor, Batch, Takeover};
+use mds_protocol::sequence::{Acceptor, Takeover};
 use mds_types::{Epoch, FeatureLevel, NodeId, Version};
 
 use super::overlay::Overlay;
