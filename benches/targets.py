@@ -3,13 +3,12 @@
 
     cargo build --release
     benches/targets.py                          # all of it but `growth`: some ten minutes
-    benches/targets.py cost sync                # only these parts
+    benches/targets.py kill sync                # only these parts
     benches/targets.py growth --minutes 30      # memory under load for so long
     benches/targets.py open-loop --dir /dev/shm # without a disk: what of the latency is the processors'
 
 Parts, each with a cluster of three nodes of its own (N=3, R=W=2, fsync `always`, 100-byte values):
 
-    cost         CPU time per operation with 50 clients, of all three nodes, with 1 and 16 requests on the way
     sync         one client's SET against the time of one fdatasync
     open-loop    latency at half of the maximum, through flushes, compactions, epochs of 10 s and their verification
     kill         the same while one node is killed (SIGKILL) and comes back: requests at the others
@@ -68,46 +67,6 @@ class Rows:
 def cluster(args, **options):
     """Three nodes, their data where it was said."""
     return Lab(parent=args.dir, **options)
-
-
-def cpu_of(lab, arguments, seconds):
-    """CPU us for each operation, and operations a second. What writes leave to be done afterwards is included."""
-    lab.bench("--warmup", 0, "--seconds", 1, *arguments)
-    processes.wait_calm(lab.pids())
-    pids = lab.pids()
-    before = processes.cpu_us(pids)
-    got = lab.bench("--warmup", 0, "--seconds", seconds, *arguments)
-    if "set" in arguments:
-        processes.wait_calm(pids)
-    used_us = processes.cpu_us(pids) - before
-    if got["result"]["errors"]:
-        raise generator.Failed(f"{generator.errors(got)} requests failed")
-    return used_us / got["result"]["ops"], got["result"]["rate"]
-
-
-def cost(args, rows):
-    """CPU per operation."""
-    def measure(lab, what, must, reach, *arguments):
-        us, rate = cpu_of(lab, ["--keys", KEYS, *arguments], args.seconds)
-        rows.add(f"{what}, us CPU", must, reach, us, f"{us:.1f} ({rate:,.0f}/s)")
-
-    with cluster(args, fsync="os") as lab:
-        lab.load(KEYS)
-        measure(lab, "SET, fsync `os`", 36, 24, "--workload", "set")
-    with cluster(args) as lab:
-        lab.load(KEYS)
-        measure(lab, "SET, fsync `always`", 52, 38, "--workload", "set")
-        measure(lab, "GET, R=2", 28, 18, "--workload", "get")
-        measure(lab, "GET, R=1, at a replica", 15, 10, "--workload", "get", "--read-quorum", 1)
-        measure(lab, "SET -P 16, fsync `always`", 14, 6, "--workload", "set", "-P", 16)
-        measure(lab, "GET -P 16, R=2", 8, 3, "--workload", "get", "-P", 16)
-        measure(lab, "GET -P 16, R=1", 4, 1.5, "--workload", "get", "-P", 16, "--read-quorum", 1)
-    # After an epoch has ended, its records are in the engine.
-    with cluster(args, epoch_interval_ms=EPOCH_MS) as lab:
-        lab.load(KEYS)
-        time.sleep(3 * EPOCH_MS / 1e3)
-        us, rate = cpu_of(lab, ["--keys", KEYS, "--workload", "get"], args.seconds)
-        rows.note(f"GET, R=2, after the epoch of the writes has ended: {us:.1f} us CPU ({rate:,.0f}/s); no target of its own")
 
 
 def floor(args, rows):
@@ -283,7 +242,7 @@ def growth(args, rows):
         rows.note(f"growth: errors {generator.errors(got)}, p99 {ms(got, 'p99_us'):.2f} ms")
 
 
-PARTS = {"cost": cost, "floor": floor, "sync": sync, "open-loop": open_loop, "kill": kill, "ring-changes": ring_changes, "memory": memory,
+PARTS = {"floor": floor, "sync": sync, "open-loop": open_loop, "kill": kill, "ring-changes": ring_changes, "memory": memory,
          "growth": growth}
 
 

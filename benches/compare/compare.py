@@ -1,170 +1,179 @@
 #!/usr/bin/env python3
-"""This database, Redis and etcd on the same machine, in the same minutes: CPU time per operation, and its ratio to Redis'.
+"""Measures MyDataStore beside Valkey, Kvrocks and etcd, and writes the figures of docs/benchmarks.md and the README.
 
     cargo build --release
-    benches/compare/compare.py                            # all that is installed, three rounds; some ten minutes
-    benches/compare/compare.py --systems mydatastore,redis --rounds 1 --seconds 3
-    benches/compare/compare.py --json > comparison.json
+    benches/compare/compare.py --json run.json --write         # everything; about a quarter of an hour
+    benches/compare/compare.py --json run.json --resume        # continue after an interruption
+    benches/compare/compare.py --json run.json --only latency  # repeat one section, and keep the others
+    benches/compare/compare.py --json run.json --render        # measure nothing; print the tables
+    benches/compare/compare.py --only plain --systems mydatastore,valkey --rounds 1
 
-Each system has three replicas, 100,000 keys of 16 bytes with values of 100, and 50 clients in a closed loop at one server,
-one request on its way for each, or 16. In a round one system after the other is started, loaded, measured and stopped, so
-that what else happens on the machine hits all of them alike; the table has the median of the rounds.
+Sections:
 
-CPU time is user + system of all server processes of a system, from the kernel's accounting, and of writes also what
-they still do after the last request, until they are calm: nobody can put off work until the clock has stopped. Throughput is that of a machine
-that runs the servers and the client; it says less.
+    plain          SET and GET on the Cluster port
+    applications   what software for Redis sends, on the single-Redis port; BullMQ (in NODE_PATH) and Sidekiq 6
+    commands       commands that need Paxos on the Cluster port, relative to SET
+    threads        the busiest thread of a node, with and without I/O threads
+    latency        an open loop at half of the maximum load
+    beyond-memory  many keys under a memory limit, beside Kvrocks
 
-What each system promises is listed below the tables: they do not promise the same. Needs python3; the systems
-that are not installed are left out, and named. A further one is one file in `systems/`.
+docs/benchmarks.md describes the method. Progress goes to stderr, and the tables to stdout. A peer that is not installed
+is skipped. The exit code is 1 if a measurement of MyDataStore failed. Needs Linux and Python 3.11.
 """
 
 import argparse
-import json
+import datetime
+import math
 import os
+import shutil
 import signal
-import statistics
 import sys
+import tempfile
 import time
+from collections.abc import Callable, Iterable
+from pathlib import Path
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.normpath(os.path.join(HERE, "..")))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from measure import generator, machine, processes, table  # noqa: E402
-from systems import ALL  # noqa: E402
+from compare import report, results, systems
+from compare.results import Results, Section
+from compare.sections import SECTIONS, Run, say
+from compare.systems.system import Setup
+from measure import generator, machine
+from measure.generator import Failed
 
-TESTS = [("write", 1), ("read", 1), ("weak-read", 1), ("write", 16), ("read", 16), ("weak-read", 16)]
-# What the others are held against.
-REFERENCE = "Redis"
-# A weak read costs no more than the reference's only kind of read does.
-REFERENCE_OF = {"weak-read": "read"}
-# After the last request of a test, servers may take so long to become calm.
-AFTER_S_MAX = 30
-
-
-def measure(system, seconds):
-    """One system in one round: a row for each test that it can do."""
-    rows = []
-    try:
-        system.start()
-        system.load()
-        processes.wait_calm(system.pids(), at_most_s=AFTER_S_MAX)
-        for what, pipeline in TESTS:
-            if what == "weak-read" and system.weak_read is None:
-                continue
-            system.drive(what, pipeline, min(1, seconds))  # Warm-up.
-            processes.wait_calm(system.pids(), at_most_s=AFTER_S_MAX)
-            before, pids = processes.cpu_us(system.pids()), system.pids()
-            got = system.drive(what, pipeline, seconds)
-            during = processes.cpu_us(pids) - before
-            is_calm = processes.wait_calm(pids, at_most_s=AFTER_S_MAX)
-            used = processes.cpu_us(pids) - before if what == "write" else during
-            if got.errors or not got.ops:
-                raise generator.Failed(f"{system.name}: {got.errors} of {got.ops + got.errors} requests failed")
-            rows.append({
-                "system": system.name, "test": what, "pipeline": pipeline, "ops": got.ops,
-                "ops_per_s": got.ops / got.seconds, "cpu_us_per_op": used / got.ops,
-                "cpu_us_per_op_during": during / got.ops, "became_calm": is_calm, "p50_ms": got.p50_ms,
-                "p99_ms": got.p99_ms, "driver_us_per_op": got.driver_us / got.ops,
-            })
-    finally:
-        system.stop()
-        system.remove()
-    return rows
+ROOT = Path(__file__).resolve().parents[2]
+#: The results that the documentation shows.
+PUBLISHED = ROOT / "benches/compare/results.json"
+#: For each server, the programs that are looked for on the PATH.
+PEERS = {"valkey": ("valkey-server", "redis-server"), "kvrocks": ("kvrocks",), "etcd": ("etcd",)}
+ROUNDS, SECONDS, BIG_KEYS, MEMORY_MIB = 3, 1.5, 10_000_000, 512
 
 
-def say(text):
-    print(text, file=sys.stderr, flush=True)
+def some_of(names: Iterable[str]) -> Callable[[str], list[str]]:
+    def parse(text: str) -> list[str]:
+        for name in text.lower().split(","):
+            if name not in names:
+                raise argparse.ArgumentTypeError(f"{name!r} is not one of {', '.join(names)}")
+        return text.lower().split(",")
+
+    return parse
 
 
-def summary(rows):
-    """The medians of the rounds, and the ratio to the reference, round by round."""
-    def of(row, name):
-        return row["system"] == name and row["pipeline"] == pipeline
+def within(kind: type[int] | type[float], least: float, most: float = math.inf) -> Callable[[str], float]:
+    def number(text: str) -> float:
+        if not least <= kind(text) < most:
+            raise argparse.ArgumentTypeError(f"must be at least {least:,}" + f" and below {most:,}" * (most < math.inf))
+        return kind(text)
 
-    found = []
-    for system, what, pipeline in dict.fromkeys((row["system"], row["test"], row["pipeline"]) for row in rows):
-        mine = [row for row in rows if of(row, system) and row["test"] == what]
-        reference = {row["round"]: row["cpu_us_per_op"] for row in rows
-                     if of(row, REFERENCE) and row["test"] == REFERENCE_OF.get(what, what)}
-        ratios = [row["cpu_us_per_op"] / reference[row["round"]] for row in mine if reference.get(row["round"])]
-        median = lambda name: statistics.median(row[name] for row in mine)
-        found.append({
-            "system": system, "test": what, "pipeline": pipeline, "rounds": len(mine),
-            "ratio_to_reference": statistics.median(ratios) if ratios else None,
-            "cpu_us_per_op_least": min(row["cpu_us_per_op"] for row in mine),
-            "cpu_us_per_op_most": max(row["cpu_us_per_op"] for row in mine),
-            **{name: median(name) for name in ("ops_per_s", "cpu_us_per_op", "p50_ms", "p99_ms", "driver_us_per_op")},
-        })
+    return number
+
+
+def program(text: str) -> str:
+    if (found := shutil.which(text)) is None:
+        raise argparse.ArgumentTypeError(f"{text} is not an executable file")
+    return os.path.abspath(found)
+
+
+def arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    add, names = parser.add_argument, [kind.name for kind in systems.ALL]
+    usual = [kind.name for kind in systems.ALL if kind not in systems.OPTIONAL]
+    add("--only", type=some_of(SECTIONS), default=list(SECTIONS), metavar="SECTIONS", help="separated by commas")
+    add("--systems", type=some_of(names), default=usual,
+        help=f"default: {','.join(usual)}; also: {','.join(kind.name for kind in systems.OPTIONAL)}")
+    add("--rounds", type=within(int, 1), default=ROUNDS, help="default: %(default)s")
+    add("--seconds", type=within(float, 0.1), default=SECONDS,
+        help="the length of a measurement in `plain`; the others scale with it (default: %(default)s)")
+    add("--keys", type=within(int, 1), default=BIG_KEYS, help="for beyond-memory (default: %(default)s)")
+    add("--memory-mib", type=within(int, 256), default=MEMORY_MIB,
+        help="the memory of a node in beyond-memory (default: %(default)s)")
+    add("--json", type=Path, metavar="FILE", help="save each finished section in FILE, and keep its other sections")
+    add("--write", action="store_true", help=f"update the README, docs/benchmarks.md, its chart and {PUBLISHED.name}")
+    mode = parser.add_mutually_exclusive_group().add_argument
+    mode("--resume", action="store_true", help="skip the sections that are in the --json file")
+    mode("--render", action="store_true", help=f"measure nothing; use the --json file, or else {PUBLISHED.name}")
+    mode("--check", action="store_true", help=f"measure nothing; fail if the pages differ from {PUBLISHED.name}")
+    add("--mydatastore", type=program, metavar="PROGRAM", help="default: target/release/mydatastore")
+    add("--valkey", "--redis", type=program, metavar="PROGRAM", help="a valkey-server or a redis-server")
+    add("--kvrocks", type=program, metavar="PROGRAM")
+    add("--etcd", type=program, metavar="PROGRAM", help="with etcdctl beside it; by default, peers come from the PATH")
+    add("--dir", help="where the servers keep their data (default: the directory for temporary files)")
+    add("--port-offset", type=within(int, 0, 50_000), default=3000, help="added to all ports (default: %(default)s)")
+    args = parser.parse_args()
+    if args.resume and not args.json:
+        parser.error("--resume needs --json FILE")
+    if args.check and (args.write or args.json):
+        parser.error("--check takes neither --write nor --json")
+    for directory in (args.dir, args.json and args.json.parent):
+        if directory and not os.path.isdir(directory):
+            parser.error(f"{directory} is not a directory")
+    return args
+
+
+def setup_of(args: argparse.Namespace) -> Setup:
+    programs = {"mydatastore": args.mydatastore or generator.BINARY}
+    if not os.access(programs["mydatastore"], os.X_OK):
+        raise Failed(f"{programs['mydatastore']} is missing: run cargo build --release, or pass --mydatastore")
+    for peer, candidates in PEERS.items():
+        if found := getattr(args, peer) or next(filter(None, map(shutil.which, candidates)), None):
+            programs[peer] = found
+    return Setup(programs, args.port_offset, args.dir)
+
+
+def measure(name: str, args: argparse.Namespace, setup: Setup) -> Section:
+    work, length = SECTIONS[name]
+    is_trial = args.rounds < ROUNDS or args.seconds < SECONDS or (name == "beyond-memory" and args.keys < BIG_KEYS)
+    section = Section(date=datetime.datetime.now(datetime.UTC).date().isoformat(), hardware=machine.hardware(),
+                      sync_us=round(machine.sync_us(args.dir or tempfile.gettempdir())[0]), rounds=args.rounds,
+                      seconds=round(args.seconds * length, 3), is_trial=is_trial)
+    began, chosen = time.monotonic(), [kind for kind in systems.ALL if kind.name in args.systems]
+    work(Run(name, section, setup, chosen, args.keys, args.memory_mib))
+    section.took_s = round(time.monotonic() - began)
+    say(f"{name}: finished in {section.took_s} s")
+    return section
+
+
+def measure_all(args: argparse.Namespace) -> Results:
+    found = results.load(args.json) if args.json and args.json.exists() else {}
+    if wanted := [name for name in SECTIONS if name in args.only and not (args.resume and name in found)]:
+        setup = setup_of(args)
+        say(f"measuring {', '.join(wanted)} on {machine.describe()}")
+        for name in wanted:
+            found[name] = measure(name, args, setup)
+            found = {name: found[name] for name in SECTIONS if name in found}
+            if args.json:
+                results.save(found, args.json)
     return found
 
 
-def print_tables(document):
-    print(f"{document['machine']}; {document['rounds']} rounds of {document['seconds']:g} s a test\n")
-    by_name = {kind.name: kind for kind in ALL}
-    order = [kind.name for kind in ALL]
-    for what, pipeline in TESTS:
-        rows = [row for row in document["summary"] if (row["test"], row["pipeline"]) == (what, pipeline)]
-        if not rows:
-            continue
-        print(f"**{what}, {pipeline} on the way on each of 50 connections**\n")
-        cells = []
-        for row in sorted(rows, key=lambda row: order.index(row["system"])):
-            weak = f" ({by_name[row['system']].weak_read})" if what == "weak-read" else ""
-            spread = f"{row['cpu_us_per_op_least']:.1f} to {row['cpu_us_per_op_most']:.1f}"
-            cells.append([row["system"] + weak, row["cpu_us_per_op"], spread, row["ratio_to_reference"], int(row["ops_per_s"]),
-                          row["p50_ms"], row["p99_ms"], row["driver_us_per_op"]])
-        print(table.markdown(["system", "CPU us/op", "rounds", f"ratio to {REFERENCE}", "ops/s", "p50 ms", "p99 ms",
-                              "driver's CPU us/op"], cells), end="\n\n")
-    for name, version in document["versions"].items():
-        print(f"- {name}: {by_name[name].promises}. {version}, driven by {by_name[name].driver}.")
-    for name, command in document["left_out"].items():
-        print(f"- {name} was left out: {command} is not installed")
-
-
-def chosen(text):
-    names = text.lower().split(",")
-    unknown = [name for name in names if name not in [kind.name.lower() for kind in ALL]]
-    if unknown:
-        raise argparse.ArgumentTypeError(f"no such system: {unknown[0]}")
-    return [kind for kind in ALL if kind.name.lower() in names]
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--systems", type=chosen, default=ALL,
-                        help="with commas, of: " + ", ".join(kind.name.lower() for kind in ALL))
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=5, help="of each test (default 5)")
-    parser.add_argument("--port-offset", type=int, default=3000, help="added to all ports (default 3000)")
-    parser.add_argument("--json", action="store_true", help="print JSON, for programs")
-    args = parser.parse_args()
-    # So that servers do not outlive the bench.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
-    systems = [kind for kind in args.systems if kind.missing() is None]
-    document = {
-        "machine": machine.describe(), "rounds": args.rounds, "seconds": args.seconds, "versions": {},
-        "left_out": {kind.name: kind.missing() for kind in args.systems if kind.missing()}, "measured": [],
-    }
-    for number in range(1, args.rounds + 1):
-        for kind in systems:
-            began, system = time.monotonic(), kind(args.port_offset)
-            document["versions"].setdefault(kind.name, system.version())
-            rows = measure(system, args.seconds)
-            document["measured"] += [{"round": number, **row} for row in rows]
-            text = ", ".join(f"{row['test']} -P {row['pipeline']} {row['cpu_us_per_op']:.1f}" for row in rows)
-            say(f"round {number}: {kind.name} in {time.monotonic() - began:.0f} s; CPU us/op: {text}")
-    document["summary"] = summary(document["measured"])
-    document["load_average_at_the_end"] = os.getloadavg()[0]
-    if args.json:
-        print(json.dumps(document, indent=2))
-    else:
-        print_tables(document)
+def main() -> None:
+    args = arguments()
+    # An exception unwinds the `with` blocks that end the servers.
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, lambda *_: sys.exit("stopped"))
+    found = results.load(args.json or PUBLISHED) if args.render or args.check else measure_all(args)
+    if not found:
+        raise Failed("the file holds no section")
+    if args.check:
+        for path, text in report.files(found, ROOT).items():
+            if path.read_text(encoding="utf-8") != text:
+                raise Failed(f"{path} differs from {PUBLISHED.name}: run benches/compare/compare.py --render --write")
+        return
+    print(report.paragraphs(*(text for text in report.blocks(found).values() if text != report.NOT_MEASURED)))
+    if args.write:
+        results.save(found, PUBLISHED)
+        for path, text in report.files(found, ROOT).items():
+            path.write_text(text, encoding="utf-8")
+            say(f"wrote {path}")
+    if not args.render and any(report.OURS in found[name].failures for name in args.only):
+        raise Failed("a measurement of MyDataStore failed")
 
 
 if __name__ == "__main__":
     try:
         main()
-    except generator.Failed as failure:
+    except (Failed, OSError) as failure:
         sys.exit(f"error: {failure}")
     except KeyboardInterrupt:
         sys.exit(130)

@@ -4,6 +4,7 @@ Nodes run with a node's own defaults where the lab's are made for looking at: ep
 A bench that wants short epochs says so.
 """
 
+import contextlib
 import json
 import os
 import shutil
@@ -25,7 +26,8 @@ class Lab:
     """Used with `with`: it is stopped, and its directory removed, whatever happens."""
 
     def __init__(self, nodes=3, port_offset=3000, epoch_interval_ms=EPOCH_INTERVAL_MS, fsync="always", n=None, r=None,
-                 w=None, scrub_interval_ms=SCRUB_INTERVAL_MS, binary=generator.BINARY, prefix=(), parent=None):
+                 w=None, scrub_interval_ms=SCRUB_INTERVAL_MS, binary=generator.BINARY, prefix=(), parent=None,
+                 io_threads=None):
         if not os.access(binary, os.X_OK):
             raise generator.Failed(f"{binary} is missing: cargo build --release")
         self.nodes, self.port_offset, self.binary, self.prefix = nodes, port_offset, binary, list(prefix)
@@ -33,7 +35,7 @@ class Lab:
         self.home = os.path.join(self.directory, "lab")
         self.arguments = ["--nodes", nodes, "--port-offset", port_offset, "--epoch-interval-ms", epoch_interval_ms,
                           "--fsync", fsync]
-        for name, value in (("--n", n), ("--r", r), ("--w", w)):
+        for name, value in (("--n", n), ("--r", r), ("--w", w), ("--io-threads", io_threads)):
             self.arguments += [name, value] if value is not None else []
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith("MYDATASTORE_")}
         self.environment["MYDATASTORE_SCRUB_INTERVAL_MS"] = str(scrub_interval_ms)
@@ -73,6 +75,18 @@ class Lab:
         if self.process is not None:
             processes.end(self.process, signal.SIGINT)
             self.process = None
+
+    def kill(self) -> None:
+        """Ends the lab and its nodes at once, which saves the seconds of an orderly stop."""
+        if self.process is not None and self.process.poll() is None:
+            # While the lab is frozen it starts no node and reaps none, so these IDs stay those of its children.
+            self.process.send_signal(signal.SIGSTOP)
+            with contextlib.suppress(OSError):
+                for pid in self.pids():
+                    with contextlib.suppress(ProcessLookupError):
+                        os.kill(pid, signal.SIGKILL)
+            self.process.send_signal(signal.SIGCONT)
+        self.stop()
 
     def act(self, what, node=None):
         """`kill-node`, `start-node` and the like."""

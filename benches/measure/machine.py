@@ -13,6 +13,19 @@ def describe():
     return f"{os.cpu_count()} cores, {platform.system()} {platform.release()}, load average {os.getloadavg()[0]:.1f}"
 
 
+def hardware() -> str:
+    """The processor, the memory and the kernel."""
+    def field(path: str, name: str) -> str:
+        with open(path) as file:
+            return next((line.split(":")[1].strip() for line in file if line.startswith(name)), "")
+
+    model = field("/proc/cpuinfo", "model name") or platform.machine()
+    virtual = ", virtual" if "hypervisor" in field("/proc/cpuinfo", "flags").split() else ""
+    memory_gib = int(field("/proc/meminfo", "MemTotal").split()[0]) / 2**20
+    kernel = ".".join(platform.release().split(".")[:2])
+    return f"{len(os.sched_getaffinity(0))} cores ({model}{virtual}), {memory_gib:.0f} GiB of memory, Linux {kernel}"
+
+
 def stolen():
     """Seconds of processor time that a hypervisor has given to others while this machine wanted them, ever."""
     try:

@@ -1,11 +1,15 @@
 """Processes as the kernel accounts for them: processor time, memory, disk; and how a bench ends those it started."""
 
+import contextlib
 import os
 import resource
 import signal
 import socket
 import subprocess
 import time
+from collections import Counter
+from collections.abc import Iterable
+from pathlib import Path
 
 HERTZ = os.sysconf("SC_CLK_TCK")
 
@@ -13,23 +17,34 @@ HERTZ = os.sysconf("SC_CLK_TCK")
 END_S_MAX = 30
 
 
-def cpu_us(pids):
-    """User and system time of these processes together, microseconds. One that has ended counts nothing."""
-    ticks = 0
+def cpu_us(pids: Iterable[int]) -> int:
+    """User and system time of these processes and their children, microseconds. One that has ended counts nothing."""
+    total = 0
     for pid in pids:
-        try:
-            with open(f"/proc/{pid}/stat") as file:
-                fields = file.read().rsplit(") ", 1)[1].split()
-        except OSError:
-            continue
-        ticks += int(fields[11]) + int(fields[12])
-    return ticks * 1_000_000 // HERTZ
+        with contextlib.suppress(OSError):
+            # The ID of the process's CPU clock, as clock_getcpuclockid(3) computes it. /proc has only ticks of 10 ms.
+            total += time.clock_gettime_ns(~pid << 3 | 2) // 1000
+            fields = Path(f"/proc/{pid}/stat").read_text().rsplit(") ", 1)[1].split()
+            total += (int(fields[13]) + int(fields[14])) * 1_000_000 // HERTZ  # Children that have ended.
+            total += cpu_us(map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split()))
+    return total
 
 
-def rss_mb(pid):
-    """Resident memory, megabytes."""
+def threads_us(pids: Iterable[int]) -> Counter[tuple[int, str]]:
+    """The CPU time of each running thread of these processes, by its ID and name, microseconds."""
+    found: Counter[tuple[int, str]] = Counter()
+    for pid in pids:
+        for task in Path(f"/proc/{pid}/task").iterdir():
+            with contextlib.suppress(OSError):
+                name = (task / "comm").read_text().strip()
+                found[int(task.name), name] = int((task / "schedstat").read_text().split()[0]) // 1000
+    return found
+
+
+def rss_mb(pid: int, peak: bool = False) -> float:
+    """Resident memory, now or at its peak, megabytes."""
     with open(f"/proc/{pid}/status") as file:
-        line = next(line for line in file if line.startswith("VmRSS:"))
+        line = next(line for line in file if line.startswith("VmHWM:" if peak else "VmRSS:"))
     return int(line.split()[1]) * 1024 / 1e6
 
 

@@ -1,10 +1,14 @@
-"""The systems that are compared, a file each. To add one: write its class here, and name it in `ALL`.
-
-A system's class says how it is started and stopped, which processes it consists of, and what drives it.
-"""
+"""The systems that are compared. To add one, subclass `System`, and name it in `ALL` and in the sections."""
 
 from .etcd import Etcd
+from .kvrocks import Kvrocks
 from .mydatastore import MyDataStore, MyDataStoreOs
-from .redis import Redis, RedisSynced
+from .system import System
+from .valkey import Valkey, ValkeyMemory, ValkeyWait
 
-ALL = [MyDataStore, MyDataStoreOs, Redis, RedisSynced, Etcd]
+__all__ = ["Etcd", "Kvrocks", "MyDataStore", "MyDataStoreOs", "System", "Valkey", "ValkeyMemory", "ValkeyWait"]
+
+#: In the order of the table's columns.
+ALL: list[type[System]] = [MyDataStore, MyDataStoreOs, Valkey, ValkeyMemory, ValkeyWait, Kvrocks, Etcd]
+#: Measured only if `--systems` names them.
+OPTIONAL: list[type[System]] = [MyDataStoreOs, ValkeyMemory]

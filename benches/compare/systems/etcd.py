@@ -1,88 +1,81 @@
-"""etcd: three members, all requests at the leader, where it is cheapest.
+"""etcd: three members, with all requests at the leader, where they are cheapest.
 
-What drives it: `etcd_client.py` beside this file, over etcd's own gRPC interface. Its JSON gateway would make the
-server translate each request, and its own load generator is in no package.
+`etcd_client.py` drives it over gRPC. The JSON gateway would make the server translate each request, and etcd's own load
+generator is in no package.
 """
 
 import json
 import os
+import shutil
 import subprocess
 import sys
-import time
+from collections.abc import Callable
+from pathlib import Path
 
-from measure import generator, processes
+from compare.resp import Driven
+from compare.workloads import CLIENTS, KEY_BYTES, VALUE_BYTES, Plain
+from measure.generator import Failed
 
-from .system import CLIENTS, KEY_BYTES, KEYS, VALUE_BYTES, Driven, System
+from .system import REPLICAS, System
 
-CLIENT = os.path.join(os.path.dirname(os.path.abspath(__file__)), "etcd_client.py")
-START_S_MAX = 60
+CLIENT = Path(__file__).with_name("etcd_client.py")
+LOAD_CONNECTIONS = 8
 
 
 class Etcd(System):
     name = "etcd"
-    promises = "majority synced to disk, in one order; linearizable read"
-    weak_read = "serializable"
-    needs = ("etcd", "etcdctl")
-    driver = "a client of its own in Python, gRPC"
+    program = "etcd"
+    write_promise = "Synced on two of three members, in one order for all keys. It survives the loss of any one."
+    read_promise = "Linearizable. From one replica (serializable), it can be stale."
+    has_weak_reads = True
 
-    def __init__(self, offset):
-        super().__init__(offset)
-        self.members = []
+    def product(self) -> tuple[str, str]:
+        return "etcd", self.version()
 
-    def client_port(self, number):
-        return 2400 + self.offset + 2 * number
+    def client_ports(self) -> list[int]:
+        return [2400 + self.setup.port_offset + 2 * number for number in range(REPLICAS)]
 
-    def start(self):
-        peers = [f"http://127.0.0.1:{self.client_port(number) + 1}" for number in range(3)]
-        cluster = ",".join(f"m{number}={peer}" for number, peer in enumerate(peers))
-        for number, peer in enumerate(peers):
-            client = f"http://127.0.0.1:{self.client_port(number)}"
-            command = ["etcd", "--name", f"m{number}", "--data-dir", self.path(f"member-{number}"),
+    def start(self) -> None:
+        control = shutil.which("etcdctl", path=Path(self.binary).parent) or shutil.which("etcdctl")
+        if control is None:
+            raise Failed("etcdctl is neither beside etcd nor on the PATH")
+        self.control = control
+        cluster = ",".join(f"m{port}=http://127.0.0.1:{port + 1}" for port in self.client_ports())
+        for port in self.client_ports():
+            client, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{port + 1}"
+            self.spawn([port, port + 1], "--name", f"m{port}", "--data-dir", self.directory / str(port),
                        "--listen-client-urls", client, "--advertise-client-urls", client, "--listen-peer-urls", peer,
                        "--initial-advertise-peer-urls", peer, "--initial-cluster", cluster,
-                       "--initial-cluster-state", "new", "--logger", "zap", "--log-level", "error"]
-            self.members.append(processes.start(command, self.path("log")))
-        until = time.monotonic() + START_S_MAX
-        while self.leader() is None:
-            if time.monotonic() > until:
-                raise generator.Failed("the members of etcd elected no leader")
-            time.sleep(0.2)
+                       "--initial-cluster-state", "new", "--logger", "zap", "--log-level", "error")
+        self.wait_until("the members have a leader", self.port)
 
-    def leader(self):
-        """The port of the member that leads."""
-        endpoints = ",".join(f"127.0.0.1:{self.client_port(number)}" for number in range(3))
-        command = ["etcdctl", "--endpoints", endpoints, "endpoint", "status", "--write-out", "json"]
-        environment = {**os.environ, "ETCDCTL_API": "3"}
-        done = subprocess.run(command, capture_output=True, text=True, env=environment)
-        if done.returncode != 0:
-            return None
-        for member in json.loads(done.stdout):
+    def port(self) -> int:
+        endpoints = ",".join(f"127.0.0.1:{port}" for port in self.client_ports())
+        command = [self.control, "--endpoints", endpoints, "endpoint", "status", "--write-out", "json"]
+        done = subprocess.run(command, capture_output=True, text=True, env={**os.environ, "ETCDCTL_API": "3"})
+        for member in json.loads(done.stdout) if done.returncode == 0 else []:
             if member["Status"]["header"]["member_id"] == member["Status"].get("leader"):
-                return int(member["Endpoint"].rsplit(":", 1)[1])
-        return None
+                self.leader = int(member["Endpoint"].rsplit(":", 1)[1])
+                return self.leader
+        raise Failed("etcd has no leader")
 
-    def stop(self):
-        for member in self.members:
-            processes.end(member)
-        self.members = []
+    def load(self, progress: Callable[[int], None] = lambda _: None) -> None:
+        self.client("load", LOAD_CONNECTIONS, 1, 0)
+        # etcd 3.4 copies its write buffer for each read, and only a restart shrinks it after a bulk load.
+        self.stop()
+        self.servers.clear()
+        self.start()
 
-    def pids(self):
-        return [member.pid for member in self.members]
+    def drive(self, plain: Plain, seconds: float, seed: int) -> Driven:
+        what = "write" if plain.writes else "weak-read" if plain.weak else "read"
+        return self.client(what, CLIENTS, plain.pipeline, seconds)
 
-    def load(self):
-        self.client("load", 16, 0)
-
-    def drive(self, what, pipeline, seconds):
-        got = self.client(what, pipeline, seconds)
-        return Driven(got["ops"], got["seconds"], got["errors"], got["p50_ms"], got["p99_ms"], got["driver_us"])
-
-    def client(self, what, pipeline, seconds):
-        command = [sys.executable, CLIENT, str(self.leader()), what, *map(str, (CLIENTS, pipeline, seconds, KEYS,
-                                                                                 KEY_BYTES, VALUE_BYTES))]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=600)
+    def client(self, what: str, connections: int, pipeline: int, seconds: float) -> Driven:
+        arguments = (CLIENT, self.leader, what, connections, pipeline, seconds, self.setup.keys, KEY_BYTES, VALUE_BYTES)
+        done = subprocess.run([sys.executable, *map(str, arguments)], capture_output=True, text=True)
         if done.returncode != 0:
-            raise generator.Failed(f"the client of etcd failed: {done.stderr.strip()}")
-        return json.loads(done.stdout)
-
-    def version(self):
-        return subprocess.run(["etcd", "--version"], capture_output=True, text=True).stdout.splitlines()[0]
+            raise Failed(f"the client of etcd failed: {done.stderr.strip()}")
+        got = json.loads(done.stdout)
+        if got["errors"]:
+            raise Failed(f"{got['errors']} requests failed")
+        return Driven(got["ops"], got["ops"] / got["seconds"])

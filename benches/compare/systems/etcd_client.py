@@ -1,4 +1,4 @@
-"""A load generator for etcd in a closed loop: as much of HTTP/2, gRPC and etcd's messages as Put and Range need.
+"""A load generator for etcd in a closed loop: as much of HTTP/2, gRPC and etcd's messages as Put, Range and Txn need.
 
     etcd_client.py PORT load|write|read|weak-read CONNECTIONS STREAMS SECONDS KEYS KEY_BYTES VALUE_BYTES
 
@@ -39,7 +39,9 @@ def headers(path):
             + header(b"content-type", b"application/grpc") + header(b"te", b"trailers"))
 
 
-PUT, RANGE = headers(b"/etcdserverpb.KV/Put"), headers(b"/etcdserverpb.KV/Range")
+PUT, RANGE, TXN = (headers(b"/etcdserverpb.KV/" + method) for method in (b"Put", b"Range", b"Txn"))
+# Keys in one transaction of the load. etcd allows 128, and the request has to fit into a frame of 16 KiB.
+LOAD_KEYS = 100
 
 
 def field(number, value):
@@ -50,7 +52,10 @@ def field(number, value):
 
 
 def request(stream, what, key, value):
-    if what in ("load", "write"):
+    if what == "load":
+        # Here `key` is a list. Each Put is a RequestOp in the transaction's `success`.
+        head, message = TXN, b"".join(field(2, field(2, field(1, each) + field(2, value))) for each in key)
+    elif what == "write":
         head, message = PUT, field(1, key) + field(2, value)
     else:
         # Field 7, serializable: the member answers alone.
@@ -112,14 +117,18 @@ def main():
     connections, streams, seconds = int(sys.argv[3]), int(sys.argv[4]), float(sys.argv[5])
     keys, key_bytes, value_bytes = map(int, sys.argv[6:9])
     value = os.urandom(value_bytes)
-    chosen, loaded = random.Random(1), iter(range(keys))
+    chosen, loaded = random.Random(1), iter(range(0, keys, LOAD_KEYS))
     prefix = b"key:"
+
+    def name(number: int) -> bytes:
+        return prefix + str(number).zfill(key_bytes - len(prefix)).encode()
 
     def requests():
         for _ in range(streams):
-            number = next(loaded, None) if what == "load" else chosen.randrange(keys)
-            if number is not None:
-                yield what, prefix + str(number).zfill(key_bytes - len(prefix)).encode(), value
+            if what != "load":
+                yield what, name(chosen.randrange(keys)), value
+            elif (first := next(loaded, None)) is not None:
+                yield what, [name(number) for number in range(first, min(first + LOAD_KEYS, keys))], value
 
     all_connections, epoll = {}, select.epoll()
     for _ in range(connections):

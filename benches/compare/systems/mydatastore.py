@@ -1,42 +1,67 @@
-"""This database: three nodes of `mydatastore lab`, all requests at the first."""
+"""This database: three nodes of `mydatastore lab`, with the default length of an epoch."""
 
-import subprocess
+import hashlib
+from pathlib import Path
 
-from measure import generator, lab
+from compare import resp
+from measure.lab import Lab
 
-from .system import RespSystem
+from .system import REPLICAS, System
+
+NODES = range(1, REPLICAS + 1)
+SEQUENCER_LEVEL = 10
 
 
-class MyDataStore(RespSystem):
-    name = "MyDataStore"
-    promises = "W=2 of 3 synced to disk; R=2"
-    weak_read = "R=1"
+class MyDataStore(System):
+    name = "mydatastore"
+    program = "mydatastore"
+    write_promise = "Synced on two of three nodes. It survives the loss of any one."
+    read_promise = "Linearizable: two nodes take part. From one replica (R=1), it can be stale."
+    has_weak_reads = True
+    compaction_threads = "flush|compa|fjall"
     fsync = "always"
+    lab: Lab | None = None
 
-    def __init__(self, offset):
-        super().__init__(offset)
-        self.lab = lab.Lab(port_offset=offset, fsync=self.fsync, parent=self.directory)
+    def product(self) -> tuple[str, str]:
+        digest = hashlib.sha256(Path(self.binary).read_bytes()).hexdigest()
+        return "MyDataStore", f"{self.version()} (SHA-256 {digest[:8]})"
 
-    def start(self):
-        self.lab.start()
+    def start(self) -> None:
+        lab = self.lab = Lab(port_offset=self.setup.port_offset, fsync=self.fsync, binary=self.binary,
+                             parent=self.directory, io_threads=self.setup.io_threads)
+        if self.setup.memory_mib:
+            lab.environment["MYDATASTORE_MEMORY_MAX"] = f"{self.setup.memory_mib}MiB"
+        lab.start()
+        # Paxos and the sequencer are off until a new cluster has raised its level.
+        self.wait_until("the cluster has its feature level", lambda: all(
+            lab.metrics(node)["feature_level"] >= SEQUENCER_LEVEL for node in NODES))
 
-    def stop(self):
-        self.lab.stop()
+    def stop(self) -> None:
+        if self.lab:
+            self.lab.kill()
 
-    def pids(self):
-        return self.lab.pids()
+    def pids(self) -> list[int]:
+        """The first is the node behind `port`."""
+        return list(self.lab.pids()) if self.lab else []
 
-    def target(self):
-        return self.lab.target()
+    def port(self) -> int:
+        return 7101 + self.setup.port_offset
 
-    def quorum(self, what):
-        return ("--read-quorum", 1) if what == "weak-read" else ()
+    def database_port(self) -> int:
+        """The port of the node that runs database 0, as the clients of the other systems use the primary."""
+        lab, first = self.lab, 6101 + self.setup.port_offset
+        assert lab
 
-    def version(self):
-        return subprocess.run([generator.BINARY, "--version"], capture_output=True, text=True).stdout.strip()
+        def sequencers() -> list[int]:
+            return [node for node in NODES if lab.metrics(node)["sequencer_databases"]]
+
+        resp.call(first, "INCR", "first-write")
+        self.wait_until("the database has a sequencer", sequencers)
+        return first + sequencers()[0] - 1
 
 
 class MyDataStoreOs(MyDataStore):
-    name = "MyDataStore-os"
-    promises = "W=2 of 3, in the system's memory; R=2"
+    name = "mydatastore-os"
+    variant = " with fsync os"
+    write_promise = "In the page cache of two of three nodes. A power loss can lose it."
     fsync = "os"

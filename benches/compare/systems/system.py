@@ -1,98 +1,187 @@
-"""What the bench asks of a system."""
+"""What the benchmark asks of a system."""
 
+import contextlib
 import os
+import re
 import shutil
+import signal
+import socket
+import subprocess
 import tempfile
+import time
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Self
 
-from measure import generator
+from compare import resp
+from compare.resp import Driven
+from compare.workloads import CLIENTS, KEY_BYTES, KEYS, VALUE_BYTES, Plain
+from measure import generator, processes
+from measure.generator import Failed
 
-KEYS = 100_000
-KEY_BYTES = 16
-VALUE_BYTES = 100
-CLIENTS = 50
+REPLICAS = 3
+WAIT_S_MAX = 120
 
 
-class Driven:
-    """What a driver saw: operations in so many seconds, errors, latencies in milliseconds, its own CPU time."""
+@dataclass(frozen=True)
+class Setup:
+    """How a system is started."""
 
-    def __init__(self, ops, seconds, errors, p50_ms, p99_ms, driver_us):
-        self.ops, self.seconds, self.errors = ops, seconds, errors
-        self.p50_ms, self.p99_ms, self.driver_us = p50_ms, p99_ms, driver_us
+    #: The path of each server program that is installed, by `System.program`.
+    programs: dict[str, str]
+    port_offset: int
+    #: Where the data goes. None is the directory for temporary files.
+    parent: str | None = None
+    keys: int = KEYS
+    memory_mib: int | None = None
+    io_threads: int | None = None
 
 
 class System:
-    """One system: three replicas on this machine, in a directory of their own, between `start` and `stop`."""
+    """Three replicas on this machine. `with` starts them, and always ends them and removes their data."""
 
+    #: The key in the results and in `--systems`.
     name = ""
-    # What a write waits for, and what a read is worth: for the reader of the table.
-    promises = ""
-    # What a person has to install, as a command that is looked for.
-    needs = ()
-    # What sends the requests.
-    driver = "mydatastore bench"
-    # A cheaper, weaker read besides the usual one: what it is.
-    weak_read = None
+    program = ""
+    #: What follows the product's name in the head of its column.
+    variant = ""
+    write_promise = ""
+    read_promise = ""
+    has_weak_reads = False
+    #: A command that follows each batch of writes.
+    wait = ""
+    #: Matches the names of the threads that flush and compact.
+    compaction_threads = ""
 
-    def __init__(self, offset):
-        self.offset = offset
-        self.directory = tempfile.mkdtemp(prefix=f"mds-compare-{self.name.split()[0].lower()}-")
+    def __init__(self, setup: Setup) -> None:
+        self.setup, self.binary = setup, setup.programs[self.program]
+        self.servers: list[subprocess.Popen[bytes]] = []
 
-    @classmethod
-    def missing(cls):
-        """The first command that is not installed, if any."""
-        return next((command for command in cls.needs if shutil.which(command) is None), None)
+    def __enter__(self) -> Self:
+        self.directory = Path(tempfile.mkdtemp(prefix=f"mds-compare-{self.name}-", dir=self.setup.parent))
+        try:
+            self.start()
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
 
-    def start(self):
-        """Starts all replicas; returns when they serve."""
+    def __exit__(self, *_: object) -> None:
+        try:
+            self.stop()
+        finally:
+            shutil.rmtree(self.directory, ignore_errors=True)
+
+    def product(self) -> tuple[str, str]:
+        """The name and the version of the server."""
         raise NotImplementedError
 
-    def stop(self):
-        """Stops all that runs."""
+    def start(self) -> None:
+        """Starts all replicas, and returns when they serve."""
         raise NotImplementedError
 
-    def pids(self):
+    def port(self) -> int:
+        """Where the clients connect."""
+        raise NotImplementedError
+
+    def database_port(self) -> int:
+        """Where clients of a standalone Redis connect."""
+        return self.port()
+
+    def stop(self) -> None:
+        for server in self.servers:
+            # Its group includes a child that rewrites a log.
+            if server.poll() is None:
+                os.killpg(server.pid, signal.SIGKILL)
+                server.wait()
+
+    def pids(self) -> list[int]:
         """All server processes."""
-        raise NotImplementedError
+        return [server.pid for server in self.servers]
 
-    def version(self):
-        """As it says itself."""
-        raise NotImplementedError
+    def is_replicated(self) -> bool:
+        """Whether replicas that follow asynchronously have caught up."""
+        return True
 
-    def load(self):
+    def load(self, progress: Callable[[int], None] = lambda _: None) -> None:
         """Writes all keys once."""
+        resp.load(self.port(), self.setup.keys, progress)
+
+    def drive(self, plain: Plain, seconds: float, seed: int) -> Driven:
+        weak = ("--read-quorum", 1) if plain.weak else ()
+        result = self.bench("--workload", "set" if plain.writes else "get", "--distribution", plain.distribution,
+                            "-c", CLIENTS, "-P", plain.pipeline, "--warmup", 0, "--seconds", seconds, "--seed", seed,
+                            *weak)["result"]
+        return Driven(result["ops"], result["rate"])
+
+    def bench(self, *arguments: object) -> Any:
+        """Runs `mydatastore bench` and returns its report. A failed request or a missing key fails the run."""
+        report = generator.bench([f"127.0.0.1:{self.port()}"], "--keys", self.setup.keys, "--key-bytes", KEY_BYTES,
+                                 "--value-bytes", VALUE_BYTES, *arguments, binary=self.setup.programs["mydatastore"])
+        if report["result"]["errors"]:
+            raise Failed(f"{generator.errors(report)} requests failed")
+        if report["result"]["misses"]:
+            raise Failed(f"{report['result']['misses']} reads did not find their key")
+        return report
+
+    def version(self) -> str:
+        said = self.output("--version")
+        return found[0] if (found := re.search(r"\d+\.\d+\.\d+", said)) else "(unknown version)"
+
+    def output(self, *arguments: str) -> str:
+        return subprocess.run([self.binary, *arguments], capture_output=True, text=True, timeout=60).stdout
+
+    def spawn(self, ports: Iterable[int], *arguments: object) -> None:
+        """Starts a server that will listen on these ports."""
+        for port in ports:
+            # Otherwise the benchmark could write to a server that is not its own.
+            try:
+                socket.create_server(("127.0.0.1", port)).close()
+            except OSError as error:
+                raise Failed(f"port {port} is in use; choose another --port-offset") from error
+        self.servers.append(processes.start([self.binary, *map(str, arguments)], self.directory / "log"))
+
+    def wait_until(self, what: str, holds: Callable[[], object]) -> None:
+        deadline = time.monotonic() + WAIT_S_MAX
+        while time.monotonic() < deadline:
+            if any(server.poll() is not None for server in self.servers):
+                last_words = (self.directory / "log").read_text(errors="replace").strip().splitlines()[-2:]
+                raise Failed(f"a server has ended: {' '.join(last_words)}")
+            with contextlib.suppress(OSError, Failed):
+                if holds():
+                    return
+            time.sleep(0.02)
+        raise Failed(f"waited for {WAIT_S_MAX} s until {what}")
+
+
+class PrimaryWithReplicas(System):
+    """A server of the Redis protocol with two asynchronous replicas. All requests go to the primary."""
+
+    first_port = 0
+    read_promise = "The primary answers alone."
+
+    def options(self) -> list[object]:
         raise NotImplementedError
 
-    def drive(self, what, pipeline, seconds):
-        """Sends `write`, `read` or `weak-read` for so long, so many on their way on each connection: a `Driven`."""
-        raise NotImplementedError
+    def port(self) -> int:
+        return self.first_port + self.setup.port_offset
 
-    def remove(self):
-        shutil.rmtree(self.directory, ignore_errors=True)
+    def start(self) -> None:
+        ports = range(self.port(), self.port() + REPLICAS)
+        for port in ports:
+            (home := self.directory / str(port)).mkdir()
+            self.spawn([port], "--bind", "127.0.0.1", "--port", port, "--dir", home, *self.options())
+        self.wait_until("all servers answer", lambda: all(resp.call(port, "PING") for port in ports))
+        for port in ports[1:]:
+            resp.call(port, "SLAVEOF", "127.0.0.1", str(self.port()))
+        self.wait_until("the replicas follow", lambda: all(
+            "master_link_status:up" in resp.call(port, "INFO", "replication") for port in ports[1:]))
 
-    def path(self, *parts):
-        return os.path.join(self.directory, *parts)
+    def is_replicated(self) -> bool:
+        def offset(replica: int, field: str) -> int:
+            found = re.search(rf"{field}_repl_offset:(\d+)", resp.call(self.port() + replica, "INFO", "replication"))
+            return int(found[1]) if found else -1
 
-
-class RespSystem(System):
-    """One that speaks the Redis protocol."""
-
-    def target(self):
-        raise NotImplementedError
-
-    def quorum(self, what):
-        """Further arguments of the load generator for this kind of request."""
-        del what
-        return ()
-
-    def load(self):
-        generator.bench([self.target()], "--only-load", "--keys", KEYS)
-
-    def drive(self, what, pipeline, seconds):
-        got = generator.bench([self.target()], "--workload", "set" if what == "write" else "get", "--keys", KEYS,
-                              "--key-bytes", KEY_BYTES, "--value-bytes", VALUE_BYTES, "-c", CLIENTS, "-P", pipeline,
-                              "--warmup", 0, "--seconds", seconds, *self.quorum(what))
-        result, latency = got["result"], generator.latency(got)
-        if result["misses"]:
-            raise generator.Failed(f"{self.name}: {result['misses']} reads found no such key")
-        return Driven(result["ops"], result["window_s"], result["errors"], latency["p50_us"] / 1e3,
-                      latency["p99_us"] / 1e3, result["cpu"]["generator_us"])
+        written = offset(0, "master")
+        return all(offset(replica, "slave") >= written for replica in range(1, REPLICAS))

@@ -1,0 +1,269 @@
+"""Turns results into the generated blocks of docs/benchmarks.md and the README, and into the chart."""
+
+import re
+import statistics
+import textwrap
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+
+from compare import chart, workloads
+from compare.results import Results, Section
+from compare.systems import ALL
+from compare.workloads import Workload
+from measure.generator import Failed
+
+COLUMNS = 120
+CHART = "docs/images/benchmarks.svg"
+OURS = "mydatastore"
+NOT_MEASURED = "This run did not measure it."
+REASON_COLUMNS_MAX = 160
+BIG_WRITES = [workload.name for workload in workloads.BEYOND_MEMORY if workload.writes]
+CORNER = "CPU time in µs (operations per second)"
+#: The README's rows, by section and workload.
+HEADLINE = {
+    ("plain", "set"): "`SET`, synced to disk",
+    ("plain", "get"): "`GET`",
+    ("applications", "enqueue"): "Enqueue a job in a transaction",
+}
+
+
+def number(value: float | None) -> str:
+    """Three significant digits, or two below 10."""
+    if value is None:
+        return ""
+    value = float(f"{value:.3g}")
+    return f"{value:,.{0 if value >= 100 or value == 0 else 1 if value >= 1 else 2}f}"
+
+
+def table(heads: Sequence[str], rows: Iterable[Sequence[str]], align: str = "---:") -> str:
+    lines = ["| " + " | ".join(row) + " |" for row in (heads, *rows)]
+    return "\n".join([lines[0], "|---|" + f"{align}|" * (len(heads) - 1), *lines[1:]]) if lines[1:] else NOT_MEASURED
+
+
+def wrap(text: str, indent: str = "") -> str:
+    return textwrap.fill(text, COLUMNS, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False)
+
+
+def bullets(items: Iterable[str]) -> str:
+    return "\n".join(wrap(f"- {item}", "  ") for item in dict.fromkeys(items))
+
+
+def paragraphs(*texts: str) -> str:
+    return "\n\n".join(text for text in texts if text)
+
+
+def titles(sections: Iterable[Section]) -> dict[str, str]:
+    """The systems of these sections, in the order of the columns."""
+    found = {name: product.title for section in sections for name, product in section.products.items()}
+    return {kind.name: found[kind.name] for kind in ALL if kind.name in found}
+
+
+def groups(results: Results) -> list[tuple[str, str, Sequence[Workload]]]:
+    """The parts of the main table: the name of the section, its title, and its rows."""
+    found: list[tuple[str, str, Sequence[Workload]]] = [
+        ("plain", "Cluster port", workloads.PLAIN), ("applications", "Single-Redis port", workloads.APPLICATIONS)]
+    if big := results.get("beyond-memory"):
+        title = f"{big.settings['keys']:,} keys in {big.settings['memory_mib']:,} MiB"
+        found.append(("beyond-memory", title, workloads.BEYOND_MEMORY))
+    return [group for group in found if group[0] in results and results[group[0]].samples]
+
+
+def costs(results: Results, name: str, system: str, workload: Workload) -> dict[int, float]:
+    """The CPU time of an operation in each round."""
+    found = results[name].by_round(system, workload.name, "cpu_us")
+    if name != "beyond-memory" or not workload.writes:
+        return found
+    # A compaction falls into one measurement, but the writes of all caused it. A median would drop it.
+    own = results[name].by_round(system, workload.name, "compaction_us")
+    shared = results[name].pooled(system, BIG_WRITES, "compaction_us") or 0
+    return {turn: cost - own[turn] + shared for turn, cost in found.items()}
+
+
+def cpu_us(results: Results, name: str, system: str, workload: Workload) -> float | None:
+    found = costs(results, name, system, workload)
+    return statistics.median(found.values()) if found else None
+
+
+def cell(results: Results, name: str, system: str, workload: Workload) -> str:
+    if workload.name in results[name].failures.get(system, {}):
+        return "failed"
+    cost, rate = cpu_us(results, name, system, workload), results[name].median(system, workload.name, "per_s")
+    return f"{number(cost)} ({number(rate)})" if cost else ""
+
+
+def trial_note(results: Results) -> str:
+    is_trial = any(section.is_trial for section in results.values())
+    return "**These figures are from a shortened trial run, and are not reliable.**" if is_trial else ""
+
+
+def main_table(results: Results) -> str:
+    systems, rows = titles(results[name] for name, _, _ in groups(results)), []
+    for name, title, members in groups(results):
+        rows.append([f"**{title}**", *[""] * len(systems)])
+        for workload in members:
+            if any(cells := [cell(results, name, system, workload) for system in systems]):
+                rows.append([workload.title, *cells])
+    return paragraphs(trial_note(results), table([CORNER, *systems.values()], rows))
+
+
+def ratios(results: Results) -> str:
+    rows = []
+
+    def add(title: str, by_round: Iterable[float]) -> None:
+        if values := list(by_round):
+            spread = f"{min(values):.2f} to {max(values):.2f}"
+            rows.append([title, f"{statistics.median(values):.2f}", spread])
+
+    def to_peer(name: str, peer: str, members: Iterable[Workload], where: str) -> None:
+        if name in results and peer in results[name].products:
+            for workload in members:
+                ours, theirs = (costs(results, name, system, workload) for system in (OURS, peer))
+                add(f"{where}: {workload.title}, to {results[name].products[peer].title}",
+                    (cost / theirs[turn] for turn, cost in ours.items() if turn in theirs))
+
+    to_peer("plain", "valkey", workloads.PLAIN, "Cluster port")
+    if section := results.get("commands"):
+        add("Cluster port: `INCR` of a cold key, to our `SET`", section.ratios((OURS, "incr-cold"), (OURS, "set")))
+    if (section := results.get("threads")) and (count := section.settings.get("io_threads")):
+        for workload in workloads.THREADS:
+            add(f"{workload.title}, the busiest thread with {count} I/O threads, to that with none",
+                section.ratios((OURS, f"{workload.name}/{count}"), (OURS, f"{workload.name}/0"), "busiest_us"))
+    to_peer("beyond-memory", "kvrocks", workloads.BEYOND_MEMORY, "Beyond memory")
+    if section := results.get("latency"):
+        add("Latency at half of the maximum load, p99 to p50",
+            section.by_round(OURS, "half-load", "p99_to_p50").values())
+    return table(["MyDataStore", "Ratio", "Range of the rounds"], rows)
+
+
+def commands(section: Section) -> str:
+    return table(["Command", "CPU time, relative to `SET`", "Operations per second"], [
+        [workload.title, f"{statistics.median(found):.2f}", number(section.median(OURS, workload.name, "per_s"))]
+        for workload in workloads.COMMANDS[1:] if (found := section.ratios((OURS, workload.name), (OURS, "set")))])
+
+
+def threads(section: Section) -> str:
+    rows = []
+    for workload in workloads.THREADS:
+        for count in (0, section.settings.get("io_threads")):
+            name = f"{workload.name}/{count}"
+            if names := [sample.thread for sample in section.samples if sample.workload == name]:
+                rows.append([workload.title, str(count), f"`{statistics.mode(names)}`",
+                             *(number(section.median(OURS, name, figure)) for figure in ("busiest_us", "node_us"))])
+    return table(["Request", "I/O threads", "Busiest thread", "Its CPU time, µs", "All threads of the node, µs"], rows)
+
+
+def latency(section: Section) -> str:
+    figures = {"per_s": "Requests per second", "p50_ms": "p50, ms", "p99_ms": "p99, ms", "p99_to_p50": "p99 to p50",
+               "late_p99_ms": "Sent late at p99, ms", "unsent": "Never sent"}
+    return table(["System", *figures.values()], [
+        [title, *(number(section.median(system, "half-load", figure)).removesuffix(".0") for figure in figures)]
+        for system, title in titles([section]).items() if section.by_round(system, "half-load", "ops")])
+
+
+def beyond_memory(section: Section) -> str:
+    figures: dict[str, Callable[[str], float | None]] = {
+        "Peak resident memory of a node, MiB": lambda system: section.median(system, "size", "peak_rss_mib"),
+        "Disk space of a node at the end, MiB": lambda system: section.median(system, "size", "disk_mib"),
+        "Keys loaded per second": lambda system: section.median(system, "load", "per_s"),
+        "Flushes and compaction per loaded key, µs": lambda system: section.median(system, "load", "compaction_us"),
+        "`SET`s measured": lambda system: sum(sum(section.by_round(system, it, "ops").values()) for it in BIG_WRITES),
+        "Flushes and compaction per `SET`, µs": lambda system: section.pooled(system, BIG_WRITES, "compaction_us"),
+    }
+    systems = titles([section])
+    rows = [[title, *(number(figure(system)) for system in systems)] for title, figure in figures.items()]
+    return table(["", *systems.values()], rows if section.samples else [])
+
+
+def promises(results: Results) -> str:
+    products = {name: product for section in results.values() for name, product in section.products.items()}
+    return table(["System", "An acknowledged write", "A read"], [
+        [title, products[name].write_promise, products[name].read_promise]
+        for name, title in titles(results.values()).items()], align="---")
+
+
+def conditions(results: Results) -> str:
+    def varying(values: Callable[[Section], Iterable[str]]) -> dict[str, list[str]]:
+        """Each value, with the sections that have it."""
+        found: dict[str, list[str]] = {}
+        for name, section in results.items():
+            for value in dict.fromkeys(values(section)):
+                found.setdefault(value, []).append(f"`{name}`")
+        return found
+
+    def listed(values: Callable[[Section], Iterable[str]]) -> str:
+        """Names the sections only if they differ, which can happen when results are merged."""
+        found = varying(values)
+        return "; ".join(value + f" for {', '.join(names)}" * (len(found) > 1) for value, names in found.items())
+
+    def version_of(system: str) -> str:
+        return listed(lambda section: [f"{product.title.split()[0]} {product.version}"
+                                       for name, product in section.products.items() if name == system])
+
+    versions = list(dict.fromkeys(version_of(system) for system in titles(results.values())))
+    versions += varying(lambda section: (f"{name} {version}" for name, version in section.libraries.items()))
+    sync_us = statistics.median(section.sync_us for section in results.values())
+    items = [
+        f"**Date:** {listed(lambda section: [section.date])}.",
+        f"**Machine:** {listed(lambda section: [section.hardware])}.",
+        f"**Disk:** an append with `fdatasync` takes {sync_us:.0f} µs.",
+        f"**Versions:** {', '.join(versions)}.",
+        f"**Rounds:** {listed(lambda section: [str(section.rounds)])}.",
+        f"**Seconds per measurement:** {listed(lambda section: [f'{section.seconds:g}'])}.",
+    ]
+    for name, section in results.items():
+        items += [f"**Skipped:** {why}" for why in section.skipped]
+        for system, failures in section.failures.items():
+            for workload, why in failures.items():
+                what = f"`{workload}` of `{name}`" if workload else f"`{name}`"
+                reason = textwrap.shorten(why.replace("`", "'"), REASON_COLUMNS_MAX, placeholder=" ...")
+                items.append(f"**Failed:** {what} on {section.products[system].title}, with `{reason}`.")
+    return bullets(items)
+
+
+def headline(results: Results) -> str:
+    """Some rows of the main table, for the README."""
+    systems = titles([results["plain"]]) if "plain" in results else {}
+    rows = [[title, *(cell(results, name, system, workload) for system in systems)]
+            for name, _, members in groups(results) for workload in members
+            if systems and (title := HEADLINE.get((name, workload.name)))]
+    hardware = next(iter(results.values())).hardware
+    return paragraphs(trial_note(results), table([CORNER, *systems.values()], rows),
+                      wrap(f"Servers and clients share one machine: {hardware}."))
+
+
+def blocks(results: Results) -> dict[str, str]:
+    """The blocks of docs/benchmarks.md."""
+    details = {"commands": commands, "threads": threads, "latency": latency, "beyond-memory": beyond_memory}
+    return {
+        "table": main_table(results), "promises": promises(results), "ratios": ratios(results),
+        **{name: render(results[name]) if name in results else NOT_MEASURED for name, render in details.items()},
+        "conditions": conditions(results),
+    }
+
+
+def picture(results: Results) -> str:
+    systems, parts = titles(results[name] for name, _, _ in groups(results)), []
+    for name, title, members in groups(results):
+        rows = [(workload.title, {key: cost for key in systems if (cost := cpu_us(results, name, key, workload))})
+                for workload in members]
+        parts.append((title, [row for row in rows if row[1]]))
+    return chart.svg(parts, systems)
+
+
+def filled(path: Path, contents: dict[str, str]) -> str:
+    """The text of a page, with each block between its markers."""
+    page = path.read_text(encoding="utf-8")
+    for name, content in contents.items():
+        begin, end = f"<!-- begin {name}: written by benches/compare/compare.py -->", f"<!-- end {name} -->"
+        found = re.search(f"{re.escape(begin)}(.*?){re.escape(end)}", page, re.DOTALL)
+        if not found:
+            raise Failed(f"{path} lacks the markers {begin} and {end}")
+        page = f"{page[:found.start(1)]}\n\n{content}\n\n{page[found.end(1):]}"
+    return page
+
+
+def files(results: Results, root: Path) -> dict[Path, str]:
+    """What each file that shows figures has to contain."""
+    page, readme = root / "docs/benchmarks.md", root / "README.md"
+    return {page: filled(page, blocks(results)), readme: filled(readme, {"headline": headline(results)}),
+            root / CHART: picture(results)}

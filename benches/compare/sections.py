@@ -1,0 +1,299 @@
+"""The sections of the benchmark. In each, the systems take turns within a round, so that noise hits all alike."""
+
+import contextlib
+import dataclasses
+import re
+import shutil
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+
+from compare import jobs, resp, workloads
+from compare.resp import Driven
+from compare.results import Product, Sample, Section
+from compare.systems import Etcd, Kvrocks, MyDataStore, MyDataStoreOs, System, Valkey, ValkeyMemory, ValkeyWait
+from compare.systems.system import REPLICAS, Setup
+from compare.workloads import Plain, Queue, Steps, Workload
+from measure import generator, processes
+from measure.generator import Failed
+
+#: The warm-up before a measurement, as a share of the section's time for one.
+WARM_UP = 0.2
+IO_THREADS = 4
+#: Enough connections that a pause of some milliseconds keeps no request of an open loop from being sent.
+OPEN_CLIENTS = 200
+SETTLE_S_MAX = 180
+#: The disk space for a key on all replicas of both systems, with logs and room for compaction.
+DISK_BYTES_PER_KEY = 2_000
+PROGRESS_S = 10
+
+Figures = dict[str, float]
+
+
+def say(text: str) -> None:
+    print(text, file=sys.stderr, flush=True)
+
+
+@dataclass
+class Run:
+    """A section while it is measured."""
+
+    name: str
+    section: Section
+    setup: Setup
+    chosen: list[type[System]]
+    big_keys: int
+    memory_mib: int
+    round: int = 0
+
+    def systems(self, *kinds: type[System]) -> list[type[System]]:
+        """Those of these systems that were asked for and are installed."""
+        found = []
+        for kind in (kind for kind in kinds if kind in self.chosen):
+            if kind.program not in self.setup.programs:
+                self.skip(f"{kind.program} was not found (`--{kind.program}`).")
+                continue
+            title, version = kind(self.setup).product()
+            self.section.products[kind.name] = Product(title + kind.variant, version, kind.write_promise,
+                                                       kind.read_promise)
+            found.append(kind)
+        return found
+
+    def rounds(self) -> Iterator[int]:
+        for number in range(1, self.section.rounds + 1):
+            self.round = number
+            yield number
+
+    def skip(self, why: str) -> None:
+        if why not in self.section.skipped:
+            self.section.skipped.append(why)
+            say(f"{self.name}: skipped: {why}")
+
+    @contextlib.contextmanager
+    def attempt(self, system: str, workload: str = "") -> Iterator[None]:
+        """Notes a failure and goes on, so that one failure does not cost the whole run."""
+        try:
+            yield
+        except (Failed, OSError) as failure:
+            self.section.failures.setdefault(system, {})[workload] = " ".join(str(failure).split())
+            say(f"{self.name}: {system} {workload} FAILED: {failure}")
+
+    def record(self, system: str, workload: str, figures: Figures, thread: str = "") -> None:
+        rounded = {name: round(value, 3) for name, value in figures.items()}
+        self.section.samples.append(Sample(self.round, system, workload, rounded, thread))
+        shown = ", ".join(f"{name} {value:,.1f}" for name, value in figures.items() if name != "ops")
+        when = f" {self.round}/{self.section.rounds}" if self.round else ""
+        say(f"{self.name}{when}: {system} {workload}: {shown} {thread}".rstrip())
+
+    def measure(self, system: System, workload: Workload, port: int, seconds: float | None = None) -> None:
+        """Warms up, measures and records one workload, unless it has failed in an earlier round."""
+        if workload.name not in self.section.failures.get(system.name, {}):
+            with self.attempt(system.name, workload.name):
+                self.record(system.name, workload.name, self.cost(system, workload, port, seconds))
+
+    def cost(self, system: System, workload: Workload, port: int, seconds: float | None) -> Figures:
+        usual_s = self.section.seconds
+        if isinstance(workload, Queue):
+            with jobs.running(workload, port) as watch:
+                # The jobs go on after the window, so there is no calm to wait for.
+                return timed(system, lambda: watch(2 * usual_s), settles=False)
+        if isinstance(workload, Steps):
+            wait = system.wait if workload.writes else ""
+            resp.drive(port, workload, WARM_UP * usual_s, wait, max(1, workload.prepare))
+            settle(system)
+            return timed(system, lambda: resp.drive(port, workload, usual_s, wait), workload.writes)
+        self.warm_up(system, workload)
+        return timed(system, lambda: system.drive(workload, seconds or usual_s * workload.length, self.seed()),
+                     workload.writes)
+
+    def warm_up(self, system: System, plain: Plain) -> None:
+        # Beyond memory, a write goes without: what it made a store flush or compact would count for no operation.
+        if not (plain.writes and system.setup.memory_mib):
+            system.drive(plain, WARM_UP * self.section.seconds, self.seed() + 1)
+            if plain.writes:
+                settle(system)
+
+    def seed(self) -> int:
+        """Differs for each measurement, so that none finds its keys in a cache because an earlier one read them."""
+        return 2 * len(self.section.samples) + 1
+
+
+def settle(system: System) -> None:
+    """Waits until the replicas have caught up, and flushes and compactions have ended."""
+    system.wait_until("the replicas have caught up", system.is_replicated)
+    # A large compaction can wait for the disk, and look calm for a moment.
+    looks, look_s = (3, 0.25) if system.setup.memory_mib else (2, 0.04)
+    if not processes.wait_calm(system.pids(), 0.15, looks, look_s, SETTLE_S_MAX):
+        raise Failed(f"the servers were still busy {SETTLE_S_MAX} s after the last request")
+
+
+def compaction_us(system: System) -> int:
+    threads = processes.threads_us(system.pids()) if system.compaction_threads else {}
+    return sum(used for (_, name), used in threads.items() if re.search(system.compaction_threads, name))
+
+
+def timed(system: System, drive: Callable[[], Driven], settles: bool) -> Figures:
+    """The CPU time per operation. With `settles`, it includes the work that the servers put off."""
+    pids = system.pids()
+    compaction_before, before = compaction_us(system), processes.cpu_us(pids)
+    driven = drive()
+    if settles:
+        settle(system)
+    used = processes.cpu_us(pids) - before
+    if not driven.ops:
+        raise Failed("no operation finished")
+    figures = {"ops": driven.ops, "per_s": driven.per_s, "cpu_us": used / driven.ops}
+    if system.setup.memory_mib:
+        figures["compaction_us"] = (compaction_us(system) - compaction_before) / driven.ops
+    return figures
+
+
+def plain(run: Run) -> None:
+    kinds = run.systems(MyDataStore, MyDataStoreOs, Valkey, ValkeyMemory, Kvrocks, Etcd)
+    for _ in run.rounds():
+        for kind in kinds:
+            # These two write too slowly to fill a memtable in any time that the run can spare.
+            seconds = run.section.seconds / 2 if kind in (Kvrocks, Etcd) else None
+            with run.attempt(kind.name), kind(run.setup) as system:
+                system.load()
+                settle(system)
+                for workload in workloads.PLAIN:
+                    if system.has_weak_reads or not workload.weak:
+                        run.measure(system, workload, 0, seconds)
+
+
+def applications(run: Run) -> None:
+    kinds = run.systems(MyDataStore, MyDataStoreOs, Valkey, ValkeyMemory, ValkeyWait, Kvrocks)
+    available: list[Steps | Queue] = []
+    for workload in workloads.APPLICATIONS:
+        if isinstance(workload, Queue):
+            library = workload.title.split()[0]
+            if (version := jobs.version(workload)) is None:
+                run.skip(f"{workload.interpreter[0]} could not load {library}.")
+                continue
+            run.section.libraries[library] = version
+        available.append(workload)
+    for _ in run.rounds():
+        for kind in kinds:
+            with run.attempt(kind.name), kind(run.setup) as system:
+                port = system.database_port()
+                resp.call(port, "SCRIPT", "LOAD", workloads.UNLOCK)
+                resp.load(port, run.setup.keys)
+                for workload in available:
+                    # WAITAOF changes no read, and no queue library sends it. A lone client would mostly wait for the
+                    # report that an idle replica makes once a second.
+                    if not kind.wait or (isinstance(workload, Steps) and workload.writes and workload.clients > 1):
+                        run.measure(system, workload, port)
+
+
+def commands(run: Run) -> None:
+    for kind in run.systems(MyDataStore):
+        for _ in run.rounds():
+            with run.attempt(kind.name), kind(run.setup) as system:
+                system.load()
+                for workload in workloads.COMMANDS:
+                    run.measure(system, workload, system.port())
+
+
+def threads(run: Run) -> None:
+    for kind in run.systems(MyDataStore):
+        if "--io-threads" not in kind(run.setup).output("lab", "--help"):
+            run.skip("This build of MyDataStore has no I/O threads.")
+            return
+        run.section.settings["io_threads"] = IO_THREADS
+        for _ in run.rounds():
+            for count in (0, IO_THREADS):
+                with run.attempt(kind.name), kind(dataclasses.replace(run.setup, io_threads=count)) as system:
+                    system.load()
+                    settle(system)
+                    for workload in workloads.THREADS:
+                        busiest_thread(run, system, workload, count)
+
+
+def busiest_thread(run: Run, system: System, workload: Plain, io_threads: int) -> None:
+    node = system.pids()[:1]
+    run.warm_up(system, workload)
+    before = processes.threads_us(node)
+    if (found := sum(bool(re.search(r"\bio-\d+$", name)) for _, name in before)) != io_threads:
+        raise Failed(f"the node has {found} I/O threads instead of {io_threads}")
+    ops = system.drive(workload, run.section.seconds, run.seed()).ops
+    used = processes.threads_us(node) - before
+    (_, name), busiest = used.most_common(1)[0]
+    figures = {"ops": ops, "busiest_us": busiest / ops, "node_us": used.total() / ops}
+    run.record(system.name, f"{workload.name}/{io_threads}", figures, name)
+
+
+def latency(run: Run) -> None:
+    kinds, seconds = run.systems(MyDataStore, MyDataStoreOs, Valkey, ValkeyMemory, Kvrocks), run.section.seconds
+    for _ in run.rounds():
+        for kind in kinds:
+            with run.attempt(kind.name), kind(run.setup) as system:
+                system.load()
+                settle(system)
+                load = ("--workload", "a", "--warmup", seconds / 15)
+                maximum = system.bench(*load, "-c", workloads.CLIENTS, "--seconds", seconds / 3)["result"]["rate"]
+                settle(system)
+                report = system.bench(*load, "-c", OPEN_CLIENTS, "--seconds", seconds, "--rate", round(maximum / 2))
+                took, loop = generator.latency(report), report["result"]["open_loop"]
+                run.record(kind.name, "half-load", {
+                    "ops": took["ops"], "per_s": loop["intended_rate"], "p50_ms": took["p50_us"] / 1e3,
+                    "p99_ms": took["p99_us"] / 1e3, "p99_to_p50": took["p99_us"] / took["p50_us"],
+                    "late_p99_ms": loop["send_delay"]["p99_us"] / 1e3, "unsent": loop["unsent"],
+                })
+
+
+def beyond_memory(run: Run) -> None:
+    """Loading takes minutes, so each system is loaded once, and idles during the turns of the other."""
+    setup = dataclasses.replace(run.setup, keys=run.big_keys, memory_mib=run.memory_mib)
+    run.section.settings.update(keys=run.big_keys, memory_mib=run.memory_mib)
+    needed, free = setup.keys * DISK_BYTES_PER_KEY, shutil.disk_usage(setup.parent or tempfile.gettempdir()).free
+    if free < needed:
+        run.skip(f"{setup.keys:,} keys need {needed / 1e9:.0f} GB of disk, and {free / 1e9:.0f} GB were free.")
+        return
+    with contextlib.ExitStack() as stack:
+        loaded = []
+        for kind in run.systems(MyDataStore, Kvrocks):
+            with run.attempt(kind.name), contextlib.ExitStack() as unless_loaded:
+                system = unless_loaded.enter_context(kind(setup))
+                load_many(run, system)
+                stack.push(unless_loaded.pop_all())
+                loaded.append(system)
+        for _ in run.rounds():
+            for workload in workloads.BEYOND_MEMORY:
+                for system in loaded:
+                    run.measure(system, workload, 0)
+        for system in loaded:
+            with run.attempt(system.name):
+                run.record(system.name, "size", {
+                    "peak_rss_mib": max(processes.rss_mb(pid, peak=True) for pid in system.pids()) * 1e6 / 2**20,
+                    "disk_mib": processes.disk_mb(system.directory) * 1e6 / 2**20 / REPLICAS,
+                })
+
+
+def load_many(run: Run, system: System) -> None:
+    began = said_at = time.monotonic()
+
+    def progress(done: int) -> None:
+        nonlocal said_at
+        if time.monotonic() - said_at >= PROGRESS_S:
+            said_at = time.monotonic()
+            say(f"{run.name}: {system.name} loaded {done:,} of {run.big_keys:,} keys in {said_at - began:.0f} s")
+
+    def load() -> Driven:
+        system.load(progress)
+        return Driven(system.setup.keys, system.setup.keys / (time.monotonic() - began))
+
+    run.record(system.name, "load", timed(system, load, settles=True))
+
+
+#: Each section, and the length of its measurements as a multiple of `--seconds`.
+SECTIONS: dict[str, tuple[Callable[[Run], None], float]] = {
+    "plain": (plain, 1),
+    "applications": (applications, 0.4),
+    "commands": (commands, 0.5),
+    "threads": (threads, 0.8),
+    "latency": (latency, 2),
+    "beyond-memory": (beyond_memory, 1),
+}

@@ -1,0 +1,119 @@
+"""What the clients send. A workload's name is its key in the results, and its title is its row in the table."""
+
+import hashlib
+from dataclasses import dataclass
+
+KEYS = 100_000
+KEY_BYTES = 16
+VALUE_BYTES = 100
+CLIENTS = 50
+
+UNLOCK = "if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end return redis.call('del', KEYS[1])"
+UNLOCK_SHA = hashlib.sha1(UNLOCK.encode()).hexdigest()
+
+
+@dataclass(frozen=True)
+class Plain:
+    """Reads or writes of loaded keys, sent by `mydatastore bench` or by the client for etcd."""
+
+    name: str
+    title: str
+    writes: bool
+    pipeline: int = 1
+    #: Whether one replica answers alone.
+    weak: bool = False
+    distribution: str = "uniform"
+    #: The length of the measurement, as a multiple of the section's.
+    length: float = 1
+
+
+@dataclass(frozen=True)
+class Steps:
+    """Commands that each client sends together, again and again. One such step counts as one operation.
+
+    In a command, `{key}` is a random number below `keys`, `{new}` is a number that no other step has, and `{value}`
+    has `VALUE_BYTES` bytes. A `GET` must find its key, and no other command may reply with a string or an array.
+    """
+
+    name: str
+    title: str
+    commands: tuple[str, ...]
+    writes: bool = True
+    keys: int = KEYS
+    clients: int = CLIENTS
+    pipeline: int = 1
+    #: Steps that run before the measurement, however long they take.
+    prepare: int = 0
+
+
+@dataclass(frozen=True)
+class Queue:
+    """A job queue library, run by a program in `queues/`. One finished job counts as one operation."""
+
+    name: str
+    title: str
+    interpreter: tuple[str, ...]
+    program: str
+    #: Arguments of the interpreter that print the version of the library.
+    version: tuple[str, ...]
+    writes: bool = True
+
+
+Workload = Plain | Steps | Queue
+
+PLAIN = [
+    Plain("set", "`SET`", True),
+    Plain("get", "`GET`", False),
+    Plain("get-weak", "`GET` from one replica", False, weak=True, length=0.5),
+    # Long enough for a memtable to fill, so that flushing is part of the cost.
+    Plain("set-16", "`SET`, 16 in flight", True, 16, length=3),
+    Plain("get-16", "`GET`, 16 in flight", False, 16),
+    Plain("get-weak-16", "`GET` from one replica, 16 in flight", False, 16, weak=True, length=0.5),
+]
+
+SET = ("SET key:{key} {value}",)
+GET = ("GET key:{key}",)
+RECORD = ("HSET record:{new} body {value}",)
+
+APPLICATIONS: list[Steps | Queue] = [
+    Steps("set", "`SET`", SET),
+    Steps("get", "`GET`", GET, writes=False),
+    Steps("set-16", "`SET`, 16 in flight", SET, pipeline=16),
+    Steps("get-16", "`GET`, 16 in flight", GET, writes=False, pipeline=16),
+    Steps("incr", "`INCR`", ("INCR counter:{key}",)),
+    Steps("hset", "`HSET` of a new hash", ("HSET user:{new} profile {value} visits 1",)),
+    Steps("rate-limit", "Rate limit", ("MULTI", "INCR rate:{key}", "EXPIRE rate:{key} 60", "EXEC"), keys=10_000),
+    Steps("lock", "Lock and unlock", ("SET mutex:{key} owner NX PX 30000",
+                                      f"EVALSHA {UNLOCK_SHA} 1 mutex:{{key}} owner")),
+    Steps("enqueue", "Enqueue a job", ("MULTI", "HSET task:{new} payload {value}", "SADD task-lists mail",
+                                       "LPUSH tasks {new}", "EXEC")),
+    Steps("zadd", "`ZADD` to one sorted set", ("ZADD ranking {new} player:{key}",), keys=200_000),
+    Steps("single-set", "One client: `SET`", SET, clients=1),
+    Steps("single-hset", "One client: `HSET` of a new hash", RECORD, clients=1),
+    Steps("single-bulk", "One client: bulk insert", (*RECORD, "EXPIRE record:{new} 600", "SADD records {new}"),
+          clients=1, pipeline=100),
+    Queue("bullmq", "BullMQ job", ("node",), "bullmq.cjs", ("-p", "require('bullmq/package.json').version")),
+    Queue("sidekiq", "Sidekiq job", ("ruby", "-W0"), "sidekiq.rb", ("-rsidekiq/version", "-eputs Sidekiq::VERSION")),
+]
+
+#: The first is the unit in which the others are shown.
+COMMANDS = [
+    Steps("set", "`SET`", SET),
+    Steps("incr-cold", "`INCR` of a cold key", ("INCR cold:{new}",)),
+    Steps("incr-warm", "`INCR` of 2,000 warm keys", ("INCR warm:{key}",), keys=2_000, prepare=8_000),
+    Steps("incr-hot", "`INCR` of one key", ("INCR hot",)),
+    Steps("hset-cold", "`HSET` of a new hash", RECORD),
+    Steps("lpush", "`LPUSH` to one long list", ("LPUSH list {value}",), prepare=5_000),
+    Steps("zadd", "`ZADD` to one long sorted set", ("ZADD ranking {key} player:{new}",), prepare=5_000),
+]
+
+THREADS = [Plain("get", "`GET`", False), Plain("set", "`SET`", True)]
+
+BEYOND_MEMORY = [
+    Plain("get-uniform", "`GET`, uniform", False),
+    Plain("get-zipfian", "`GET`, zipfian", False, distribution="zipfian"),
+    Plain("set-uniform", "`SET`, uniform", True, length=1.5),
+    Plain("set-zipfian", "`SET`, zipfian", True, distribution="zipfian", length=1.5),
+    # Writes enough in its time to cause compactions.
+    Plain("set-uniform-16", "`SET`, uniform, 16 in flight", True, 16, length=1.5),
+]
