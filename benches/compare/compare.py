@@ -35,7 +35,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from compare import report, results, systems
+from compare import report, results, systems, workloads
 from compare.results import Results, Section
 from compare.sections import SECTIONS, Run, say
 from compare.systems.system import Setup
@@ -48,6 +48,7 @@ PUBLISHED = ROOT / "benches/compare/results.json"
 #: For each server, the programs that are looked for on the PATH.
 PEERS = {"valkey": ("valkey-server", "redis-server"), "kvrocks": ("kvrocks",), "etcd": ("etcd",)}
 ROUNDS, SECONDS, BIG_KEYS, MEMORY_MIB = 3, 1.5, 10_000_000, 512
+TRIAL_BELOW_S = 1
 
 
 def some_of(names: Iterable[str]) -> Callable[[str], list[str]]:
@@ -123,7 +124,8 @@ def setup_of(args: argparse.Namespace) -> Setup:
 
 def measure(name: str, args: argparse.Namespace, setup: Setup) -> Section:
     work, length = SECTIONS[name]
-    is_trial = args.rounds < ROUNDS or args.seconds < SECONDS or (name == "beyond-memory" and args.keys < BIG_KEYS)
+    fits_in_memory = args.keys * (workloads.KEY_BYTES + workloads.VALUE_BYTES) < args.memory_mib * 2**20
+    is_trial = args.rounds < ROUNDS or args.seconds < TRIAL_BELOW_S or (name == "beyond-memory" and fits_in_memory)
     section = Section(date=datetime.datetime.now(datetime.UTC).date().isoformat(), hardware=machine.hardware(),
                       sync_us=round(machine.sync_us(args.dir or tempfile.gettempdir())[0]), rounds=args.rounds,
                       seconds=round(args.seconds * length, 3), is_trial=is_trial)

@@ -73,9 +73,10 @@ def costs(results: Results, name: str, system: str, workload: Workload) -> dict[
     found = results[name].by_round(system, workload.name, "cpu_us")
     if name != "beyond-memory" or not workload.writes:
         return found
-    # A compaction falls into one measurement, but the writes of all caused it. A median would drop it.
+    # A compaction falls into one measurement, but the writes of all caused it, and a median would drop it. Slow writes
+    # may not reach the next one at all, so they pay at least what a key of the load has paid.
     own = results[name].by_round(system, workload.name, "compaction_us")
-    shared = results[name].pooled(system, BIG_WRITES, "compaction_us") or 0
+    shared = max(results[name].pooled(system, writes, "compaction_us") or 0 for writes in (BIG_WRITES, ["load"]))
     return {turn: cost - own[turn] + shared for turn, cost in found.items()}
 
 
@@ -164,6 +165,7 @@ def beyond_memory(section: Section) -> str:
     figures: dict[str, Callable[[str], float | None]] = {
         "Peak resident memory of a node, MiB": lambda system: section.median(system, "size", "peak_rss_mib"),
         "Disk space of a node at the end, MiB": lambda system: section.median(system, "size", "disk_mib"),
+        "Read from disk per uniform `GET`, KiB": lambda system: section.median(system, "get-uniform", "read_kib"),
         "Keys loaded per second": lambda system: section.median(system, "load", "per_s"),
         "Flushes and compaction per loaded key, µs": lambda system: section.median(system, "load", "compaction_us"),
         "`SET`s measured": lambda system: sum(sum(section.by_round(system, it, "ops").values()) for it in BIG_WRITES),

@@ -43,7 +43,7 @@ class Section:
     sync_us: float
     rounds: int
     seconds: float
-    #: Whether the run was shorter or smaller than the defaults.
+    #: Whether the run was too short or too small to be relied on.
     is_trial: bool
     took_s: float = 0
     settings: dict[str, int] = field(default_factory=dict)
@@ -57,7 +57,7 @@ class Section:
 
     def by_round(self, system: str, workload: str, figure: str) -> dict[int, float]:
         return {sample.round: sample.figures[figure] for sample in self.samples
-                if (sample.system, sample.workload) == (system, workload)}
+                if (sample.system, sample.workload) == (system, workload) and figure in sample.figures}
 
     def median(self, system: str, workload: str, figure: str) -> float | None:
         values = self.by_round(system, workload, figure).values()

@@ -26,7 +26,7 @@ IO_THREADS = 4
 OPEN_CLIENTS = 200
 SETTLE_S_MAX = 180
 #: The disk space for a key on all replicas of both systems, with logs and room for compaction.
-DISK_BYTES_PER_KEY = 2_000
+DISK_BYTES_PER_KEY = 1_800
 PROGRESS_S = 10
 
 Figures = dict[str, float]
@@ -130,24 +130,28 @@ def settle(system: System) -> None:
 
 
 def compaction_us(system: System) -> int:
-    threads = processes.threads_us(system.pids()) if system.compaction_threads else {}
+    threads = processes.threads_us(system.pids())
     return sum(used for (_, name), used in threads.items() if re.search(system.compaction_threads, name))
 
 
 def timed(system: System, drive: Callable[[], Driven], settles: bool) -> Figures:
     """The CPU time per operation. With `settles`, it includes the work that the servers put off."""
     pids = system.pids()
-    compaction_before, before = compaction_us(system), processes.cpu_us(pids)
+
+    def storage() -> Figures:
+        if not system.setup.memory_mib:
+            return {}
+        return {"compaction_us": compaction_us(system), "read_kib": processes.read_bytes(pids) / 1024}
+
+    storage_before, before = storage(), processes.cpu_us(pids)
     driven = drive()
     if settles:
         settle(system)
     used = processes.cpu_us(pids) - before
     if not driven.ops:
         raise Failed("no operation finished")
-    figures = {"ops": driven.ops, "per_s": driven.per_s, "cpu_us": used / driven.ops}
-    if system.setup.memory_mib:
-        figures["compaction_us"] = (compaction_us(system) - compaction_before) / driven.ops
-    return figures
+    return {"ops": driven.ops, "per_s": driven.per_s, "cpu_us": used / driven.ops,
+            **{name: (total - storage_before[name]) / driven.ops for name, total in storage().items()}}
 
 
 def plain(run: Run) -> None:
@@ -199,7 +203,7 @@ def commands(run: Run) -> None:
 
 def threads(run: Run) -> None:
     for kind in run.systems(MyDataStore):
-        if "--io-threads" not in kind(run.setup).output("lab", "--help"):
+        if "--io-threads" not in kind(run.setup).output("serve", "--help"):
             run.skip("This build of MyDataStore has no I/O threads.")
             return
         run.section.settings["io_threads"] = IO_THREADS
@@ -216,7 +220,7 @@ def busiest_thread(run: Run, system: System, workload: Plain, io_threads: int) -
     node = system.pids()[:1]
     run.warm_up(system, workload)
     before = processes.threads_us(node)
-    if (found := sum(bool(re.search(r"\bio-\d+$", name)) for _, name in before)) != io_threads:
+    if (found := sum(name.startswith("mds-io-") for _, name in before)) != io_threads:
         raise Failed(f"the node has {found} I/O threads instead of {io_threads}")
     ops = system.drive(workload, run.section.seconds, run.seed()).ops
     used = processes.threads_us(node) - before

@@ -26,8 +26,7 @@ class Lab:
     """Used with `with`: it is stopped, and its directory removed, whatever happens."""
 
     def __init__(self, nodes=3, port_offset=3000, epoch_interval_ms=EPOCH_INTERVAL_MS, fsync="always", n=None, r=None,
-                 w=None, scrub_interval_ms=SCRUB_INTERVAL_MS, binary=generator.BINARY, prefix=(), parent=None,
-                 io_threads=None):
+                 w=None, scrub_interval_ms=SCRUB_INTERVAL_MS, binary=generator.BINARY, prefix=(), parent=None):
         if not os.access(binary, os.X_OK):
             raise generator.Failed(f"{binary} is missing: cargo build --release")
         self.nodes, self.port_offset, self.binary, self.prefix = nodes, port_offset, binary, list(prefix)
@@ -35,7 +34,7 @@ class Lab:
         self.home = os.path.join(self.directory, "lab")
         self.arguments = ["--nodes", nodes, "--port-offset", port_offset, "--epoch-interval-ms", epoch_interval_ms,
                           "--fsync", fsync]
-        for name, value in (("--n", n), ("--r", r), ("--w", w), ("--io-threads", io_threads)):
+        for name, value in (("--n", n), ("--r", r), ("--w", w)):
             self.arguments += [name, value] if value is not None else []
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith("MYDATASTORE_")}
         self.environment["MYDATASTORE_SCRUB_INTERVAL_MS"] = str(scrub_interval_ms)

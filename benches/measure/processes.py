@@ -41,6 +41,12 @@ def threads_us(pids: Iterable[int]) -> Counter[tuple[int, str]]:
     return found
 
 
+def read_bytes(pids: Iterable[int]) -> int:
+    """What these processes have read from disks, and not from the page cache."""
+    lines = (line for pid in pids for line in Path(f"/proc/{pid}/io").read_text().splitlines())
+    return sum(int(line.split()[1]) for line in lines if line.startswith("read_bytes:"))
+
+
 def rss_mb(pid: int, peak: bool = False) -> float:
     """Resident memory, now or at its peak, megabytes."""
     with open(f"/proc/{pid}/status") as file:

@@ -28,7 +28,9 @@ class MyDataStore(System):
 
     def start(self) -> None:
         lab = self.lab = Lab(port_offset=self.setup.port_offset, fsync=self.fsync, binary=self.binary,
-                             parent=self.directory, io_threads=self.setup.io_threads)
+                             parent=self.directory)
+        if self.setup.io_threads is not None:
+            lab.environment["MYDATASTORE_IO_THREADS"] = str(self.setup.io_threads)
         if self.setup.memory_mib:
             lab.environment["MYDATASTORE_MEMORY_MAX"] = f"{self.setup.memory_mib}MiB"
         lab.start()
