@@ -126,6 +126,10 @@ pub(crate) struct FramedWriter {
     reserved: u64,
     /// So many zeroes are written at a time; none if 0.
     reserve_bytes: u64,
+    /// Appends leave zeroes behind them, even where nothing is reserved.
+    is_padded: bool,
+    /// The length at the last [`FramedWriter::write_deferred_if_idle`].
+    len_seen: u64,
 }
 
 /// Why an append failed.
@@ -192,13 +196,16 @@ impl FramedWriter {
             synced: true,
             reserved: 0,
             reserve_bytes: 0,
+            is_padded: false,
+            len_seen: 0,
         })
     }
 
     /// This writer, from now on reserving so many bytes at a time: for a segment of which each
     /// append is synced by itself.
-    pub(crate) fn reserving(self, reserve_bytes: u64) -> FramedWriter {
+    pub(crate) fn reserving(mut self, reserve_bytes: u64) -> FramedWriter {
         FramedWriter {
+            is_padded: reserve_bytes > 0 && self.file.bypass_cache(),
             reserve_bytes,
             ..self
         }
@@ -245,7 +252,7 @@ impl FramedWriter {
 
     /// Cuts off what was reserved: with the next sync the file ends with its last frame.
     pub(crate) fn cut_reserve(&mut self) -> std::io::Result<()> {
-        match self.reserved > self.len {
+        match self.reserved > self.len || self.is_padded {
             true => self.cut_back(),
             false => Ok(()),
         }
@@ -254,15 +261,36 @@ impl FramedWriter {
     /// Cuts off whatever lies behind the last whole append; not durable before the next sync.
     fn cut_back(&mut self) -> std::io::Result<()> {
         self.file.truncate(self.len)?;
-        self.reserved = 0;
+        (self.reserved, self.is_padded) = (0, false);
         self.synced = false;
         Ok(())
     }
 
     /// Appends whole frames.
     pub(crate) fn append(&mut self, bytes: &[u8]) -> Result<(), AppendError> {
+        self.append_with(bytes, |file| file.append(bytes))
+    }
+
+    /// Appends whole frames that may share one write with later ones.
+    pub(crate) fn append_deferred(&mut self, bytes: &[u8]) -> Result<(), AppendError> {
+        self.append_with(bytes, |file| file.append_deferred(bytes))
+    }
+
+    /// Writes deferred frames if nothing has been appended since the previous call.
+    pub(crate) fn write_deferred_if_idle(&mut self) -> std::io::Result<()> {
+        match std::mem::replace(&mut self.len_seen, self.len) == self.len {
+            true => self.file.write_deferred(),
+            false => Ok(()),
+        }
+    }
+
+    fn append_with(
+        &mut self,
+        bytes: &[u8],
+        append: impl FnOnce(&mut dyn DiskFile) -> std::io::Result<()>,
+    ) -> Result<(), AppendError> {
         self.reserve_for(bytes.len() as u64)?;
-        let Err(error) = self.file.append(bytes) else {
+        let Err(error) = append(&mut *self.file) else {
             self.len += bytes.len() as u64;
             self.synced = false;
             return Ok(());

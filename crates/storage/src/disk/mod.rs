@@ -10,6 +10,7 @@
 //! known about the unsynced bytes of that file: the caller must stop using it (fsync failures are
 //! not retryable: Rebello et al., *Can Applications Recover from fsync Failures?*, ATC 2020).
 
+mod direct;
 pub mod faulty;
 pub mod real;
 
@@ -57,6 +58,24 @@ pub trait Disk: Send + Sync + 'static {
 pub trait DiskFile: Send {
     /// Appends all of `bytes`, or fails having appended some prefix of them.
     fn append(&mut self, bytes: &[u8]) -> io::Result<()>;
+
+    /// As [`DiskFile::append`], but after [`DiskFile::bypass_cache`] bytes that fit into reserved
+    /// space may stay in the process until the next append, sync or [`DiskFile::write_deferred`].
+    fn append_deferred(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.append(bytes)
+    }
+
+    /// Hands deferred bytes to the operating system.
+    fn write_deferred(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Says that almost every append will be synced at once, and that the file will not be read.
+    /// If this returns true, appends may leave zeroes behind them as [`DiskFile::reserve`] does,
+    /// and [`DiskFile::read_at`] may fail, both until [`DiskFile::truncate`].
+    fn bypass_cache(&mut self) -> bool {
+        false
+    }
 
     /// Makes room for appends of so many bytes: the file is longer by as many zeroes, and appends
     /// go over them. Syncing an append that does not change the length costs a file system half as

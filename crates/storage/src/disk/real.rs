@@ -7,7 +7,7 @@
 //! the directory of one that it has renamed. So a few are kept open for nothing, and closed when a
 //! file is to be opened and there is no other way.
 //!
-//! What it does not do: use direct I/O, or retry what has failed. A failed sync is reported once
+//! What it does not do: retry what has failed. A failed sync is reported once
 //! and means that the file must not be used any more (see the contract in [`crate::disk`]).
 
 use std::fs::{self, File, OpenOptions};
@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::direct::{self, DirectTail};
 use super::{Disk, DiskFile};
 use crate::shortage::{Shortage, retold};
 use crate::space::Capacity;
@@ -168,6 +169,10 @@ struct RealFile {
     /// That position at the last reservation, and the syncs since then.
     reserved_at: u64,
     syncs: u64,
+    /// The end of the reserved space.
+    reserved_to: u64,
+    /// While the page cache is bypassed.
+    direct: Option<DirectTail>,
 }
 
 /// The unit in which a file system records which allocated space has been written.
@@ -180,7 +185,23 @@ impl RealFile {
             end,
             reserved_at: end,
             syncs: 0,
+            reserved_to: 0,
+            direct: None,
         }
+    }
+
+    fn write_zeroes(&mut self, until: u64) -> io::Result<()> {
+        if let Some(direct) = &mut self.direct {
+            return direct.write_zeroes(&self.file, until);
+        }
+        static ZEROES: [u8; 64 * 1024] = [0; 64 * 1024];
+        let mut at = self.end;
+        while at < until {
+            let count = (until - at).min(ZEROES.len() as u64);
+            self.file.write_all_at(&ZEROES[..count as usize], at)?;
+            at += count;
+        }
+        Ok(())
     }
 
     /// Extends the file without writing. It calls the C library, where tests inject a full disk.
@@ -195,6 +216,11 @@ impl RealFile {
 
 impl DiskFile for RealFile {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if let Some(direct) = &mut self.direct {
+            let pushed = direct.push(&self.file, bytes);
+            self.end = direct.end();
+            return pushed.and_then(|()| direct.write(&self.file));
+        }
         let mut rest = bytes;
         while !rest.is_empty() {
             match self.file.write_at(rest, self.end) {
@@ -210,26 +236,44 @@ impl DiskFile for RealFile {
         Ok(())
     }
 
+    fn append_deferred(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match &mut self.direct {
+            Some(direct) if self.end + bytes.len() as u64 <= self.reserved_to => {
+                let pushed = direct.push(&self.file, bytes);
+                self.end = direct.end();
+                pushed
+            }
+            _ => self.append(bytes),
+        }
+    }
+
+    fn write_deferred(&mut self) -> io::Result<()> {
+        let direct = self.direct.as_mut();
+        direct.map_or(Ok(()), |direct| direct.write(&self.file))
+    }
+
+    fn bypass_cache(&mut self) -> bool {
+        if self.direct.is_none() {
+            self.direct = DirectTail::begin(&self.file, self.end);
+        }
+        self.direct.is_some()
+    }
+
     fn reserve(&mut self, bytes: u64) -> io::Result<()> {
         // The first sync of an allocated block has to update the file's metadata. That is cheap if
         // several syncs share a block. Otherwise it pays to write the zeroes.
         let syncs_share_blocks =
             self.end.saturating_sub(self.reserved_at) <= self.syncs * BLOCK_BYTES;
         (self.reserved_at, self.syncs) = (self.end, 0);
-        if syncs_share_blocks && self.allocate(bytes) {
-            return Ok(());
+        if !(syncs_share_blocks && self.allocate(bytes)) {
+            self.write_zeroes(self.end + bytes)?;
         }
-        static ZEROES: [u8; 64 * 1024] = [0; 64 * 1024];
-        let mut at = self.end;
-        while at < self.end + bytes {
-            let count = (self.end + bytes - at).min(ZEROES.len() as u64);
-            self.file.write_all_at(&ZEROES[..count as usize], at)?;
-            at += count;
-        }
+        self.reserved_to = self.end + bytes;
         Ok(())
     }
 
     fn sync(&mut self) -> io::Result<()> {
+        self.write_deferred()?;
         self.syncs += 1;
         self.file.sync_data()
     }
@@ -239,6 +283,14 @@ impl DiskFile for RealFile {
     }
 
     fn truncate(&mut self, len: u64) -> io::Result<()> {
+        if let Some(tail) = &self.direct {
+            direct::set_direct(&self.file, false)?;
+            let unwritten = tail.unwritten();
+            let at = self.end - unwritten.len() as u64;
+            let kept = len.saturating_sub(at).min(unwritten.len() as u64);
+            self.file.write_all_at(&unwritten[..kept as usize], at)?;
+        }
+        (self.direct, self.reserved_to) = (None, 0);
         self.file.set_len(len)?;
         self.end = self.end.min(len);
         Ok(())
@@ -275,6 +327,44 @@ mod tests {
     fn keeps_the_contract_of_a_disk() {
         let (_dir, disk) = disk();
         super::super::tests::conformance(&disk);
+    }
+
+    #[test]
+    fn a_file_that_bypasses_the_cache_holds_all_appends_and_then_zeroes() {
+        let (_dir, disk) = disk();
+        let mut file = disk.create("log").unwrap();
+        let mut all = b"header".to_vec();
+        file.append(&all).unwrap();
+        file.bypass_cache();
+        let assert_holds = |all: &[u8]| {
+            let content = disk.read("log").unwrap();
+            assert!(content[..all.len()] == *all);
+            assert!(content[all.len()..].iter().all(|byte| *byte == 0));
+        };
+        let lengths = [1, 4_089, 4_096, 5, 70_000, 2_500_000, 3, 9_000, 17];
+        for (round, length) in lengths.into_iter().cycle().take(27).enumerate() {
+            if round % 4 == 0 {
+                file.reserve(20_000).unwrap();
+            }
+            let bytes: Vec<u8> = (0..length).map(|at| (at % 251 + 1) as u8).collect();
+            all.extend(&bytes);
+            if round % 2 == 1 {
+                file.append_deferred(&bytes).unwrap();
+            } else {
+                file.append(&bytes).unwrap();
+                assert_holds(&all);
+            }
+            if round % 5 == 0 {
+                file.sync().unwrap();
+                assert_holds(&all);
+            }
+            assert_eq!(file.len().unwrap(), all.len() as u64);
+        }
+        file.reserve(20_000).unwrap();
+        file.append_deferred(b"kept, cut").unwrap();
+        all.extend(b"kept");
+        file.truncate(all.len() as u64).unwrap();
+        assert!(disk.read("log").unwrap() == all);
     }
 
     #[test]
