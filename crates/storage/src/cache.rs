@@ -5,8 +5,7 @@
 //! write that is in a table; once the table is flushed, it would take a search of the engine, which
 //! costs five to twenty times as much as all else that the store does for a write. So a table that
 //! goes leaves its records here, and so does a lookup that had to ask the engine. What is asked for
-//! often stays (the replacement policy is that of S3-FIFO, by `quick_cache`); scans go by without a
-//! trace.
+//! often stays (see [`shard`]); scans go by without a trace.
 //!
 //! **Invariant.** For a key that is in no table, what is here is what the engine shows; or nothing
 //! is here. So:
@@ -23,18 +22,17 @@
 //! loses without a trace can still be here, so the scrub looks beneath it, and what is to be
 //! rebuilt is forgotten first.
 
-use std::collections::BTreeSet;
-use std::hash::{BuildHasher, Hasher};
+mod shard;
 
-use bytes::Bytes;
+use std::collections::BTreeSet;
+
 use mds_types::planted;
 use mds_types::{PartitionId, Record};
-use parking_lot::RwLock;
-use quick_cache::sync::{Cache, DefaultLifecycle};
-use quick_cache::{OptionsBuilder, Weighter};
-use xxhash_rust::xxh3::xxh3_128_with_seed;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
-use crate::table::Table;
+use self::shard::Shard;
+use crate::prefetch::{GROUP_KEYS, Hashes, prefetch};
+use crate::table::{KeyHashing, Table};
 
 /// Default bound, bytes.
 pub(crate) const CACHE_BYTES_MAX: usize = 48 * 1024 * 1024;
@@ -43,11 +41,8 @@ pub(crate) const CACHE_BYTES_MAX: usize = 48 * 1024 * 1024;
 /// is the least of what it costs.
 const RECORD_BYTES_MAX: usize = 16 * 1024;
 
-/// What a record costs beyond its bytes: its name, its place in the queue, the allocation.
-const OVERHEAD_BYTES: u64 = 112;
-
-/// A guess, which sets how many are remembered that were pushed out.
-const RECORD_BYTES_GUESS: usize = 256;
+/// The keys of one table that are not here yet may fill one part in so many of the cache.
+const NEW_KEYS_PART: usize = 2;
 
 /// Locks; each guards its share of the bytes. One thread writes, a few read.
 const SHARDS: usize = 8;
@@ -59,42 +54,30 @@ const SHARD_BYTES_MIN: usize = 64 * 1024;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Ticket(u64);
 
-#[derive(Clone)]
-struct Kept {
-    partition: PartitionId,
-    /// The record's binary form, in memory of its own: a slice would keep a whole batch, or block.
-    encoded: Bytes,
-}
-
-type ByName = Cache<u128, Kept, Weigher, AsItIs, DefaultLifecycle<u128, Kept>>;
-
 /// Records that the engine holds.
 pub(crate) struct RecordCache {
-    /// By the key's hash; the record says whose it is. None: no cache.
-    kept: Option<ByName>,
+    /// A power of two of them. None: no cache.
+    shards: Box<[Mutex<Shard>]>,
+    bytes_max: usize,
     /// How often something was taken in or forgotten. Held while a lookup's finding comes in.
     changes: RwLock<u64>,
-    /// Seeds the hashes, so that nobody can choose keys that fall together.
-    secret: u64,
+    /// The same as that of the tables.
+    hashing: KeyHashing,
 }
 
 impl RecordCache {
     /// Of up to about `bytes_max` bytes; with 0 nothing is kept.
     pub(crate) fn new(bytes_max: usize, secret: u64) -> RecordCache {
-        let shards = (bytes_max / SHARD_BYTES_MIN).clamp(1, SHARDS);
-        let options = OptionsBuilder::new()
-            .shards(shards)
-            .estimated_items_capacity((bytes_max / RECORD_BYTES_GUESS).max(1))
-            .weight_capacity(bytes_max as u64)
-            .build();
-        // All that it needs was given; if it should ever object, there is no cache.
-        let options = options.ok().filter(|_| bytes_max > 0);
+        let shards = match bytes_max {
+            0 => 0,
+            _ => 1 << (bytes_max / SHARD_BYTES_MIN).clamp(1, SHARDS).ilog2(),
+        };
+        let shard = |_| Mutex::new(Shard::new(bytes_max / shards));
         RecordCache {
-            kept: options.map(|options| {
-                Cache::with_options(options, Weigher, AsItIs, DefaultLifecycle::default())
-            }),
+            shards: (0..shards).map(shard).collect(),
+            bytes_max,
             changes: RwLock::new(0),
-            secret,
+            hashing: KeyHashing(secret),
         }
     }
 
@@ -105,60 +88,86 @@ impl RecordCache {
 
     /// The record of a key, if it is here.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Record> {
-        let kept = self.kept.as_ref()?.get(&self.name(key))?;
+        let hash = self.hashing.of(key);
+        let encoded = self.shard(hash)?.get(hash)?;
         // Of two keys with the same hash one is not here.
-        let record = Record::decode(kept.encoded).ok();
+        let record = Record::decode(encoded).ok();
         record.filter(|record| record.key == key)
+    }
+
+    /// Prefetches the records with these hashes.
+    pub(crate) fn prefetch(&self, hashes: &Hashes) {
+        self.for_each(hashes, Shard::prefetch_bucket);
+        self.for_each(hashes, Shard::prefetch_record);
     }
 
     /// Takes in what a lookup found in the engine, unless something has changed since its ticket.
     pub(crate) fn fill(&self, ticket: Ticket, partition: PartitionId, key: &[u8], encoded: &[u8]) {
-        let Some(kept) = &self.kept else { return };
         if encoded.len() > RECORD_BYTES_MAX {
             return;
         }
-        let changes = self.changes.read();
-        if *changes == ticket.0 {
-            kept.insert(self.name(key), Kept::new(partition, encoded));
+        let (hash, changes) = (self.hashing.of(key), self.changes.read());
+        if *changes == ticket.0
+            && let Some(mut shard) = self.shard(hash)
+        {
+            shard.insert(hash, partition, encoded);
         }
     }
 
-    /// Takes in all records of a table that is about to go; `step` hears of each by its number.
+    /// Takes in the records of a table that is about to go; `step` hears of each by its number. So
+    /// that a large table does not push out all that is read, only some of its new keys come in.
     pub(crate) fn take_in(&self, table: &Table, step: impl Fn(usize)) {
-        let Some(kept) = &self.kept else { return };
+        if self.shards.is_empty() {
+            return;
+        }
         self.change();
-        for (at, entry) in table.entries().enumerate() {
-            step(at);
-            let name = self.name(entry.key());
-            if entry.gone || entry.encoded.len() > RECORD_BYTES_MAX {
-                kept.remove(&name);
-            } else if !(planted!(CacheKeepsOld) && kept.contains_key(&name)) {
-                kept.insert(name, Kept::new(entry.partition, &entry.encoded));
+        let (mut at, mut new_bytes) = (0, 0);
+        for group in table.entries().chunks(GROUP_KEYS) {
+            group.iter().for_each(|entry| prefetch(&entry.encoded[..]));
+            let hashes = Hashes::of(group.iter().map(|entry| self.hashing.of(entry.key())));
+            self.for_each(&hashes, Shard::prefetch_bucket);
+            for (entry, &hash) in group.iter().zip(hashes.as_slice()) {
+                step(at);
+                at += 1;
+                let Some(mut shard) = self.shard(hash) else {
+                    return;
+                };
+                if entry.gone || entry.encoded.len() > RECORD_BYTES_MAX {
+                    shard.remove(hash);
+                } else if shard.contains(hash) {
+                    if !planted!(CacheKeepsOld) {
+                        shard.insert(hash, entry.partition, &entry.encoded);
+                    }
+                } else if new_bytes < self.bytes_max / NEW_KEYS_PART {
+                    new_bytes += entry.encoded.len();
+                    shard.insert(hash, entry.partition, &entry.encoded);
+                }
             }
         }
     }
 
     /// Forgets a key, because the engine is not to be believed, or has something else now.
     pub(crate) fn forget(&self, key: &[u8]) {
-        if let Some(kept) = &self.kept {
-            self.change();
-            kept.remove(&self.name(key));
+        self.change();
+        let hash = self.hashing.of(key);
+        if let Some(mut shard) = self.shard(hash) {
+            shard.remove(hash);
         }
     }
 
     /// Forgets partitions of which something has been removed from the engine, past the tables.
     pub(crate) fn forget_partitions(&self, partitions: &[PartitionId]) {
-        if let Some(kept) = &self.kept {
-            self.change();
-            // A lookup for each record that is kept, while readers of its shard wait.
-            let gone: BTreeSet<PartitionId> = partitions.iter().copied().collect();
-            kept.retain(|_, one| !gone.contains(&one.partition));
+        self.change();
+        // A lookup for each record that is kept, while readers of its shard wait.
+        let gone: BTreeSet<PartitionId> = partitions.iter().copied().collect();
+        for shard in &self.shards {
+            shard.lock().remove_partitions(|it| gone.contains(&it));
         }
     }
 
-    /// Bytes, roughly.
+    /// Its memory, including that of replaced records which are not evicted yet.
     pub(crate) fn bytes(&self) -> u64 {
-        self.kept.as_ref().map_or(0, Cache::weight)
+        self.shards.iter().map(|it| it.lock().bytes() as u64).sum()
     }
 
     /// From here on no older ticket counts. Whoever was let in before has come in.
@@ -166,62 +175,24 @@ impl RecordCache {
         *self.changes.write() += 1;
     }
 
-    fn name(&self, key: &[u8]) -> u128 {
-        xxh3_128_with_seed(key, self.secret)
+    /// Chosen by bits of the hash that the shard does not use.
+    fn shard(&self, hash: u64) -> Option<MutexGuard<'_, Shard>> {
+        let index = (hash >> 32) as usize & self.shards.len().checked_sub(1)?;
+        Some(self.shards[index].lock())
     }
-}
 
-impl Kept {
-    fn new(partition: PartitionId, encoded: &[u8]) -> Kept {
-        Kept {
-            partition,
-            encoded: Bytes::copy_from_slice(encoded),
+    fn for_each(&self, hashes: &Hashes, visit: impl Fn(&Shard, u64)) {
+        for &hash in hashes.as_slice() {
+            if let Some(shard) = self.shard(hash) {
+                visit(&shard, hash);
+            }
         }
-    }
-}
-
-#[derive(Clone)]
-struct Weigher;
-
-impl Weighter<u128, Kept> for Weigher {
-    fn weight(&self, _: &u128, kept: &Kept) -> u64 {
-        kept.encoded.len() as u64 + OVERHEAD_BYTES
-    }
-}
-
-/// The names are hashes.
-#[derive(Clone, Copy, Default)]
-struct AsItIs;
-
-impl BuildHasher for AsItIs {
-    type Hasher = LowHalf;
-
-    fn build_hasher(&self) -> LowHalf {
-        LowHalf(0)
-    }
-}
-
-struct LowHalf(u64);
-
-impl Hasher for LowHalf {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-
-    fn write(&mut self, bytes: &[u8]) {
-        // Never used: a `u128` is written as a whole.
-        for byte in bytes {
-            self.0 = self.0.rotate_left(8) ^ u64::from(*byte);
-        }
-    }
-
-    fn write_u128(&mut self, name: u128) {
-        self.0 = name as u64;
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use mds_types::{Body, Epoch, Hlc, NodeId, Version};
 
     use super::*;
@@ -268,7 +239,19 @@ mod tests {
         cache.take_in(&table(&[("a", 2, false), ("b", 1, true)]), |_| {});
         assert_eq!((hlc(&cache, "a"), hlc(&cache, "b")), (Some(2), None));
         cache.forget(b"a");
-        assert_eq!((hlc(&cache, "a"), cache.bytes()), (None, 0));
+        assert_eq!(hlc(&cache, "a"), None);
+    }
+
+    #[test]
+    fn a_table_larger_than_the_cache_replaces_what_is_here_and_evicts_nothing() {
+        let cache = RecordCache::new(64 * 1024, 7);
+        cache.take_in(&table(&[("kept", 1, false), ("last", 1, false)]), |_| {});
+        let keys: Vec<String> = (0..5_000).map(|key| key.to_string()).collect();
+        let keys = keys.iter().map(String::as_str).chain(["last"]);
+        let records: Vec<_> = keys.map(|key| (key, 2, false)).collect();
+        cache.take_in(&table(&records), |_| {});
+        let found = ["kept", "last", "4999"].map(|key| hlc(&cache, key));
+        assert_eq!(found, [Some(1), Some(2), None]);
     }
 
     #[test]

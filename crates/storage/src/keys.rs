@@ -17,6 +17,9 @@ use xxhash_rust::xxh3::xxh3_64;
 /// Bytes of an engine key before the user's key.
 pub const ENGINE_KEY_PREFIX_BYTES: usize = 3;
 
+/// Engine keys up to this long are built on the stack.
+const STACK_BYTES: usize = 128;
+
 /// How the keys of a keyspace are agreed on; its number is part of every engine key. One key lives
 /// in one keyspace only, ever.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,15 +31,29 @@ pub enum Keyspace {
 
 /// The engine key of a user's key.
 pub fn engine_key(partition: PartitionId, keyspace: Keyspace, key: &[u8]) -> Bytes {
+    with_engine_key(partition, keyspace, key, Bytes::copy_from_slice)
+}
+
+/// Shows the engine key of a user's key. A short one needs no allocation.
+pub(crate) fn with_engine_key<T>(
+    partition: PartitionId,
+    keyspace: Keyspace,
+    key: &[u8],
+    show: impl FnOnce(&[u8]) -> T,
+) -> T {
     let key = planted!(
         KeyDelimited => key.split(|&byte| byte == b'-').next().unwrap_or(key),
         else key
     );
-    let mut bytes = BytesMut::with_capacity(ENGINE_KEY_PREFIX_BYTES + key.len());
-    bytes.put_u16(partition.0);
-    bytes.put_u8(keyspace as u8);
-    bytes.put_slice(key);
-    bytes.freeze()
+    let [high, low] = partition.0.to_be_bytes();
+    let prefix = [high, low, keyspace as u8];
+    let mut stack = [0; STACK_BYTES];
+    let Some(whole) = stack.get_mut(..prefix.len() + key.len()) else {
+        return show(&[&prefix, key].concat());
+    };
+    whole[..prefix.len()].copy_from_slice(&prefix);
+    whole[prefix.len()..].copy_from_slice(key);
+    show(whole)
 }
 
 /// The range `from <= engine key < to` of a partition's keys in a keyspace, those up to and

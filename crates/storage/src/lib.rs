@@ -22,6 +22,7 @@ mod epoch_index;
 mod error;
 mod ledger;
 mod log;
+mod prefetch;
 mod row;
 mod shortage;
 mod table;

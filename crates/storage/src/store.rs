@@ -40,6 +40,7 @@ mod damage;
 mod flush;
 mod index_loss;
 mod judge;
+mod many;
 mod options;
 mod pin;
 mod reader;
@@ -75,6 +76,7 @@ use crate::log::{
     AppendError, FramedWriter, PAST_FRAME, PROMISE_FRAME, RECORD_FRAME, REMOVAL_FRAME, ROW_FRAME,
     TIE_FRAME,
 };
+use crate::prefetch::GROUP_KEYS;
 use crate::row::{self, IndexRow, Rank};
 use crate::table::{Entry, Table};
 
@@ -82,6 +84,7 @@ pub use self::acceptor::promises::PROMISES_MAX;
 pub use self::acceptor::{Held, Prepare, PrepareReply, Undecided};
 pub use self::collect::{Collected, Dead};
 pub use self::flush::Flusher;
+pub use self::many::{KeyQuery, KeyState};
 pub use self::options::{
     BUCKET_COUNT, CACHE_BYTES_MAX, FROZEN_TABLES_MAX, FsyncPolicy, INDEX_BYTES_MAX,
     LOG_RESERVE_BYTES, RUN_BYTES_MAX, RUN_FILES_MAX, SEARCH_ROWS_MAX, SEGMENT_BYTES_MAX,
@@ -465,15 +468,26 @@ impl Store {
     }
 
     fn append(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
-        self.append_unsynced(bytes)?;
+        let appended = self.log.append(bytes);
+        self.note_append(appended, bytes)?;
         if self.shared.options.fsync == FsyncPolicy::Always && !planted!(AckBeforeSync) {
             self.sync()?;
         }
         Ok(())
     }
 
+    /// Appends frames that may be lost in a crash of the process until the next sync.
     fn append_unsynced(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
-        match self.log.append(bytes) {
+        let appended = self.log.append_deferred(bytes);
+        self.note_append(appended, bytes)
+    }
+
+    fn note_append(
+        &mut self,
+        appended: Result<(), AppendError>,
+        bytes: &[u8],
+    ) -> Result<(), StoreError> {
+        match appended {
             Ok(()) => {}
             Err(AppendError::Short(shortage)) => return Err(StoreError::short(shortage)),
             Err(AppendError::Broken(error)) => {
@@ -582,7 +596,7 @@ impl Store {
         self.cut_pending = false;
         self.released.clear();
         self.older_max = self.history.greatest();
-        let empty = self.shared.new_table(id);
+        let empty = self.shared.tables.read().active.successor(id);
         let mut tables = self.shared.tables.write();
         let full = std::mem::replace(&mut tables.active, empty);
         tables.frozen.push_back(Arc::new(full));
@@ -635,6 +649,10 @@ impl Store {
     pub fn tick(&mut self, mono_ns: u64) -> Result<(), StoreError> {
         self.shared.check_sound()?;
         self.cut_for_tombstones(mono_ns)?;
+        self.log.write_deferred_if_idle().map_err(|error| {
+            self.shared
+                .poison(format!("cannot append to the WAL: {error}"))
+        })?;
         let FsyncPolicy::Interval { ms } = self.shared.options.fsync else {
             return Ok(());
         };
@@ -702,7 +720,14 @@ impl Tables {
         payloads: impl Iterator<Item = Bytes>,
         replaced: &mut Replaced,
     ) {
-        for (accepted, payload) in accepted.iter().zip(payloads) {
+        let mut groups = accepted.chunks(GROUP_KEYS);
+        for (at, (accepted, payload)) in accepted.iter().zip(payloads).enumerate() {
+            if at.is_multiple_of(GROUP_KEYS)
+                && let Some(group @ [_, _, ..]) = groups.next()
+            {
+                let keys = group.iter().map(|it| &it.record.key[..]);
+                self.active.prefetch_keys(keys);
+            }
             let (partition, record) = (accepted.partition, accepted.record);
             match accepted.what {
                 What::Record => {

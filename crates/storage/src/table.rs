@@ -2,10 +2,10 @@
 //!
 //! A table shares the memory of what was appended to the log: each batch is encoded once, into one
 //! buffer, and keys and records here are slices of it. So a table's memory is bounded by its
-//! segment's bytes plus about 150 bytes for each distinct key, and nothing is copied again on the
+//! segment's bytes plus about 100 bytes for each distinct key, and nothing is copied again on the
 //! way to the engine.
 //!
-//! Point lookups go through a hash map that is never iterated. The entries of each partition are
+//! Point lookups go through a hash index ([`slots`]). The entries of each partition are
 //! chained, so that a partition can be scanned without a second index; order is made when asked
 //! for ([`order`]).
 //!
@@ -17,6 +17,7 @@
 //! of its key, until the flush removes that.
 
 mod order;
+mod slots;
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hasher};
@@ -27,8 +28,10 @@ use mds_types::{DecodeError, Epoch, Kind, PartitionId, Record, Version};
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use self::slots::Slots;
 use crate::epoch_index::Leaves;
 use crate::ledger::{NeededRows, PartitionLedger};
+use crate::prefetch::{GROUP_KEYS, Hashes, prefetch};
 use crate::row::{IndexRow, Rank, sort_rows};
 
 /// The memory of a row besides its record: its entry, its place in the hash map, and the index row
@@ -48,15 +51,16 @@ pub(crate) struct Entry {
     pub(crate) epoch: Epoch,
     /// Whether the record was collected: there is none of this key any more.
     pub(crate) gone: bool,
-    key_len: u32,
-    /// The next older entry of the same partition.
-    previous: u32,
+    /// Whether it has an expiry or is a collection.
+    pub(crate) is_collectable: bool,
+    key_at: u8,
+    key_len: u16,
 }
 
 impl Entry {
     fn key_range(&self) -> std::ops::Range<usize> {
-        let at = Record::key_offset(&self.encoded);
-        at..at + self.key_len as usize
+        let at = usize::from(self.key_at);
+        at..at + usize::from(self.key_len)
     }
 
     pub(crate) fn key(&self) -> &[u8] {
@@ -161,8 +165,11 @@ struct Aside {
 #[derive(Debug)]
 pub(crate) struct Table {
     segment: u64,
-    by_key: HashMap<Bytes, u32, KeyHashing>,
+    hashing: KeyHashing,
+    by_key: Slots,
     entries: Vec<Entry>,
+    /// For each entry, the next older one of the same partition.
+    previous: Vec<u32>,
     /// The newest entry of each partition.
     newest: Vec<u32>,
     /// Rows of versions that are not current here: replaced by one of another epoch, or beaten
@@ -188,8 +195,10 @@ impl Table {
     pub(crate) fn new(segment: u64, partition_count: u16, hash_seed: u64) -> Table {
         Table {
             segment,
-            by_key: HashMap::with_hasher(KeyHashing(hash_seed)),
+            hashing: KeyHashing(hash_seed),
+            by_key: Slots::with_capacity(0),
             entries: Vec::new(),
+            previous: Vec::new(),
             newest: vec![NONE; usize::from(partition_count)],
             aside: Vec::new(),
             newest_aside: vec![NONE; usize::from(partition_count)],
@@ -200,6 +209,17 @@ impl Table {
             has_removals: false,
             superseded_bytes: 0,
             orders: Mutex::default(),
+        }
+    }
+
+    /// The empty table of the next segment. It expects as many keys as this one has.
+    pub(crate) fn successor(&self, segment: u64) -> Table {
+        let keys = self.len() + self.len() / 16;
+        Table {
+            by_key: Slots::with_capacity(self.len()),
+            entries: Vec::with_capacity(keys),
+            previous: Vec::with_capacity(keys),
+            ..Table::new(segment, self.newest.len() as u16, self.hashing.0)
         }
     }
 
@@ -256,9 +276,38 @@ impl Table {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Entry> {
-        self.by_key
-            .get(key)
-            .map(|&index| &self.entries[index as usize])
+        let index = self.find(self.hashing.of(key), key)?;
+        Some(&self.entries[index as usize])
+    }
+
+    fn find(&self, hash: u64, key: &[u8]) -> Option<u32> {
+        let is_it = |index: u32| self.entries[index as usize].key() == key;
+        self.by_key.find(hash, is_it)
+    }
+
+    /// Prefetches the records with these hashes, and leaves only the hashes that are not here.
+    pub(crate) fn prefetch(&self, hashes: &mut Hashes) {
+        for hash in hashes.as_slice() {
+            self.by_key.prefetch(*hash);
+        }
+        let (mut found, mut count) = ([0; GROUP_KEYS], 0);
+        hashes.retain(|hash| {
+            let Some(index) = self.by_key.find(hash, |_| true) else {
+                return true;
+            };
+            prefetch(&self.entries[index as usize]);
+            found[count] = index as usize;
+            count += 1;
+            false
+        });
+        for index in &found[..count] {
+            prefetch(&self.entries[*index].encoded[..]);
+        }
+    }
+
+    /// Prefetches what a put of these keys reads.
+    pub(crate) fn prefetch_keys<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        self.prefetch(&mut Hashes::of(keys.map(|key| self.hashing.of(key))));
     }
 
     /// Puts a record that won over whatever was here; `encoded` is its binary form.
@@ -324,36 +373,35 @@ impl Table {
     ) -> Option<Entry> {
         self.bytes += encoded.len();
         self.note_epoch(record.epoch);
-        let key_at = Record::key_offset(&encoded);
-        let key = encoded.slice(key_at..key_at + record.key.len());
-        let known = self.by_key.get(&key).copied();
+        let hash = self.hashing.of(&record.key);
+        let known = self.find(hash, &record.key);
         if !gone && record.kind() == Kind::Tombstone {
             let index = known.unwrap_or(self.entries.len() as u32);
             self.tombstones.entry(partition).or_default().push(index);
         }
-        let head = &mut self.newest[usize::from(partition.0)];
-        let mut entry = Entry {
+        let entry = Entry {
+            key_at: Record::key_offset(&encoded) as u8,
+            // The store has checked that it is at most 32 KiB.
+            key_len: record.key.len() as u16,
             encoded,
             version: record.version,
             partition,
             epoch: record.epoch,
             gone,
-            key_len: record.key.len() as u32,
-            previous: *head,
+            is_collectable: is_collectable(record),
         };
         if let Some(index) = known {
-            let old = &mut self.entries[index as usize];
-            entry.previous = old.previous;
-            let old = std::mem::replace(old, entry);
+            let old = std::mem::replace(&mut self.entries[index as usize], entry);
             if !old.gone && (gone || old.epoch != record.epoch) {
                 self.keep_aside(old.written());
             }
             return Some(old).filter(|old| !old.gone);
         }
         let index = self.entries.len() as u32;
-        *head = index;
+        let head = &mut self.newest[usize::from(partition.0)];
+        self.previous.push(std::mem::replace(head, index));
         self.entries.push(entry);
-        self.by_key.insert(key, index);
+        self.by_key.insert(hash, index);
         None
     }
 
@@ -371,7 +419,7 @@ impl Table {
             .unwrap_or(NONE);
         std::iter::from_fn(move || {
             let entry = self.entries.get(next as usize).filter(|_| next >= first)?;
-            next = entry.previous;
+            next = self.previous[next as usize];
             Some(entry)
         })
     }
@@ -406,14 +454,16 @@ impl Table {
         })
     }
 
-    /// All entries, by (partition, key): the engine's order.
-    pub(crate) fn sorted(&self) -> impl Iterator<Item = &Entry> {
-        // Partition by partition: whoever goes through a large table can pause between small sorts.
-        self.partitions().flat_map(|partition| {
-            let mut entries: Vec<&Entry> = self.partition(partition).collect();
-            entries.sort_unstable_by_key(|entry| entry.key());
-            entries
-        })
+    /// The entries of a partition, by key.
+    pub(crate) fn sorted(&self, partition: PartitionId) -> impl Iterator<Item = &Entry> {
+        let entries: Vec<&Entry> = self
+            .partition(partition)
+            .inspect(|it| prefetch(*it))
+            .collect();
+        let entries = entries.into_iter().inspect(|it| prefetch(&it.encoded[..]));
+        let mut by_key: Vec<(&[u8], &Entry)> = entries.map(|it| (it.key(), it)).collect();
+        by_key.sort_unstable_by_key(|(key, _)| *key);
+        by_key.into_iter().map(|(_, entry)| entry)
     }
 
     /// All partitions that there could be, ascending.
@@ -423,8 +473,8 @@ impl Table {
     }
 
     /// All entries, in no order.
-    pub(crate) fn entries(&self) -> impl Iterator<Item = &Entry> {
-        self.entries.iter()
+    pub(crate) fn entries(&self) -> &[Entry] {
+        &self.entries
     }
 
     /// The row of a key in an epoch, if this table has one: the rank of its version.
@@ -476,10 +526,21 @@ impl Table {
     }
 }
 
+/// Whether garbage collection has to learn that this record is replaced.
+pub(crate) fn is_collectable(record: &Record) -> bool {
+    record.expires_at_ms.is_some() || record.collection().is_some()
+}
+
 /// Hashes keys with xxh3, seeded, so that nobody who does not know the seed can choose keys that
 /// collide.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KeyHashing(pub(crate) u64);
+
+impl KeyHashing {
+    pub(crate) fn of(self, key: &[u8]) -> u64 {
+        xxh3_64_with_seed(key, self.0)
+    }
+}
 
 impl BuildHasher for KeyHashing {
     type Hasher = KeyHasher;
@@ -549,7 +610,7 @@ mod tests {
         assert_eq!(first(1, None, 10), b"x");
         assert_eq!(first(2, None, 10), b"");
         assert_eq!(first(9, None, 10), b"");
-        let sorted = table.sorted().cloned();
+        let sorted = table.partitions().flat_map(|it| table.sorted(it));
         let order: Vec<_> = sorted.map(|e| (e.partition.0, e.key().to_vec())).collect();
         assert_eq!(
             order,

@@ -108,18 +108,14 @@ fn merges_and_reads_allocate_no_more_than_they_did() {
             }
         })
     };
-    assert_within("a new key", merge(&mut store, 0), NEW_KEY);
-    assert_within("a key in a table", merge(&mut store, 1), KEY_IN_TABLE);
+    assert_within("a new key", merge(&mut store, 0), MERGE);
+    assert_within("a key in a table", merge(&mut store, 1), MERGE);
     assert_within("a read from a table", read(), READ);
     flush(&mut store);
-    assert_within("a read from the cache, the first", read(), FIRST_READ);
+    assert_within("a read from the cache, the first", read(), READ);
     assert_within("a read from the cache", read(), READ);
-    assert_within("a flushed key", merge(&mut store, 2), FLUSHED_KEY);
+    assert_within("a flushed key", merge(&mut store, 2), MERGE);
 }
 
-const NEW_KEY: f64 = 1.3;
-const KEY_IN_TABLE: f64 = 0.3;
-const FLUSHED_KEY: f64 = 1.3;
+const MERGE: f64 = 0.15;
 const READ: f64 = 0.0;
-/// What is shared from then on is counted from then on.
-const FIRST_READ: f64 = 1.0;

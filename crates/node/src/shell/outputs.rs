@@ -28,8 +28,9 @@ impl Driver for Outputs<'_> {
             }
             return;
         };
-        for (ticket, query) in questions {
-            if let Some(answer) = read_in_memory(&store.reader, &query) {
+        let answers = read_in_memory(&store.reader, &questions);
+        for ((ticket, query), answer) in questions.into_iter().zip(answers) {
+            if let Some(answer) = answer {
                 core.on_read_done(now, ticket, &query, Some(answer));
             } else if let Err((ticket, query)) = store.reads.ask((ticket, query)) {
                 core.on_read_done(now, ticket, &query, None);

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use mds_commands::database::{LIBRARIES, database_of, prefix, slot_of_database};
 use mds_protocol::sequence::Commits;
 use mds_storage::pace::Pace;
-use mds_storage::store::{Lookup, StoreError, StoreReader};
+use mds_storage::store::{KeyQuery, KeyState, StoreError, StoreReader};
 use mds_types::{Census, Epoch, Hlc, PartitionId, Record, planted};
 
-use super::Flushes;
 use super::garbage::{self, GarbageAnswer, GarbageQuery};
 use super::pins::{self, PinAnswer, PinQuery};
+use super::{Flushes, Ticket};
 use crate::sync_io::{self, SyncAnswer, SyncQuery};
 
 /// Bytes of records in one page of a scan, at most (but always one record).
@@ -199,23 +199,40 @@ pub fn read(
     }
 }
 
-/// The answer to a question about one key that is in memory; none if the disk has to be read.
-pub fn read_in_memory(reader: &StoreReader, query: &ReadQuery) -> Option<ReadAnswer> {
-    let ReadQuery::Get { key } = query else {
-        return None;
-    };
-    let settled = settled_of(reader, key);
-    let (is_pending, flushed) = needs_sequencer(reader, key);
-    match reader.get_in_memory(key) {
-        Lookup::Found(record) => Some(ReadAnswer::Record {
-            record: Some(record),
-            settled,
-            is_tied: reader.is_tied(key),
-            is_pending,
-            flushed,
+/// Answers the questions about single keys for which the disk need not be read. There is one item
+/// for each question, in order, and `None` for all others.
+pub fn read_in_memory(
+    reader: &StoreReader,
+    questions: &[(Ticket, ReadQuery)],
+) -> Vec<Option<ReadAnswer>> {
+    let mut keys = Vec::with_capacity(questions.len());
+    keys.extend(questions.iter().filter_map(|(_, query)| match query {
+        ReadQuery::Get { key, .. } => Some(KeyQuery {
+            key,
+            sequence: database_of(key).map(slot_of_database),
         }),
-        Lookup::Ask => None,
-    }
+        _ => None,
+    }));
+    let mut states = reader.get_many(&keys).into_iter();
+    let answer = |(_, query): &(Ticket, ReadQuery)| {
+        let ReadQuery::Get { .. } = query else {
+            return None;
+        };
+        let KeyState {
+            record,
+            settled,
+            is_tied,
+            needs_sequencer: (is_pending, flushed),
+        } = states.next()??;
+        Some(ReadAnswer::Record {
+            record,
+            settled,
+            is_tied,
+            is_pending: is_pending && !planted!(PendingFlagIgnored),
+            flushed,
+        })
+    };
+    questions.iter().map(answer).collect()
 }
 
 /// To be asked *before* the key is read: a batch that is merged in between is not pending any more.

@@ -122,7 +122,8 @@ pub struct EnginePage {
 /// Checks, key by key, that a run is what the contract asks for.
 #[derive(Default)]
 struct RunOrder {
-    last: Option<Bytes>,
+    /// Empty before the first key.
+    last: Vec<u8>,
 }
 
 impl RunOrder {
@@ -134,16 +135,15 @@ impl RunOrder {
                 key.len()
             )));
         }
-        if let Some(last) = &self.last
-            && last >= key
-        {
+        if self.last[..] >= key[..] {
             return Err(EngineError::BadRun(format!(
                 "key `{}` follows `{}`, so the keys are not strictly ascending",
                 key.escape_ascii(),
-                last.escape_ascii()
+                self.last.escape_ascii()
             )));
         }
-        self.last = Some(key.clone());
+        self.last.clear();
+        self.last.extend_from_slice(key);
         Ok(())
     }
 }
@@ -169,6 +169,12 @@ pub trait Engine: Send + Sync + 'static {
 
     /// The value of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
+
+    /// As [`Engine::get`], for a thread that must not wait for the disk or for a lock. `None` if it
+    /// would have to, and in place of any error. The engine may start to read what is missing.
+    fn get_without_waiting(&self, _key: &[u8]) -> Option<Option<Bytes>> {
+        None
+    }
 
     /// Shows the pairs with `from <= key < to`, in order and of one snapshot, until `visitor`
     /// returns false. Returns whether it left pairs unseen.

@@ -224,6 +224,10 @@ impl Engine for ReopeningEngine {
         self.call(|engine| engine.get(key))
     }
 
+    fn get_without_waiting(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        self.glance(|engine| engine.get_without_waiting(key))?
+    }
+
     fn visit(
         &self,
         from: &[u8],

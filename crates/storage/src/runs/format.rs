@@ -11,6 +11,7 @@ use crate::error::StoreError;
 use crate::frame::{
     FILE_HEADER_BYTES, FRAME_HEADER_BYTES, FileHeader, FileKind, Frame, FrameEncoder, frame_at,
 };
+use crate::prefetch::{GROUP_KEYS, prefetch};
 use crate::row::{IndexRow, Place, RowRange};
 
 /// A ROWS frame is closed when it reaches this many bytes. It then exceeds them by less than a row.
@@ -79,6 +80,9 @@ pub(super) fn write(
             for row in rest {
                 if out.len() - begin >= BLOCK_BYTES {
                     break;
+                }
+                if let Some(later) = rest.get(count + GROUP_KEYS) {
+                    prefetch(&later.key[..]);
                 }
                 put_row(row, out);
                 count += 1;

@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mds_types::planted;
-use mds_types::{Epoch, Kind, PartitionId, Record};
+use mds_types::{DecodeError, Epoch, Kind, PartitionId, Record};
 
 use super::StoreError;
 use super::collect::Search;
@@ -33,6 +33,7 @@ use crate::keys::{Keyspace, engine_key};
 use crate::ledger::has_passed;
 use crate::log::LOG_DIR;
 use crate::pace::{Pace, Unpaced};
+use crate::prefetch::prefetch;
 use crate::row::sort_rows;
 use crate::runs::IndexRow;
 use crate::shortage::Shortage;
@@ -60,6 +61,47 @@ pub(super) struct Flushing {
     was_short: Option<Shortage>,
     /// Where the search for dead records stands.
     pub(super) search: Search,
+}
+
+/// What the run files of a table will hold, made one partition after the other.
+struct Rows {
+    by_epoch: Result<BTreeMap<Epoch, Vec<IndexRow>>, DecodeError>,
+    next: u16,
+}
+
+impl Rows {
+    fn new() -> Rows {
+        Rows {
+            by_epoch: Ok(BTreeMap::new()),
+            next: 0,
+        }
+    }
+
+    fn add_next(&mut self, flusher: &Flusher, table: &Table) {
+        if let Ok(rows) = &mut self.by_epoch
+            && let Err(error) = flusher.add_rows(table, PartitionId(self.next), rows)
+        {
+            self.by_epoch = Err(error);
+        }
+        self.next += 1;
+    }
+
+    /// Adds the remaining partitions. There is one epoch at least, as the segment's commit point.
+    fn finish(
+        mut self,
+        flusher: &Flusher,
+        table: &Table,
+    ) -> Result<BTreeMap<Epoch, Vec<IndexRow>>, StoreError> {
+        while self.next < flusher.shared.options.partition_count {
+            self.add_next(flusher, table);
+        }
+        let in_table = |error| StoreError::record("table", 0, error);
+        let mut rows = self.by_epoch.map_err(in_table)?;
+        if rows.is_empty() {
+            rows.insert(Epoch(0), Vec::new());
+        }
+        Ok(rows)
+    }
 }
 
 /// Flushes frozen tables, and does the writer's [chores](super::chores) when none waits: on a
@@ -169,11 +211,12 @@ impl Flusher {
         let shared = &*self.shared;
         self.pace.begin();
         planted!(SegmentDroppedFirst => self.remove_segment(table)?);
+        let mut rows = Rows::new();
         if flushing.ingested != Some(table.segment()) {
-            self.ingest(table)?;
+            self.ingest(table, &mut rows)?;
             flushing.ingested = Some(table.segment());
         }
-        let rows = self.rows(table)?;
+        let rows = rows.finish(self, table)?;
         let hashes = self.hashes(&rows);
         shared
             .runs
@@ -207,8 +250,14 @@ impl Flusher {
         })
     }
 
-    fn ingest(&self, table: &Table) -> Result<(), StoreError> {
-        let mut run = table.sorted().enumerate().map(|(at, entry)| {
+    /// Also makes the rows of each partition, while its records are in the CPU's cache.
+    fn ingest(&self, table: &Table, rows: &mut Rows) -> Result<(), StoreError> {
+        let entries = table.partitions().flat_map(|partition| {
+            let sorted = table.sorted(partition);
+            rows.add_next(self, table);
+            sorted
+        });
+        let mut run = entries.enumerate().map(|(at, entry)| {
             let key = engine_key(entry.partition, Keyspace::Eventual, entry.key());
             self.step_at(at);
             let is_tombstone = |record: Record| record.kind() == Kind::Tombstone;
@@ -231,35 +280,32 @@ impl Flusher {
         }
     }
 
-    /// The rows of a table that anybody still needs, by epoch: what its run files will hold. Of
-    /// each key the greatest, in order. There is one epoch at least, as the segment's commit point.
-    fn rows(&self, table: &Table) -> Result<BTreeMap<Epoch, Vec<IndexRow>>, StoreError> {
+    /// The rows of a partition that anybody still needs, by epoch: of each key the greatest, in
+    /// order.
+    fn add_rows(
+        &self,
+        table: &Table,
+        partition: PartitionId,
+        rows: &mut BTreeMap<Epoch, Vec<IndexRow>>,
+    ) -> Result<(), DecodeError> {
         let ledger = self.shared.ledger.get();
-        let bucket_count = self.shared.options.bucket_count;
-        let mut rows: BTreeMap<Epoch, Vec<IndexRow>> = BTreeMap::new();
-        for partition in table.partitions() {
-            let entry = ledger.partition(partition);
-            if !entry.is_indexed() {
-                continue;
-            }
-            let mut of_partition: BTreeMap<Epoch, Vec<IndexRow>> = BTreeMap::new();
-            for (at, written) in table.written(None, Some(partition)).enumerate() {
-                self.step_at(at);
-                let in_table = |error| StoreError::record("table", 0, error);
-                if written.is_needed(entry).map_err(in_table)? {
-                    let row = written.row(bucket_count).map_err(in_table)?;
-                    of_partition.entry(written.epoch).or_default().push(row);
-                }
-            }
-            for (epoch, mut of_epoch) in of_partition {
-                sort_rows(&mut of_epoch);
-                rows.entry(epoch).or_default().append(&mut of_epoch);
+        let entry = ledger.partition(partition);
+        if !entry.is_indexed() {
+            return Ok(());
+        }
+        let mut of_partition: BTreeMap<Epoch, Vec<IndexRow>> = BTreeMap::new();
+        for (at, written) in table.written(None, Some(partition)).enumerate() {
+            self.step_at(at + 1);
+            if written.is_needed(entry)? {
+                let row = written.row(self.shared.options.bucket_count)?;
+                of_partition.entry(written.epoch).or_default().push(row);
             }
         }
-        if rows.is_empty() {
-            rows.insert(Epoch(0), Vec::new());
+        for (epoch, mut of_epoch) in of_partition {
+            sort_rows(&mut of_epoch);
+            rows.entry(epoch).or_default().append(&mut of_epoch);
         }
-        Ok(rows)
+        Ok(())
     }
 
     /// The hashes of these rows, as far as they count still.
@@ -275,6 +321,7 @@ impl Flusher {
                 let partition = rows[0].partition;
                 if !has_passed(ledger.partition(partition).no_new_rows(), epoch) {
                     self.step();
+                    rows.iter().for_each(|row| prefetch(&row.key[..]));
                     let leaves = Leaves::of(rows, options.bucket_count, options.row_seed);
                     hashes.insert((epoch, partition), leaves);
                 }

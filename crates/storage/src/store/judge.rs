@@ -49,8 +49,9 @@ use crate::cache::Ticket;
 use crate::epoch_index::IndexChange;
 use crate::keys::bucket_of;
 use crate::ledger::{Ledger, NeededRows, has_passed};
+use crate::prefetch::{GROUP_KEYS, prefetch};
 use crate::row::{Rank, row_hash};
-use crate::table::{Entry, KeyHashing};
+use crate::table::{Entry, KeyHashing, is_collectable};
 
 /// What is written for a record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,21 +80,27 @@ pub(super) struct Accepted<'a> {
 /// A replaced record. A batch of short deletes may replace gigabytes, so it keeps only the values
 /// that name pages.
 pub(super) struct Beneath {
-    pub(super) record: Record,
+    pub(super) kind: Kind,
+    /// The record, if it [`is_collectable`].
+    pub(super) collectable: Option<Box<Record>>,
     /// Its encoded length with its value.
     pub(super) bytes: usize,
 }
 
 impl Beneath {
     fn of(mut record: Record) -> Beneath {
-        let bytes = record.encoded_len();
+        let (kind, bytes) = (record.kind(), record.encoded_len());
         if let Body::Value(value) | Body::Collection(Collection::Page, value) = &mut record.body
             && value.len() > KEY_BYTES_MAX
         {
             // The key shares the memory of the value.
             (*value, record.key) = (Bytes::new(), Bytes::copy_from_slice(&record.key));
         }
-        Beneath { record, bytes }
+        Beneath {
+            kind,
+            collectable: is_collectable(&record).then(|| Box::new(record)),
+            bytes,
+        }
     }
 }
 
@@ -113,7 +120,7 @@ enum Current<'a> {
     /// In an older one.
     Older(Entry),
     /// In the engine, or the cache of what it holds.
-    Engine(Box<Record>),
+    Engine(Record),
     /// Earlier in the batch.
     Batch(&'a Record),
     /// In the engine, if there is one, and it cannot be read. Its version is this one at most.
@@ -168,7 +175,9 @@ impl Current<'_> {
 enum InTables {
     Active(Version, Epoch),
     Older(Entry),
-    /// There is no record of it any more.
+    /// In the cache or the engine, which have answered without waiting.
+    Beneath(Record),
+    /// There is no record of it.
     Gone,
     /// The cache and the engine have to be asked.
     No,
@@ -221,16 +230,9 @@ pub(super) fn judge<'a>(
     let ledger = shared.ledger.get();
     let ticket = shared.cache.ticket();
     let count = merges.len();
-    // Nothing enters the tables but through this thread, and the flusher moves records down
-    // only: what is not in the tables now is in the engine, or nowhere.
-    let in_tables: Vec<(InTables, bool)> = {
-        let tables = shared.tables.read();
-        let find = |(_, record): (Purpose, &Record)| {
-            (tables.find(&record.key), tables.intents.holds(&record.key))
-        };
-        merges.clone().map(find).collect()
-    };
-    let mut batch: HashMap<&[u8], &'a Record, KeyHashing> = HashMap::with_hasher(shared.hashing());
+    let in_tables = find_all(shared, merges.clone());
+    let mut batch: HashMap<&[u8], &'a Record, KeyHashing> =
+        HashMap::with_capacity_and_hasher(if count > 1 { count } else { 0 }, shared.hashing());
     let mut judged = Judged {
         outcomes: Vec::with_capacity(count),
         accepted: Vec::with_capacity(count),
@@ -311,6 +313,49 @@ pub(super) fn judge<'a>(
         }
     }
     Ok(judged)
+}
+
+/// What is known of each key without waiting for the disk, and whether it has a write intent.
+///
+/// Nothing enters the tables but through this thread, and the flusher moves records down only: what
+/// is not in the tables now is in the engine, or nowhere.
+fn find_all<'a>(
+    shared: &Shared,
+    mut merges: impl ExactSizeIterator<Item = (Purpose, &'a Record)> + Clone,
+) -> Vec<(InTables, bool)> {
+    let mut found = Vec::with_capacity(merges.len());
+    while merges.len() > 0 {
+        let (group, first) = (merges.clone().take(GROUP_KEYS), found.len());
+        for (_, record) in merges.by_ref().take(GROUP_KEYS) {
+            prefetch(&record.key[..]);
+            record.value().inspect(|value| prefetch(&value[..]));
+        }
+        {
+            let tables = shared.tables.read();
+            let keys = group.clone().map(|(_, record)| &record.key[..]);
+            shared.prefetch(&tables, keys.clone());
+            found.extend(keys.map(|key| (tables.find(key), tables.intents.holds(key))));
+        }
+        for ((purpose, record), (in_tables, _)) in group.zip(&mut found[first..]) {
+            if matches!(in_tables, InTables::No) && !matches!(purpose, Purpose::Rebuild { .. }) {
+                *in_tables = find_beneath(shared, &record.key).unwrap_or(InTables::No);
+            }
+        }
+    }
+    found
+}
+
+/// Asks the cache and the engine. The engine starts to read what it lacks, so the disk reads of a
+/// batch overlap. A record that is about to be replaced is not put into the cache.
+fn find_beneath(shared: &Shared, key: &[u8]) -> Option<InTables> {
+    if let Some(record) = shared.get_from_cache(key) {
+        return Some(InTables::Beneath(record));
+    }
+    let partition = partition_of(key, shared.options.partition_count);
+    Some(match shared.engine_value_without_waiting(partition, key)? {
+        Some(value) => InTables::Beneath(shared.decode_engine(key, value).ok()?),
+        None => InTables::Gone,
+    })
 }
 
 impl<'a> Judged<'a> {
@@ -403,9 +448,10 @@ fn current_of<'a>(
         InTables::Gone => Ok(None),
         InTables::Active(version, epoch) => Ok(Some(Current::Active { version, epoch })),
         InTables::Older(entry) => Ok(Some(Current::Older(entry))),
+        InTables::Beneath(record) => Ok(Some(Current::Engine(record))),
         InTables::No => {
             let record = shared.get_beneath_tables(ticket, partition, key)?;
-            Ok(record.map(|record| Current::Engine(Box::new(record))))
+            Ok(record.map(Current::Engine))
         }
     }
 }
@@ -459,7 +505,7 @@ impl<'a> Arriving<'a, '_> {
                         .map(Current::version),
                     beneath: match current {
                         Some(Current::Older(entry)) => entry.record().ok().map(Beneath::of),
-                        Some(Current::Engine(record)) => Some(Beneath::of(*record)),
+                        Some(Current::Engine(record)) => Some(Beneath::of(record)),
                         Some(
                             Current::Active { .. } | Current::Batch(_) | Current::Unreadable(_),
                         )

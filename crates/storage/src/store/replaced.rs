@@ -52,19 +52,14 @@ impl Replaced {
         active: &mut Table,
     ) {
         if let Some(old) = &accepted.beneath
-            && (old.record.kind(), accepted.record.kind()) == (Kind::Value, Kind::Tombstone)
+            && (old.kind, accepted.record.kind()) == (Kind::Value, Kind::Tombstone)
         {
             active.note_superseded(old.bytes as u64);
         }
-        let is_reported = |old: &Record| old.expires_at_ms.is_some() || old.collection().is_some();
         self.records.push(match entry {
-            Some(entry) => entry.record().ok().filter(is_reported),
-            None => accepted
-                .beneath
-                .as_ref()
-                .map(|old| &old.record)
-                .filter(|old| is_reported(old))
-                .cloned(),
+            Some(entry) if entry.is_collectable => entry.record().ok(),
+            Some(_) => None,
+            None => (accepted.beneath.as_ref()).and_then(|old| old.collectable.as_deref().cloned()),
         });
     }
 }

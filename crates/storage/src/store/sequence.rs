@@ -342,11 +342,19 @@ impl StoreReader {
     /// changes the key, or records from before the first batch are not verified yet. Ask this
     /// *before* reading the key. It also returns [`StoreReader::flushed`] of the same moment.
     pub fn needs_sequencer(&self, slot: u16, key: &[u8]) -> (bool, Hlc) {
-        let settled = self
-            .ledger()
-            .partition(self.partition_of_slot(slot))
-            .settled;
-        let tables = self.shared.tables.read();
+        let ledger = self.ledger();
+        self.needs_sequencer_in(&self.shared.tables.read(), &ledger, slot, key)
+    }
+
+    /// The ledger has to be older than the lock on the tables.
+    pub(super) fn needs_sequencer_in(
+        &self,
+        tables: &super::Tables,
+        ledger: &super::Ledger,
+        slot: u16,
+        key: &[u8],
+    ) -> (bool, Hlc) {
+        let settled = ledger.partition(self.partition_of_slot(slot)).settled;
         let Some(acceptor) = tables.acceptors.get(&slot) else {
             return (false, Hlc(0));
         };

@@ -14,9 +14,10 @@ use super::{Merged, StoreError, StoreOptions, Tables};
 use crate::cache::{RecordCache, Ticket};
 use crate::disk::Disk;
 use crate::engine::Engine;
-use crate::keys::{Keyspace, engine_key};
+use crate::keys::{Keyspace, with_engine_key};
 use crate::ledger::{ChangeError, Ledger, LedgerFile};
 use crate::log::segment_path;
+use crate::prefetch::Hashes;
 use crate::row::{Place, Rank};
 use crate::runs::Runs;
 use crate::table::{Entry, KeyHashing, Table};
@@ -169,8 +170,16 @@ impl Shared {
         KeyHashing(self.options.secret)
     }
 
-    pub(super) fn new_table(&self, segment: u64) -> Table {
-        Table::new(segment, self.options.partition_count, self.options.secret)
+    /// Prefetches the current records of a [group](crate::prefetch::GROUP_KEYS) of keys.
+    pub(super) fn prefetch<'a>(&self, tables: &Tables, keys: impl Iterator<Item = &'a [u8]>) {
+        let mut hashes = Hashes::of(keys.map(|key| self.hashing().of(key)));
+        if hashes.as_slice().len() > 1 {
+            tables.active.prefetch(&mut hashes);
+            for table in tables.frozen.iter().rev() {
+                table.prefetch(&mut hashes);
+            }
+            self.cache.prefetch(&hashes);
+        }
     }
 
     /// Refuses to go on after a failure.
@@ -279,6 +288,32 @@ impl Shared {
         Ok(Some(record))
     }
 
+    /// As [`Shared::get_beneath_tables`]. `None` if that would wait for the disk, or fail.
+    pub(super) fn get_without_waiting(&self, ticket: Ticket, key: &[u8]) -> Option<Option<Record>> {
+        if let Some(record) = self.get_from_cache(key) {
+            return Some(Some(record));
+        }
+        let partition = partition_of(key, self.options.partition_count);
+        let Some(value) = self.engine_value_without_waiting(partition, key)? else {
+            return Some(None);
+        };
+        let record = self.decode_engine(key, value.clone()).ok()?;
+        self.cache.fill(ticket, partition, key, &value);
+        Some(Some(record))
+    }
+
+    /// See [`Engine::get_without_waiting`].
+    pub(super) fn engine_value_without_waiting(
+        &self,
+        partition: PartitionId,
+        key: &[u8],
+    ) -> Option<Option<Bytes>> {
+        let get = |key: &[u8]| self.engine.get_without_waiting(key);
+        let value = with_engine_key(partition, Keyspace::Eventual, key, get)?;
+        self.add(Counter::EngineGets, 1);
+        Some(value)
+    }
+
     /// The record of a key in the cache.
     pub(super) fn get_from_cache(&self, key: &[u8]) -> Option<Record> {
         let record = self.cache.get(key)?;
@@ -301,8 +336,8 @@ impl Shared {
         key: &[u8],
     ) -> Result<Option<Bytes>, StoreError> {
         self.add(Counter::EngineGets, 1);
-        let engine_key = engine_key(partition, Keyspace::Eventual, key);
-        self.noting_damage(Some(partition), self.engine.get(&engine_key))
+        let value = with_engine_key(partition, Keyspace::Eventual, key, |it| self.engine.get(it));
+        self.noting_damage(Some(partition), value)
     }
 
     /// Reads an engine value, which must be a record of this key.

@@ -100,6 +100,55 @@ fn hlc_of(reader: &StoreReader, key: &str) -> Option<u64> {
     Some(record.version.hlc.0)
 }
 
+/// Whatever `get_many` answers is what the single reads say. Returns how many it has answered.
+fn assert_many_as_each(reader: &StoreReader, keys: &[impl AsRef<[u8]>]) -> usize {
+    let query = |key| KeyQuery {
+        key,
+        sequence: Some(0),
+    };
+    let queries: Vec<KeyQuery<'_>> = keys.iter().map(AsRef::as_ref).map(query).collect();
+    let states = reader.get_many(&queries);
+    assert_eq!(states.len(), keys.len());
+    for (KeyQuery { key, .. }, state) in queries.iter().zip(&states) {
+        let Some(state) = state else { continue };
+        let each = KeyState {
+            record: reader.get(key).unwrap(),
+            settled: reader.ledger().partition(reader.partition_of(key)).settled,
+            is_tied: reader.is_tied(key),
+            needs_sequencer: reader.needs_sequencer(0, key),
+        };
+        assert_eq!(*state, each);
+    }
+    states.iter().flatten().count()
+}
+
+#[test]
+fn many_keys_are_read_from_all_tables_and_the_cache_with_their_intents() {
+    let mut store = Bench::new().open();
+    let keys: Vec<String> = (0..100).map(|key| format!("{key:02}")).collect();
+    // Interleaved: in the cache, in a frozen table, in the active one, and absent.
+    for layer in 0..3 {
+        for key in keys.iter().skip(layer).step_by(4) {
+            merge(&mut store, key, 110);
+        }
+        if layer < 2 {
+            store.freeze().unwrap();
+        }
+        if layer == 0 {
+            store.flusher().work().unwrap();
+        }
+    }
+    let prepare = Prepare {
+        keys: ["40", "41", "42"].map(Bytes::from).into(),
+        ballot: record("", 150, "").version,
+        epoch: Epoch(1),
+        wants_lineage: false,
+    };
+    store.prepare(&[prepare]).unwrap();
+    assert!(store.reader().is_tied(b"40"));
+    assert_eq!(assert_many_as_each(&store.reader(), &keys), 75);
+}
+
 /// Collects what may go of a partition, to the end.
 fn collect(store: &mut Store, partition: PartitionId, floor: Hlc) -> Result<Collected, StoreError> {
     store.search_dead(vec![(partition, floor)]);

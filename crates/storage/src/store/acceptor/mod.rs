@@ -29,6 +29,7 @@ use super::{FsyncPolicy, Merged, PartitionState, Purpose, Store, StoreError, jud
 use crate::frame::{FRAME_HEADER_BYTES, FrameEncoder};
 use crate::ledger::has_passed;
 use crate::log::{FramedWriter, PAST_FRAME, PROMISE_FRAME, RELEASE_FRAME, TIE_FRAME};
+use crate::prefetch::GROUP_KEYS;
 use crate::table::KeyHashing;
 
 /// The most bytes of records in one promise, which has to fit into one frame between nodes.
@@ -141,12 +142,20 @@ impl Store {
         let mut encoder = self.log.encoder(bytes);
         self.put_released(&mut encoder);
         // Of two prepares for one key in a group, the later one sees the earlier.
-        let mut given = HashMap::with_hasher(self.shared.hashing());
+        let mut given = HashMap::with_capacity_and_hasher(
+            prepares.len().saturating_sub(1),
+            self.shared.hashing(),
+        );
         let (mut intents, mut new_intents) = (Intents::new(self.shared.hashing()), Vec::new());
         let mut has_promised = false;
         let mut answers = Vec::with_capacity(prepares.len());
         let mut promised_bytes = 0;
         for (index, prepare) in prepares.iter().enumerate() {
+            if index.is_multiple_of(GROUP_KEYS) {
+                let group = prepares[index..].iter().take(GROUP_KEYS);
+                let keys = group.filter_map(|it| it.keys.first()).map(|key| &key[..]);
+                self.shared.prefetch(&self.shared.tables.read(), keys);
+            }
             let is_last = index + 1 == prepares.len();
             if promised_bytes > self.shared.options.promised_bytes_max {
                 answers.push(PrepareReply::NotNow);
