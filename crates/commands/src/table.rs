@@ -63,7 +63,9 @@ static ROWS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
 
 /// The commands that clients can run, sorted by name.
 pub fn all() -> &'static [Spec] {
-    &ROWS[..ROWS.partition_point(|row| !row.has(Flags::INTERNAL))]
+    static PUBLIC: LazyLock<&[Spec]> =
+        LazyLock::new(|| &ROWS[..ROWS.partition_point(|row| !row.has(Flags::INTERNAL))]);
+    &PUBLIC
 }
 
 /// Finds a command by its name, in any case.

@@ -8,9 +8,8 @@
 //! Commands on one key are fast nevertheless, because they share requests
 //! ([`batch`](super::batch), [`series`](super::series)).
 
-use std::collections::HashSet;
-
 use bytes::Bytes;
+use foldhash::HashSet;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// An idle connection keeps memory for this many keys, at most.

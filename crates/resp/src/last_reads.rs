@@ -4,11 +4,10 @@
 //! kept in a hash table of fixed size. A key whose place another key has taken counts from its last
 //! write again.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
-
 use bytes::Bytes;
 use mds_commands::{Flags, Group, Reply, Spec};
 use mds_node::api::Now;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::answer::Answer;
 use super::conn::Conn;
@@ -22,9 +21,8 @@ pub(super) struct LastReads(Vec<(u32, u32)>);
 
 /// The place of a key, and its fingerprint, which is never 0.
 fn locate(conn: &Conn, key: &[u8]) -> (usize, u32) {
-    let mut hasher = DefaultHasher::new();
-    (conn.space.database(), key).hash(&mut hasher);
-    let hash = hasher.finish();
+    let seed = conn.space.database().map_or(0, |it| u64::from(it) + 1);
+    let hash = xxh3_64_with_seed(key, seed);
     (hash as usize % PLACES, (hash >> 32) as u32 | 1)
 }
 

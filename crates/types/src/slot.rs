@@ -13,37 +13,43 @@ use std::sync::LazyLock;
 use crate::ids::PartitionId;
 use crate::limits::SLOT_COUNT;
 
-const CRC16: [u16; 256] = crc16_table();
+/// `CRC16[n][byte]` is the CRC of that byte followed by `n` zeros, so that four bytes take one step.
+const CRC16: [[u16; 256]; 4] = crc16_tables();
 
-const fn crc16_table() -> [u16; 256] {
-    let mut table = [0u16; 256];
+const fn crc16_tables() -> [[u16; 256]; 4] {
+    let mut tables = [[0u16; 256]; 4];
     let mut byte = 0;
     while byte < 256 {
         let mut crc = (byte as u16) << 8;
         let mut bit = 0;
-        while bit < 8 {
+        while bit < 32 {
             crc = if crc & 0x8000 != 0 {
                 (crc << 1) ^ 0x1021
             } else {
                 crc << 1
             };
+            tables[bit / 8][byte] = crc;
             bit += 1;
         }
-        table[byte] = crc;
         byte += 1;
     }
-    table
+    tables
 }
 
 fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc, byte| {
-        (crc << 8) ^ CRC16[usize::from((crc >> 8) as u8 ^ byte)]
-    })
+    let of = |zeros: usize, byte: u8| CRC16[zeros][usize::from(byte)];
+    let (words, rest) = bytes.as_chunks();
+    let crc = words.iter().fold(0u16, |crc, &[a, b, c, d]| {
+        let [high, low] = crc.to_be_bytes();
+        of(3, a ^ high) ^ of(2, b ^ low) ^ of(1, c) ^ of(0, d)
+    });
+    let step = |crc: u16, byte: &u8| (crc << 8) ^ of(0, (crc >> 8) as u8 ^ byte);
+    rest.iter().fold(crc, step)
 }
 
 /// The part of the key that is hashed: the first non-empty `{tag}`, else all of it.
 fn hashed_part(key: &[u8]) -> &[u8] {
-    let Some(open) = key.iter().position(|&byte| byte == b'{') else {
+    let Some(open) = memchr::memchr(b'{', key) else {
         return key;
     };
     let rest = &key[open + 1..];
@@ -76,7 +82,7 @@ pub fn tag_of_slot(slot: u16) -> [u8; 2] {
 
 /// The partition of a slot, for a partition count that is a power of two up to 16384.
 pub fn partition_of_slot(slot: u16, partition_count: u16) -> PartitionId {
-    PartitionId(slot / (SLOT_COUNT / partition_count))
+    PartitionId((u32::from(slot) * u32::from(partition_count) / u32::from(SLOT_COUNT)) as u16)
 }
 
 /// The partition of a key.

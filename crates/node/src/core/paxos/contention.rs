@@ -12,9 +12,8 @@
 //!    The proposers take turns, and none waits forever.
 //! 3. A round never waits for an unreachable node, and never longer than [`YIELD_NS_MAX`].
 
-use std::collections::HashMap;
-
 use bytes::Bytes;
+use foldhash::HashMap;
 use mds_types::Version;
 use mds_types::random::SplitMix64;
 

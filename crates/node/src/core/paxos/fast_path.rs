@@ -15,9 +15,8 @@
 //! Dry runs read this cache too. For them it keeps the used records of long collections, and the
 //! records that scripts on several keys have only read.
 
-use std::collections::HashMap;
-
 use bytes::Bytes;
+use foldhash::HashMap;
 use mds_types::{Body, NodeId, Record, TopologyVersion, Version};
 
 use super::evaluate::has_pages;

@@ -10,9 +10,10 @@
 //! 2. No command waits forever. Of two commands on several keys, the earlier one is first in every
 //!    line that has both. Commands on one key and commands on several take turns.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use foldhash::HashMap;
 
 /// For each key of a round, the most commands on several keys that are checked for joining it.
 const JOINING_MAX: usize = 256;
@@ -57,7 +58,7 @@ pub(super) struct Start<T> {
 impl<T> Default for Queue<T> {
     fn default() -> Queue<T> {
         Queue {
-            lines: HashMap::new(),
+            lines: HashMap::default(),
             several: BTreeMap::new(),
             next: 0,
             waiting: 0,
