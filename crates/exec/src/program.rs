@@ -175,6 +175,20 @@ impl Program {
         }
     }
 
+    /// The indexes of the [words](Program::words) that are the texts of its scripts.
+    pub fn text_places(&self) -> Vec<usize> {
+        match &self.kind {
+            Kind::Script(script) => vec![self.words.len() - script.words_after_text() - 1],
+            Kind::Transaction(transaction) if transaction.has_scripts() => {
+                let texts = transaction.text_ids();
+                let id = |word: &Bytes| (word.as_ptr().addr(), word.len());
+                let places = 0..self.words.len();
+                (places.filter(|at| texts.contains(&id(&self.words[*at])))).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// Whether it may use keys that it does not name.
     pub fn finds_keys(&self) -> bool {
         match &self.kind {

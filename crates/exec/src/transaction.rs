@@ -9,7 +9,7 @@
 //! 3. The commands of a [batch](Transaction::batch) are independent: each fails alone.
 //! 4. A script that needs [answers](Answers) aborts the transaction with its questions.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -165,6 +165,12 @@ impl Transaction {
         let mut seen = HashSet::new();
         let is_new = move |it: &&Program| it.script().is_none_or(|it| seen.insert(it.text_id()));
         self.commands.iter().filter(is_new)
+    }
+
+    /// The [`Script::text_id`](crate::Script::text_id) of each of its scripts.
+    pub(crate) fn text_ids(&self) -> BTreeSet<(usize, usize)> {
+        let scripts = self.commands.iter().filter_map(Program::script);
+        scripts.map(|script| script.text_id()).collect()
     }
 
     /// Its form on the wire.

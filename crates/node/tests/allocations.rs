@@ -332,33 +332,32 @@ impl Trio {
 
 #[test]
 fn requests_allocate_within_their_budgets() {
-    let mut trio = Trio::new(FeatureLevel::default());
+    let mut trio = Trio::new(FeatureLevel::KNOWN);
+    for node in 0..trio.cores.len() {
+        trio.counted(node, Core::on_timer);
+    }
+    trio.run();
+    // A round backs off while its node's clock mark is not durable. A plain write waits for it.
+    let (key, options) = (Bytes::from_static(b"key"), RequestOptions::default());
+    for node in 0..trio.cores.len() {
+        let (op, options) = (Op::Delete { key: key.clone() }, options.clone());
+        let tag = Tag { front: 0, id: 0 };
+        trio.counted(node, |core, now| {
+            core.submit(now, Request { op, options }, tag)
+        });
+        trio.run();
+    }
     // Tables and buffers grow to what they need.
     trio.set(64);
     trio.get(64, 2);
-    let mut paxos = Trio::new(FeatureLevel::VOTES);
-    for node in 0..paxos.cores.len() {
-        paxos.counted(node, Core::on_timer);
-    }
-    paxos.run();
-    // A round backs off while its node's clock mark is not durable. A plain write waits for it.
-    let (key, options) = (Bytes::from_static(b"key"), RequestOptions::default());
-    for node in 0..paxos.cores.len() {
-        let (op, options) = (Op::Delete { key: key.clone() }, options.clone());
-        let tag = Tag { front: 0, id: 0 };
-        paxos.counted(node, |core, now| {
-            core.submit(now, Request { op, options }, tag)
-        });
-        paxos.run();
-    }
-    paxos.incr(64, "a");
+    trio.incr(64, "a");
     let measured = [
-        ("INCR with a prepare", paxos.incr(1, "b"), 55.0),
-        ("INCR on the fast path", paxos.incr(1, "b"), 43.5),
-        ("SET, one at a time", trio.set(1), 10.25),
-        ("SET, 64 at once", trio.set(64), 3.75),
-        ("GET of two, one at a time", trio.get(1, 2), 6.25),
-        ("GET of two, 64 at once", trio.get(64, 2), 3.5),
+        ("INCR with a prepare", trio.incr(1, "b"), 46.5),
+        ("INCR on the fast path", trio.incr(1, "b"), 34.5),
+        ("SET, one at a time", trio.set(1), 8.25),
+        ("SET, 64 at once", trio.set(64), 1.75),
+        ("GET of two, one at a time", trio.get(1, 2), 4.25),
+        ("GET of two, 64 at once", trio.get(64, 2), 1.25),
         ("GET of one, one at a time", trio.get(1, 1), 3.25),
         ("GET of one, 64 at once", trio.get(64, 1), 1.25),
     ];

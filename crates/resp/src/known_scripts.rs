@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use mds_exec::Needs;
 
 /// Bytes of all texts together, at most. Beyond it, those that were not used for longest are
 /// forgotten.
@@ -27,6 +28,7 @@ pub(super) struct KnownScripts {
 #[derive(Debug)]
 struct Known {
     text: Bytes,
+    needs: Needs,
     used: u64,
     /// It came by `SCRIPT LOAD`: its client may never send it again.
     is_loaded: bool,
@@ -47,6 +49,7 @@ impl KnownScripts {
             let known = Known {
                 // It must not hold on to what else its client has sent.
                 text: Bytes::copy_from_slice(text),
+                needs: Needs::of(text),
                 used: self.uses,
                 is_loaded: false,
             };
@@ -97,6 +100,11 @@ impl KnownScripts {
             self.used.insert(self.uses, hash);
         }
         Some(known.text.clone())
+    }
+
+    /// What a script may ask a front-end.
+    pub(super) fn needs(&self, hash: &str) -> Option<Needs> {
+        self.scripts.get(hash).map(|known| known.needs)
     }
 
     pub(super) fn has(&self, hash: &str) -> bool {

@@ -96,8 +96,11 @@ impl FeatureLevel {
     /// A load into the Cluster port can span the slots of a partition.
     pub const LOADS_ACROSS_SLOTS: FeatureLevel = FeatureLevel(11);
 
+    /// Plain reads and writes travel in batches, and a script's text crosses a link once.
+    pub const BATCHED_REQUESTS: FeatureLevel = FeatureLevel(12);
+
     /// What this version knows.
-    pub const KNOWN: FeatureLevel = FeatureLevel(11);
+    pub const KNOWN: FeatureLevel = FeatureLevel(12);
 }
 
 impl fmt::Display for FeatureLevel {

@@ -34,6 +34,8 @@ mutations! {
     WriteQuorumShort,
     /// A read asks one replica fewer than R.
     ReadQuorumShort,
+    /// A replica answers a conditional read with "same", whatever record it has.
+    AnyRecordConfirmed,
     /// A read answers before what it saw is on a write quorum.
     NoBlockingRepair,
     /// A write that may have been done is reported as not done.

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use mds_commands::{Handler, Spec, all};
 
-/// The commands to look for. A text is searched for every call, and this is faster than a lookup.
+/// The commands to look for. To search these is faster than a lookup.
 static COMMANDS: LazyLock<Vec<&Spec>> = LazyLock::new(|| {
     use Handler::{Keys, Publish, Scan, Spublish};
     let asks =
@@ -31,7 +31,8 @@ pub struct Needs {
 }
 
 impl Needs {
-    pub(crate) fn of(text: &[u8]) -> Needs {
+    /// Searches a text.
+    pub fn of(text: &[u8]) -> Needs {
         let mut needs = Needs::default();
         for at in memchr::memchr2_iter(b'"', b'\'', text) {
             let after = &text[at + 1..];

@@ -48,6 +48,8 @@ pub struct Script {
     user: Option<Arc<User>>,
     /// None if no front-end would answer its questions.
     answers: Option<Arc<Answers>>,
+    /// Those of its text, if they were found before.
+    needs: Option<Needs>,
 }
 
 impl Script {
@@ -65,6 +67,7 @@ impl Script {
             function: None,
             user: None,
             answers: None,
+            needs: None,
         })
     }
 
@@ -83,6 +86,7 @@ impl Script {
             is_read_only: false,
             user: None,
             answers: None,
+            needs: None,
         }
     }
 
@@ -103,7 +107,14 @@ impl Script {
 
     /// What its text shows that it may ask a front-end.
     pub fn needs(&self) -> Needs {
-        Needs::of(&self.text)
+        self.needs.unwrap_or_else(|| Needs::of(&self.text))
+    }
+
+    /// The same script, whose text need not be searched again: `needs` are [`Needs::of`] that text.
+    #[must_use]
+    pub fn with_needs(self, needs: Needs) -> Script {
+        let needs = Some(needs);
+        Script { needs, ..self }
     }
 
     /// The same script with these answers. A run that needs others ends with an error that names

@@ -25,14 +25,18 @@ fn has_room(links: &Links, ticket: &Ticket) -> bool {
 }
 
 impl DeferredReads {
-    /// The store has answered a read. Returns whether the read has to be repeated later.
+    /// The store has answered a read.
+    pub(super) fn on_answer(&mut self, ticket: Ticket) {
+        self.in_flight.take_if(|it| *it == ticket);
+    }
+
+    /// Keeps a read for later if its link has no room for this answer, and returns whether it has.
     pub(super) fn defer(
         &mut self,
         links: &Links,
         (ticket, query): (Ticket, &ReadQuery),
         answer: Option<&ReadAnswer>,
     ) -> bool {
-        self.in_flight.take_if(|it| *it == ticket);
         let is_long = matches!(answer, Some(ReadAnswer::Record { record: Some(it), .. })
             if it.encoded_len() >= LONG_BYTES);
         let defers = is_long && self.waiting.len() < WAITING_MAX && !has_room(links, &ticket);

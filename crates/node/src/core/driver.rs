@@ -100,10 +100,14 @@ impl Core {
     /// bring about in their turn is for the next one, so that inputs which wait get in between.
     pub fn end_turn(&mut self, now: MachineTime, driver: &mut impl Driver) -> Due {
         self.settle(now);
-        let questions = std::mem::take(&mut self.store.reads);
+        let questions = take_sized(&mut self.store.reads);
         if !questions.is_empty() {
             driver.read(self, now, questions);
             self.settle(now);
+        }
+        if !self.conditional_reads.is_empty() {
+            let now = self.time.judge(now);
+            self.send_conditional_reads(now);
         }
         for run in std::mem::take(&mut self.proposer.evaluator.long_runs) {
             driver.run(self, now, run);
@@ -116,7 +120,7 @@ impl Core {
         }
         let changes = &mut self.keyspace.changes;
         changes.end_turn(now.mono_ns, &self.view, &mut self.links, driver);
-        let mut answers = std::mem::take(&mut self.done);
+        let mut answers = take_sized(&mut self.done);
         self.keyspace.delayed.hold(now.mono_ns, &mut answers);
         let is_stopping = self.is_draining || self.stopped.is_some();
         let by_ns = if is_stopping { u64::MAX } else { now.mono_ns };
@@ -155,6 +159,7 @@ impl Core {
         !self.local_requests.is_empty()
             || !self.local_replies.is_empty()
             || !self.store.reads.is_empty()
+            || !self.conditional_reads.is_empty()
             || !self.done.is_empty()
             || !self.proposer.evaluator.long_runs.is_empty()
             || self.sequencers.has_work()
@@ -168,5 +173,13 @@ impl Core {
     /// Whether a turn is due because a socket has taken bytes of [`Core::link_output`].
     pub fn has_more_output(&self) -> bool {
         self.links.can_feed()
+    }
+}
+
+/// Takes the items of a turn, and leaves room for as many in the next one.
+fn take_sized<T>(items: &mut Vec<T>) -> Vec<T> {
+    match items.len() {
+        0 => Vec::new(),
+        count => std::mem::replace(items, Vec::with_capacity(count.next_power_of_two())),
     }
 }

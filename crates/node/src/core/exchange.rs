@@ -6,17 +6,22 @@
 //! [`replica`](super::replica), what is concluded from its answer with each operation, and what
 //! [anti-entropy](super::anti_entropy) has to say to other members is its own.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use mds_protocol::quorum::Promised;
-use mds_types::{Census, Epoch, Hlc, NodeId, PartitionId, Record, TopologyVersion, Version};
+use mds_types::{
+    Census, Epoch, FeatureLevel, Hlc, NodeId, PartitionId, Record, TopologyVersion, Version,
+};
 
 use super::survey::{Inquiry, SurveyAnswer};
 use super::{Core, Direction, LinkId};
 use crate::api::Now;
 use crate::store_io::{Flushes, ReplyTo};
 use crate::wire::{
-    Accept, AcceptedRecord, Ballot, BallotAction, Descent, Get, GetReply, Message, Promise,
-    PromisedKey, Purpose, Put, PutReply, Scan, ScanReply, Status, Trace, TraceReply,
+    Accept, AcceptedRecord, BATCHED_RECORD_BYTES_MAX, Ballot, BallotAction, Descent, Entry,
+    Fingerprint, Get, GetReply, Message, Promise, PromisedKey, Purpose, Put, PutReply, Scan,
+    ScanReply, Status, Trace, TraceReply,
 };
 
 /// A request to a replica, from a peer or from this node's own coordinator.
@@ -28,6 +33,8 @@ pub(crate) enum ReplicaRequest {
     },
     Get {
         key: Bytes,
+        /// The record that the coordinator has, if the read is [conditional](super::batched).
+        known: Option<Fingerprint>,
     },
     /// A Paxos prepare, commit or abort. The keys are sorted.
     Ballot {
@@ -98,6 +105,11 @@ pub(crate) struct Reading {
 }
 
 impl ReplicaRequest {
+    /// A read that wants the record in any case.
+    pub(super) fn get(key: Bytes) -> ReplicaRequest {
+        ReplicaRequest::Get { key, known: None }
+    }
+
     /// A page of a partition, or its count if the limit is zero.
     pub(super) fn scan(partition: PartitionId, after: Option<Bytes>, limit: u32) -> ReplicaRequest {
         match limit {
@@ -140,7 +152,7 @@ impl ReplicaRequest {
                 record: encode(record),
                 is_traced,
             }),
-            ReplicaRequest::Get { key } => Message::Get(Get {
+            ReplicaRequest::Get { key, .. } => Message::Get(Get {
                 id,
                 topology,
                 timeout_ms,
@@ -290,6 +302,14 @@ impl Core {
                 .push_back((id, ReplicaRequest::Put { record, purpose }));
             return true;
         }
+        let is_short = record.record.encoded_len() <= BATCHED_RECORD_BYTES_MAX;
+        if purpose == Purpose::Write && is_short && self.is_batched(id) {
+            let (version, entry) = (
+                self.rings.version(),
+                Entry::Write(Cow::Borrowed(record.record)),
+            );
+            return self.links.send_entry(to, version, id, &entry).is_ok();
+        }
         let topology = self.rings.version().0;
         let record = record.bytes();
         let put = Put {
@@ -329,7 +349,7 @@ impl Core {
                     self.traces.note_served(link, get.id, self.time.own_wall_us);
                 }
                 let version = TopologyVersion(get.topology);
-                let request = ReplicaRequest::Get { key: get.key };
+                let request = ReplicaRequest::get(get.key);
                 self.serve(now, reply_to, get.id, version, request);
             }
             Message::Scan(scan) => {
@@ -422,8 +442,14 @@ impl Core {
         match (reply_to, reply) {
             (ReplyTo::Me, reply) => self.local_replies.push_back((id, reply)),
             (ReplyTo::Link(link), reply) => {
+                let moments = self.traces.served(link, id, self.time.own_wall_us);
+                if matches!((&reply, moments), (ReplicaReply::Put(Status::Ok), None))
+                    && self.view.level >= FeatureLevel::BATCHED_REQUESTS
+                {
+                    return self.links.reply_entry(link, id, &Entry::Written);
+                }
                 let mut message = to_wire(id, self.reply_within_reserve(reply));
-                if let Some(moments) = self.traces.served(link, id, self.time.own_wall_us) {
+                if let Some(moments) = moments {
                     match &mut message {
                         Message::PutReply(reply) => reply.moments = Some(moments),
                         Message::GetReply(reply) => reply.moments = Some(moments),

@@ -48,6 +48,7 @@
 
 mod admission;
 mod anti_entropy;
+mod batched;
 mod condition;
 mod config;
 mod consensus;
@@ -162,6 +163,8 @@ pub struct Core {
     pending_bytes: usize,
     deadlines: Deadlines,
     hedging: read::Hedging,
+    /// Reads that ask another replica at the end of the turn, each with the replica's index.
+    conditional_reads: Vec<(u64, usize)>,
     local_requests: VecDeque<(u64, ReplicaRequest)>,
     keyspace: Keyspace,
     local_replies: VecDeque<(u64, ReplicaReply)>,
@@ -211,6 +214,7 @@ impl Core {
             pending_bytes: 0,
             deadlines: Deadlines::default(),
             hedging: read::Hedging::default(),
+            conditional_reads: Vec::new(),
             local_requests: VecDeque::new(),
             keyspace,
             local_replies: VecDeque::new(),
@@ -364,18 +368,26 @@ impl Core {
                 .flatten(),
             message => message,
         };
-        if let Some(message) = message {
-            if !matches!(message, Message::Ping(_) | Message::Pong(_)) {
+        let Some(mut message) = message else {
+            return Ok(());
+        };
+        match message {
+            Message::Ping(_) | Message::Pong(_) => {}
+            Message::ScriptText(_) | Message::Forward(_) | Message::Commands(_) => {
                 self.pulse.stir();
+                self.links.receive_scripts(link, &mut message)?;
             }
-            match direction {
-                _ if message.database().is_some() => self.on_sequencer_message(now, link, message),
-                _ if matches!(message, Message::CutRequest(_) | Message::CutReply(_)) => {
-                    self.on_cut_message(now, Some(link), message);
-                }
-                Direction::Accepted => self.on_peer_request(now, link, message),
-                Direction::Dialled => self.on_peer_reply(now, link, message),
+            _ => self.pulse.stir(),
+        }
+        match (direction, message) {
+            (_, Message::Batch(batch)) => self.on_batch(now, link, batch)?,
+            (_, Message::ScriptText(_)) => {}
+            (_, it) if it.database().is_some() => self.on_sequencer_message(now, link, it),
+            (_, it @ (Message::CutRequest(_) | Message::CutReply(_))) => {
+                self.on_cut_message(now, Some(link), it);
             }
+            (Direction::Accepted, it) => self.on_peer_request(now, link, it),
+            (Direction::Dialled, it) => self.on_peer_reply(now, link, it),
         }
         Ok(())
     }

@@ -6,6 +6,9 @@
 //! replicas are known to hold it (**blocking read repair**), while the repair of the rest goes on
 //! behind the reply.
 //!
+//! The other replicas send their record only if it differs from this node's
+//! ([conditional reads](super::batched)).
+//!
 //! A record from the future (a wrong clock has stamped it) that too few replicas hold, and the
 //! others refuse, is nobody's acknowledged write: it is passed over, so that one such replica
 //! cannot stop reads.
@@ -65,6 +68,8 @@ pub(super) struct ReadOp {
     readable: ReplicaSet,
     /// Replicas that were asked, by index.
     asked: ReplicaSet,
+    /// What a replica has that answers "same"; see [`ReadOp::offer`].
+    pub(super) offered: Option<Option<Record>>,
     /// Set while the newest record is being written back: replicas it was sent to and that have not
     /// failed. From then on the newest record is settled, and later answers are ignored.
     repairing: Option<ReplicaSet>,
@@ -91,6 +96,12 @@ pub(super) struct ReadOp {
 }
 
 impl ReadOp {
+    /// Its key, and the record for its conditional reads: the newest at the time of the first.
+    pub(super) fn offer(&mut self) -> (&Bytes, Option<&Record>) {
+        let newest = || self.quorum.newest().cloned();
+        (&self.key, self.offered.get_or_insert_with(newest).as_ref())
+    }
+
     /// Its newest record was kept out. For how long that same one has been, nanoseconds.
     fn note_kept_out(&mut self, now: Now) -> u64 {
         let newest = self.quorum.newest().map(|record| record.version);
@@ -160,11 +171,11 @@ impl Core {
         };
         let shown_from = self.rings.rings().shown_after_write_back_from(self.epoch());
         let (asked_r, asked_w) = (options.read_quorum, options.write_quorum);
-        let quorum = self
+        let mut quorum = self
             .rings
             .read_quorum(&replicas, r, asked_r, asked_w, shown_from);
         let write_quorum = self.rings.stable_w(&replicas, asked_w);
-        let quorum = self.admit_quorum(&replicas, readable, quorum)?;
+        self.admit_quorum(&replicas, readable, &mut quorum)?;
         let op = ReadOp {
             tag,
             key: key.clone(),
@@ -173,6 +184,7 @@ impl Core {
             write_quorum,
             readable,
             asked: ReplicaSet::EMPTY,
+            offered: None,
             repairing: None,
             times_read: 1,
             outvoted_by: None,
@@ -209,8 +221,8 @@ impl Core {
         &self,
         replicas: &Replicas,
         readable: ReplicaSet,
-        mut quorum: ReadQuorum,
-    ) -> Result<ReadQuorum, RequestError> {
+        quorum: &mut ReadQuorum,
+    ) -> Result<(), RequestError> {
         for index in readable.iter() {
             if replicas
                 .node(index)
@@ -221,7 +233,7 @@ impl Core {
         }
         match quorum.hopeless() {
             Some(short) => Err(unavailable(short)),
-            None => Ok(quorum),
+            None => Ok(()),
         }
     }
 
@@ -242,19 +254,21 @@ impl Core {
             let unasked = op.quorum.outstanding().without(op.asked);
             let spare = unasked.intersection(op.readable);
             let among = if needed.is_empty() { spare } else { needed };
-            let replicas = op.replicas;
-            let Some(index) = self.preferred(&replicas, among) else {
+            let Some(index) = self.preferred(&op.replicas, among) else {
                 return false;
             };
+            let node = op.replicas.nodes()[index];
+            let is_conditional =
+                node != self.view.me && self.is_batched(id) && self.is_usable(node);
             let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
                 return false;
             };
             op.asked = op.asked.union(ReplicaSet::from_iter([index]));
-            let node = op.replicas.nodes()[index];
-            let request = ReplicaRequest::Get {
-                key: op.key.clone(),
-            };
-            let deadline_ns = op.deadline_ns;
+            if is_conditional {
+                self.conditional_reads.push((id, index));
+                return true;
+            }
+            let (request, deadline_ns) = (ReplicaRequest::get(op.key.clone()), op.deadline_ns);
             if self.ask(now, node, id, request, deadline_ns) {
                 return true;
             }
@@ -421,14 +435,14 @@ impl Core {
             return;
         };
         op.quorum = op.quorum.again();
-        op.repairing = None;
+        (op.repairing, op.offered) = (None, None);
         op.times_read = op.times_read.saturating_add(1);
         op.outvoted_by = None;
         op.is_tied = false;
         op.asked = ReplicaSet::from_iter([first]);
         let node = op.replicas.nodes()[first];
         let (key, deadline_ns) = (op.key.clone(), op.deadline_ns);
-        let request = ReplicaRequest::Get { key };
+        let request = ReplicaRequest::get(key);
         let before = id;
         let id = self.pending.insert(Pending::Read(op));
         self.traces.renumber(before, id);
@@ -506,9 +520,14 @@ impl Core {
                     return;
                 }
                 Quorum::Met if op.quorum.may_answer(op.write_quorum) => {
-                    let (started, newest) = (op.started, op.quorum.newest().cloned());
                     let is_stale = op.repairing.is_none() && !op.quorum.stale().is_empty();
-                    let result = self.show(started, now, newest.as_ref());
+                    let result = match op.quorum.newest() {
+                        Some(newest) if has_expiry(newest) => {
+                            let (started, newest) = (op.started, newest.clone());
+                            self.show(started, now, Some(&newest))
+                        }
+                        newest => Ok(visible(newest, now)),
+                    };
                     if is_stale && result.is_ok() {
                         // Enough replicas hold it: the repair of the rest goes on behind the reply.
                         self.begin_repair(now, id);
@@ -645,12 +664,13 @@ impl Core {
     }
 
     pub(super) fn end_read(&mut self, now: Now, id: u64, result: Result<Outcome, RequestError>) {
-        if let Some(Pending::Read(op)) = self.pending.remove(id) {
+        if let Some(Pending::Read(op)) = self.pending.get(id) {
             let at = (id, self.time.own_wall_us);
             self.traces
                 .note_answer(at, result.is_ok(), op.quorum.newest());
             self.traces.end(id);
             self.finish_kind(now, op.started.mono_ns, OpKind::Get, op.tag, result);
+            self.pending.discard(id);
         }
     }
 }

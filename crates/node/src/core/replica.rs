@@ -151,10 +151,10 @@ impl Core {
                 };
                 self.store.prepare(ticket, prepare);
             }
-            ReplicaRequest::Get { key } => {
+            ReplicaRequest::Get { key, known } => {
                 self.stats.replica_gets += 1;
                 self.keyspace.eviction.note_read(now, &key);
-                self.store.ask(ticket, ReadQuery::Get { key });
+                self.store.ask(ticket, ReadQuery::Get { key, known });
             }
             ReplicaRequest::Page {
                 partition,
@@ -195,8 +195,8 @@ impl Core {
         }
         let partition = match request {
             ReplicaRequest::Put { record, .. } => self.partition_of(&record.key),
-            ReplicaRequest::Get { key } if !is_key(key) => return Err(Status::Malformed),
-            ReplicaRequest::Get { key } => self.partition_of(key),
+            ReplicaRequest::Get { key, .. } if !is_key(key) => return Err(Status::Malformed),
+            ReplicaRequest::Get { key, .. } => self.partition_of(key),
             ReplicaRequest::Ballot { keys, .. } => {
                 let partition = self.partition_of(keys.first().ok_or(Status::Malformed)?);
                 let is_right = |key: &Bytes| is_key(key) && self.partition_of(key) == partition;
@@ -317,9 +317,8 @@ impl Core {
         let ledger = self.sync.ledger();
         let is_held =
             |ledger: &Arc<Ledger>| ledger.partition(partition).state == PartitionState::Held;
-        self.rings
-            .holds_in(RingUse::CURRENT, partition, self.view.me)
-            && !ledger.is_none_or(is_held)
+        !ledger.is_none_or(is_held)
+            && (self.rings).holds_in(RingUse::CURRENT, partition, self.view.me)
     }
 
     /// Takes what became of merges.
@@ -395,9 +394,9 @@ impl Core {
         if let ReadQuery::Pin(query) = query {
             return self.on_pin_read(now, (ticket, query.cut), answer);
         }
-        if self
-            .deferred_reads
-            .defer(&self.links, (ticket, query), answer.as_ref())
+        self.deferred_reads.on_answer(ticket);
+        if self.confirm(ticket, query, answer.as_ref())
+            || (self.deferred_reads).defer(&self.links, (ticket, query), answer.as_ref())
         {
             return;
         }

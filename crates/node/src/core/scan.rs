@@ -113,10 +113,10 @@ impl Core {
             let r = read_quorum.unwrap_or(config.read_quorum);
             r.min(config.replicas)
         };
-        let quorum = self
+        let mut quorum = self
             .rings
             .read_quorum(&replicas, r, read_quorum, None, None);
-        let quorum = self.admit_quorum(&replicas, replicas.of(reads), quorum)?;
+        self.admit_quorum(&replicas, replicas.of(reads), &mut quorum)?;
         let op = ScanOp {
             tag,
             partition,

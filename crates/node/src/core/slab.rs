@@ -47,6 +47,7 @@ impl<T, K: From<u64> + Into<u64>> Slab<T, K> {
     }
 
     /// Stores a value and returns its id, which is never 0.
+    #[inline(always)]
     pub fn insert(&mut self, value: T) -> K {
         self.len += 1;
         let index = self.free.pop().unwrap_or_else(|| {
@@ -85,18 +86,29 @@ impl<T, K: From<u64> + Into<u64>> Slab<T, K> {
 
     /// Removes a value. Its id does not match a later value in the same entry.
     pub fn remove(&mut self, id: K) -> Option<T> {
+        self.vacate(id)?.take()
+    }
+
+    /// As [`Slab::remove`], without copying the value out.
+    pub(crate) fn discard(&mut self, id: K) {
+        if let Some(value) = self.vacate(id) {
+            *value = None;
+        }
+    }
+
+    /// Frees the entry of an id. The caller has to empty it.
+    fn vacate(&mut self, id: K) -> Option<&mut Option<T>> {
         let id: u64 = id.into();
         let index = id as u32;
         let entry = self.entries.get_mut(index as usize)?;
-        if entry.generation != (id >> 32) as u32 {
+        if entry.generation != (id >> 32) as u32 || entry.value.is_none() {
             return None;
         }
-        let value = entry.value.take()?;
         // Generation zero is never used, so that zero is never the number of an operation.
         entry.generation = entry.generation.wrapping_add(1).max(1);
         self.free.push(index);
         self.len -= 1;
-        Some(value)
+        Some(&mut entry.value)
     }
 
     /// All entries, in index order.

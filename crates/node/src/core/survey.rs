@@ -150,7 +150,7 @@ impl Core {
         for node in asked {
             let is_sent = match survey {
                 Survey::Replicas { key } => {
-                    let request = ReplicaRequest::Get { key: key.clone() };
+                    let request = ReplicaRequest::get(key.clone());
                     self.ask(now, node, id, request, deadline_ns)
                 }
                 Survey::Members { known } => {

@@ -242,7 +242,12 @@ impl Core {
         let is_new = written.is_none() && options.stamp.is_none();
         let written = written.flatten();
         let stamped = admitted.and_then(|(replicas, quorum)| {
-            let stamp = self.stamp(now, &request, expires_at_ms)?;
+            // A write that repeats none and has no name needs no fingerprint of its content.
+            let stamp = match options.request_id.is_none() && options.stamp.is_none() {
+                true => (self.draw_stamp(now, Hlc(0))?).map(|drawn| (drawn, expires_at_ms)),
+                false => (self.stamp(now, &request, expires_at_ms)?)
+                    .map(|(stamp, expiry)| ((stamp.version, stamp.epoch), expiry)),
+            };
             Ok((replicas, quorum, stamp))
         });
         if let (Ok(_), Some(version)) = (&stamped, written) {
@@ -250,12 +255,12 @@ impl Core {
             return self.reply(now, caller, reply);
         }
         match stamped {
-            Ok((replicas, quorum, Some((stamp, expires_at_ms)))) => {
+            Ok((replicas, quorum, Some(((version, epoch), expires_at_ms)))) => {
                 let body = value.map_or(Body::Tombstone, |value| Body::Value(value.clone()));
                 let record = Record {
                     key: key.clone(),
-                    version: stamp.version,
-                    epoch: stamp.epoch,
+                    version,
+                    epoch,
                     expires_at_ms,
                     body,
                 };
@@ -860,21 +865,21 @@ impl Core {
     /// The last answer is in: whoever missed the write gets a hint, if anybody has it.
     fn end_write(&mut self, id: u64) {
         self.traces.end(id);
-        let Some(Pending::Write(op)) = self.pending.remove(id) else {
+        let Some(Pending::Write(op)) = self.pending.get(id) else {
             return;
         };
         if !op.is_with_vote {
             self.pending_bytes = self.pending_bytes.saturating_sub(op.record.encoded_len());
         }
         self.turns.ended(op.turn_bytes);
-        if op.is_with_vote || op.quorum.acked_count() == 0 && !op.may_be_applied {
-            return;
-        }
-        for index in op.quorum.unacked().without(op.outrun_by).iter() {
-            if let Some(node) = op.replicas.node(index) {
-                keep_hint(&mut self.store, &mut self.stats, node, &op.record);
+        if !op.is_with_vote && (op.quorum.acked_count() > 0 || op.may_be_applied) {
+            for index in op.quorum.unacked().without(op.outrun_by).iter() {
+                if let Some(node) = op.replicas.node(index) {
+                    keep_hint(&mut self.store, &mut self.stats, node, &op.record);
+                }
             }
         }
+        self.pending.discard(id);
     }
 
     /// Makes room by ending the oldest write that its client has heard of: a replica that takes its

@@ -255,7 +255,7 @@ mod tests {
 
     fn get(id: u64) -> Question {
         let key = Bytes::from(format!("key{id}"));
-        question(id, ReadQuery::Get { key })
+        question(id, ReadQuery::Get { key, known: None })
     }
 
     fn threads() -> (ReadThreads, Store) {

@@ -22,6 +22,8 @@ pub enum ReadQuery {
     Get {
         /// The key.
         key: Bytes,
+        /// The record that the asking node has already. Only the core looks at it.
+        known: Option<crate::wire::Fingerprint>,
     },
     /// The committed records of keys, for the sequencer of their database.
     Fetch {
@@ -133,7 +135,7 @@ pub fn read(
     pace: &dyn Pace,
 ) -> Result<ReadAnswer, StoreError> {
     match query {
-        ReadQuery::Get { key } => {
+        ReadQuery::Get { key, .. } => {
             let settled = settled_of(reader, key);
             let (is_pending, flushed) = needs_sequencer(reader, key);
             Ok(ReadAnswer::Record {

@@ -12,8 +12,8 @@
 //! form it also has on disk.
 //!
 //! Requests flow on the connection that the asking node dialled, replies come back on the same one.
-//! Every request carries its asker's number, echoed in the reply, the topology version it was
-//! routed by, and the time that is left for it.
+//! Every request carries an id, which the reply repeats, and the topology version it was routed by.
+//! Plain reads and writes share their frames ([`Batch`]).
 //!
 //! A message is a struct in `data`, `sync`, `paxos` or `sequencer` and a line in the table below;
 //! what it means to the core is said in `core::exchange`.
@@ -21,10 +21,12 @@
 //! **Invariant**: whatever bytes arrive, decoding gives messages or a [`WireError`], never a panic,
 //! and never allocates more than [`FRAME_BYTES_MAX`] for one frame.
 
+mod batch;
 mod cut;
 mod data;
 mod full_repair;
 mod paxos;
+mod script;
 mod sequencer;
 mod sync;
 mod trace;
@@ -37,6 +39,7 @@ use mds_types::limits::FRAME_BYTES_MAX;
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 
+pub use batch::{BATCHED_RECORD_BYTES_MAX, Batch, BatchWriter, Entry, Fingerprint};
 pub use cut::{CutReply, CutRequest, CutStep, PinnedAcceptor};
 pub use data::{
     Changes, Describe, Description, Get, GetReply, Listeners, News, Pause, Ping, Pong, Publish,
@@ -48,6 +51,7 @@ pub use paxos::{
     PlainWrite, Promise, PromisedKey, Provisional, ProvisionalAck, Seen,
 };
 pub(crate) use paxos::{decode_reply, encode_reply};
+pub use script::{ScriptPlace, ScriptText};
 pub use sequencer::{
     Answers, CommandKind, Commands, FindSequencer, LargeTransfer, LoggedSession, LoggedSessions,
     Part, SequenceReply, SequenceRequest, SequencedCommand, SequencerStatus, Step,
@@ -80,6 +84,9 @@ pub enum WireError {
     /// The body does not decode.
     #[error("cannot decode a frame of kind {0}")]
     Body(u8),
+    /// A script's number that was not announced, or is out of order.
+    #[error("script number {0} is not known on this connection")]
+    Script(u32),
 }
 
 macro_rules! messages {
@@ -164,6 +171,8 @@ messages! {
     34 => News,
     35 => ProvisionalAck,
     36 => Changes,
+    37 => Batch,
+    38 => ScriptText,
     40 => RepairReports,
     41 => Versions,
     42 => VersionsReply,
@@ -204,11 +213,14 @@ pub fn encode(message: &Message, out: &mut BytesMut) {
     let start = out.len();
     out.put_bytes(0, FRAME_HEADER_BYTES);
     message.put(out);
-    let length = out.len() - start - FRAME_HEADER_BYTES;
-    let length = length as u32;
-    let checksum = xxh3_64(&out[start + FRAME_HEADER_BYTES..]) as u32;
-    out[start..start + 4].copy_from_slice(&length.to_le_bytes());
-    out[start + 4..start + 8].copy_from_slice(&checksum.to_le_bytes());
+    seal_frame(&mut out[start..]);
+}
+
+/// Fills in the header of a frame.
+fn seal_frame(frame: &mut [u8]) {
+    let (mut header, payload) = frame.split_at_mut(FRAME_HEADER_BYTES);
+    header.put_u32_le(payload.len() as u32);
+    header.put_u32_le(xxh3_64(payload) as u32);
 }
 
 /// Takes the next whole frame's payload off the front of `input`; `None` until all of it is there.

@@ -291,6 +291,9 @@ pub struct Forward {
     /// The accept phase has to wait for a [`ProvisionalAck`].
     #[prost(bool, tag = "16")]
     pub acks_provisional: bool,
+    /// The words that are script texts, and travel by number.
+    #[prost(message, repeated, tag = "17")]
+    pub scripts: Vec<super::ScriptPlace>,
 }
 
 /// A provisional reply: the reply to a [`Forward`] if the result that is about to be proposed is

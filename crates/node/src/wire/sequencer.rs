@@ -95,6 +95,9 @@ pub struct SequencedCommand {
     /// It is a client's command that only reads.
     #[prost(bool, tag = "9")]
     pub is_read_command: bool,
+    /// The words that are script texts, and travel by number.
+    #[prost(message, repeated, tag = "10")]
+    pub scripts: Vec<super::ScriptPlace>,
 }
 
 /// Commands for a sequencer, to be run in this order.

@@ -431,6 +431,7 @@ fn one_of_each() -> Vec<Message> {
             }),
             wants_provisional: true,
             acks_provisional: false,
+            scripts: Vec::new(),
         }),
         Message::Provisional(Provisional {
             id: 1,
@@ -572,6 +573,7 @@ fn one_of_each_of_sequencer() -> Vec<Message> {
                 write_quorum: 7,
                 is_pipelined: true,
                 is_read_command: true,
+                scripts: Vec::new(),
             }],
         }),
         Message::Answers(Answers {
@@ -645,6 +647,31 @@ fn one_of_each_of_cuts() -> Vec<Message> {
     ]
 }
 
+fn one_of_each_of_batches() -> Vec<Message> {
+    let scripts = vec![ScriptPlace { word: 1, number: 2 }];
+    vec![
+        Message::Batch(Batch {
+            topology: 1,
+            entries: "e".into(),
+        }),
+        Message::ScriptText(ScriptText {
+            number: 1,
+            text: "t".into(),
+        }),
+        Message::Forward(Forward {
+            scripts: scripts.clone(),
+            ..Forward::default()
+        }),
+        Message::Commands(Commands {
+            commands: vec![SequencedCommand {
+                scripts,
+                ..SequencedCommand::default()
+            }],
+            ..Commands::default()
+        }),
+    ]
+}
+
 #[test]
 fn an_answer_to_a_client_survives_the_way_and_garbage_is_refused() {
     let text = || Bytes::from_static(b"text");
@@ -679,7 +706,8 @@ fn an_answer_to_a_client_survives_the_way_and_garbage_is_refused() {
 #[test]
 fn every_message_keeps_its_bytes() {
     let messages = one_of_each().into_iter().chain(one_of_each_of_sequencer());
-    let payloads = messages.chain(one_of_each_of_cuts()).map(|message| {
+    let messages = messages.chain(one_of_each_of_cuts());
+    let payloads = messages.chain(one_of_each_of_batches()).map(|message| {
         let mut stream = BytesMut::new();
         encode(&message, &mut stream);
         assert_eq!(stream.len(), encoded_len(&message));
@@ -691,7 +719,7 @@ fn every_message_keeps_its_bytes() {
 }
 
 /// Kind and body of each message in [`one_of_each`] and the functions after it.
-const PAYLOADS: [&str; 49] = [
+const PAYLOADS: [&str; 53] = [
     "0108011002180320022a0172",
     "02080110011802",
     "0308011002180322016b",
@@ -745,4 +773,8 @@ const PAYLOADS: [&str; 49] = [
     "390801",
     "4608011002180320042a0105300638074201614a016b",
     "4708011002180320012a010530013a0808011201611a016c4201724a01655006",
+    "25090100000000000000120165",
+    "260801120174",
+    "188a010408011002",
+    "343a06520408011002",
 ];

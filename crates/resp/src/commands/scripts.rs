@@ -11,9 +11,8 @@ use crate::answer::Answer;
 use crate::jobs::{Asking, Job, Walk, WalkKind};
 
 /// The text of the script whose hash is given.
-fn known(call: &mut Call<'_>) -> Result<Bytes, std::borrow::Cow<'static, str>> {
-    let hash = hash_of(call.arg(1));
-    let text = call.shared.scripts.find(&hash);
+fn known(call: &mut Call<'_>, hash: &str) -> Result<Bytes, std::borrow::Cow<'static, str>> {
+    let text = call.shared.scripts.find(hash);
     text.ok_or("NOSCRIPT No matching script. Please use EVAL.".into())
 }
 
@@ -26,10 +25,10 @@ pub(super) fn script_of(
     call: &mut Call<'_>,
     spec: &Spec,
 ) -> Result<Script, std::borrow::Cow<'static, str>> {
-    let is_by_name = spec.handler == Handler::EvalSha;
-    let text = match is_by_name {
-        true => known(call)?,
-        false => call.command.share(1),
+    let hash = (spec.handler == Handler::EvalSha).then(|| hash_of(call.arg(1)));
+    let text = match &hash {
+        Some(hash) => known(call, hash)?,
+        None => call.command.share(1),
     };
     let count = call.integer(2)?;
     let given = call.len() - 3;
@@ -41,9 +40,11 @@ pub(super) fn script_of(
     let (keys, arguments) = words[3..].split_at(count);
     keyed::check_slots(call, keys)?;
     let script = Script::new(text.clone(), keys.into(), arguments.into())?;
-    if !is_by_name {
-        call.shared.scripts.add(&text);
-    }
+    let hash = hash.unwrap_or_else(|| call.shared.scripts.add(&text));
+    let script = match call.shared.scripts.needs(&hash) {
+        Some(needs) => script.with_needs(needs),
+        None => script,
+    };
     let script = match &call.conn.script_user() {
         Some(user) => script.given_by(user),
         None => script,

@@ -143,7 +143,7 @@ impl MapStore {
             return None;
         }
         match query {
-            ReadQuery::Get { key } => {
+            ReadQuery::Get { key, .. } => {
                 let record = self.records.get(key).cloned();
                 Some(ReadAnswer::Record {
                     is_pending: false,

@@ -5,7 +5,9 @@
 
 use bytes::{Buf, Bytes};
 use mds_node::sync_io::RootOf;
-use mds_node::wire::{Accept, Ballot, Get, Message, Put, Roots, RootsReply, Verdict, decode};
+use mds_node::wire::{
+    Accept, Ballot, Batch, Entry, Get, Message, Put, Roots, RootsReply, Verdict, decode,
+};
 use mds_types::{Epoch, NodeId, PartitionId, TopologyVersion};
 
 use crate::env::Env;
@@ -38,7 +40,9 @@ impl Heard {
             };
             input = &input[FRAME_HEADER_BYTES + bytes..];
             let is_of_interest = match frame.first() {
-                Some(&(Put::KIND | Accept::KIND | Get::KIND | Ballot::KIND)) => has_old_rings,
+                Some(&(Put::KIND | Accept::KIND | Get::KIND | Ballot::KIND | Batch::KIND)) => {
+                    has_old_rings
+                }
                 Some(&(Roots::KIND | RootsReply::KIND)) => true,
                 _ => false,
             };
@@ -57,6 +61,16 @@ impl Heard {
                 self.gets.push(TopologyVersion(ask.topology));
             }
             Ok(Some(Message::Get(get))) => self.gets.push(TopologyVersion(get.topology)),
+            Ok(Some(Message::Batch(batch))) => {
+                let version = TopologyVersion(batch.topology);
+                for (_, entry) in batch.into_entries().flatten() {
+                    match entry {
+                        Entry::Write(_) => self.puts.push(version),
+                        Entry::Read(..) => self.gets.push(version),
+                        Entry::Written | Entry::Same { .. } => {}
+                    }
+                }
+            }
             Ok(Some(Message::Roots(roots))) => self.questions.push(roots),
             Ok(Some(Message::RootsReply(reply))) => self.answers.push(reply),
             _ => {}

@@ -48,7 +48,7 @@ impl Driver for Outputs<'_> {
                 continue;
             }
             let answer = self.reader.and_then(|it| read(it, &query, &Unpaced).ok());
-            if let ReadQuery::Get { key } = &query {
+            if let ReadQuery::Get { key, .. } = &query {
                 let node = self.name.0;
                 let look = |tape: &mut Tape| tape.reads_here(node, &ticket, key, answer.as_ref());
                 self.env.note(look);

@@ -1,7 +1,7 @@
 //! What nodes say to each other on data connections, in words for people.
 
 use bytes::BytesMut;
-use mds_node::wire::{Message, RootReply, Status, Verdict, decode, next_frame};
+use mds_node::wire::{Entry, Message, RootReply, Status, Verdict, decode, next_frame};
 
 use crate::env::Env;
 
@@ -43,6 +43,16 @@ pub(super) fn say_messages(from: usize, to: usize, input: &BytesMut, env: &mut E
                 let (records, keys) = (1 + store.others.len(), store.keys.len().max(1));
                 format!("accept {}: {records} records of {keys} keys", store.id)
             }
+            Ok(Some(Message::Batch(batch))) => {
+                let entries = batch.into_entries().flatten().map(|(id, it)| match it {
+                    Entry::Write(record) => format!("put {id} ({} bytes)", record.encoded_len()),
+                    Entry::Written => format!("put {id}: {}", status(Status::Ok as i32)),
+                    Entry::Read(key, _) => format!("get {id} of {}", key.escape_ascii()),
+                    Entry::Same { .. } => format!("get {id}: the same record"),
+                });
+                entries.collect::<Vec<_>>().join("; ")
+            }
+            Ok(Some(Message::ScriptText(script))) => format!("text of script {}", script.number),
             // Health, not data.
             Ok(Some(Message::Ping(_) | Message::Pong(_))) => continue,
             Ok(Some(other)) => sync_words(&other),

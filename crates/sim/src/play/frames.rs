@@ -6,7 +6,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Bytes, BytesMut};
-use mds_node::wire::{Message, Purpose, RootItem, RootsReply, Status, Verdict, decode, next_frame};
+use mds_node::wire::{
+    Entry, Get, GetReply, Message, Purpose, Put, PutReply, RootItem, RootsReply, Status, Verdict,
+    decode, next_frame,
+};
 use mds_types::{Epoch, Hlc, NodeId, PartitionId, Record, Version};
 
 use super::event::{Layer, Sent, What};
@@ -79,7 +82,10 @@ impl Tape {
             let Ok(Some(message)) = decode(frame) else {
                 continue;
             };
-            if let Some((sent, meaning)) = self.say(place.0, ends, message, takes_ns) {
+            for message in self.unbatch(ends.1, message) {
+                let Some((sent, meaning)) = self.say(place.0, ends, message, takes_ns) else {
+                    continue;
+                };
                 let frame = Frame {
                     end,
                     sent,
@@ -91,6 +97,40 @@ impl Tape {
             }
         }
         self.streams.streams.entry(place).or_default().rest = rest;
+    }
+
+    /// The entries of a batch in their long form, or else the message itself.
+    fn unbatch(&self, to: usize, message: Message) -> Vec<Message> {
+        let Message::Batch(batch) = message else {
+            return vec![message];
+        };
+        let encode = |record: &Record| {
+            let mut bytes = BytesMut::new();
+            record.encode(&mut bytes);
+            bytes.freeze()
+        };
+        let long_form = |(id, entry)| match entry {
+            Entry::Write(record) => Message::Put(Put {
+                id,
+                record: encode(&record),
+                ..Put::default()
+            }),
+            Entry::Written => Message::PutReply(PutReply {
+                id,
+                ..PutReply::default()
+            }),
+            Entry::Read(key, _) => Message::Get(Get {
+                id,
+                key: key.into_owned(),
+                ..Get::default()
+            }),
+            Entry::Same { .. } => Message::GetReply(GetReply {
+                id,
+                record: self.requests.own_record((to, id)).map(encode),
+                ..GetReply::default()
+            }),
+        };
+        batch.into_entries().flatten().map(long_form).collect()
     }
 
     /// So many bytes did not get through. They will be sent again.

@@ -83,6 +83,14 @@ impl Requests {
         self.by_op.get(&op).map(|index| *index as u64 + 1)
     }
 
+    /// The record that the coordinator of a read has found on its own replica.
+    pub(super) fn own_record(&self, op: Op) -> Option<&Record> {
+        self.asks[*self.by_op.get(&op)?]
+            .answers
+            .get(&op.0)?
+            .as_ref()
+    }
+
     /// What an acknowledgement for an operation is called.
     pub(super) fn word_of_ack(&self, op: Op) -> &'static str {
         let phase = self.by_op.get(&op).map(|index| self.asks[*index].phase);

@@ -17,20 +17,23 @@
 //! (its asker times out).
 
 mod bulk;
+mod scripts;
 
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-use mds_types::NodeId;
+use mds_types::{NodeId, TopologyVersion};
 
 pub(super) use self::bulk::LONG_BYTES;
 use self::bulk::{BulkQueue, STEP_BYTES};
+use self::scripts::{ReceivedScripts, SentScripts};
 use super::pulse::TICK_NS;
 use super::turns::LAG_WINDOWS;
 use crate::api::Now;
 use crate::memory::Budget;
 use crate::wire::{
-    self, GetReply, LargeTransfer, Message, Part, Ping, Promise, ScanReply, Status, WireError,
+    self, BatchWriter, Entry, GetReply, LargeTransfer, Message, Part, Ping, Promise, ScanReply,
+    Status, WireError,
 };
 
 /// Names one connection for as long as it lives; never reused.
@@ -87,7 +90,10 @@ struct Link {
     peer: NodeId,
     direction: Direction,
     out: BytesMut,
+    batch: BatchWriter,
     bulk: BulkQueue,
+    sent_scripts: SentScripts,
+    received_scripts: ReceivedScripts,
     is_dirty: bool,
     /// Requests went out since the last ping.
     is_busy: bool,
@@ -117,6 +123,22 @@ impl Link {
         match self.bulk.takes(message, bytes) {
             true => self.bulk.bytes() >= limits.1,
             false => self.out.len() >= limits.0,
+        }
+    }
+
+    /// The unwritten bytes, as whole frames.
+    fn output(&mut self) -> &mut BytesMut {
+        self.batch.close(&mut self.out);
+        &mut self.out
+    }
+
+    /// Lets `write` append to the output, and has that written at the end of the turn.
+    fn extend(&mut self, dirty: &mut Vec<LinkId>, id: LinkId, write: impl FnOnce(&mut Link)) {
+        let before = self.out.len();
+        write(self);
+        self.appended += (self.out.len() - before) as u64;
+        if self.out.len() > before && !std::mem::replace(&mut self.is_dirty, true) {
+            dirty.push(id);
         }
     }
 
@@ -169,7 +191,10 @@ impl Links {
             peer,
             direction,
             out: BytesMut::new(),
+            batch: BatchWriter::default(),
             bulk: BulkQueue::default(),
+            sent_scripts: SentScripts::default(),
+            received_scripts: ReceivedScripts::default(),
             is_dirty: false,
             // A new peer is asked how it is.
             is_busy: direction == Direction::Dialled,
@@ -261,6 +286,74 @@ impl Links {
     /// Puts a request on the link we dialled.
     pub(crate) fn send(&mut self, peer: NodeId, message: &Message) -> Result<(), SendRefusal> {
         self.hand(peer, message, true)
+    }
+
+    /// As [`Links::send`], for a message that may have script places.
+    pub(crate) fn send_commands(
+        &mut self,
+        peer: NodeId,
+        mut message: Message,
+    ) -> Result<(), SendRefusal> {
+        let id = *self.dialled.get(&peer).ok_or(SendRefusal::Down)?;
+        let link = self.links.get_mut(&id).ok_or(SendRefusal::Down)?;
+        // Only a link with room starts anew, so a full one gets a bounded amount of texts.
+        let is_drained = link.bulk.bytes() == 0 && link.out.len() < self.limits.0;
+        for text in link.sent_scripts.shorten(&mut message, is_drained) {
+            Self::append(&mut self.dirty, id, link, &Message::ScriptText(text));
+        }
+        self.send(peer, &message)
+    }
+
+    /// Puts a request into the batch of the link that we dialled.
+    pub(crate) fn send_entry(
+        &mut self,
+        peer: NodeId,
+        topology: TopologyVersion,
+        request: u64,
+        entry: &Entry<'_>,
+    ) -> Result<(), SendRefusal> {
+        let id = *self.dialled.get(&peer).ok_or(SendRefusal::Down)?;
+        let link = self.links.get_mut(&id).filter(|link| !link.is_unresponsive);
+        let link = link.ok_or(SendRefusal::Down)?;
+        if link.out.len() >= self.limits.0 {
+            return Err(SendRefusal::Backlogged);
+        }
+        link.is_busy = true;
+        link.extend(&mut self.dirty, id, |it| {
+            it.batch.push(&mut it.out, topology, request, entry);
+        });
+        Ok(())
+    }
+
+    /// Puts a reply into the batch of the link that its request came by. It is short, so it has the
+    /// room of a refusal in [`Links::reply`].
+    pub(crate) fn reply_entry(&mut self, id: LinkId, request: u64, entry: &Entry<'_>) {
+        match self.links.get_mut(&id) {
+            Some(link) if link.out.len() < self.limits.0 + LINK_BACKLOG_BYTES_MAX => {
+                link.extend(&mut self.dirty, id, |it| {
+                    (it.batch).push(&mut it.out, TopologyVersion(0), request, entry);
+                });
+            }
+            _ => self.replies_dropped += 1,
+        }
+    }
+
+    /// Keeps a script text that has arrived, or puts texts back into a message that names them.
+    ///
+    /// # Errors
+    /// If the peer has not numbered its texts as it should.
+    pub(crate) fn receive_scripts(
+        &mut self,
+        id: LinkId,
+        message: &mut Message,
+    ) -> Result<(), WireError> {
+        let Some(link) = self.links.get_mut(&id) else {
+            return Ok(());
+        };
+        match message {
+            Message::ScriptText(text) => link.received_scripts.insert(text),
+            message => link.received_scripts.restore(message),
+        }
     }
 
     /// Says something to a peer that needs no answer, if it takes it now.
@@ -425,13 +518,7 @@ impl Links {
     }
 
     fn append(dirty: &mut Vec<LinkId>, id: LinkId, link: &mut Link, message: &Message) {
-        let before = link.out.len();
-        wire::encode(message, &mut link.out);
-        link.appended += (link.out.len() - before) as u64;
-        if !link.is_dirty {
-            link.is_dirty = true;
-            dirty.push(id);
-        }
+        link.extend(dirty, id, |it| wire::encode(message, it.output()));
     }
 
     /// Takes note that a peer sent something on a link.
@@ -517,19 +604,17 @@ impl Links {
     pub(crate) fn write_dirty(&mut self, mut write: impl FnMut(LinkId, &mut BytesMut)) {
         if std::mem::take(&mut self.has_bulk) {
             for (id, link) in &mut self.links {
-                let before = link.out.len();
-                link.bulk.feed(&mut link.out);
-                link.appended += (link.out.len() - before) as u64;
-                if link.out.len() > before && !std::mem::replace(&mut link.is_dirty, true) {
-                    self.dirty.push(*id);
-                }
+                link.extend(&mut self.dirty, *id, |it| {
+                    it.batch.close(&mut it.out);
+                    it.bulk.feed(&mut it.out);
+                });
                 self.has_bulk |= link.bulk.bytes() > 0;
             }
         }
         for id in self.dirty.drain(..) {
             if let Some(link) = self.links.get_mut(&id) {
                 link.is_dirty = false;
-                write(id, &mut link.out);
+                write(id, link.output());
             }
         }
     }
@@ -545,7 +630,7 @@ impl Links {
 
     /// The bytes still to be written; the shell takes from the front what its socket takes.
     pub(crate) fn output(&mut self, id: LinkId) -> Option<&mut BytesMut> {
-        self.links.get_mut(&id).map(|link| &mut link.out)
+        self.links.get_mut(&id).map(Link::output)
     }
 }
 

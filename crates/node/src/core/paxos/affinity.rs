@@ -5,6 +5,9 @@
 //! tells that replica to run the rounds itself, on the fast path, until another node writes the
 //! key. This is no lease: any node may still propose, and only speed depends on it.
 //!
+//! A replica also proposes a plain command itself if it has seen no recent round of another node on
+//! the key. The distinguished proposer would have no fast path and no batch to offer for that key.
+//!
 //! **Invariants**
 //!
 //! 1. Blocked clients wait at the distinguished proposer. A command that may unblock them runs
@@ -14,12 +17,12 @@
 //! 3. A key that is used together with others, or that a client is blocked on, is not handed over.
 //!    Two nodes would propose for it and preempt each other.
 
-use std::collections::HashSet;
-
 use bytes::Bytes;
+use foldhash::HashSet;
 use mds_types::{FeatureLevel, NodeId};
 
 use super::evaluate::{Program, is_page};
+use super::recent_keys::RecentKeys;
 use super::round::Round;
 use super::submission::Queued;
 use super::{Caller, Context, LossyCache, Proposer};
@@ -44,6 +47,8 @@ pub(super) struct Affinity {
     received: HashSet<Bytes>,
     /// Keys that this node does not hand over.
     pinned: LossyCache<()>,
+    /// Keys that this node's acceptor has seen in rounds of other nodes, or with other keys.
+    pub(super) shared: RecentKeys,
 }
 
 impl Affinity {
@@ -106,6 +111,15 @@ impl Proposer {
         self.affinity.received.insert(Bytes::copy_from_slice(key));
     }
 
+    /// Whether this is a plain command on a key that no other node is known to propose for.
+    fn is_cold(&self, cx: &Context<'_>, key: &[u8], program: &Program) -> bool {
+        cx.view.level >= FeatureLevel::BATCHED_REQUESTS
+            && program.spec().is_some()
+            && !program.finds_keys()
+            && !self.affinity.shared.may_contain(key)
+            && !cx.disks.is_scarce(cx.view.me)
+    }
+
     /// Whether a command runs on this node, even if that is not the distinguished proposer.
     pub(super) fn has_affinity(
         &mut self,
@@ -119,7 +133,8 @@ impl Proposer {
         };
         let is_here = self.affinity.received.remove(key)
             || self.recent.allows_fast_path(key)
-            || self.queue.holds(key);
+            || self.queue.holds(key)
+            || self.is_cold(cx, key, program);
         if !is_here || self.contention.is_contended(cx.now, key) || !cx.is_serving {
             return false;
         }

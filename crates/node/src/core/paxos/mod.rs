@@ -37,6 +37,7 @@ mod prepare;
 mod proposer;
 mod provisional;
 mod queue;
+mod recent_keys;
 mod recover;
 mod round;
 mod routing;

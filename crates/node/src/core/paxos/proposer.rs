@@ -174,12 +174,16 @@ impl Proposer {
     ) {
         self.cleanup.note_round(now, keys);
         self.contention.note_prepare(now, keys, ballot);
+        if ballot.node != me || keys.len() > 1 {
+            keys.iter().for_each(|key| self.affinity.shared.insert(key));
+        }
         self.note_keys_used_together(now, keys, ballot.node == me);
     }
 
     /// An accept of another proposer has arrived with this record.
     pub(in crate::core) fn observe_foreign_accept(&mut self, record: &Record) {
         self.recent.forget(&record.key);
+        self.affinity.shared.insert(&record.key);
         self.cleanup.note_overwritten(&record.key);
     }
 

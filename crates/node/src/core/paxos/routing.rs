@@ -39,7 +39,8 @@ use crate::core::links::Links;
 use crate::core::write::unavailable;
 use crate::core::{LinkId, Replicas};
 use crate::wire::{
-    Forward, ForwardReply, Message, PlainWrite, Seen, Status, decode_reply, encode_reply,
+    Forward, ForwardReply, Message, PlainWrite, ScriptPlace, Seen, Status, decode_reply,
+    encode_reply,
 };
 
 /// The largest command: it has to fit into one frame when it is forwarded.
@@ -166,10 +167,17 @@ impl Proposer {
             message.is_forced = it.is_forced;
             message.acks_provisional = it.provisional.are_acked;
             message.clock = cx.clock.last().0;
+            if let Operation::Run(program) = &it.submission.operation {
+                message.scripts = ScriptPlace::of(program, cx.view.level);
+            }
             let due_ns = it.submission.deadline_ns;
             let id = self.table.insert(Entry::Forwarded(Box::new(it)), due_ns);
             message.id = id;
-            if cx.links.send(node, &Message::Forward(message)).is_ok() {
+            if cx
+                .links
+                .send_commands(node, Message::Forward(message))
+                .is_ok()
+            {
                 return;
             }
             match self.take_forwarded(cx, id, None) {

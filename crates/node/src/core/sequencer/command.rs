@@ -4,13 +4,13 @@ use bytes::Bytes;
 use mds_commands::Reply;
 use mds_commands::database::database_of;
 use mds_exec::{Maintenance, Program};
-use mds_types::{Record, Version};
+use mds_types::{FeatureLevel, Record, Version};
 
 use crate::api::{Now, RequestError, Stamp, Tag};
 use crate::core::exchange::encode;
 use crate::core::paxos::{Caller, completion_of, forward_reply};
 use crate::core::replica::is_key;
-use crate::wire::{CommandKind, ForwardReply, PlainWrite, SequencedCommand};
+use crate::wire::{CommandKind, ForwardReply, PlainWrite, ScriptPlace, SequencedCommand};
 
 /// The largest command, as [`Command::bytes`] counts.
 pub(super) const COMMAND_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -114,7 +114,7 @@ impl Command {
         }
     }
 
-    pub(super) fn to_wire(&self, number: u64) -> SequencedCommand {
+    pub(super) fn to_wire(&self, number: u64, level: FeatureLevel) -> SequencedCommand {
         let mut message = SequencedCommand {
             number,
             keys: self.keys.clone(),
@@ -143,6 +143,7 @@ impl Command {
             }
             Action::Run(program) => {
                 message.words = program.words().to_vec();
+                message.scripts = ScriptPlace::of(program, level);
                 match program.maintenance() {
                     Some(_) => CommandKind::Maintenance,
                     None => CommandKind::Program,

@@ -218,7 +218,7 @@ impl Scope<'_> {
             ToSequencer::Commands(sent) => {
                 let commands = sent.commands.iter();
                 let encode = |(number, it): &(u64, Result<Arc<Command>, _>)| {
-                    Some(it.as_ref().ok()?.to_wire(*number))
+                    Some(it.as_ref().ok()?.to_wire(*number, self.view.level))
                 };
                 Message::Commands(wire::Commands {
                     database,
@@ -231,7 +231,7 @@ impl Scope<'_> {
                 })
             }
         };
-        self.links.send(to, &message).is_ok()
+        self.links.send_commands(to, message).is_ok()
     }
 
     pub(super) fn tell_forwarder(&mut self, to: ReplyTo, attempt: u64, message: ToForwarder) {

@@ -283,3 +283,11 @@ fn a_command_that_was_taken_back_is_not_done_twice() {
             .count()
     });
 }
+
+#[test]
+fn a_replica_confirms_only_the_record_that_it_has() {
+    assert_noticed(Mutation::AnyRecordConfirmed, || {
+        let mut trio = super::batched::with_stale_first_node("old", "new");
+        usize::from(trio.get(1, "k") != Ok(Some("new".to_owned())))
+    });
+}

@@ -51,6 +51,8 @@ pub(in super::super) struct Trio {
     pub(in super::super) answers: BTreeMap<u64, Result<Outcome, RequestError>>,
     /// Messages for the clients of each node: channel and text.
     pub(in super::super) heard: BTreeMap<NodeId, Vec<String>>,
+    /// While there is this buffer, it gets a copy of all bytes that arrive.
+    pub(in super::super) carried: Option<BytesMut>,
 }
 
 pub(in super::super) fn id(number: u64) -> NodeId {
@@ -196,6 +198,7 @@ impl Trio {
             next_tag: 0,
             answers: BTreeMap::new(),
             heard: BTreeMap::new(),
+            carried: None,
         };
         for node in (1..=3).map(id) {
             let disk = FaultyDisk::new(node.0);
@@ -373,6 +376,9 @@ impl Trio {
                 let mut bytes = output.split();
                 let is_lost = source == from && self.lost.contains(&(from, to));
                 if !bytes.is_empty() && !is_lost {
+                    if let Some(carried) = &mut self.carried {
+                        carried.extend_from_slice(&bytes);
+                    }
                     let now = self.now_at(target);
                     let core = &mut self.nodes.get_mut(&target).unwrap().core;
                     core.on_link_bytes(now, into, &mut bytes).unwrap();

@@ -459,9 +459,9 @@ fn a_vote_on_several_keys_is_no_reason_to_refuse_a_read() {
 }
 
 /// The nodes that hold a key, in ring order: the first one holds its votes.
-pub(in super::super) fn replicas(trio: &mut Trio, key: &str) -> [u64; 3] {
+pub(in super::super) fn replicas(trio: &mut Trio, key: impl AsRef<[u8]>) -> [u64; 3] {
     let core = &trio.node(1).core;
-    let replicas = core.rings.write_replicas(core.partition_of(key.as_bytes()));
+    let replicas = core.rings.write_replicas(core.partition_of(key.as_ref()));
     [0, 1, 2].map(|index| replicas.nodes()[index].0)
 }
 

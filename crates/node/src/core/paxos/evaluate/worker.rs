@@ -124,7 +124,7 @@ impl Round {
         for key in pages.into_iter().take(PAGES_AT_ONCE_MAX) {
             self.pages_read.insert(key.clone());
             self.awaited += 1;
-            let request = ReplicaRequest::Get { key };
+            let request = ReplicaRequest::get(key);
             cx.local_requests.push_back((self.id, request));
         }
     }

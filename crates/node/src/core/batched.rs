@@ -1,0 +1,130 @@
+//! Plain reads and writes that travel in [batches](crate::wire::Batch), and conditional reads.
+//!
+//! The coordinator of a read asks its own replica first, and the other replicas at the end of the
+//! turn. It sends them the fingerprint of the record that it has found by then. A replica that has
+//! the same record says so, without the value. Any other replica sends its record, so a
+//! disagreement costs no further round trip.
+//!
+//! **Invariant**: the answer "same" counts exactly as if the replica had sent that record.
+
+use std::borrow::Cow;
+
+use mds_types::{FeatureLevel, NodeId, TopologyVersion, planted};
+
+use super::exchange::{Reading, ReplicaReply, ReplicaRequest};
+use super::{Core, Direction, LinkId, Pending};
+use crate::api::Now;
+use crate::store_io::{ReadAnswer, ReadQuery, ReplyTo, Ticket};
+use crate::wire::{Batch, Entry, Fingerprint, Purpose, Status, WireError};
+
+impl Core {
+    /// Whether the messages of an operation go into batches. A traced one needs their long form.
+    pub(super) fn is_batched(&self, id: u64) -> bool {
+        self.view.level >= FeatureLevel::BATCHED_REQUESTS && !self.traces.has(id)
+    }
+
+    /// Sends the reads that have waited for this node's own replica.
+    pub(super) fn send_conditional_reads(&mut self, now: Now) {
+        let mut waiting = std::mem::take(&mut self.conditional_reads);
+        for (id, index) in waiting.drain(..) {
+            let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
+                continue;
+            };
+            let node = op.replicas.nodes()[index];
+            let (key, record) = op.offer();
+            let entry = Entry::Read(Cow::Borrowed(key), Fingerprint::of(record));
+            let sent = self
+                .links
+                .send_entry(node, self.rings.version(), id, &entry);
+            if sent.is_err() {
+                self.on_read_failed(now, id, index);
+            }
+        }
+        if self.conditional_reads.is_empty() {
+            self.conditional_reads = waiting;
+        }
+    }
+
+    /// Answers a conditional read with "same" if that is right. Returns whether it has.
+    pub(super) fn confirm(
+        &mut self,
+        ticket: Ticket,
+        query: &ReadQuery,
+        answer: Option<&ReadAnswer>,
+    ) -> bool {
+        let (
+            ReplyTo::Link(link),
+            ReadQuery::Get {
+                known: Some(known), ..
+            },
+            Some(&ReadAnswer::Record {
+                ref record,
+                settled,
+                is_tied: false,
+                is_pending: false,
+                flushed,
+            }),
+        ) = (ticket.reply_to, query, answer)
+        else {
+            return false;
+        };
+        if !known.matches(record.as_ref()) && !planted!(AnyRecordConfirmed) {
+            return false;
+        }
+        if let Some(record) = record {
+            self.time.note_stored(record.version.hlc);
+        }
+        let same = Entry::Same { settled, flushed };
+        self.links.reply_entry(link, ticket.id, &same);
+        true
+    }
+
+    /// Takes a peer's batch. An entry that belongs on a link of the other direction is ignored.
+    pub(super) fn on_batch(
+        &mut self,
+        now: Now,
+        link: LinkId,
+        batch: Batch,
+    ) -> Result<(), WireError> {
+        let Some((peer, direction)) = self.links.peer(link) else {
+            return Ok(());
+        };
+        let (reply_to, version) = (ReplyTo::Link(link), TopologyVersion(batch.topology));
+        for entry in batch.into_entries() {
+            let (id, entry) = entry?;
+            match (direction, entry) {
+                (Direction::Accepted, Entry::Write(record)) => {
+                    let (record, purpose) = (record.into_owned(), Purpose::Write);
+                    let request = ReplicaRequest::Put { record, purpose };
+                    self.serve(now, reply_to, id, version, request);
+                }
+                (Direction::Accepted, Entry::Read(key, known)) => {
+                    let (key, known) = (key.into_owned(), Some(known));
+                    let request = ReplicaRequest::Get { key, known };
+                    self.serve(now, reply_to, id, version, request);
+                }
+                (Direction::Dialled, Entry::Written) => {
+                    self.on_reply(now, peer, id, ReplicaReply::Put(Status::Ok));
+                }
+                (Direction::Dialled, Entry::Same { settled, flushed }) => {
+                    let reading = Reading {
+                        settled,
+                        flushed,
+                        ..Reading::default()
+                    };
+                    self.on_same(now, peer, id, reading);
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn on_same(&mut self, now: Now, from: NodeId, id: u64, reading: Reading) {
+        if let Some(Pending::Read(op)) = self.pending.get(id)
+            && let Some(record) = op.offered.clone()
+        {
+            self.on_get_reply(now, id, from, Status::Ok, Reading { record, ..reading });
+        }
+    }
+}
