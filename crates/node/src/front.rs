@@ -155,6 +155,22 @@ pub struct RdbOptions {
     pub has_only_functions: bool,
 }
 
+/// Where the commands lie in the bytes of one read. Its content is the front-end's own.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Layout(pub Vec<u32>);
+
+/// Finds the [`Layout`] of a read, on any thread.
+pub type LayoutParser = fn(&[u8]) -> Layout;
+
+/// Replies that any thread can encode.
+pub trait UnencodedOutput: Send + fmt::Debug {
+    /// The approximate length of what is left. Zero exactly if nothing is.
+    fn bytes(&self) -> usize;
+
+    /// Encodes the next part.
+    fn next_piece(&mut self) -> Option<BytesMut>;
+}
+
 /// A protocol for clients.
 pub trait Frontend {
     /// A client has connected; `peer` is its address, for people.
@@ -192,6 +208,33 @@ pub trait Frontend {
 
     /// Bytes from a client: takes whole commands off the front of `input`.
     fn on_bytes(&mut self, now: Now, conn: u64, input: &mut BytesMut, core: &mut dyn Submit);
+
+    /// The part of parsing that an I/O thread can do.
+    fn layout_parser(&self) -> LayoutParser {
+        |_| Layout::default()
+    }
+
+    /// As [`Frontend::on_bytes`], for an input that is one read with this layout.
+    fn on_parsed(
+        &mut self,
+        now: Now,
+        conn: u64,
+        (input, _): (&mut BytesMut, Layout),
+        core: &mut dyn Submit,
+    ) {
+        self.on_bytes(now, conn, input, core);
+    }
+
+    /// An I/O thread serves this connection, so its long replies can stay unencoded.
+    fn on_io_thread(&mut self, conn: u64) {
+        let _ = conn;
+    }
+
+    /// All output of such a connection, if some of it is not encoded yet.
+    fn take_unencoded(&mut self, conn: u64) -> Option<Box<dyn UnencodedOutput>> {
+        let _ = conn;
+        None
+    }
 
     /// An answer to one of this front-end's requests.
     fn on_done(

@@ -49,6 +49,7 @@ const SETTINGS: &[(&str, Kind)] = &[
     ("pending_requests_max", Number(1..=1 << 20)),
     ("pending_bytes_max", Number(1 << 20..=1 << 40)),
     ("resp_connections_max", Number(1..=1 << 20)),
+    ("io_threads", Number(0..=64)),
     ("resp_idle_timeout_ms", Number(0..=365 * DAY_MS)),
     ("resp_untaken_bytes_max", Number(1 << 20..=1 << 40)),
     ("notify_keyspace_events", Letters("g$lshzxetdnKEmA")),

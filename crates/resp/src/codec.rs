@@ -17,6 +17,8 @@ use bytes::{Buf, Bytes, BytesMut};
 use mds_commands::integer;
 use mds_types::limits::VALUE_BYTES_MAX;
 
+use super::layout::Parsed;
+
 /// One argument. Larger ones than a value may be are still taken up to this, so that the client
 /// hears which limit it met and keeps its connection; beyond, the connection is closed.
 pub const BULK_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
@@ -177,6 +179,8 @@ pub struct Parser {
     pub(super) is_guarded: bool,
     /// The command is dropped as it arrives.
     is_discarding: bool,
+    /// The commands that an I/O thread has found. To be replaced whenever the input grows.
+    pub(super) parsed: Parsed,
 }
 
 impl Parser {
@@ -194,6 +198,12 @@ impl Parser {
             return self.skip(input);
         }
         while self.missing == 0 {
+            if !self.is_guarded
+                && let Some(length) = self.parsed.take(input.len(), &mut command.places)
+            {
+                command.frame = input.split_to(length).freeze();
+                return Ok(true);
+            }
             match input.first() {
                 None => return Ok(false),
                 Some(b'*') => match self.length(input, "mbulk", ProtocolError::MultibulkLength)? {
@@ -237,6 +247,21 @@ impl Parser {
         Ok(true)
     }
 
+    /// Parses an array at the start of `bytes`, whatever came before. Returns the bytes that were
+    /// understood, and the arguments if these are a whole command.
+    pub(super) fn scan(&mut self, bytes: &[u8]) -> (usize, &[(u32, u32)]) {
+        (self.at, self.bulk) = (0, None);
+        self.places.clear();
+        let is_whole = bytes.starts_with(b"*")
+            && match self.length(bytes, "mbulk", ProtocolError::MultibulkLength) {
+                Ok(Some(count)) if count <= ARGS_MAX as i64 => {
+                    (0..count).all(|_| self.argument(bytes) == Ok(true))
+                }
+                _ => false,
+            };
+        (self.at, if is_whole { &self.places } else { &[] })
+    }
+
     /// Drops the incomplete array at the head of the input, with all of it that is still to come.
     /// At its end, [`Parser::next`] gives an [empty](Command::is_empty) command.
     pub(super) fn discard(&mut self, input: &mut BytesMut) {
@@ -273,7 +298,7 @@ impl Parser {
     }
 
     /// Reads one argument of an array; false if it is not complete.
-    fn argument(&mut self, input: &BytesMut) -> Result<bool, ProtocolError> {
+    fn argument(&mut self, input: &[u8]) -> Result<bool, ProtocolError> {
         let length = match self.bulk {
             Some(length) => length,
             None => {

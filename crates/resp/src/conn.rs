@@ -178,7 +178,7 @@ pub(super) struct Conn {
     /// Untaken bytes of this connection that are in the sum of all connections.
     pub(super) counted: usize,
     untaken_bytes_max: usize,
-    output: Output,
+    pub(super) output: Output,
     /// The size of its recent replies. It rises at once and falls slowly.
     pub(super) reply_bytes: usize,
     /// When it last sent or took bytes, monotonic nanoseconds.

@@ -22,7 +22,7 @@
 //! [`ClientSettings::untaken_bytes_max`] for all connections together. Whoever wants more is ended,
 //! with an error behind the replies that it has.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,7 +34,8 @@ use mds_node::api::{
     FRONT_RESP, Now, Op, Outcome, Request, RequestError, RequestOptions, Submit, Tag,
 };
 use mds_node::front::{
-    Caller, ChangeReport, Endpoint, Errand, ErrandDone, ErrandError, Frontend, RdbOptions,
+    Caller, ChangeReport, Endpoint, Errand, ErrandDone, ErrandError, Frontend, Layout,
+    LayoutParser, RdbOptions, UnencodedOutput,
 };
 use mds_node::memory::{LARGE_BYTES, Memory, Pressure};
 use mds_node::wire::{News, Publish};
@@ -46,6 +47,7 @@ use super::batch::{Batch, is_batched};
 use super::codec::Command;
 use super::commands::{self, Call, Shared};
 use super::conn::Conn;
+use super::connection_ids::ConnectionIds;
 use super::epilogue::Aside;
 use super::errands::Running;
 use super::failover::SentinelSettings;
@@ -74,7 +76,7 @@ const UNTAKEN_WAIT_MAX: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct RespFront {
     pub(super) conns: Slab<Conn>,
-    pub(super) by_id: BTreeMap<u64, Key>,
+    pub(super) by_id: ConnectionIds,
     pub(super) pending: Slab<Pending>,
     pub(super) jobs: Slab<RunningJob>,
     /// Those of them that count keys for a client who will not wait for long.
@@ -129,7 +131,7 @@ impl RespFront {
     pub fn with_settings(seed: u64, settings: ClientSettings) -> RespFront {
         RespFront {
             conns: Slab::new(),
-            by_id: BTreeMap::new(),
+            by_id: ConnectionIds::default(),
             pending: Slab::new(),
             jobs: Slab::new(),
             censuses: Vec::new(),
@@ -494,6 +496,14 @@ impl RespFront {
     }
 }
 
+/// How much of a long reply is encoded at a time.
+fn piece_bytes(memory: &Memory) -> usize {
+    match memory.pressure() {
+        Pressure::Low => usize::MAX,
+        Pressure::High | Pressure::Critical => HARMLESS_BYTES,
+    }
+}
+
 /// Answers the command in hand.
 fn answer_now(conn: &mut Conn, shared: &mut Shared, now: Now, answer: Answer) {
     shared.note_refused_script(now, conn, conn.begun, &answer);
@@ -632,6 +642,20 @@ impl Frontend for RespFront {
 
     /// Takes all of `input`: what is not a whole command yet is kept here.
     fn on_bytes(&mut self, now: Now, conn: u64, input: &mut BytesMut, core: &mut dyn Submit) {
+        self.on_parsed(now, conn, (input, Layout::default()), core);
+    }
+
+    fn layout_parser(&self) -> LayoutParser {
+        super::layout::parse
+    }
+
+    fn on_parsed(
+        &mut self,
+        now: Now,
+        conn: u64,
+        (input, layout): (&mut BytesMut, Layout),
+        core: &mut dyn Submit,
+    ) {
         self.take_users(&core.view().users);
         let Some(&key) = self.by_id.get(&conn) else {
             input.clear();
@@ -650,8 +674,9 @@ impl Frontend for RespFront {
         self.shared.memory.note(input.len());
         if !input.is_empty() {
             conn.progress_ns = now.mono_ns;
+            conn.parser.parsed = layout.into();
+            conn.input.unsplit(std::mem::take(input));
         }
-        conn.input.unsplit(input.split());
         self.advance(now, key, core);
     }
 
@@ -840,7 +865,8 @@ impl Frontend for RespFront {
     }
 
     fn take_dirty(&mut self) -> Vec<u64> {
-        let dirty = std::mem::take(&mut self.dirty);
+        let next = Vec::with_capacity(self.dirty.len());
+        let dirty = std::mem::replace(&mut self.dirty, next);
         for id in &dirty {
             if let Some(conn) = self.by_id.get(id).and_then(|&key| self.conns.get_mut(key)) {
                 conn.dirty = false;
@@ -851,13 +877,23 @@ impl Frontend for RespFront {
 
     fn take_output(&mut self, conn: u64) -> Option<BytesMut> {
         let conn = self.conns.get_mut(*self.by_id.get(&conn)?)?;
-        let output = conn.take_output(match self.shared.memory.pressure() {
-            Pressure::Low => usize::MAX,
-            Pressure::High | Pressure::Critical => HARMLESS_BYTES,
-        })?;
+        let output = conn.take_output(piece_bytes(&self.shared.memory))?;
         self.shared.memory.note(output.len());
         self.shared.tally.output_bytes += output.len() as u64;
         Some(output)
+    }
+
+    fn on_io_thread(&mut self, conn: u64) {
+        if let Some(conn) = (self.by_id.get(&conn)).and_then(|key| self.conns.get_mut(*key)) {
+            conn.output.defer_more();
+        }
+    }
+
+    fn take_unencoded(&mut self, conn: u64) -> Option<Box<dyn UnencodedOutput>> {
+        let conn = self.conns.get_mut(*self.by_id.get(&conn)?)?;
+        let output = (conn.output).take_unencoded(piece_bytes(&self.shared.memory))?;
+        self.shared.tally.output_bytes += output.bytes() as u64;
+        Some(Box::new(output))
     }
 
     fn set_backlog(&mut self, conn: u64, bytes: usize) {

@@ -14,11 +14,16 @@ use std::vec::IntoIter;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use mds_commands::Reply;
+use mds_node::front::UnencodedOutput;
 
 use super::reply::{Protocol, encode, put_number};
 
 /// The approximate size of the pieces of a long reply. A shorter reply is encoded whole.
 const PIECE_BYTES: usize = 256 * 1024;
+
+/// From this size on, a reply is worth leaving to an I/O thread. Encoding a shorter one costs less
+/// than handing it over.
+const HANDED_BYTES_MIN: usize = 1024;
 
 /// A published message is encoded late from this size on, because every subscriber has a copy.
 const SHARED_BYTES_MIN: usize = 4 * 1024;
@@ -51,6 +56,22 @@ pub(super) struct Output {
     tail: BytesMut,
     /// The length of the last tail, which the next one is likely to reach.
     expected_bytes: usize,
+    /// An I/O thread encodes what is deferred.
+    defers_more: bool,
+}
+
+/// Output for an I/O thread, and the size of its pieces.
+#[derive(Debug)]
+pub(super) struct Unencoded(Output, usize);
+
+impl UnencodedOutput for Unencoded {
+    fn bytes(&self) -> usize {
+        self.0.len()
+    }
+
+    fn next_piece(&mut self) -> Option<BytesMut> {
+        self.0.take(true, self.1)
+    }
 }
 
 /// The approximate length of a reply's encoding. That of an aggregate is the sum of its elements'
@@ -68,7 +89,11 @@ impl Output {
     /// Appends a reply, and returns its [`weight`].
     pub(super) fn put(&mut self, reply: Reply, protocol: Protocol) -> usize {
         let bytes = weight(&reply);
-        match bytes < PIECE_BYTES {
+        let deferred_from = match self.defers_more {
+            true => HANDED_BYTES_MIN,
+            false => PIECE_BYTES,
+        };
+        match bytes < deferred_from {
             true => self.encode(&reply, protocol),
             false => self.defer(reply, protocol, bytes),
         }
@@ -84,6 +109,23 @@ impl Output {
             self.defer(message.clone(), protocol, bytes);
         }
         bytes.min(SHARED_BYTES_MIN)
+    }
+
+    /// Leaves more replies for [`Output::take_unencoded`].
+    pub(super) fn defer_more(&mut self) {
+        self.defers_more = true;
+    }
+
+    /// All of it, if an I/O thread has something to encode.
+    pub(super) fn take_unencoded(&mut self, piece_bytes: usize) -> Option<Unencoded> {
+        if !self.defers_more || self.deferred_bytes == 0 {
+            return None;
+        }
+        // Else the tail would take a write of its own.
+        self.defer_tail();
+        let all = std::mem::take(self);
+        self.defer_more();
+        Some(Unencoded(all, piece_bytes))
     }
 
     /// Appends all of another output.

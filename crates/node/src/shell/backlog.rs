@@ -8,15 +8,34 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 
+use crate::front::UnencodedOutput;
+
 /// Pieces are joined up to this length, so that many small replies do not keep a buffer each.
 const JOINED_BYTES_MAX: usize = 16 * 1024;
+
+/// A part of a connection's output.
+#[derive(Debug)]
+pub(super) enum Piece {
+    Bytes(BytesMut),
+    /// It is encoded as fast as the socket takes it.
+    Unencoded(Box<dyn UnencodedOutput>),
+}
+
+impl Piece {
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Piece::Bytes(bytes) => bytes.len(),
+            Piece::Unencoded(output) => output.bytes(),
+        }
+    }
+}
 
 /// Bytes to be sent, in order.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// The piece that is being sent. Empty only if all is.
+    /// The bytes that are being sent.
     front: BytesMut,
-    behind: VecDeque<BytesMut>,
+    behind: VecDeque<Piece>,
     bytes_behind: usize,
 }
 
@@ -25,28 +44,28 @@ impl Backlog {
         self.front.len() + self.bytes_behind
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.front.is_empty()
-    }
-
-    pub(super) fn push(&mut self, piece: BytesMut) {
-        if self.front.is_empty() {
-            self.front = piece;
-            return;
-        }
-        self.bytes_behind += piece.len();
-        match self.behind.back_mut() {
-            Some(last) if last.len() + piece.len() <= JOINED_BYTES_MAX => {
-                last.extend_from_slice(&piece);
+    pub(super) fn push(&mut self, piece: Piece) {
+        match (piece, self.len(), self.behind.back_mut()) {
+            (Piece::Bytes(bytes), 0, _) => self.front = bytes,
+            (Piece::Bytes(bytes), _, Some(Piece::Bytes(last)))
+                if last.len() + bytes.len() <= JOINED_BYTES_MAX =>
+            {
+                self.bytes_behind += bytes.len();
+                last.extend_from_slice(&bytes);
             }
-            _ => self.behind.push_back(piece),
+            (piece, ..) => {
+                self.bytes_behind += piece.len();
+                self.behind.push_back(piece);
+            }
         }
     }
 
     /// Has `send` take bytes off the front of each piece, until it leaves some.
     pub(super) fn send(&mut self, mut send: impl FnMut(&mut BytesMut)) {
-        while !self.front.is_empty() {
-            send(&mut self.front);
+        loop {
+            if !self.front.is_empty() {
+                send(&mut self.front);
+            }
             if !self.front.is_empty() {
                 return;
             }
@@ -56,7 +75,16 @@ impl Backlog {
                 return;
             };
             self.bytes_behind -= next.len();
-            self.front = next;
+            match next {
+                Piece::Bytes(bytes) => self.front = bytes,
+                Piece::Unencoded(mut output) => {
+                    self.front = output.next_piece().unwrap_or_default();
+                    if output.bytes() > 0 {
+                        self.bytes_behind += output.bytes();
+                        self.behind.push_front(Piece::Unencoded(output));
+                    }
+                }
+            }
         }
     }
 }
@@ -74,7 +102,7 @@ mod tests {
         for round in 0..200_usize {
             let piece = vec![round as u8; 1 + round * 97 % 20_000];
             all.extend_from_slice(&piece);
-            backlog.push(BytesMut::from(&piece[..]));
+            backlog.push(Piece::Bytes(piece[..].into()));
             // The socket takes a part now and then.
             let mut room = if round % 3 == 0 { round * 131 } else { 0 };
             backlog.send(|piece| {
@@ -84,17 +112,16 @@ mod tests {
                 room -= taken;
             });
             assert_eq!(backlog.len(), all.len() - sent.len());
-            assert_eq!(backlog.is_empty(), all.len() == sent.len());
         }
         backlog.send(|piece| sent.extend_from_slice(&piece.split()));
-        assert!(backlog.is_empty() && sent == all);
+        assert!(backlog.len() == 0 && sent == all);
     }
 
     #[test]
     fn small_pieces_are_joined() {
         let mut backlog = Backlog::default();
         for _ in 0..10_000 {
-            backlog.push(BytesMut::from(&b"+OK\r\n"[..]));
+            backlog.push(Piece::Bytes("+OK\r\n".into()));
         }
         assert!(backlog.behind.len() < 5, "{}", backlog.behind.len());
         assert_eq!(backlog.len(), 50_000);

@@ -23,16 +23,17 @@ use mds_types::NodeId;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::backlog::Backlog;
+use super::backlog::Piece;
 use super::clock;
 use super::connection::Connection;
 use super::data_loop::DataLoop;
 use super::doors::{Listener, Service};
+use super::io_threads::Party;
 use super::outlet::Outlet;
 use super::protection::PROTECTED;
+use super::socket::{Socket, read_bytes_max};
 use crate::api::Submit as _;
-use crate::front::{Endpoint, Errand, Frontend};
-use crate::memory::Pressure;
+use crate::front::{Endpoint, Errand, Frontend, Layout};
 
 /// How often a client that has much to take is looked at.
 const TAKING_LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -58,9 +59,6 @@ const IDLE_LOOK_EVERY: Duration = Duration::from_secs(1);
 /// After a failed accept, so as not to spin.
 const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Bytes read from a client at a time while memory is short. The rest waits in its socket.
-const READ_BYTES_UNDER_PRESSURE: usize = 2 * 1024;
-
 /// Under a memory limit, a client's socket buffers no more unsent bytes than this. The kernel would
 /// allow each of them megabytes, and charges them to the container.
 #[cfg(target_os = "linux")]
@@ -69,8 +67,7 @@ const UNSENT_BYTES_MAX: u32 = 64 * 1024;
 /// A connection of a client.
 pub(super) struct Client {
     from: IpAddr,
-    pub(super) outlet: Rc<Outlet>,
-    pub(super) backlog: Backlog,
+    pub(super) socket: Socket,
 }
 
 /// A connection that was just accepted.
@@ -113,6 +110,18 @@ pub(super) fn first_client_id(node: NodeId) -> u64 {
     (node.0 % (1 << 20)) << 32
 }
 
+impl Client {
+    /// Queues the next output of the front-end. False if it has none.
+    fn take_output(&self, conn: u64, front: &mut dyn Frontend) -> bool {
+        let unencoded = match self.socket {
+            Socket::Local(_) => None,
+            Socket::Remote(_) => front.take_unencoded(conn).map(Piece::Unencoded),
+        };
+        let piece = unencoded.or_else(|| front.take_output(conn).map(Piece::Bytes));
+        piece.map(|piece| self.socket.push(piece)).is_some()
+    }
+}
+
 impl DataLoop {
     pub(super) fn flush_clients(self: &Rc<Self>) {
         let mut front = self.front.borrow_mut();
@@ -126,10 +135,8 @@ impl DataLoop {
             self.shutdown.notify_one();
         }
         for conn in front.take_dirty() {
-            if let Some(client) = self.clients.borrow_mut().get_mut(&conn) {
-                if let Some(output) = front.take_output(conn) {
-                    client.backlog.push(output);
-                }
+            if let Some(client) = self.clients.borrow().get(&conn) {
+                client.take_output(conn, &mut **front);
                 self.write_client(conn, client, &mut **front);
             } else if let Some(changed) = self.pipelines.borrow().get(&conn) {
                 changed.notify_one();
@@ -154,66 +161,60 @@ impl DataLoop {
     pub(super) fn let_idle_clients_go(&self) {
         let front = self.front.borrow();
         for (&conn, client) in &*self.clients.borrow() {
-            if client.backlog.is_empty() && front.is_idle(conn) {
-                client.outlet.end();
+            if client.socket.unsent() == 0 && front.is_idle(conn) {
+                client.socket.end();
             }
         }
     }
 
     pub(super) fn write_again(self: &Rc<Self>, conn: u64) {
-        if let Some(client) = self.clients.borrow_mut().get_mut(&conn) {
+        if let Some(client) = self.clients.borrow().get(&conn) {
             self.write_client(conn, client, &mut **self.front.borrow_mut());
         }
     }
 
-    fn write_client(self: &Rc<Self>, conn: u64, client: &mut Client, front: &mut dyn Frontend) {
-        let Client {
-            outlet, backlog, ..
-        } = client;
-        loop {
-            backlog.send(|piece| {
-                let again = self.clone();
-                outlet.write(piece, move || again.write_again(conn));
-            });
-            front.set_backlog(conn, backlog.len());
+    fn write_client(self: &Rc<Self>, conn: u64, client: &Client, front: &mut dyn Frontend) {
+        let socket = &client.socket;
+        let is_sent = loop {
+            let again = self.clone();
+            socket.send(move || again.write_again(conn));
+            let unsent = socket.unsent();
+            front.set_backlog(conn, unsent);
             // A long reply is encoded only as fast as the socket takes it.
-            match backlog
-                .is_empty()
-                .then(|| front.take_output(conn))
-                .flatten()
-            {
-                Some(output) => backlog.push(output),
-                None => break,
+            if unsent > 0 || !client.take_output(conn, front) {
+                break unsent == 0;
             }
-        }
+        };
         if front.must_close_now(conn) {
-            *backlog = Backlog::default();
-            outlet.end();
-        } else if front.wants_close(conn) && backlog.is_empty() {
-            outlet.finish();
-        } else if *self.closed.borrow() && front.is_idle(conn) && backlog.is_empty() {
-            outlet.end();
+            socket.end();
+        } else if is_sent && front.wants_close(conn) {
+            socket.finish();
+        } else if is_sent && self.is_closed.get() && front.is_idle(conn) {
+            socket.end();
         }
-        outlet.wake();
-        if backlog.is_empty() {
+        socket.wake();
+        if is_sent && self.is_closed.get() {
             self.turned.notify_one();
         }
     }
 
-    pub(super) fn take_commands(&self, conn: u64, input: &mut BytesMut) {
+    pub(super) fn take_commands(&self, conn: u64, input: &mut BytesMut, layout: Layout) {
         self.apply_users();
         let mut core = self.core.borrow_mut();
-        self.front
-            .borrow_mut()
-            .on_bytes(core.now(clock::machine()), conn, input, &mut *core);
+        self.front.borrow_mut().on_parsed(
+            core.now(clock::machine()),
+            conn,
+            (input, layout),
+            &mut *core,
+        );
         drop(core);
         self.schedule_flush();
     }
 
-    fn open_client(&self, service: Service, arrival: Arrival) -> (u64, Rc<Outlet>) {
+    fn open_client(&self, service: Service, arrival: Arrival) -> Option<(u64, Socket)> {
         self.apply_users();
         let conn = first_client_id(self.view.borrow().me) + self.number();
-        let outlet = Rc::new(match arrival.connection {
+        let outlet = match arrival.connection {
             Connection::Tcp(stream) => {
                 if let Some(after) = self.front.borrow().keepalive() {
                     let keepalive = TcpKeepalive::new()
@@ -231,21 +232,24 @@ impl DataLoop {
             }
             // File permissions protect a Unix socket, so it never uses TLS.
             unix => Outlet::new(unix),
-        });
+        };
+        let mut front = self.front.borrow_mut();
+        let party = Party::Client(front.layout_parser());
+        let socket = Socket::new(outlet, party, &self.io_threads)?;
         let client = Client {
             from: arrival.from,
-            outlet: outlet.clone(),
-            backlog: Backlog::default(),
+            socket: socket.clone(),
         };
         self.clients.borrow_mut().insert(conn, client);
-        let mut front = self.front.borrow_mut();
         match service {
             Service::Cluster => front.open(conn, arrival.peer),
             Service::Single => front.open_single(conn, arrival.peer),
         }
         front.on_endpoint(conn, arrival.endpoint);
-        drop(front);
-        (conn, outlet)
+        if let Socket::Remote(_) = socket {
+            front.on_io_thread(conn);
+        }
+        Some((conn, socket))
     }
 
     /// Ends the connections of those who would not be let in any more. For a moment after its birth
@@ -253,7 +257,7 @@ impl DataLoop {
     pub(super) fn end_refused(&self, view: &ClusterView) {
         for client in self.clients.borrow().values() {
             if self.protection.refuses(view, client.from) {
-                client.outlet.end();
+                client.socket.end();
             }
         }
     }
@@ -267,11 +271,11 @@ impl DataLoop {
                 continue;
             };
             let idle_ns_max = idle_max.as_nanos() as u64;
-            let (now_ns, front) = (clock::now().mono_ns, self.front.borrow());
+            let (now_ns, front) = (clock::mono_ns(), self.front.borrow());
             for (&conn, client) in &*self.clients.borrow() {
-                let idle_ns = now_ns.saturating_sub(client.outlet.alive_ns());
-                if idle_ns > idle_ns_max && !front.is_serving(conn) && client.backlog.is_empty() {
-                    client.outlet.end();
+                let idle_ns = now_ns.saturating_sub(client.socket.alive_ns());
+                if idle_ns > idle_ns_max && !front.is_serving(conn) && client.socket.unsent() == 0 {
+                    client.socket.end();
                 }
             }
         }
@@ -323,8 +327,9 @@ pub(super) async fn accept_task(
                     }
                     continue;
                 }
-                let (conn, outlet) = shared.open_client(service, arrival);
-                shared.spawn(client_task(shared.clone(), conn, outlet));
+                if let Some((conn, socket)) = shared.open_client(service, arrival) {
+                    shared.spawn(client_task(shared.clone(), conn, socket));
+                }
             }
             // Let some connections end first.
             Err(_) => tokio::time::sleep(ACCEPT_RETRY_PAUSE).await,
@@ -333,10 +338,10 @@ pub(super) async fn accept_task(
 }
 
 async fn refuse(connection: Connection, why: &str) {
-    let outlet = Rc::new(Outlet::new(connection));
-    outlet.write(&mut BytesMut::from(why), || ());
-    outlet.finish();
-    hear_out(&outlet, || true).await;
+    let socket = Socket::from(Outlet::new(connection));
+    socket.write(&mut BytesMut::from(why), || ());
+    socket.finish();
+    hear_out(&socket).await;
 }
 
 /// Does what a front-end has no time for.
@@ -350,50 +355,40 @@ async fn errand_task(shared: Rc<DataLoop>, number: u64, errand: Errand) {
     shared.schedule_flush();
 }
 
-async fn client_task(shared: Rc<DataLoop>, conn: u64, outlet: Rc<Outlet>) {
-    let mut input = BytesMut::new();
-    let mut taking = Taking::new(&outlet);
-    let bytes_max = || match shared.memory.pressure() {
-        Pressure::Low => usize::MAX,
-        Pressure::High | Pressure::Critical => READ_BYTES_UNDER_PRESSURE,
-    };
-    while outlet.read_at_most(&mut input, bytes_max).await {
-        if let Some(name) = outlet.take_subject() {
+async fn client_task(shared: Rc<DataLoop>, conn: u64, socket: Socket) {
+    let (mut input, mut taking) = (BytesMut::new(), Taking::default());
+    let bytes_max = || read_bytes_max(&shared.memory);
+    while let Some(layout) = socket.read(&mut input, bytes_max).await {
+        if let Some(name) = socket.take_subject() {
             shared.apply_users();
             shared.front.borrow_mut().on_certificate(conn, &name);
         }
-        shared.take_commands(conn, &mut input);
+        shared.take_commands(conn, &mut input, layout);
         // A client with too much in flight is not read from until some of it is answered; what it
         // sent already may hold further commands.
-        while shared.front.borrow().is_paused(conn) && !outlet.is_ended() {
+        while shared.front.borrow().is_paused(conn) && !socket.is_ended() {
             if shared.front.borrow().wants_close(conn) {
-                let has_taken_all = || {
-                    let clients = shared.clients.borrow();
-                    clients
-                        .get(&conn)
-                        .is_none_or(|client| client.backlog.is_empty())
-                };
-                hear_out(&outlet, has_taken_all).await;
-                outlet.end();
+                hear_out(&socket).await;
+                socket.end();
                 break;
             }
             if shared.front.borrow().is_untaken(conn) {
-                taking.wait(&outlet).await;
-                if let Some(still) = taking.nothing_for(&outlet) {
+                let _ = timeout(TAKING_LOOK_EVERY, socket.woken()).await;
+                if let Some(still) = taking.nothing_for(socket.taken_bytes().await) {
                     shared.front.borrow_mut().on_untaken(conn, still);
                     // What it says to that goes out.
                     shared.schedule_flush();
                 }
             } else {
-                outlet.woken().await;
+                socket.woken().await;
             }
             if !shared.front.borrow().is_paused(conn) {
-                shared.take_commands(conn, &mut input);
+                shared.take_commands(conn, &mut input, Layout::default());
             }
         }
     }
     // A task that waits for room lets go of the socket, too.
-    outlet.end();
+    socket.end();
     shared.front.borrow_mut().close(conn);
     shared.clients.borrow_mut().remove(&conn);
     // Other nodes are told if it has listened.
@@ -401,55 +396,35 @@ async fn client_task(shared: Rc<DataLoop>, conn: u64, outlet: Rc<Outlet>) {
     shared.turned.notify_one();
 }
 
-/// How a client takes what is written to it.
-struct Taking {
-    bytes: u64,
-    since: Instant,
-}
+/// The bytes that a client had taken at the last look, and since when.
+#[derive(Default)]
+struct Taking(Option<(u64, Instant)>);
 
 impl Taking {
-    fn new(outlet: &Outlet) -> Taking {
-        Taking {
-            bytes: outlet.taken_bytes(),
-            since: Instant::now(),
-        }
-    }
-
-    /// Until something has happened, or it is time to look.
-    async fn wait(&self, outlet: &Outlet) {
-        // Being woken is no reason to look sooner: see below.
-        let _ = timeout(TAKING_LOOK_EVERY, outlet.woken()).await;
-    }
-
-    /// For how long the other side has taken nothing, if that is long.
-    fn nothing_for(&mut self, outlet: &Outlet) -> Option<Duration> {
-        let bytes = outlet.taken_bytes();
-        if bytes != self.bytes {
-            *self = Taking {
-                bytes,
-                since: Instant::now(),
-            };
-        }
-        Some(self.since.elapsed()).filter(|still| *still >= TAKING_NOTHING_AFTER)
+    /// For how long the client has taken no more than these bytes, if that is long.
+    fn nothing_for(&mut self, bytes: u64) -> Option<Duration> {
+        self.0.take_if(|(before, _)| *before != bytes);
+        let (_, since) = self.0.get_or_insert_with(|| (bytes, Instant::now()));
+        Some(since.elapsed()).filter(|still| *still >= TAKING_NOTHING_AFTER)
     }
 }
 
-/// Takes in and forgets what a client sends that is to go, until it has gone, or is silent for too
+/// Reads and drops the input of a client that is to go, until it has gone, or is silent for too
 /// long.
-pub(super) async fn hear_out(outlet: &Outlet, has_taken_all: impl Fn() -> bool) {
+pub(super) async fn hear_out(socket: &Socket) {
     let mut ignored = BytesMut::new();
     let mut end = None;
-    while !outlet.is_ended() {
-        if has_taken_all() {
+    while !socket.is_ended() {
+        if socket.unsent() == 0 {
             end.get_or_insert_with(|| Instant::now() + PARTING_MAX);
         }
-        let before = outlet.taken_bytes();
+        let before = socket.taken_bytes().await;
         let silence = Instant::now() + PARTING_SILENCE_MAX;
         let until = end.map_or(silence, |end| end.min(silence));
-        match timeout_at(until, outlet.read(&mut ignored)).await {
-            Ok(true) => ignored.clear(),
-            Ok(false) => return,
-            Err(_) if end == Some(until) || outlet.taken_bytes() == before => return,
+        match timeout_at(until, socket.read(&mut ignored, || usize::MAX)).await {
+            Ok(Some(_)) => ignored.clear(),
+            Ok(None) => return,
+            Err(_) if end == Some(until) || socket.taken_bytes().await == before => return,
             Err(_) => {}
         }
     }

@@ -47,6 +47,11 @@ pub(super) fn machine() -> MachineTime {
     }
 }
 
+/// The monotonic time of [`machine`] alone.
+pub(super) fn mono_ns() -> u64 {
+    START.get_or_init(Instant::now).elapsed().as_nanos() as u64
+}
+
 /// When monotonic time will read `mono_ns`.
 pub(super) fn instant_at(mono_ns: u64) -> Instant {
     let start = *START.get_or_init(Instant::now);

@@ -8,7 +8,8 @@
 //! read by threads ([`read_thread`]), so that a turn is short and pings are answered whatever
 //! clients ask for.
 //!
-//! Clients' connections are in [`clients`](super::clients), peers' in [`peers`](super::peers).
+//! Clients' connections are in [`clients`](super::clients), peers' in [`peers`](super::peers). With
+//! [I/O threads](super::io_threads), those make the system calls for them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -32,13 +33,14 @@ use super::clients::Client;
 use super::clock;
 use super::courtesy::{RequestThreads, processor_time};
 use super::doors::{ClientPort, door_task};
-use super::outlet::Outlet;
+use super::io_threads::IoThreads;
 use super::outputs::Outputs;
 use super::peers::{self, AcceptedPeer, OpenLink};
 use super::pipelines::{self, PipelineCall};
 use super::protection::Protection;
 use super::read_thread::{AnswerQueue, ReadThreads};
 use super::script_threads::{ScriptThreads, WorkDone};
+use super::socket::Socket;
 use super::store_thread::DoneQueue;
 use crate::activity::{Activity, Topic};
 use crate::api::{FRONT_HTTP, MachineTime, Outcome, Request, RequestError, Tag};
@@ -106,6 +108,7 @@ pub(super) struct DataLoopParts {
     pub(super) store_done: Arc<DoneQueue>,
     pub(super) clients: Vec<ClientPort>,
     pub(super) clients_max: usize,
+    pub(super) io_threads: usize,
     pub(super) may_open: watch::Receiver<bool>,
     pub(super) calls: mpsc::Receiver<Call>,
     pub(super) pipelines: mpsc::Receiver<PipelineCall>,
@@ -157,7 +160,8 @@ pub(super) struct DataLoop {
     pub(super) front: RefCell<Box<dyn Frontend>>,
     pub(super) store: RefCell<Option<OpenStore>>,
     pub(super) scripts: RefCell<ScriptThreads>,
-    pub(super) clients: RefCell<BTreeMap<u64, Client>>,
+    pub(super) io_threads: Rc<IoThreads>,
+    pub(super) clients: RefCell<foldhash::HashMap<u64, Client>>,
     /// Connections without a socket, and how to wake their tasks.
     pub(super) pipelines: RefCell<BTreeMap<u64, Rc<Notify>>>,
     pub(super) links: RefCell<BTreeMap<LinkId, OpenLink>>,
@@ -174,6 +178,8 @@ pub(super) struct DataLoop {
     pub(super) judged: Notify,
     /// No more clients are taken.
     pub(super) closed: watch::Sender<bool>,
+    /// The same without a lock, for the path of every reply.
+    pub(super) is_closed: Cell<bool>,
     /// The task of a connection panicked: the core may be in any state.
     panicked: Notify,
     armed_ns: Cell<u64>,
@@ -200,7 +206,9 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
     mds_exec::limit_time(processor_time);
     let (run_done, runs_done) = mpsc::unbounded_channel();
     let budget = *parts.memory.budget();
+    let io_threads = IoThreads::start(parts.io_threads, &parts.memory, &parts.requests)?;
     let shared = Rc::new(DataLoop {
+        io_threads: Rc::new(io_threads),
         core: RefCell::new(parts.core),
         front: RefCell::new((parts.front)()),
         store: RefCell::new(None),
@@ -218,6 +226,7 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
         turned: Notify::new(),
         judged: Notify::new(),
         closed: watch::Sender::new(false),
+        is_closed: Cell::new(false),
         panicked: Notify::new(),
         armed_ns: Cell::new(0),
         rearm: Notify::new(),
@@ -235,6 +244,7 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
     });
     let mut essential = JoinSet::new();
     essential.spawn_local(flush_task(shared.clone()));
+    essential.spawn_local(shared.io_threads.clone().run());
     essential.spawn_local(timer_task(shared.clone()));
     essential.spawn_local(store_task(shared.clone(), parts.store_done));
     essential.spawn_local(read_task(shared.clone()));
@@ -270,6 +280,7 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
     }
     shared.close_doors();
     shared.drain().await;
+    shared.io_threads.stop();
     // The store thread ends when the last sender of batches is gone, and the store closes when
     // nobody reads from it any more.
     let store = shared.store.borrow_mut().take();
@@ -364,11 +375,11 @@ impl DataLoop {
         self.turned.notify_one();
     }
 
-    pub(super) fn outlet(&self, link: LinkId) -> Option<Rc<Outlet>> {
+    pub(super) fn socket(&self, link: LinkId) -> Option<Socket> {
         self.links
             .borrow()
             .get(&link)
-            .map(|open| open.outlet.clone())
+            .map(|open| open.socket.clone())
     }
 
     /// Writes what is left, once the socket of a link takes more.
@@ -432,11 +443,11 @@ impl DataLoop {
             let clients = self.clients.borrow();
             clients
                 .values()
-                .all(|client| client.backlog.is_empty() || client.outlet.is_ended())
+                .all(|client| client.socket.unsent() == 0 || client.socket.is_ended())
         };
         self.until(FAREWELL_MAX, is_all_taken).await;
         for client in self.clients.borrow().values() {
-            client.outlet.end();
+            client.socket.end();
         }
     }
 

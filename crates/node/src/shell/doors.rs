@@ -204,6 +204,7 @@ impl DataLoop {
 
     /// Takes no more clients.
     pub(super) fn close_doors(&self) {
+        self.is_closed.set(true);
         self.closed.send_replace(true);
     }
 

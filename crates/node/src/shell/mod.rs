@@ -3,6 +3,7 @@
 //! | thread | owns | does |
 //! |---|---|---|
 //! | data | core, client and peer sockets | everything a request needs, in turns ([`data_loop`]) |
+//! | io | sockets, if there are such threads | system calls, TLS, parsing ([`io_threads`]) |
 //! | read, walk | nothing | read what is not in memory ([`read_thread`]) |
 //! | store | the store's writing end | merges, one sync per group ([`store_thread`]) |
 //! | flush | the flusher | brings what the log holds into the engine |
@@ -23,6 +24,7 @@ mod data_loop;
 mod directory;
 mod doors;
 mod handle;
+mod io_threads;
 mod outlet;
 mod outputs;
 mod patient_disk;
@@ -32,6 +34,8 @@ mod protection;
 mod rdb;
 mod read_thread;
 mod script_threads;
+mod signals;
+mod socket;
 mod store_thread;
 mod transport;
 mod unix_socket;
@@ -57,6 +61,7 @@ use tokio::task::LocalSet;
 pub use clock::now;
 pub use directory::random_bytes;
 pub use handle::{Inquiries, NodeHandle, NodeStats};
+pub use io_threads::default_io_threads;
 pub use pipelines::{Pipeline, PipelineOutput};
 pub use protection::{PROTECTED, Protection};
 pub use rdb::RdbCalls;
@@ -116,6 +121,8 @@ pub struct NodeConfig {
     pub may_open: watch::Receiver<bool>,
     /// Client connections at most.
     pub clients_max: usize,
+    /// Threads for sockets, TLS and parsing. With none, the data thread does that work.
+    pub io_threads: usize,
     /// Whether the data directory is one of several in a volume, which nodes take in turn whatever
     /// they are called.
     pub roams: bool,
@@ -264,6 +271,7 @@ impl Node {
             store_done,
             clients,
             clients_max: config.clients_max,
+            io_threads: config.io_threads,
             may_open: config.may_open,
             calls,
             pipelines,

@@ -1,4 +1,4 @@
-//! A socket that tasks of the data thread share: one reads, whoever ends a turn writes.
+//! A socket that the tasks of one thread share: one reads, and the one that ends a turn writes.
 //!
 //! Writing never waits: what the socket does not take stays with its owner, and a task of its own
 //! waits until the socket takes more. What is encrypted is encrypted here: its owners see plain
@@ -9,11 +9,13 @@
 //! reads.
 
 use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
 use std::io::ErrorKind;
 use std::net::Shutdown;
 #[cfg(target_os = "linux")]
 use std::os::fd::{AsFd, AsRawFd};
 use std::rc::Rc;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -22,9 +24,12 @@ use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::task::spawn_local;
+use tokio::time::timeout;
 
+use super::backlog::{Backlog, Piece};
 use super::clock;
-use super::connection::Connection;
+use super::connection::{Connection, StdConnection};
+use super::signals::Signals;
 
 /// Bytes asked of a socket at a time.
 const READ_BYTES: usize = 64 * 1024;
@@ -56,21 +61,26 @@ enum Speech {
 pub(super) struct Outlet {
     stream: Connection,
     speech: RefCell<Speech>,
-    /// Whom a client's certificate names, until somebody has asked.
-    subject: Cell<Option<String>>,
+    pub(super) signals: Signals,
+    /// The output that was pushed, and that the socket has not taken.
+    backlog: RefCell<Backlog>,
     /// Nothing more will be written, but what waits.
     is_finishing: Cell<bool>,
     /// A task waits until the socket takes bytes again.
     is_blocked: Cell<bool>,
-    is_ended: Cell<bool>,
-    /// When the other side last sent or took something, monotonic nanoseconds.
-    alive_ns: Cell<u64>,
     /// Bytes that the socket has ever taken.
     written_bytes: Cell<u64>,
-    /// Wakes the reading task: to go on reading, or to end.
-    wake: Notify,
     /// Wakes the task that waits for the socket to take bytes: to end.
     gone: Notify,
+}
+
+/// A new outlet on its way to another thread.
+pub(super) struct Detached(StdConnection, Speech);
+
+impl Detached {
+    pub(super) fn attach(self) -> std::io::Result<Outlet> {
+        Ok(Outlet::with(Connection::from_std(self.0)?, self.1))
+    }
 }
 
 impl Outlet {
@@ -108,26 +118,23 @@ impl Outlet {
         Outlet {
             stream,
             speech: RefCell::new(speech),
-            subject: Cell::new(None),
+            signals: Signals::new(clock::mono_ns()),
+            backlog: RefCell::default(),
             is_finishing: Cell::new(false),
             is_blocked: Cell::new(false),
-            is_ended: Cell::new(false),
-            alive_ns: Cell::new(clock::now().mono_ns),
             written_bytes: Cell::new(0),
-            wake: Notify::new(),
             gone: Notify::new(),
         }
     }
 
-    /// Whom the certificate names that a client has shown: said once.
-    pub(super) fn take_subject(&self) -> Option<String> {
-        self.subject.take()
+    /// Only for one that has not been used yet.
+    pub(super) fn detach(self) -> std::io::Result<Detached> {
+        Ok(Detached(self.stream.into_std()?, self.speech.into_inner()))
     }
 
     /// Makes both tasks end.
     pub(super) fn end(&self) {
-        self.is_ended.set(true);
-        self.wake.notify_one();
+        self.signals.end();
         self.gone.notify_one();
     }
 
@@ -182,34 +189,26 @@ impl Outlet {
             .saturating_sub(on_the_way(&self.stream))
     }
 
-    pub(super) fn is_ended(&self) -> bool {
-        self.is_ended.get()
+    /// Queues output for [`Outlet::send`].
+    pub(super) fn push(&self, piece: Piece) {
+        self.backlog.borrow_mut().push(piece);
     }
 
-    /// Makes the reading task look again whether it may read.
-    pub(super) fn wake(&self) {
-        self.wake.notify_one();
+    /// Writes the queued output as [`Outlet::write`] does.
+    pub(super) fn send(self: &Rc<Self>, again: impl FnOnce() + Clone + 'static) {
+        let mut backlog = self.backlog.borrow_mut();
+        backlog.send(|piece| self.write(piece, again.clone()));
     }
 
-    /// Waits for [`Outlet::wake`] or [`Outlet::end`].
-    pub(super) async fn woken(&self) {
-        self.wake.notified().await;
-    }
-
-    /// When the other side last sent or took something, monotonic nanoseconds.
-    pub(super) fn alive_ns(&self) -> u64 {
-        self.alive_ns.get()
-    }
-
-    /// Holds the other side for alive now: it was this process that slept.
-    pub(super) fn excuse(&self, now_ns: u64) {
-        self.alive_ns.set(now_ns);
+    /// The bytes of the queued output.
+    pub(super) fn unsent(&self) -> usize {
+        self.backlog.borrow().len()
     }
 
     /// Writes what the socket takes; if that is not all, waits in a task of its own until it takes
     /// more and then calls `again`.
     pub(super) fn write(self: &Rc<Self>, out: &mut BytesMut, again: impl FnOnce() + 'static) {
-        if self.is_blocked.get() || self.is_ended.get() {
+        if self.is_blocked.get() || self.signals.is_ended() {
             return;
         }
         let before = self.written_bytes.get();
@@ -217,12 +216,12 @@ impl Outlet {
             Speech::Encrypted(session) => self.write_encrypted(session, out),
             Speech::Plain | Speech::Open(_) => self.write_plain(out),
         };
-        if !is_all_taken && !self.is_ended.get() {
+        if !is_all_taken && !self.signals.is_ended() {
             self.is_blocked.set(true);
             spawn_local(self.clone().await_room(again));
         }
         if self.written_bytes.get() > before {
-            self.alive_ns.set(clock::now().mono_ns);
+            self.signals.note_alive(clock::mono_ns());
         }
         if out.is_empty() && out.try_reclaim(KEPT_BYTES_MAX + 1) {
             *out = BytesMut::new();
@@ -254,7 +253,7 @@ impl Outlet {
                 return false;
             }
             // A session that is not open yet takes only so much.
-            if out.is_empty() || self.is_ended.get() || !session.is_open() {
+            if out.is_empty() || self.signals.is_ended() || !session.is_open() {
                 return true;
             }
         }
@@ -285,11 +284,7 @@ impl Outlet {
     }
 
     /// Waits for bytes and appends them. False when the connection has ended or is to end.
-    pub(super) async fn read(&self, input: &mut BytesMut) -> bool {
-        self.read_at_most(input, || READ_BYTES).await
-    }
-
-    /// As [`Outlet::read`]. `bytes_max` is asked when there is something to read.
+    /// `bytes_max` is asked when there is something to read.
     pub(super) async fn read_at_most(
         &self,
         input: &mut BytesMut,
@@ -300,20 +295,25 @@ impl Outlet {
             *input = BytesMut::new();
         }
         loop {
-            if self.is_ended.get() {
+            let readable = poll_fn(|cx| {
+                if self.signals.is_ended() {
+                    return Poll::Ready(false);
+                }
+                self.signals.set_reader(cx.waker());
+                self.stream.poll_readable(cx).map(|ready| ready.is_ok())
+            });
+            let is_readable = match self.is_shaking_hands() {
+                true => Box::pin(timeout(HANDSHAKE_MAX, readable)).await == Ok(true),
+                false => readable.await,
+            };
+            if !is_readable {
                 return false;
-            }
-            tokio::select! {
-                biased;
-                readable = self.stream.readable() => if readable.is_err() { return false },
-                () = self.wake.notified() => continue,
-                () = late_handshake(), if self.is_shaking_hands() => return false,
             }
             let before = input.len();
             match self.take_in(input, bytes_max().min(READ_BYTES)) {
                 Ok(0) => return false,
                 Ok(_) => {
-                    self.alive_ns.set(clock::now().mono_ns);
+                    self.signals.note_alive(clock::mono_ns());
                     // Of a handshake nobody else needs to know.
                     if input.len() > before {
                         return true;
@@ -393,7 +393,7 @@ impl Outlet {
             tracing::info!(from, %error, "a TLS connection failed");
         }
         if !was_open && session.is_open() {
-            self.subject.set(session.subject());
+            self.signals.set_subject(session.subject());
         }
         // The other side hears what is wrong, or goes on with the handshake. What does not fit now
         // goes out with the next words.
@@ -413,11 +413,6 @@ impl std::io::Write for Socket<'_> {
     fn flush(&mut self) -> std::io::Result<()> {
         Ok(())
     }
-}
-
-/// Its timer is made only where somebody shakes hands.
-async fn late_handshake() {
-    tokio::time::sleep(HANDSHAKE_MAX).await;
 }
 
 /// Bytes that the socket has taken, and the other side has not confirmed. A socket's own buffer is
@@ -476,7 +471,7 @@ mod tests {
             assert!(!out.is_empty() && outlet.is_blocked.get());
             let reader = spawn_local({
                 let outlet = outlet.clone();
-                async move { outlet.read(&mut BytesMut::new()).await }
+                async move { outlet.read_at_most(&mut BytesMut::new(), || 1).await }
             });
             outlet.end();
             assert!(!reader.await.unwrap(), "the reading task ends");
@@ -535,7 +530,7 @@ mod tests {
                 all
             });
             let mut input = BytesMut::new();
-            assert!(outlet.read(&mut input).await);
+            assert!(outlet.read_at_most(&mut input, || READ_BYTES).await);
             assert_eq!(&input[..], b"PING");
             let out = Rc::new(RefCell::new(a_lot()));
             fn go_on(outlet: Rc<Outlet>, out: Rc<RefCell<BytesMut>>) {
@@ -563,7 +558,7 @@ mod tests {
                 .await
                 .unwrap();
             let mut input = BytesMut::new();
-            assert!(!outlet.read(&mut input).await && input.is_empty());
+            assert!(!outlet.read_at_most(&mut input, || READ_BYTES).await && input.is_empty());
             drop(outlet);
             let mut said = Vec::new();
             other.read_to_end(&mut said).await.unwrap();

@@ -116,15 +116,15 @@ impl Driver for Outputs<'_> {
     }
 
     fn write(&mut self, link: LinkId, out: &mut BytesMut) {
-        if let Some(outlet) = self.0.outlet(link) {
+        if let Some(socket) = self.0.socket(link) {
             let again = self.0.clone();
-            outlet.write(out, move || again.write_link(link));
+            socket.write(out, move || again.write_link(link));
         }
     }
 
     fn close(&mut self, link: LinkId) {
-        if let Some(outlet) = self.0.outlet(link) {
-            outlet.end();
+        if let Some(socket) = self.0.socket(link) {
+            socket.end();
         }
     }
 }

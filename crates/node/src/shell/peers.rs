@@ -18,7 +18,9 @@ use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 
 use super::data_loop::DataLoop;
+use super::io_threads::Party;
 use super::outlet::Outlet;
+use super::socket::Socket;
 use super::{clock, transport};
 use crate::core::{Direction, LinkId};
 
@@ -51,7 +53,7 @@ pub(super) struct Start {
 
 /// A link in service.
 pub(super) struct OpenLink {
-    pub(super) outlet: Rc<Outlet>,
+    pub(super) socket: Socket,
     peer: NodeId,
     /// Which start of the peer opened it; none: this node did.
     accepted_from: Option<Start>,
@@ -66,7 +68,7 @@ struct LinkGuard {
 impl Drop for LinkGuard {
     fn drop(&mut self) {
         if let Some(open) = self.shared.links.borrow_mut().remove(&self.link) {
-            open.outlet.end();
+            open.socket.end();
         }
         let mut core = self.shared.core.borrow_mut();
         core.on_link_closed(clock::machine(), self.link);
@@ -83,7 +85,10 @@ async fn serve_link(
     (stream, session): (TcpStream, Option<Session>),
     mut input: BytesMut,
 ) {
-    let outlet = Rc::new(Outlet::for_node(stream, session, &mut input));
+    let outlet = Outlet::for_node(stream, session, &mut input);
+    let Some(socket) = Socket::new(outlet, Party::Peer, &shared.io_threads) else {
+        return;
+    };
     let direction = match accepted_from {
         Some(_) => Direction::Accepted,
         None => Direction::Dialled,
@@ -93,7 +98,7 @@ async fn serve_link(
         .borrow_mut()
         .on_link_open(clock::machine(), peer, direction);
     let open = OpenLink {
-        outlet: outlet.clone(),
+        socket: socket.clone(),
         peer,
         accepted_from,
     };
@@ -113,7 +118,7 @@ async fn serve_link(
             tracing::warn!(%peer, %error, "closing the connection to a peer");
             return;
         }
-        if !outlet.read(&mut input).await {
+        if socket.read(&mut input, || usize::MAX).await.is_none() {
             return;
         }
     }
@@ -141,7 +146,7 @@ pub(super) async fn view_task(shared: Rc<DataLoop>, mut views: watch::Receiver<A
                 .accepted_from
                 .is_some_and(|start| is_over(&view, open.peer, start))
             {
-                open.outlet.end();
+                open.socket.end();
             }
         }
         shared.end_refused(&view);
@@ -226,7 +231,7 @@ fn make_way(links: &BTreeMap<LinkId, OpenLink>, peer: NodeId, start: Start) -> b
         return false;
     }
     for (open, _) in earlier() {
-        open.outlet.end();
+        open.socket.end();
     }
     true
 }
@@ -244,12 +249,12 @@ impl SilenceWatch {
         self.last_look_ns = now_ns;
         for open in links.values().filter(|open| open.accepted_from.is_some()) {
             if was_asleep {
-                open.outlet.excuse(now_ns);
-            } else if now_ns.saturating_sub(open.outlet.alive_ns()) > SILENCE_MAX_NS
-                && !open.outlet.is_ended()
+                open.socket.note_alive(now_ns);
+            } else if now_ns.saturating_sub(open.socket.alive_ns()) > SILENCE_MAX_NS
+                && !open.socket.is_ended()
             {
                 tracing::info!(peer = %open.peer, "closing an unresponsive peer connection");
-                open.outlet.end();
+                open.socket.end();
             }
         }
     }
@@ -273,14 +278,14 @@ mod tests {
         let stream = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         stream.set_nonblocking(true).unwrap();
         OpenLink {
-            outlet: Rc::new(Outlet::new(TcpStream::from_std(stream).unwrap())),
+            socket: Outlet::new(TcpStream::from_std(stream).unwrap()).into(),
             peer,
             accepted_from,
         }
     }
 
     fn ended(links: &BTreeMap<LinkId, OpenLink>) -> Vec<u64> {
-        let ended = links.iter().filter(|(_, open)| open.outlet.is_ended());
+        let ended = links.iter().filter(|(_, open)| open.socket.is_ended());
         ended.map(|(link, _)| link.0).collect()
     }
 
@@ -327,7 +332,7 @@ mod tests {
                 now_ns += SLEPT_NS / 2;
                 if now_ns == woken_ns + SILENCE_MAX_NS / 2 {
                     // The second link says something.
-                    links[&LinkId(2)].outlet.excuse(now_ns);
+                    links[&LinkId(2)].socket.note_alive(now_ns);
                 }
                 silence.look(now_ns, &links);
                 assert!(ended(&links).is_empty());

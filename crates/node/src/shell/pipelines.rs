@@ -17,7 +17,7 @@ use tokio::sync::{Notify, mpsc};
 
 use super::clients::first_client_id;
 use super::data_loop::DataLoop;
-use crate::front::Caller;
+use crate::front::{Caller, Layout};
 
 /// Commands to run on one connection.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ async fn pipeline_task(shared: Rc<DataLoop>, (pipeline, caller): PipelineCall) {
     let changed = Rc::new(Notify::new());
     shared.pipelines.borrow_mut().insert(conn, changed.clone());
     shared.front.borrow_mut().open_for(conn, who);
-    shared.take_commands(conn, &mut input);
+    shared.take_commands(conn, &mut input, Layout::default());
     while !shared.front.borrow().must_close_now(conn) {
         let output = shared.front.borrow_mut().take_output(conn);
         if let Some(output) = output {
@@ -58,7 +58,7 @@ async fn pipeline_task(shared: Rc<DataLoop>, (pipeline, caller): PipelineCall) {
                 break;
             }
             // The output may have paused the connection, with commands left to run.
-            shared.take_commands(conn, &mut input);
+            shared.take_commands(conn, &mut input, Layout::default());
         } else if shared.front.borrow().is_idle(conn) {
             break;
         } else {

@@ -11,10 +11,11 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tokio::sync::mpsc;
 
+use super::backlog::Piece;
 use super::clients::hear_out;
 use super::clock;
 use super::data_loop::DataLoop;
-use super::outlet::Outlet;
+use super::socket::Socket;
 use crate::front::RdbOptions;
 
 /// How often a socket that is full is looked at.
@@ -32,45 +33,41 @@ pub type RdbCalls = mpsc::Receiver<RdbCall>;
 pub(super) type RdbCall = (RdbOptions, mpsc::Sender<BytesMut>);
 
 pub(super) async fn send_task(shared: Rc<DataLoop>, conn: u64, options: RdbOptions) {
-    let outlet = shared
+    let client = shared
         .clients
         .borrow()
         .get(&conn)
-        .map(|it| it.outlet.clone());
-    let Some(outlet) = outlet else { return };
+        .map(|it| it.socket.clone());
+    let Some(socket) = client else { return };
     let (sender, mut pieces) = mpsc::channel(1);
     if let Err(refused) = shared.rdb_calls.try_send((options, sender)) {
         let _ = refused.into_inner().1.try_send(NOT_SERVED.into());
     }
     // The replies to earlier commands come first.
-    while has_taken_all(&shared, conn, &outlet).await {
+    while has_taken_all(&socket).await {
         let Some(piece) = pieces.recv().await else {
-            outlet.finish();
-            hear_out(&outlet, || true).await;
+            socket.finish();
+            hear_out(&socket).await;
             break;
         };
-        if let Some(client) = shared.clients.borrow_mut().get_mut(&conn) {
-            client.backlog.push(piece);
-        }
+        socket.push(Piece::Bytes(piece));
         shared.write_again(conn);
         tokio::task::yield_now().await;
     }
-    outlet.end();
+    socket.end();
 }
 
 /// Waits until nothing waits for the client. False if it has gone, or takes nothing.
-async fn has_taken_all(shared: &DataLoop, conn: u64, outlet: &Outlet) -> bool {
-    let began_ns = clock::now().mono_ns;
+async fn has_taken_all(socket: &Socket) -> bool {
+    let began_ns = clock::mono_ns();
     loop {
-        let is_empty = shared
-            .clients
-            .borrow()
-            .get(&conn)
-            .map(|it| it.backlog.is_empty());
-        let silent_ns = (clock::now().mono_ns).saturating_sub(outlet.alive_ns().max(began_ns));
-        match is_empty.filter(|_| !outlet.is_ended() && silent_ns < SILENCE_NS_MAX) {
-            Some(false) => tokio::time::sleep(LOOK_EVERY).await,
-            is_empty => return is_empty.is_some(),
+        let silent_ns = clock::mono_ns().saturating_sub(socket.alive_ns().max(began_ns));
+        if socket.is_ended() || silent_ns >= SILENCE_NS_MAX {
+            return false;
         }
+        if socket.unsent() == 0 {
+            return true;
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
     }
 }

@@ -294,6 +294,11 @@ config_fields! {
     resp_connections_max: u32 = 10_000, in 1..=1 << 20, "connections",
         "The maximum number of Redis client connections. The open-file limit may reduce it.",
         "Too low: clients are refused. Values above what `ulimit -Hn` allows have no effect.";
+    io_threads: Option<u32> = None, in 0..=64, "threads",
+        "The threads that read and write sockets, encrypt, parse commands and encode long replies. \
+         0: the data thread does that itself. Empty: one for each core beyond two, up to 8.",
+        "Each request passes between threads, which adds latency and CPU time. More threads than \
+         free cores make a node slower.";
     resp_idle_timeout_ms: u64 = 0, in 0..=365 * DAY_MS, "ms",
         "The node closes a Redis connection that has been idle for this long. 0: never.",
         "Too short: connection pools find their connections closed.";

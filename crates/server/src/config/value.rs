@@ -131,6 +131,10 @@ impl<T: ConfigValue> ConfigValue for Option<T> {
     fn toml(&self) -> toml::Value {
         self.as_ref().map_or_else(|| "".into(), T::toml)
     }
+
+    fn number(&self) -> Option<u64> {
+        self.as_ref()?.number()
+    }
 }
 
 /// Redis' letters for what clients are told of changes of keys.

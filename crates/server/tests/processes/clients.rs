@@ -24,8 +24,18 @@ fn connect(port: u16) -> TcpStream {
 
 #[test]
 fn clients_that_write_first_are_served_and_those_beyond_the_limit_hear_why() {
+    serve_and_refuse("0");
+}
+
+#[test]
+fn io_threads_serve_and_refuse_the_same_clients() {
+    serve_and_refuse("2");
+}
+
+fn serve_and_refuse(io_threads: &str) {
     let clients_max = CLIENTS_MAX.to_string();
     let settings = [
+        ("MYDATASTORE_IO_THREADS", io_threads),
         ("MYDATASTORE_RESP_CONNECTIONS_MAX", clients_max.as_str()),
         ("MYDATASTORE_RESP_IDLE_TIMEOUT_MS", "3000"),
     ];

@@ -93,6 +93,8 @@ pub(crate) fn program() -> Command {
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("MYDATASTORE_")) {
         command.env_remove(name);
     }
+    // As on a machine with cores to spare, whatever this one has.
+    command.env("MYDATASTORE_IO_THREADS", "2");
     command
 }
 
