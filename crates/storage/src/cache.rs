@@ -3,7 +3,7 @@
 //!
 //! A merge compares with the current record of its key, and a read answers with it. Right after a
 //! write that is in a table; once the table is flushed, it would take a search of the engine, which
-//! costs five to twenty times as much as all else that the store does for a write. So a table that
+//! costs several times as much as all else that the store does for a write. So a table that
 //! goes leaves its records here, and so does a lookup that had to ask the engine. What is asked for
 //! often stays (see [`shard`]); scans go by without a trace.
 //!

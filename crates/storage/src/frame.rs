@@ -34,6 +34,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use mds_types::format::{NEWER, is_rotten};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use crate::prefetch::prefetch;
+
 /// Bytes of a file header.
 pub const FILE_HEADER_BYTES: usize = 28;
 
@@ -49,6 +51,8 @@ const FORMAT_1: u16 = 1;
 const TIED: u8 = 0x80;
 /// What disks write whole or not at all, bytes. Greater units have the same borders.
 const SECTOR_BYTES: usize = 512;
+/// How far behind the current frame an encoder prefetches its buffer.
+const PREFETCH_AHEAD_BYTES: usize = 1024;
 /// Frame kind and payload are hashed together; the kind is the last byte of the frame header.
 const KIND_AT: usize = FRAME_HEADER_BYTES - 1;
 
@@ -229,6 +233,9 @@ impl FrameEncoder {
         debug_assert!((1..TIED).contains(&kind), "unknown frame kind {kind}");
         let kind = if self.is_tied { kind | TIED } else { kind };
         let start = self.buffer.len();
+        // The checksum would otherwise wait for fresh memory to arrive in the CPU's cache.
+        let ahead = self.buffer.spare_capacity_mut().get(PREFETCH_AHEAD_BYTES..);
+        ahead.inspect(|ahead| prefetch(*ahead));
         self.buffer.put_slice(&[0; KIND_AT]);
         self.buffer.put_u8(kind);
         fill(&mut self.buffer);

@@ -741,7 +741,10 @@ impl Tables {
                     self.active.put_aside(partition, record.epoch, key, rank);
                 }
             }
-            self.index.apply(record.epoch, partition, accepted.index);
+        }
+        // In a short loop of its own, the CPU overlaps the cache misses of several records.
+        for one in accepted {
+            self.index.apply(one.record.epoch, one.partition, one.index);
         }
     }
 

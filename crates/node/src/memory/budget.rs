@@ -35,6 +35,8 @@ pub struct Budget {
     pub memtable: usize,
     /// The block cache of the storage engine.
     pub engine_cache: usize,
+    /// The Bloom filters and block indexes that the storage engine keeps in memory.
+    pub engine_pinned: usize,
     /// The record cache: `cache_bytes_max`.
     pub record_cache: usize,
     /// The cache of pages of long collections.
@@ -94,7 +96,8 @@ impl Budget {
         Budget {
             limit,
             memtable: share(24, usize::MAX),
-            engine_cache: share(16, EngineOptions::default().cache_bytes as usize),
+            engine_cache: share(48, EngineOptions::default().cache_bytes as usize),
+            engine_pinned: share(18, EngineOptions::default().pinned_bytes as usize),
             record_cache: share(32, store.cache_bytes_max),
             page_cache: share(16, 96 * MIB),
             recent_results: share(128, 24 * MIB),
@@ -137,6 +140,7 @@ mod tests {
     fn resident(budget: &Budget) -> usize {
         (StoreOptions::default().frozen_tables_max + 1) * budget.memtable
             + budget.engine_cache
+            + budget.engine_pinned
             + budget.record_cache
             + budget.page_cache
             + 2 * budget.recent_results

@@ -86,6 +86,7 @@ pub(super) struct StoreOpener {
     pub(super) root: PathBuf,
     pub(super) engine: String,
     pub(super) engine_cache_bytes: u64,
+    pub(super) engine_pinned_bytes: u64,
     pub(super) options: StoreOptions,
     pub(super) disk_reserve_bytes: u64,
     pub(super) hints: HintLimits,
@@ -111,6 +112,7 @@ impl StoreOpener {
             .map_err(|error| NodeError(error.to_string()))?;
         let options = EngineOptions {
             cache_bytes: self.engine_cache_bytes,
+            pinned_bytes: self.engine_pinned_bytes,
             reserve,
         };
         let engines = EnginesOnDisk {

@@ -240,6 +240,7 @@ impl Node {
             root: config.data_dir.clone(),
             engine: config.engine,
             engine_cache_bytes: memory.budget().engine_cache as u64,
+            engine_pinned_bytes: memory.budget().engine_pinned as u64,
             // Salts what clients' bytes go into, so that nobody can forge frames inside values.
             options: StoreOptions {
                 secret: (incarnation.0 >> 64) as u64,

@@ -131,6 +131,9 @@ pub(super) fn spawn(
     // Nobody waits as long as the log has room: the flusher sees to that by itself.
     let courtesy = Courtesy::new(FLUSH_PATIENCE, requests.clone(), is_stopping.clone());
     flusher.set_pace(Arc::new(courtesy));
+    // Compaction has too much work for long pauses.
+    let courtesy = Courtesy::new(Duration::ZERO, requests.clone(), is_stopping.clone());
+    flusher.set_compaction_pace(Arc::new(courtesy));
     let (flush_done, reader) = (done.clone(), io.store().reader());
     let flush_thread = std::thread::Builder::new()
         .name("mds-flush".to_owned())

@@ -25,15 +25,18 @@
 //! further ingestion fails: with the same [`EngineError::shortage`] as long as that was all, else
 //! with [`EngineError::Stopped`]. A compaction that is [abandoned](merge) has not failed.
 //!
+//! Single keys are read by a [`lookup`] of our own in fjall's tables.
+//!
 //! What it does not do: compress, and reclaim the space of a dropped range at once: removals are
 //! ingested like everything else, and [purged](purge) in bounded time.
 //!
-//! The version is pinned: the number of workers, compaction, level 0 and the version number go
-//! through fjall's undocumented public items.
+//! The version is pinned: the number of workers, compaction, lookups, level 0 and the version
+//! number go through fjall's undocumented public items.
 
 mod archives;
 mod compactor;
 mod companion;
+mod lookup;
 mod merge;
 mod purge;
 mod snapshot;
@@ -53,6 +56,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use fjall::compaction::filter::Factory;
+use fjall::config::{BlockSizePolicy, PartitioningPolicy};
 use fjall::{
     AbstractTree, Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions, LsmError,
     Readable, Slice, UserKey, UserValue,
@@ -61,6 +65,7 @@ use parking_lot::{Condvar, Mutex, RwLock};
 
 use self::compactor::Compactor;
 use self::companion::Companion;
+use self::lookup::Lookups;
 use self::merge::Merger;
 use self::snapshot::FjallSnapshot;
 use self::write_behind::WriteBehind;
@@ -69,6 +74,7 @@ use super::kind::EngineOptions;
 use super::reopen::Failure;
 use super::{Engine, EngineError, KeyRange, RunItem, RunOrder, Snapshot};
 use crate::open_files;
+use crate::pace::Pace;
 use crate::space::Capacity;
 
 /// Threads of fjall's own: see above.
@@ -77,6 +83,9 @@ const WORKER_THREADS: usize = 0;
 /// Values from this many bytes on are stored apart from their keys, so that compaction does not
 /// rewrite them.
 const SEPARATED_BYTES_MIN: u32 = 1024;
+
+/// The size of a data block. A lookup copies one and verifies its checksum.
+const BLOCK_BYTES: u32 = 2 * 1024;
 
 /// Runs in level 0 beyond which the engine says that it is behind. Each costs every read of an
 /// absent or settled key a filter lookup.
@@ -109,6 +118,7 @@ struct Open {
     db: Database,
     records: Keyspace,
     companion: Companion,
+    lookups: Arc<Lookups>,
     /// One ingestion at a time, so that runs overwrite each other by arrival.
     ingesting: Arc<Mutex<()>>,
     compactor: JoinHandle<()>,
@@ -200,11 +210,13 @@ impl FjallEngine {
         let folders = [TABLES_DIRECTORY, BLOBS_DIRECTORY].map(|name| records.path().join(name));
         let write_behind = Arc::new(WriteBehind::start(folders.into())?);
         let ingesting = Arc::default();
+        let lookups = Arc::new(Lookups::new(&records, options.pinned_bytes));
         let compactor = Compactor {
             merger: Merger {
                 db: db.clone(),
                 records: records.clone(),
                 companion: companion.clone(),
+                lookups: Arc::clone(&lookups),
                 ingesting: Arc::clone(&ingesting),
             },
             health: Arc::clone(&health),
@@ -220,6 +232,7 @@ impl FjallEngine {
                 db,
                 records,
                 companion,
+                lookups,
                 ingesting,
                 compactor,
                 write_behind,
@@ -245,7 +258,12 @@ impl FjallEngine {
             let _alone = open.ingesting.lock();
             self.health.check()?;
             let _writing = open.write_behind.begin();
-            unwound(|| operation(open)).inspect_err(|error| {
+            let change = || {
+                operation(open)?;
+                renew_view(&open.records, &open.lookups, &open.companion);
+                Ok(())
+            };
+            unwound(change).inspect_err(|error| {
                 if !matches!(error, EngineError::BadRun(_)) {
                     self.health.fail("ingestion", error);
                 }
@@ -269,7 +287,16 @@ impl Engine for FjallEngine {
         if key.is_empty() {
             return self.call(|_| Ok(None));
         }
-        self.call(|open| Ok(open.records.get(key)?.map(value_bytes)))
+        self.call(|open| match open.lookups.get(key) {
+            Some(value) => Ok(value),
+            None => Ok(open.records.get(key)?.map(value_bytes)),
+        })
+    }
+
+    fn get_without_waiting(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        let open = self.open.try_read().filter(|_| !self.health.is_closing())?;
+        let lookups = &open.as_ref()?.lookups;
+        unwound(|| Ok(lookups.get_without_waiting(key))).ok()?
     }
 
     fn visit(
@@ -304,6 +331,12 @@ impl Engine for FjallEngine {
         let superseded = &self.health.superseded_bytes;
         superseded.fetch_add(bytes, Ordering::SeqCst);
         self.health.wake_compactor();
+    }
+
+    fn set_pace(&self, pace: Arc<dyn Pace>) {
+        if let Some(open) = self.open.read_recursive().as_ref() {
+            open.companion.set_pace(pace);
+        }
     }
 
     fn is_behind(&self) -> bool {
@@ -349,6 +382,7 @@ impl Engine for FjallEngine {
             .name("mds-fjall-close".to_owned())
             .spawn(move || {
                 let compactor = open.compactor.join();
+                drop(open.lookups);
                 drop(open.records);
                 drop(open.db);
                 // Nobody listens any more after the wait below has ended: nothing to do about it.
@@ -395,6 +429,12 @@ fn call<T>(
     unwound(|| operation(open))
 }
 
+/// Shows the current version to lookups and to the companion.
+fn renew_view(records: &Keyspace, lookups: &Lookups, companion: &Companion) {
+    lookups.renew(records, || !companion.is_closing());
+    companion.note_l0_runs(records.tree.l0_run_count());
+}
+
 fn open_database(
     path: &Path,
     options: &EngineOptions,
@@ -409,9 +449,14 @@ fn open_database(
         .with_compaction_filter_factories(Arc::new(move |_| Some(filter.clone())))
         .open()?;
     let records = db.keyspace(KEYSPACE, || {
-        KeyspaceCreateOptions::default().with_kv_separation(Some(
-            KvSeparationOptions::default().separation_threshold(SEPARATED_BYTES_MIN),
-        ))
+        // fjall records these when it creates the keyspace, so older directories keep theirs.
+        // Scans, and lookups in tables that are not pinned, load indexes and filters in small parts.
+        let separation = KvSeparationOptions::default().separation_threshold(SEPARATED_BYTES_MIN);
+        KeyspaceCreateOptions::default()
+            .with_kv_separation(Some(separation))
+            .data_block_size_policy(BlockSizePolicy::all(BLOCK_BYTES))
+            .index_block_partitioning_policy(PartitioningPolicy::all(true))
+            .filter_block_partitioning_policy(PartitioningPolicy::new([false, false, true]))
     })?;
     companion.belongs_to(&records);
     sync_directory(&path.join(KEYSPACES_DIRECTORY))?;

@@ -12,6 +12,10 @@ use crate::space::Reserve;
 /// the store keeps those that are asked for itself.
 pub const CACHE_BYTES_DEFAULT: u64 = 32 * 1024 * 1024;
 
+/// Default bound on the filters and indexes that an engine keeps in memory, in bytes: enough for
+/// more than 100 million small records. It takes only as much as its data needs.
+const PINNED_BYTES_DEFAULT: u64 = 256 * 1024 * 1024;
+
 /// The engines by name. The name is what a data directory remembers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub enum EngineKind {
@@ -65,6 +69,8 @@ impl FromStr for EngineKind {
 pub struct EngineOptions {
     /// Bound on the block cache, in bytes.
     pub cache_bytes: u64,
+    /// Bound on the filters and indexes that stay in memory beside it, in bytes.
+    pub pinned_bytes: u64,
     /// The disk reserve, which compaction adapts to.
     pub reserve: Reserve,
 }
@@ -73,6 +79,7 @@ impl Default for EngineOptions {
     fn default() -> EngineOptions {
         EngineOptions {
             cache_bytes: CACHE_BYTES_DEFAULT,
+            pinned_bytes: PINNED_BYTES_DEFAULT,
             reserve: Reserve::default(),
         }
     }

@@ -41,9 +41,12 @@ mod reopen;
 #[cfg(test)]
 pub(crate) mod conformance;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use mds_types::format::NEWER;
 
+use crate::pace::Pace;
 use crate::shortage::Shortage;
 
 pub use self::fjall::FjallEngine;
@@ -229,6 +232,9 @@ pub trait Engine: Send + Sync + 'static {
     /// The last run replaced values of about this many bytes with tombstones. To the engine a
     /// tombstone is an ordinary value, so only the caller knows that a purge would free space.
     fn note_superseded(&self, _bytes: u64) {}
+
+    /// Lets compaction pause between small pieces of its work. It is called once at most.
+    fn set_pace(&self, _pace: Arc<dyn Pace>) {}
 
     /// Whether the engine is behind with its background work, so that the flusher should wait.
     fn is_behind(&self) -> bool {

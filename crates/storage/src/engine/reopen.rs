@@ -23,12 +23,14 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use super::{Engine, EngineError, KeyRange, RunItem, Snapshot};
+use crate::pace::Pace;
 use crate::shortage::Shortage;
 
 /// How long a reopening waits for calls that are running, and lets new ones wait behind it, before
@@ -88,6 +90,7 @@ pub struct ReopeningEngine {
     reopenings: AtomicU64,
     /// The size that was last seen, for those who ask during a reopening.
     disk_bytes: AtomicU64,
+    pace: OnceLock<Arc<dyn Pace>>,
 }
 
 impl fmt::Debug for ReopeningEngine {
@@ -111,6 +114,7 @@ impl ReopeningEngine {
             is_closing: AtomicBool::new(false),
             reopenings: AtomicU64::new(0),
             disk_bytes: AtomicU64::new(0),
+            pace: OnceLock::new(),
         })
     }
 
@@ -188,6 +192,9 @@ impl ReopeningEngine {
                             "engine reopened after a resource shortage")
                     }
                 }
+                self.pace
+                    .get()
+                    .inspect(|pace| engine.set_pace(Arc::clone(pace)));
                 *current = Current::Open(engine);
                 Ok(())
             }
@@ -247,6 +254,11 @@ impl Engine for ReopeningEngine {
 
     fn note_superseded(&self, bytes: u64) {
         self.glance(|engine| engine.note_superseded(bytes));
+    }
+
+    fn set_pace(&self, pace: Arc<dyn Pace>) {
+        let pace = self.pace.get_or_init(|| pace);
+        self.glance(|engine| engine.set_pace(pace.clone()));
     }
 
     fn is_behind(&self) -> bool {

@@ -125,6 +125,11 @@ impl Flusher {
         self.pace = pace;
     }
 
+    /// The same for the engine's compaction thread.
+    pub fn set_compaction_pace(&self, pace: Arc<dyn Pace>) {
+        self.shared.engine.set_pace(pace);
+    }
+
     /// A small piece of a flush is done. When as many tables wait as may, the writer will wait too
     /// once the segment is full: then there is no time for courtesy.
     pub(super) fn step(&self) {

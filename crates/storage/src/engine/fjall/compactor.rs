@@ -8,8 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use lsm_tree::compaction::Leveled;
-
 use super::super::purging::pause_on_low_disk;
 use super::merge::{Abandoned, Merger};
 use super::purge::{Held, Purged};
@@ -35,6 +33,7 @@ impl Compactor {
     pub(super) fn run(self) {
         let mut purges = Purges::new(Instant::now());
         let (mut purge_at, mut stalled_until) = (None, None);
+        let mut has_pinned = false;
         let is_due = |at: Instant| at <= Instant::now();
         while self
             .health
@@ -43,6 +42,9 @@ impl Compactor {
             let _writing = self.write_behind.begin();
             self.health.is_compacting.store(true, Ordering::Relaxed);
             let worked = unwound(|| {
+                if !std::mem::replace(&mut has_pinned, true) {
+                    self.merger.renew_view();
+                }
                 if self.health.has_released.swap(false, Ordering::SeqCst) {
                     self.merger.forget_earlier_versions()?;
                 }
@@ -82,9 +84,7 @@ impl Compactor {
 
     /// Compacts as usual. Returns the time until the next attempt, if it is stalled.
     fn settle(&self) -> Result<Option<Duration>, EngineError> {
-        let table_bytes = self.merger.companion.reserve().table_bytes();
-        let strategy = Leveled::default().with_table_target_size(table_bytes);
-        Ok(match self.merger.settle(strategy)? {
+        Ok(match self.merger.compact()? {
             None | Some(Abandoned::GaveWay) => None,
             Some(Abandoned::NoRoom) => Some(NO_ROOM_PAUSE),
             Some(Abandoned::Damaged) => Some(DAMAGE_PAUSE),

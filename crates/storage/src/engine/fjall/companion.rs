@@ -9,6 +9,8 @@
 //!
 //! **Moving values** out of files that hold stale ones, while [purging](super::purge).
 //!
+//! **Pausing**: ordinary compaction [gives way](crate::pace) to requests, until level 0 fills up.
+//!
 //! **Giving up**: a compaction may take minutes. It ends early when the engine is closed or the
 //! disk is about to be full, and a purge also when runs queue up.
 
@@ -25,15 +27,19 @@ use fjall::compaction::filter::{
 use fjall::{Keyspace, LsmError};
 use parking_lot::Mutex;
 
-use super::BLOBS_DIRECTORY;
 use super::merge::Abandoned;
 use super::purge::Moving;
+use super::{BLOBS_DIRECTORY, L0_RUNS_BEHIND};
+use crate::pace::Pace;
 use crate::space::Reserve;
 
 /// Pairs between two looks at whether to give up. A value stored apart may be large, so each of
 /// those is a reason to look too, but not more often than [`LOOK_EVERY`].
 const PAIRS_A_LOOK: u32 = 256;
 const LOOK_EVERY: Duration = Duration::from_millis(1);
+
+/// With so many runs in level 0, compaction no longer pauses: flushes would soon wait for it.
+const L0_RUNS_URGENT: usize = L0_RUNS_BEHIND - 2;
 
 /// Measures the free space on the disk of a directory.
 pub(super) type FreeBytes = dyn Fn(&Path) -> io::Result<u64> + Send + Sync;
@@ -54,6 +60,10 @@ struct Shared {
     values: OnceLock<PathBuf>,
     /// While a purge is going on.
     moving: Mutex<Option<Moving>>,
+    pace: OnceLock<Arc<dyn Pace>>,
+    /// While ordinary compaction is going on.
+    is_paced: AtomicBool,
+    is_urgent: AtomicBool,
     is_closing: AtomicBool,
     abandoned: Mutex<Option<Abandoned>>,
 }
@@ -70,6 +80,9 @@ impl Companion {
             reserve,
             values: OnceLock::new(),
             moving: Mutex::new(None),
+            pace: OnceLock::new(),
+            is_paced: AtomicBool::new(false),
+            is_urgent: AtomicBool::new(false),
             is_closing: AtomicBool::new(false),
             abandoned: Mutex::new(None),
         })))
@@ -111,6 +124,32 @@ impl Companion {
         measured.and_then(Result::ok).unwrap_or(u64::MAX)
     }
 
+    /// Only the first call counts.
+    pub(super) fn set_pace(&self, pace: Arc<dyn Pace>) {
+        self.0.pace.get_or_init(|| pace);
+    }
+
+    pub(super) fn note_l0_runs(&self, runs: usize) {
+        (self.0.is_urgent).store(runs >= L0_RUNS_URGENT, Ordering::Relaxed);
+    }
+
+    /// Compactions may pause, until what is returned is dropped.
+    pub(super) fn pace_along(&self) -> PacedAlong<'_> {
+        self.0.pace.get().inspect(|pace| pace.begin());
+        self.0.is_paced.store(true, Ordering::Relaxed);
+        PacedAlong(self)
+    }
+
+    fn step(&self) {
+        let shared = &self.0;
+        if let Some(pace) = shared.pace.get()
+            && shared.is_paced.load(Ordering::Relaxed)
+            && !shared.is_urgent.load(Ordering::Relaxed)
+        {
+            pace.step();
+        }
+    }
+
     /// Compactions move these, until what is returned is dropped.
     pub(super) fn move_along(&self, moving: Moving) -> MovingAlong {
         *self.0.moving.lock() = Some(moving);
@@ -124,6 +163,15 @@ pub(super) struct MovingAlong(Companion);
 impl Drop for MovingAlong {
     fn drop(&mut self) {
         *self.0.0.moving.lock() = None;
+    }
+}
+
+/// Ends with ordinary compaction.
+pub(super) struct PacedAlong<'a>(&'a Companion);
+
+impl Drop for PacedAlong<'_> {
+    fn drop(&mut self) {
+        self.0.0.is_paced.store(false, Ordering::Relaxed);
     }
 }
 
@@ -168,6 +216,7 @@ impl CompactionFilter for Along {
         if self.pairs.is_multiple_of(PAIRS_A_LOOK)
             || pair.is_indirection() && self.looked_at.elapsed() >= LOOK_EVERY
         {
+            self.companion.step();
             self.looked_at = Instant::now();
             if let Some(why) = self.reason_to_give_up() {
                 *self.companion.0.abandoned.lock() = Some(why);

@@ -11,8 +11,17 @@ use lsm_tree::compaction::Leveled;
 use parking_lot::Mutex;
 
 use super::companion::Companion;
+use super::lookup::Lookups;
 use super::write_behind::numbers_in;
 use super::{BLOBS_DIRECTORY, EngineError, TABLES_DIRECTORY};
+
+/// The tables in level 0 at which it is merged down: as a rule, and while it is small.
+const L0_TABLES: u8 = 4;
+const SMALL_L0_TABLES: u8 = 8;
+
+/// Level 0 is small while the next level is more than so many times as large. A merge rewrites all
+/// of that level, however little it adds.
+const SMALL_L0_PART: u64 = 4;
 
 /// Why a merge ended early.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,6 +39,7 @@ pub(super) struct Merger {
     pub(super) db: Database,
     pub(super) records: Keyspace,
     pub(super) companion: Companion,
+    pub(super) lookups: Arc<Lookups>,
     /// Held while a run is ingested.
     pub(super) ingesting: Arc<Mutex<()>>,
 }
@@ -60,6 +70,29 @@ impl Merger {
         Ok(Some(why))
     }
 
+    /// Ordinary compaction, which gives way to requests.
+    pub(super) fn compact(&self) -> Result<Option<Abandoned>, EngineError> {
+        let is_small = {
+            let version = self.records.tree.current_version();
+            let mut sizes = version.iter_levels().map(|level| level.size());
+            let first = sizes.next().unwrap_or(0);
+            sizes.find(|size| *size > 0) > Some(first * SMALL_L0_PART)
+        };
+        let tables = if is_small { SMALL_L0_TABLES } else { L0_TABLES };
+        // The sizes of all levels follow from the product of the two, which stays the same.
+        let level_bytes = self.companion.reserve().table_bytes() * u64::from(L0_TABLES);
+        let strategy = Leveled::default()
+            .with_l0_threshold(tables)
+            .with_table_target_size(level_bytes / u64::from(tables));
+        let _paced = self.companion.pace_along();
+        self.settle(strategy)
+    }
+
+    /// Shows the current version to lookups and to the companion.
+    pub(super) fn renew_view(&self) {
+        super::renew_view(&self.records, &self.lookups, &self.companion);
+    }
+
     /// Takes the steps of leveled compaction that are due.
     pub(super) fn settle(&self, strategy: Leveled) -> Result<Option<Abandoned>, EngineError> {
         let (strategy, tree) = (Arc::new(strategy), &self.records.tree);
@@ -77,6 +110,7 @@ impl Merger {
     /// Forgets the versions that no snapshot needs, and with them go their files. fjall learns that
     /// with the next version only, so it gets one with nothing new in it.
     pub(super) fn forget_earlier_versions(&self) -> Result<(), EngineError> {
+        self.renew_view();
         self.records.start_ingestion()?.finish()?;
         let mut versions = self.records.tree.get_version_history_lock();
         let forgotten = versions.maintenance(self.records.path(), self.watermark());

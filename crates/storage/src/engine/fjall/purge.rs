@@ -34,6 +34,7 @@ use lsm_tree::compaction::PullDown;
 use super::super::EngineError;
 use super::super::purging::pause_for;
 use super::L0_RUNS_BEHIND;
+use super::lookup::Blob;
 use super::merge::{Abandoned, Merger};
 
 /// Runs that queue up behind a purge before it gives up: fewer than those with which the engine
@@ -149,19 +150,9 @@ impl Moving {
         }
         let entry = self.tree.get_internal_entry(key, SeqNo::MAX)?;
         let apart = entry.filter(|entry| entry.key.value_type == ValueType::Indirection);
-        let file = apart.and_then(|entry| file_of(&entry.value));
-        Ok(file.is_some_and(|file| self.from.contains(&file)))
+        let blob = apart.and_then(|entry| Blob::of(&entry.value));
+        Ok(blob.is_some_and(|blob| self.from.contains(&blob.file)))
     }
-}
-
-/// The number of the file that a reference to a value stored apart names: its second number, after
-/// the offset.
-fn file_of(reference: &[u8]) -> Option<u64> {
-    let mut numbers = reference.split_inclusive(|byte| byte & 0x80 == 0);
-    let number = numbers.nth(1)?;
-    let bits = number.iter().rev();
-    bits.map(|byte| u64::from(byte & 0x7f))
-        .try_fold(0u64, |number, bits| Some(number.checked_mul(128)? | bits))
 }
 
 /// What came of an attempt.
@@ -277,6 +268,7 @@ mod tests {
 
     #[test]
     fn a_reference_names_its_file() {
+        let file_of = |reference: &[u8]| Blob::of(reference).map(|blob| blob.file);
         assert_eq!(file_of(&[0x05, 0x07, 0x01, 0x01]), Some(7));
         assert_eq!(file_of(&[0x80, 0x80, 0x01, 0x81, 0x02, 0x01]), Some(257));
         assert_eq!(file_of(&[0x80]), None);

@@ -11,6 +11,7 @@ use super::purge::{Moving, Purged};
 use super::*;
 use crate::space::Reserve;
 
+mod lookups;
 mod low_disk;
 
 fn open(path: &Path) -> Result<FjallEngine, EngineError> {
@@ -143,6 +144,7 @@ impl ByHand {
     fn open(path: &Path, companion: Companion) -> ByHand {
         let (db, records) = open_database(path, &EngineOptions::default(), &companion).unwrap();
         ByHand {
+            lookups: Arc::new(Lookups::new(&records, u64::MAX)),
             db,
             records,
             companion,
