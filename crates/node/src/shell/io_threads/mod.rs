@@ -143,7 +143,6 @@ impl IoThreads {
             let (events, memory, requests) = (events.clone(), memory.clone(), requests.clone());
             let run = move || {
                 requests.join();
-                never_preempt();
                 worker::run(orders, events, memory)
             };
             let started = super::spawn_loop(&format!("mds-io-{number}"), run);
@@ -200,16 +199,5 @@ impl IoThreads {
                 tracing::error!("an I/O thread has failed");
             }
         }
-    }
-}
-
-/// Keeps this thread from preempting another when it wakes up. With a free core that changes
-/// nothing. Without one, the data thread finishes its turn, and the batches stay large.
-fn never_preempt() {
-    #[cfg(target_os = "linux")]
-    {
-        // SAFETY: all zeros are a valid `sched_param`, and the kernel only reads it. If the call is
-        // not permitted, the thread keeps its policy.
-        unsafe { libc::sched_setscheduler(0, libc::SCHED_BATCH, &std::mem::zeroed()) };
     }
 }
