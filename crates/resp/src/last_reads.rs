@@ -15,9 +15,16 @@ use super::conn::Conn;
 /// Places in the table, of 8 bytes each.
 const PLACES: usize = 64 * 1024;
 
-/// For each place, a fingerprint of its key and the second of the read. Empty until the first read.
+/// Reads are entered so many at a time, so that their CPU cache misses overlap.
+const QUEUED_MAX: usize = 64;
+
 #[derive(Debug, Default)]
-pub(super) struct LastReads(Vec<(u32, u32)>);
+pub(super) struct LastReads {
+    /// For each place, a fingerprint of its key and the second of the read. Empty until it is used.
+    table: Vec<(u32, u32)>,
+    /// The latest reads, with their places.
+    queued: Vec<(usize, (u32, u32))>,
+}
 
 /// The place of a key, and its fingerprint, which is never 0.
 fn locate(conn: &Conn, key: &[u8]) -> (usize, u32) {
@@ -27,6 +34,14 @@ fn locate(conn: &Conn, key: &[u8]) -> (usize, u32) {
 }
 
 impl LastReads {
+    fn updated_table(&mut self) -> &[(u32, u32)] {
+        self.table.resize(PLACES, (0, 0));
+        for (place, read) in self.queued.drain(..) {
+            self.table[place] = read;
+        }
+        &self.table
+    }
+
     /// Notes the keys that a command has read, or corrects the answer of `OBJECT IDLETIME`.
     pub(super) fn apply(
         &mut self,
@@ -42,14 +57,19 @@ impl LastReads {
         // As in Redis, commands such as `TYPE` and `TTL` do not count.
         let is_use = !matches!(row.group, Group::Generic | Group::Server) && !conn.is_no_touch;
         if is_use || row.name == "TOUCH" {
-            self.0.resize(PLACES, (0, 0));
             for (place, fingerprint) in keys.iter().map(|key| locate(conn, key)) {
-                self.0[place] = (fingerprint, now_s);
+                self.queued.push((place, (fingerprint, now_s)));
+                if self.queued.len() == QUEUED_MAX {
+                    self.updated_table();
+                }
             }
         } else if let ("OBJECT|IDLETIME", [key]) = (row.name, keys)
             && let Answer::Reply(Reply::Integer(idle_s)) = answer
             && let (place, fingerprint) = locate(conn, key)
-            && let Some((_, read_s)) = self.0.get(place).filter(|it| it.0 == fingerprint)
+            && let Some((_, read_s)) = self
+                .updated_table()
+                .get(place)
+                .filter(|it| it.0 == fingerprint)
         {
             *idle_s = i64::from(now_s.saturating_sub(*read_s)).min(*idle_s);
         }

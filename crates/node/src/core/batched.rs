@@ -9,7 +9,7 @@
 
 use std::borrow::Cow;
 
-use mds_types::{FeatureLevel, NodeId, TopologyVersion, planted};
+use mds_types::{FeatureLevel, TopologyVersion, planted};
 
 use super::exchange::{Reading, ReplicaReply, ReplicaRequest};
 use super::{Core, Direction, LinkId, Pending};
@@ -112,19 +112,11 @@ impl Core {
                         flushed,
                         ..Reading::default()
                     };
-                    self.on_same(now, peer, id, reading);
+                    self.on_same_reply(now, id, peer, reading);
                 }
                 _ => {}
             }
         }
         Ok(())
-    }
-
-    fn on_same(&mut self, now: Now, from: NodeId, id: u64, reading: Reading) {
-        if let Some(Pending::Read(op)) = self.pending.get(id)
-            && let Some(record) = op.offered.clone()
-        {
-            self.on_get_reply(now, id, from, Status::Ok, Reading { record, ..reading });
-        }
     }
 }

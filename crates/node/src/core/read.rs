@@ -69,7 +69,7 @@ pub(super) struct ReadOp {
     /// Replicas that were asked, by index.
     asked: ReplicaSet,
     /// What a replica has that answers "same"; see [`ReadOp::offer`].
-    pub(super) offered: Option<Option<Record>>,
+    offered: Option<Offered>,
     /// Set while the newest record is being written back: replicas it was sent to and that have not
     /// failed. From then on the newest record is settled, and later answers are ignored.
     repairing: Option<ReplicaSet>,
@@ -95,11 +95,21 @@ pub(super) struct ReadOp {
     deadline_ns: u64,
 }
 
+/// The record whose fingerprint a read has sent, or its absence.
+enum Offered {
+    /// It is the newest of the quorum, which has had no other answer than "same" since.
+    Newest,
+    Earlier(Option<Box<Record>>),
+}
+
 impl ReadOp {
     /// Its key, and the record for its conditional reads: the newest at the time of the first.
     pub(super) fn offer(&mut self) -> (&Bytes, Option<&Record>) {
-        let newest = || self.quorum.newest().cloned();
-        (&self.key, self.offered.get_or_insert_with(newest).as_ref())
+        let record = match self.offered.get_or_insert(Offered::Newest) {
+            Offered::Newest => self.quorum.newest(),
+            Offered::Earlier(record) => record.as_deref(),
+        };
+        (&self.key, record)
     }
 
     /// Its newest record was kept out. For how long that same one has been, nanoseconds.
@@ -330,7 +340,7 @@ impl Core {
         if (is_pending || is_tied) && self.leave_to_sequencer(now, id, is_pending) {
             return;
         }
-        let (me, time_us) = (self.view.me, self.time.stamping_us(now));
+        let time_us = self.time.stamping_us(now);
         let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
             return;
         };
@@ -350,7 +360,6 @@ impl Core {
         if op.repairing.is_some() {
             return;
         }
-        let latency_us = now.mono_ns.saturating_sub(op.started.mono_ns) / 1_000;
         if let Some(record) = &record
             && self.clock.observe(time_us, record.version.hlc).is_err()
         {
@@ -358,11 +367,41 @@ impl Core {
             self.stats.clock_skew_refusals += 1;
         }
         op.is_tied |= is_tied;
-        op.flushed = op
-            .flushed
-            .max(planted!(FlushIgnored => Hlc(0), else flushed));
+        if let Some(Offered::Newest) = op.offered {
+            let newest = op.quorum.newest().cloned();
+            op.offered = Some(Offered::Earlier(newest.map(Box::new)));
+        }
         op.quorum.answer_settled(index, record, settled);
-        if from != me {
+        self.on_counted(now, id, from, flushed);
+    }
+
+    /// A replica has the record of [`ReadOp::offer`]. `reading` has the rest of its answer.
+    pub(super) fn on_same_reply(&mut self, now: Now, id: u64, from: NodeId, reading: Reading) {
+        let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
+            return;
+        };
+        match (&op.offered, op.replicas.index_of(from)) {
+            // That record has passed the checks of an answer already.
+            (Some(Offered::Newest), Some(index)) if op.repairing.is_none() => {
+                op.quorum.answer_with_newest(index, reading.settled);
+                self.on_counted(now, id, from, reading.flushed);
+            }
+            (Some(_), _) => {
+                let record = op.offer().1.cloned();
+                self.on_get_reply(now, id, from, Status::Ok, Reading { record, ..reading });
+            }
+            (None, _) => {}
+        }
+    }
+
+    /// An answer has been counted in the quorum.
+    fn on_counted(&mut self, now: Now, id: u64, from: NodeId, flushed: Hlc) {
+        let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
+            return;
+        };
+        op.flushed = (op.flushed).max(planted!(FlushIgnored => Hlc(0), else flushed));
+        if from != self.view.me {
+            let latency_us = now.mono_ns.saturating_sub(op.started.mono_ns) / 1_000;
             let (mean_us, deviation_us) = self.hedging.latency_us;
             let off_us = latency_us.abs_diff(mean_us);
             self.hedging.latency_us = (

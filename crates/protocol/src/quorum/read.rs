@@ -110,6 +110,19 @@ impl ReadQuorum {
         self.tally.outcome
     }
 
+    /// As [`ReadQuorum::answer_settled`] with a copy of [`ReadQuorum::newest`], which stays the
+    /// newest.
+    pub fn answer_with_newest(&mut self, replica: usize, settled: Epoch) -> Outcome {
+        if self.tally.is_news(replica) {
+            self.settled[replica] = settled;
+            if self.newest.is_some() {
+                self.holders.insert(replica);
+            }
+            self.tally.answer(replica);
+        }
+        self.tally.outcome
+    }
+
     fn take_record(&mut self, replica: usize, record: Record) {
         let order = match &self.newest {
             None => Ordering::Greater,

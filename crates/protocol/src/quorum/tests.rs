@@ -272,6 +272,25 @@ proptest! {
 
     /// Why strict quorums work: what W replicas acknowledged, R others cannot all have missed.
     #[test]
+    fn confirming_the_newest_record_is_the_same_as_answering_with_it(
+        answers in prop::collection::vec((0..5usize, 0..4u64, 0..3u64, any::<bool>()), 0..8),
+    ) {
+        let mut quorum = ReadQuorum::new(3, 5);
+        for (replica, found, settled, confirms) in answers {
+            let settled = mds_types::Epoch(settled);
+            if !confirms {
+                quorum.answer_settled(replica, (found > 0).then(|| record(found)), settled);
+                continue;
+            }
+            let (mut long_way, newest) = (quorum.clone(), quorum.newest().cloned());
+            long_way.answer_settled(replica, newest.clone(), settled);
+            quorum.answer_with_newest(replica, settled);
+            prop_assert_eq!(quorum.newest(), newest.as_ref());
+            prop_assert_eq!(&quorum, &long_way);
+        }
+    }
+
+    #[test]
     fn a_read_quorum_meets_every_write_quorum(
         (n, r, w) in any_quorums(),
         write_order in Just((0..10usize).collect::<Vec<_>>()).prop_shuffle(),

@@ -70,7 +70,11 @@ fn a_command_that_does_not_fit_is_dropped_as_it_arrives_and_the_next_one_runs() 
         let client = limited.using(HIGH_MIB);
         for read in input.chunks(read_bytes) {
             client.send(read);
-            let conn = client.front.conns.get(client.front.by_id[&CONN]).unwrap();
+            let conn = client
+                .front
+                .conns
+                .get(*client.front.by_id.get(&CONN).unwrap())
+                .unwrap();
             assert!(conn.held_bytes() <= 65_536);
         }
         assert_eq!(client.roundtrip(b""), (oom() + ":0\r\n").as_bytes());
