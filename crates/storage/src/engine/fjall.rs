@@ -89,7 +89,7 @@ const BLOCK_BYTES: u32 = 2 * 1024;
 
 /// Runs in level 0 beyond which the engine says that it is behind. Each costs every read of an
 /// absent or settled key a filter lookup.
-const L0_RUNS_BEHIND: usize = 12;
+const L0_RUNS_BEHIND: usize = 16;
 
 /// How long closing waits for running calls, and then again for background work, before it gives
 /// up.

@@ -39,7 +39,7 @@ const PAIRS_A_LOOK: u32 = 256;
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 /// With so many runs in level 0, compaction no longer pauses: flushes would soon wait for it.
-const L0_RUNS_URGENT: usize = L0_RUNS_BEHIND - 2;
+const L0_RUNS_URGENT: usize = L0_RUNS_BEHIND * 5 / 8;
 
 /// Measures the free space on the disk of a directory.
 pub(super) type FreeBytes = dyn Fn(&Path) -> io::Result<u64> + Send + Sync;

@@ -72,6 +72,12 @@ impl Merger {
 
     /// Ordinary compaction, which gives way to requests.
     pub(super) fn compact(&self) -> Result<Option<Abandoned>, EngineError> {
+        let _paced = self.companion.pace_along();
+        // Under steady writes the steps never end, so each one chooses for itself.
+        self.settle_by(|| self.ordinary_strategy())
+    }
+
+    fn ordinary_strategy(&self) -> Leveled {
         let is_small = {
             let version = self.records.tree.current_version();
             let mut sizes = version.iter_levels().map(|level| level.size());
@@ -81,11 +87,9 @@ impl Merger {
         let tables = if is_small { SMALL_L0_TABLES } else { L0_TABLES };
         // The sizes of all levels follow from the product of the two, which stays the same.
         let level_bytes = self.companion.reserve().table_bytes() * u64::from(L0_TABLES);
-        let strategy = Leveled::default()
+        Leveled::default()
             .with_l0_threshold(tables)
-            .with_table_target_size(level_bytes / u64::from(tables));
-        let _paced = self.companion.pace_along();
-        self.settle(strategy)
+            .with_table_target_size(level_bytes / u64::from(tables))
     }
 
     /// Shows the current version to lookups and to the companion.
@@ -95,10 +99,15 @@ impl Merger {
 
     /// Takes the steps of leveled compaction that are due.
     pub(super) fn settle(&self, strategy: Leveled) -> Result<Option<Abandoned>, EngineError> {
-        let (strategy, tree) = (Arc::new(strategy), &self.records.tree);
+        self.settle_by(|| strategy.clone())
+    }
+
+    fn settle_by(&self, strategy: impl Fn() -> Leveled) -> Result<Option<Abandoned>, EngineError> {
+        let tree = &self.records.tree;
         while !self.companion.is_closing() {
             let before = tree.current_version().id();
-            let abandoned = self.merge(|watermark| tree.compact(strategy.clone(), watermark))?;
+            let strategy = Arc::new(strategy());
+            let abandoned = self.merge(|watermark| tree.compact(strategy, watermark))?;
             if abandoned.is_some() || tree.current_version().id() == before {
                 return Ok(abandoned);
             }

@@ -80,6 +80,18 @@ fn an_absent_key_needs_no_disk_and_a_damaged_value_is_never_an_answer() {
 }
 
 #[test]
+fn a_small_level_0_is_merged_at_eight_runs() {
+    let directory = tempfile::tempdir().unwrap();
+    let by_hand = ByHand::open(directory.path(), companion(Arc::new(sync_directory)));
+    ingest_every(&by_hand, 1);
+    for expected in [0, 1, 2, 3, 4, 5, 6, 7, 0] {
+        by_hand.compact().unwrap();
+        assert_eq!(by_hand.records.tree.l0_run_count(), expected);
+        ingest_every(&by_hand, 499);
+    }
+}
+
+#[test]
 fn compaction_pauses_unless_level_0_is_filling_up() {
     #[derive(Debug, Default)]
     struct Steps(AtomicU64);
