@@ -61,7 +61,7 @@ pub(crate) struct RecordCache {
     bytes_max: usize,
     /// How often something was taken in or forgotten. Held while a lookup's finding comes in.
     changes: RwLock<u64>,
-    /// The same as that of the tables.
+    /// The hash function of the tables, so that one hash prefetches in both.
     hashing: KeyHashing,
 }
 

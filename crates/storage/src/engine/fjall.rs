@@ -450,7 +450,7 @@ fn open_database(
         .open()?;
     let records = db.keyspace(KEYSPACE, || {
         // fjall records these when it creates the keyspace, so older directories keep theirs.
-        // Scans, and lookups in tables that are not pinned, load indexes and filters in small parts.
+        // Scans, and lookups in unpinned tables, load indexes and filters in small parts.
         let separation = KvSeparationOptions::default().separation_threshold(SEPARATED_BYTES_MIN);
         KeyspaceCreateOptions::default()
             .with_kv_separation(Some(separation))

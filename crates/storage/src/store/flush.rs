@@ -125,7 +125,7 @@ impl Flusher {
         self.pace = pace;
     }
 
-    /// The same for the engine's compaction thread.
+    /// Has the engine's compaction thread pause between small pieces of its work.
     pub fn set_compaction_pace(&self, pace: Arc<dyn Pace>) {
         self.shared.engine.set_pace(pace);
     }

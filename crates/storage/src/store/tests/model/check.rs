@@ -39,7 +39,7 @@ impl Life {
             }
         }
         let keys: Vec<String> = (0..KEYS).map(|n| format!("key-{n}")).collect();
-        assert_many_as_each(&reader, &keys);
+        assert_many_as_each(reader, &keys);
         for epoch in (1..=EPOCH_MAX).map(Epoch) {
             let all = reader.index_rows(epoch, RowRange::All).unwrap();
             let parts = (0..PARTITIONS).flat_map(|partition| {
