@@ -287,6 +287,8 @@ mutations! {
     BootIgnored,
     /// A partition copy starts while its source has a pending batch.
     CopyIgnoresPending,
+    /// A replica takes over although it could send the forwarder to the holder of the ballot.
+    RivalsDuel,
 
     /// A cut is read although a replica's hold had ended before the release.
     HoldUnconfirmed,
@@ -438,6 +440,7 @@ impl Mutation {
                 | Mutation::ReadyWithoutBatch
                 | Mutation::BatchEpochFalls
                 | Mutation::BootIgnored
+                | Mutation::RivalsDuel
                 // `crates/node/src/core/tests/flushes.rs` has these.
                 | Mutation::FlushIgnored
                 | Mutation::PendingFlushIgnored

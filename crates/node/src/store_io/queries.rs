@@ -1,8 +1,8 @@
 //! Questions for the store's reader, which any thread may answer.
 
 use bytes::Bytes;
-use mds_commands::database::{LIBRARIES, database_of, prefix, slot_of_database};
-use mds_protocol::sequence::Commits;
+use mds_commands::database::{LIBRARIES, before_keys, database_of, prefix, slot_of_database};
+use mds_protocol::sequence::{Commits, is_key};
 use mds_storage::pace::Pace;
 use mds_storage::store::{KeyQuery, KeyState, StoreError, StoreReader};
 use mds_types::{Census, Epoch, Hlc, PartitionId, Record, planted};
@@ -14,6 +14,10 @@ use crate::sync_io::{self, SyncAnswer, SyncQuery};
 
 /// Bytes of records in one page of a scan, at most (but always one record).
 pub const PAGE_BYTES_MAX: usize = 1024 * 1024;
+
+/// The keys of a database are listed only if it has no more records and bytes than this.
+const LISTED_RECORDS_MAX: usize = 8_192;
+const LISTED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A question for the store's reader.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -35,6 +39,8 @@ pub enum ReadQuery {
         keys: Vec<Bytes>,
         /// The answer ends with the record that exceeds so many bytes.
         bytes_max: usize,
+        /// Also lists the keys of the database, if it is small.
+        lists_keys: bool,
     },
     /// A page of a partition.
     Page {
@@ -89,8 +95,10 @@ pub enum ReadAnswer {
     },
     /// To `Fetch`.
     Records {
-        /// Those of the first keys.
-        records: Vec<Option<Record>>,
+        /// Those of the first keys: `None` if one cannot be read, `Some(None)` if it is absent.
+        records: Vec<Option<Option<Record>>>,
+        /// The keys of the database, if they were asked for and are few enough.
+        listed: Option<Vec<Bytes>>,
         /// The watermark of their partition.
         settled: Epoch,
     },
@@ -125,6 +133,34 @@ impl ReadAnswer {
     }
 }
 
+/// The keys that have a value in the store or in the pending batch. `None` if the database is too
+/// large, or cannot be read.
+fn list_keys(reader: &StoreReader, database: u8) -> Option<Vec<Bytes>> {
+    let key_of = |record: &Record| is_key(record).then(|| Bytes::copy_from_slice(&record.key));
+    // The batch comes first, because the store may merge it meanwhile.
+    let acceptor = reader.acceptors().remove(&slot_of_database(database));
+    let pending = acceptor.as_ref().and_then(|it| it.pending());
+    let mut records = pending.map(|it| it.writes().to_vec()).unwrap_or_default();
+    let (prefix, mut after) = (prefix(database), Some(before_keys(database)));
+    let (mut keys, mut count, mut bytes) = (Vec::new(), 0, 0);
+    loop {
+        records.retain(|record| record.key.starts_with(&prefix));
+        count += records.len();
+        bytes += records.iter().map(Record::encoded_len).sum::<usize>();
+        if count > LISTED_RECORDS_MAX || bytes > LISTED_BYTES_MAX {
+            return None;
+        }
+        keys.extend(records.iter().filter_map(key_of));
+        let Some(from) = after else { return Some(keys) };
+        let partition = reader.partition_of(&prefix);
+        let page = reader.scan_page(partition, Some(&from), 1_024, PAGE_BYTES_MAX);
+        let (page, has_more) = page.ok()?;
+        let last = page.last().filter(|_| has_more).map(|it| it.key.clone());
+        after = last.filter(|key| key.starts_with(&prefix) || key[..] < prefix[..]);
+        records = page;
+    }
+}
+
 /// Asks the store's reader. Blocking, but for keys in memory only briefly.
 ///
 /// # Errors
@@ -151,11 +187,17 @@ pub fn read(
             commits,
             keys,
             bytes_max,
+            lists_keys,
         } => {
             let settled = settled_of(reader, &prefix(*database));
             let sequence = (slot_of_database(*database), commits);
             let records = reader.get_committed(sequence, keys, *bytes_max)?;
-            Ok(ReadAnswer::Records { records, settled })
+            let listed = lists_keys.then(|| list_keys(reader, *database)).flatten();
+            Ok(ReadAnswer::Records {
+                records,
+                listed,
+                settled,
+            })
         }
         ReadQuery::Sync(query) => Ok(ReadAnswer::Sync(sync_io::answer(reader, query, pace)?)),
         ReadQuery::Garbage(query) => Ok(ReadAnswer::Garbage(garbage::answer(reader, query)?)),

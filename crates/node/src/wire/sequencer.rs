@@ -214,6 +214,9 @@ pub struct SequenceRequest {
     /// A fetch ends with the record that exceeds so many bytes.
     #[prost(uint64, tag = "8")]
     pub bytes_max: u64,
+    /// A fetch without keys asks for the list of all keys. An older replica returns none.
+    #[prost(bool, tag = "9")]
+    pub lists_keys: bool,
 }
 
 /// The answer to a [`SequenceRequest`].
@@ -247,12 +250,24 @@ pub struct SequenceReply {
     /// The replica has no gap.
     #[prost(bool, tag = "9")]
     pub is_complete: bool,
-    /// To a fetch: the records of the first keys. An absent one is empty.
+    /// To a fetch: the records of the first keys. An absent one is empty, and one that the replica
+    /// cannot read is [`SequenceReply::UNREADABLE`].
     #[prost(bytes = "bytes", repeated, tag = "10")]
     pub records: Vec<Bytes>,
     /// To a fetch: the partition's watermark.
     #[prost(uint64, tag = "11")]
     pub settled: u64,
+    /// To a fetch with `lists_keys`: the keys of the database, perhaps more than once.
+    #[prost(bytes = "bytes", repeated, tag = "12")]
+    pub listed: Vec<Bytes>,
+    /// `listed` is complete. A large database is not listed.
+    #[prost(bool, tag = "13")]
+    pub is_listed: bool,
+}
+
+impl SequenceReply {
+    /// It is no valid record, so an older sequencer takes the whole reply for a failure.
+    pub const UNREADABLE: Bytes = Bytes::from_static(&[0]);
 }
 
 /// A part of a message that does not fit into one frame. The parts of a message follow each other.

@@ -592,6 +592,7 @@ fn one_of_each_of_sequencer() -> Vec<Message> {
             payload: bytes("p"),
             keys: vec![bytes("k")],
             bytes_max: 8,
+            lists_keys: false,
         }),
         Message::SequenceReply(SequenceReply {
             id: 1,
@@ -605,6 +606,7 @@ fn one_of_each_of_sequencer() -> Vec<Message> {
             is_complete: true,
             records: vec![bytes("r")],
             settled: 11,
+            ..SequenceReply::default()
         }),
         Message::Part(Part {
             bytes: bytes("b"),

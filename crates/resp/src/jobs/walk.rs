@@ -142,13 +142,6 @@ impl Walk {
     ) {
         match result {
             Ok(Outcome::Count(census)) => self.count += census.keys,
-            // The sequencer is still counting, so one replica estimates the size.
-            Ok(Outcome::Updated {
-                reply: Reply::Nil, ..
-            }) => {
-                self.kind = WalkKind::Size;
-                return wanted.push((part, self.question(part)));
-            }
             Ok(Outcome::Updated { reply, .. }) => {
                 if let Reply::Integer(keys) = reply {
                     self.count += keys.unsigned_abs();

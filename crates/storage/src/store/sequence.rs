@@ -384,26 +384,34 @@ impl StoreReader {
     }
 
     /// The records of these keys, with those of the pending batch if these commits include it. It
-    /// stops after the record that exceeds `bytes_max`.
+    /// stops after the record that exceeds `bytes_max`. A record that cannot be read is `None`, and
+    /// an absent one `Some(None)`.
     ///
     /// # Errors
-    /// As [`StoreReader::get`].
+    /// If the whole store has failed.
     pub fn get_committed(
         &self,
         (slot, commits): (u16, &Commits),
         keys: &[Bytes],
         mut bytes_max: usize,
-    ) -> Result<Vec<Option<Record>>, StoreError> {
+    ) -> Result<Vec<Option<Option<Record>>>, StoreError> {
         let acceptor = self.shared.tables.read().acceptors.get(&slot).cloned();
         let batch = acceptor.as_ref().and_then(|it| it.committed_by(commits));
         let batch = batch.filter(|_| !planted!(FetchIgnoresPending));
         let mut records = Vec::with_capacity(keys.len());
         for key in keys {
             let pending = batch.and_then(|batch| batch.get(key)).cloned();
-            let both = pending.into_iter().chain(self.get(key)?);
+            let stored = match self.get(key) {
+                Err(error) if error.is_unreadable() => {
+                    records.push(None);
+                    continue;
+                }
+                stored => stored?,
+            };
+            let both = pending.into_iter().chain(stored);
             let record = both.max_by_key(|record| record.version);
             let bytes = record.as_ref().map_or(0, Record::encoded_len);
-            records.push(record);
+            records.push(Some(record));
             match bytes_max.checked_sub(bytes) {
                 Some(left) => bytes_max = left,
                 None => break,

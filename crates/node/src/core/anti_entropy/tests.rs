@@ -13,7 +13,7 @@ use crate::api::{Op, RequestOptions};
 
 impl Trio {
     /// The cluster goes on to this epoch.
-    pub(super) fn enter(&mut self, epoch: u64) {
+    pub(in crate::core) fn enter(&mut self, epoch: u64) {
         let mut floors = EpochFloors::default();
         for known in 1..=epoch {
             // A floor that lies just below the present.

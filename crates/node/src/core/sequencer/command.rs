@@ -6,6 +6,7 @@ use mds_commands::database::database_of;
 use mds_exec::{Maintenance, Program};
 use mds_types::{FeatureLevel, Record, Version};
 
+use super::sizes::SizeRequest;
 use crate::api::{Now, RequestError, Stamp, Tag};
 use crate::core::exchange::encode;
 use crate::core::paxos::{Caller, completion_of, forward_reply};
@@ -38,7 +39,7 @@ pub(in crate::core) enum Action {
     Barrier,
     /// Deletes all keys.
     Flush,
-    /// Returns the number of keys.
+    /// Returns the number of keys, or nil while that is not known.
     Size,
 }
 
@@ -65,6 +66,7 @@ pub(in crate::core) enum Origin {
         tag: Tag,
         started: Now,
     },
+    Size(SizeRequest),
     Nobody,
 }
 

@@ -32,6 +32,8 @@ pub(super) struct KeyCount {
     /// A count that is under way: its cursor, and the keys up to that.
     partial: Option<(Bytes, u64)>,
     pub is_asked_for: bool,
+    /// The last count has failed to read the store. The next waits until a client asks.
+    has_failed: bool,
     /// The earliest time for the next step, and for the next check.
     step_ns: u64,
     check_ns: u64,
@@ -61,6 +63,11 @@ impl KeyCount {
         before != Some(keys)
     }
 
+    /// A write may or may not have created a key.
+    pub(super) fn forget(&mut self) {
+        (self.keys, self.partial) = (None, None);
+    }
+
     /// The database is flushed. `is_final`: no write from before its first batch can surface.
     pub(super) fn clear(&mut self, is_final: bool) {
         self.keys = (is_final || self.keys.is_some()).then_some(0);
@@ -69,8 +76,11 @@ impl KeyCount {
 
     /// When the next step is due, if the store has to be counted.
     pub(super) fn next_step_ns(&self, now_ns: u64) -> Option<u64> {
-        let is_check_due = self.is_asked_for && now_ns >= self.check_ns;
-        (self.keys.is_none() || self.partial.is_some() || is_check_due).then_some(self.step_ns)
+        let is_due = match self.keys {
+            Some(_) => self.is_asked_for && now_ns >= self.check_ns,
+            None => self.is_asked_for || !self.has_failed,
+        };
+        (is_due || self.partial.is_some()).then_some(self.step_ns)
     }
 
     /// Begins a step if one is due, and returns the key after which it starts.
@@ -86,8 +96,9 @@ impl KeyCount {
     /// Takes the result of that step, or `None` if the store could not be read. Returns whether the
     /// number has changed.
     pub(super) fn end_step(&mut self, step: Option<Step>) -> bool {
+        self.has_failed = step.is_none();
         let (Some(step), Some((_, keys))) = (step, self.partial.take()) else {
-            self.step_ns = self.check_ns;
+            self.is_asked_for = false;
             return false;
         };
         match step.end {
@@ -125,6 +136,15 @@ mod tests {
         assert_eq!(count.begin_step(0, STEP_PAUSE_NS), Some(key_in(0, b"m")));
         assert!(count.end_step(step(5, None)));
         assert_eq!((count.keys, count.corrections), (Some(14), 0));
+    }
+
+    #[test]
+    fn a_count_that_failed_starts_again_when_a_client_asks() {
+        let mut count = KeyCount::default();
+        assert!(count.begin_step(0, 0).is_some() && !count.end_step(None));
+        assert_eq!(count.begin_step(0, STEP_PAUSE_NS), None);
+        count.is_asked_for = true;
+        assert_eq!(count.begin_step(0, STEP_PAUSE_NS), Some(before_keys(0)));
     }
 
     #[test]

@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use mds_protocol::quorum::ReplicaSet;
-use mds_types::{NodeId, Version};
+use mds_types::{NodeId, Version, planted};
 
 use super::command::{Action, Answer, Command, Origin};
 use super::post::{Output, Scope, Search, Sent, ToForwarder, ToSequencer};
@@ -129,7 +129,7 @@ impl Forwarder {
     pub(super) fn tag_of(&mut self, number: u64) -> Option<Tag> {
         match self.request(number)?.origin {
             Origin::Caller(caller, _) => caller.tag(),
-            Origin::Reader { .. } | Origin::Nobody => None,
+            Origin::Reader { .. } | Origin::Size(_) | Origin::Nobody => None,
         }
     }
 
@@ -187,6 +187,7 @@ impl Forwarder {
         let candidates = cx.candidates();
         let nodes = candidates.nodes();
         let start = self.hint.and_then(|node| candidates.index_of(node));
+        let start = start.filter(|_| !planted!(RivalsDuel));
         loop {
             let in_order = nodes.iter().cycle().skip(start.unwrap_or(0));
             let in_order = in_order.take(nodes.len()).copied();

@@ -9,9 +9,10 @@
 //! - The [`forwarder`] numbers the commands of this node's clients, finds the sequencer, and sends
 //!   them again after a takeover.
 //! - The sequencer exists for one [`term`]. It [takes over](takeover), [runs](run) commands on its
-//!   [`overlay`] and its store, and [replicates](replicate) them in [rounds](round). Its
-//!   [`sessions`] make a command that is sent again run only once, and [`placement`] moves it to a
-//!   better replica. It also keeps the [`count`] of the keys.
+//!   [`overlay`] and its store, [fetches](fetch) what these lack, and [replicates](replicate) the
+//!   effects in [rounds](round). Its [`sessions`] make a command that is sent again run only once,
+//!   and [`placement`] moves it to a better replica. It also keeps the [`count`] of the keys, for
+//!   which [`sizes`] waits.
 //! - The [`replica`] promises ballots and accepts batches. If it has lost its WAL, [`recovery`]
 //!   comes first.
 //!
@@ -30,6 +31,7 @@
 
 mod command;
 mod count;
+mod fetch;
 mod forwarder;
 mod overlay;
 mod placement;
@@ -41,10 +43,12 @@ mod requests;
 mod round;
 mod run;
 mod sessions;
+mod sizes;
 mod takeover;
 mod term;
 mod wiring;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use mds_cluster::ClusterView;
@@ -76,6 +80,8 @@ pub(super) struct Sequencers {
     post: Post,
     ledger: Option<Arc<Ledger>>,
     scans: Vec<wiring::WaitingScan>,
+    /// Each with the time at which it asks again.
+    sizes: VecDeque<(u64, sizes::SizeRequest)>,
     /// The epoch that closes this replica's gaps, and when it was chosen.
     wanted_epoch: (Epoch, Option<u64>),
 }
@@ -95,6 +101,7 @@ impl Default for Sequencers {
             post: Post::default(),
             ledger: None,
             scans: Vec::new(),
+            sizes: VecDeque::new(),
             wanted_epoch: (Epoch(0), None),
         }
     }
@@ -121,7 +128,7 @@ impl Sequencers {
 
     /// Commands of this node that are not answered yet.
     pub(super) fn unanswered(&self) -> usize {
-        self.post.unanswered
+        self.post.unanswered + self.sizes.len()
     }
 
     /// Whether a turn can do more without any input.
@@ -145,7 +152,7 @@ impl Sequencers {
 
     /// Whether no sequencer on this node has anything in flight.
     pub(super) fn is_at_rest(&self) -> bool {
-        self.scans.is_empty() && self.terms().all(Term::is_at_rest)
+        self.scans.is_empty() && self.sizes.is_empty() && self.terms().all(Term::is_at_rest)
     }
 
     pub(super) fn next_deadline_ns(&self) -> Option<u64> {

@@ -252,6 +252,7 @@ impl Replica {
                     commits: commits()?,
                     keys: request.keys,
                     bytes_max: request.bytes_max.try_into().unwrap_or(usize::MAX),
+                    lists_keys: request.lists_keys,
                 };
                 cx.stats.replica_gets += 1;
                 cx.store.ask(ticket, query);
@@ -381,12 +382,22 @@ impl Replica {
     /// The store has read the keys of a fetch, or has failed to.
     pub(super) fn on_fetched(&self, cx: &mut Scope<'_>, ticket: Ticket, read: Option<ReadAnswer>) {
         let mut reply = self.reply(cx, ticket.id, Status::StorageFailed);
-        if let Some(ReadAnswer::Records { records, settled }) = read {
-            let bytes = records.iter().flatten().map(Record::encoded_len).sum();
+        if let Some(ReadAnswer::Records {
+            records,
+            listed,
+            settled,
+        }) = read
+        {
+            let found = records.iter().flatten().flatten();
+            let bytes = found.map(Record::encoded_len).sum();
             reply.status = Status::Overloaded as i32;
             if cx.config.memory.admits_from_reserve(bytes) {
-                let encoded = records.iter().map(|it| it.as_ref().map(encode));
-                reply.records = encoded.map(Option::unwrap_or_default).collect();
+                let encoded = records.iter().map(|it| match it {
+                    Some(record) => record.as_ref().map(encode).unwrap_or_default(),
+                    None => SequenceReply::UNREADABLE,
+                });
+                reply.records = encoded.collect();
+                (reply.is_listed, reply.listed) = (listed.is_some(), listed.unwrap_or_default());
                 (reply.status, reply.settled) = (Status::Ok as i32, settled.0);
             }
         }

@@ -6,10 +6,11 @@ use bytes::Bytes;
 use mds_commands::Published;
 use mds_commands::database::prefix;
 use mds_protocol::quorum::{Needs, ReplicaSet};
-use mds_protocol::sequence::{Batch, newest};
-use mds_types::{Epoch, FeatureLevel, Record, planted};
+use mds_protocol::sequence::Batch;
+use mds_types::{Epoch, FeatureLevel, planted};
 
 use super::command::{Action, Command};
+use super::fetch::Purpose;
 use super::post::{Output, Scope, ToForwarder};
 use super::replica::Local;
 use super::round::Round;
@@ -22,17 +23,12 @@ use crate::core::hinting::keep_hint;
 use crate::core::loading::{is_loading, refusal_to_write};
 use crate::core::paxos::environment_at;
 use crate::core::rings::Replicas;
-use crate::core::upgrade::first_batch::needs_rewrite;
 use crate::core::write::unavailable;
 use crate::store_io::ReplyTo;
-use crate::wire::{SequenceReply, Status, Step};
+use crate::wire::{SequenceRequest, Status, Step};
 
 /// The commands of one run, at most. Each may need a timestamp of the same microsecond.
 const RUN_COMMANDS_MAX: usize = 4_000;
-
-/// The keys of one fetch, and the bytes after which a replica stops reading them.
-const FETCH_KEYS_MAX: usize = 16_384;
-const FETCH_BYTES: u64 = 4 * 1024 * 1024;
 
 /// The replicas learn of a commit with the next request, or after this long.
 const ANNOUNCE_NS: u64 = 2_000_000;
@@ -50,13 +46,6 @@ const STAMP_NS_MAX: u64 = 1_000_000_000;
 /// Committed batches that wait for slow replicas, at most. Beyond them these get hints.
 const LATE_MAX: usize = 1_024;
 
-/// The answers to a fetch so far: each replica's records and watermark.
-pub(super) struct Fetch {
-    answers: Vec<(Vec<Option<Record>>, Epoch)>,
-    /// The keys have write intents, so all have to be read from the same majority and rewritten.
-    is_of_intents: bool,
-}
-
 /// The result of a run, while the replicas are asked.
 pub(super) struct Proposal {
     /// None if nothing was written.
@@ -69,26 +58,6 @@ pub(super) struct Proposal {
 
 /// A committed batch that not all replicas have acknowledged.
 pub(super) struct Late(Round, Arc<Batch>);
-
-impl Fetch {
-    /// Takes a replica's answer, and returns its status.
-    pub(super) fn take(&mut self, keys: &[Bytes], status: Status, reply: SequenceReply) -> Status {
-        let decode = |(bytes, key): (Bytes, &Bytes)| match bytes.is_empty() {
-            true => Some(None),
-            false => Record::decode(bytes)
-                .ok()
-                .filter(|it| it.key == key)
-                .map(Some),
-        };
-        let records: Option<Vec<_>> = reply.records.into_iter().zip(keys).map(decode).collect();
-        match records.filter(|records| !records.is_empty()) {
-            _ if status != Status::Ok => return status,
-            Some(records) => self.answers.push((records, Epoch(reply.settled))),
-            None => return Status::Malformed,
-        }
-        status
-    }
-}
 
 impl Proposal {
     pub(super) fn first_epoch(&self) -> Option<Epoch> {
@@ -206,7 +175,7 @@ impl Term {
         (run.is_batch_due, run.wants_stamp) = (true, true);
         match intent_keys.is_empty() {
             true => self.dispatch(cx, run),
-            false => self.fetch(cx, run, intent_keys, true),
+            false => self.fetch(cx, run, intent_keys, Purpose::Intents),
         }
     }
 
@@ -231,7 +200,7 @@ impl Term {
         )
     }
 
-    fn dispatch(&mut self, cx: &mut Scope<'_>, run: Box<Run>) {
+    pub(super) fn dispatch(&mut self, cx: &mut Scope<'_>, run: Box<Run>) {
         self.phase = Phase::Stamping(run, cx.now.mono_ns);
         self.stamp(cx);
     }
@@ -285,7 +254,8 @@ impl Term {
                 run.wants_stamp = true;
                 self.dispatch(cx, run);
             }
-            Stop::NeedsRecords(keys) => self.fetch(cx, run, keys, false),
+            Stop::NeedsRecords(keys) => self.fetch(cx, run, keys, Purpose::Records),
+            Stop::NeedsListing => self.fetch(cx, run, Vec::new(), Purpose::Listing),
             Stop::StoreChanged => {
                 self.phase = Phase::Stamping(run, 0);
                 self.end = Some(End::Successor(cx.view.me));
@@ -293,53 +263,7 @@ impl Term {
         }
     }
 
-    /// Reads keys from a majority.
-    fn fetch(&mut self, cx: &mut Scope<'_>, run: Box<Run>, keys: Vec<Bytes>, is_of_intents: bool) {
-        cx.stats.sequencer_fetches += 1;
-        let mut request = self.request_with_commits(cx, Step::Fetch);
-        (request.keys, request.bytes_max) = (keys, u64::MAX);
-        if !is_of_intents {
-            request.keys.truncate(FETCH_KEYS_MAX);
-            request.bytes_max = FETCH_BYTES;
-        }
-        let quorum = (&self.acceptors, cx.rings.fetch_needs(&self.acceptors));
-        let round = Round::start(cx, quorum, request, self.fastest);
-        let fetch = Fetch {
-            answers: Vec::new(),
-            is_of_intents,
-        };
-        self.phase = Phase::Fetching(round, run, fetch);
-        cx.wake_term();
-    }
-
-    pub(super) fn on_fetched(
-        &mut self,
-        cx: &mut Scope<'_>,
-        round: Round,
-        mut run: Box<Run>,
-        fetch: Fetch,
-    ) {
-        let settled = cx.ledger_entry().map(|entry| entry.settled);
-        let read = fetch.answers.iter().map(|(records, _)| records.len()).min();
-        let keys = round
-            .request
-            .keys
-            .into_iter()
-            .take(read.unwrap_or(usize::MAX));
-        for (index, key) in keys.enumerate() {
-            let answers = fetch.answers.iter();
-            let answers = answers.map(|(records, settled)| (records[index].as_ref(), *settled));
-            let record = newest(answers.clone()).cloned();
-            let versions = answers.map(|(record, _)| record.map(|it| it.version));
-            let is_rewritten =
-                fetch.is_of_intents || needs_rewrite((&self.head, settled), &key, versions);
-            run.add_fetched(key, record, is_rewritten);
-        }
-        (self.fastest, self.has_progressed) = (round.acked, true);
-        self.dispatch(cx, run);
-    }
-
-    fn request_with_commits(&self, cx: &Scope<'_>, step: Step) -> crate::wire::SequenceRequest {
+    pub(super) fn request_with_commits(&self, cx: &Scope<'_>, step: Step) -> SequenceRequest {
         let (mut request, mut payload) = (self.request(cx, step), Vec::new());
         self.commits.put(&mut payload);
         request.payload = payload.into();

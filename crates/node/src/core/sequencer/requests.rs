@@ -6,6 +6,7 @@ use mds_commands::database::DATABASE_COUNT;
 use mds_protocol::quorum::check_quorum;
 use mds_types::{FeatureLevel, planted};
 
+use super::sizes::SizeRequest;
 use super::{Action, Command, Origin};
 use crate::api::{FRONT_RESP, Now, Op, Request, RequestError, Tag};
 use crate::core::Core;
@@ -56,7 +57,16 @@ impl Core {
                 Ok(Some((origin, Command::new(keys, Action::Run(program)))))
             }
             Op::Flush { .. } => Ok(Some((client, Command::new(Vec::new(), Action::Flush)))),
-            Op::Size { .. } => Ok(Some((client, Command::new(Vec::new(), Action::Size)))),
+            Op::Size { .. } => {
+                let origin = Origin::Size(SizeRequest {
+                    database,
+                    tag,
+                    started_ns,
+                    deadline_ns,
+                    is_patient,
+                });
+                Ok(Some((origin, Command::new(Vec::new(), Action::Size))))
+            }
             _ => self.plain_write(now, request, (tag, kind), deadline_ns),
         });
         let submitted = prepared.and_then(|prepared| {

@@ -105,8 +105,9 @@ impl Round {
             .is_some()
         {
             let asked = self.acked.union(self.waiting);
+            let spare = std::mem::take(&mut self.spare);
             let rest = match self.needs.are_met_by(asked) {
-                true => std::mem::take(&mut self.spare),
+                true => spare,
                 false => cx.usable(acceptors),
             };
             self.send(cx, acceptors, rest.without(asked).without(self.barred));
@@ -115,6 +116,11 @@ impl Round {
 
     pub(super) fn is_met(&self) -> bool {
         self.needs.are_met_by(self.acked)
+    }
+
+    /// Whether no further answer can be expected.
+    pub(super) fn is_exhausted(&self, now_ns: u64) -> bool {
+        self.waiting.union(self.spare).is_empty() || now_ns >= self.deadline_ns
     }
 
     /// The replicas that have answered or still may.

@@ -8,14 +8,15 @@
 //! **Invariants**
 //!
 //! 1. A run has no side effects. It ends with the first of its commands done, at least one.
-//! 2. A command that exceeds a limit is refused as a whole, and no other command fails with it.
+//! 2. A command that exceeds a limit, or needs a record that no majority can read, is refused as a
+//!    whole. No other command fails with it.
 //! 3. A command whose client relies on versions has a version of its own.
 
 mod database;
 mod programs;
 mod source;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -90,6 +91,7 @@ pub(super) enum Stop {
     Finished,
     NeedsStamp,
     NeedsRecords(Vec<Bytes>),
+    NeedsListing,
     /// The partition is being wiped, so what was read from the store is not valid.
     StoreChanged,
 }
@@ -111,6 +113,10 @@ pub struct Run {
     pub(super) is_batch_due: bool,
     /// It begins with a step of counting the store, after this key.
     pub(super) count_after: Option<Bytes>,
+    /// The keys that a majority has listed, once it was asked. `Some(None)`: they are too many.
+    pub(super) listing: Option<Option<BTreeSet<Bytes>>>,
+    /// The keys that too few replicas can read, with the error for the commands that need them.
+    unreadable: BTreeMap<Bytes, RequestError>,
     is_flush: bool,
     entries: VecDeque<Entry>,
     results: Vec<Ran>,
@@ -127,7 +133,7 @@ pub struct Run {
     bytes: usize,
     fetches: u32,
     scripts: usize,
-    /// Commands are executed one by one, because a group of them has exceeded a limit.
+    /// Commands are executed one by one, because one in a group has to be refused.
     is_careful: bool,
     /// An import fills the database, and nothing in it expires.
     pub(super) is_loading: bool,
@@ -182,6 +188,8 @@ impl Run {
             results: Vec::new(),
             known,
             count_after: None,
+            listing: None,
+            unreadable: BTreeMap::new(),
             is_flush: false,
             reads_store,
             rewrites: Vec::new(),
@@ -235,6 +243,10 @@ impl Run {
             self.wants_stamp = true;
         }
         self.known.overlay.insert_fetched(key, record);
+    }
+
+    pub(super) fn add_unreadable(&mut self, key: Bytes, error: RequestError) {
+        self.unreadable.insert(key, error);
     }
 
     /// The database whose commands these are.
@@ -382,10 +394,19 @@ impl Run {
     }
 
     /// What is to be done about keys that the source does not know. `Ok`: the first command has
-    /// been refused.
-    fn on_missing(&mut self, source: &Source, missing: Vec<Bytes>) -> Result<(), Obstacle> {
+    /// been refused, or has to be tried again alone.
+    fn on_missing(&mut self, source: &Source, mut missing: Vec<Bytes>) -> Result<(), Obstacle> {
         if source.has_more_on_worker() {
             return Err(Obstacle::NeedsWorker);
+        }
+        // With its other keys at hand, a script may not need an unreadable one.
+        let error = missing.iter().find_map(|key| self.unreadable.get(key));
+        missing.retain(|key| !self.unreadable.contains_key(key));
+        if let Some(error) = error.filter(|_| missing.is_empty()).cloned() {
+            if std::mem::replace(&mut self.is_careful, true) {
+                self.answer(Err(error), false);
+            }
+            return Ok(());
         }
         self.fetches += 1;
         if self.fetches > FETCHES && !self.results.is_empty() {
@@ -402,6 +423,7 @@ impl Run {
             commands.filter(|it| is_counted || !matches!(it.action, Action::Write { .. }));
         let later = reading.flat_map(|command| &command.keys);
         let later = later.filter(|key| !self.reads_store && source.get(key).is_none());
+        let later = later.filter(|key| !self.unreadable.contains_key(*key));
         let mut seen = BTreeSet::new();
         let keys = missing.into_iter().chain(later.cloned());
         let keys = keys.filter(|key| seen.insert(key.clone())).collect();
@@ -475,6 +497,10 @@ impl Run {
         if let Some(error) = refusal.or(is_full.then_some(RequestError::DiskFull)) {
             self.answer(Err(error), false);
             return Ok(());
+        }
+        if self.unreadable.contains_key(key) && source.counts(key).is_none() {
+            // The write replaces the record, and only the count would have needed it.
+            source.count().forget();
         }
         let Some(existed) = source.counts(key) else {
             return self.on_missing(source, vec![key.clone()]);

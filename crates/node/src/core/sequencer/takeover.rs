@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use mds_commands::database::prefix;
 use mds_protocol::quorum::ReplicaSet;
 use mds_protocol::sequence::{Acceptor, Takeover};
-use mds_types::{Epoch, FeatureLevel, NodeId, Version};
+use mds_types::{Epoch, FeatureLevel, NodeId, Version, planted};
 
 use super::overlay::Overlay;
 use super::placement::Window;
@@ -233,4 +233,5 @@ fn is_alternative(cx: &Scope<'_>, node: NodeId, avoided: &[NodeId]) -> bool {
         && cx.is_usable(node)
         && !avoided.contains(&node)
         && cx.candidates().index_of(node).is_some()
+        && !planted!(RivalsDuel)
 }

@@ -14,11 +14,12 @@ use mds_protocol::sequence::{Commits, Header};
 use mds_types::{Hlc, NodeId, TopologyVersion, Version};
 
 use super::count::KeyCount;
+use super::fetch::Fetch;
 use super::overlay::Overlay;
 use super::placement::Window;
 use super::post::{Output, Scope, Sent, ToForwarder};
 use super::replica::Local;
-use super::replicate::{Fetch, Late, Proposal};
+use super::replicate::{Late, Proposal};
 use super::round::{Round, only};
 use super::run::{Entry, Run, Sender};
 use super::sessions::Sessions;
@@ -208,7 +209,9 @@ impl Term {
                 round
             }
             Phase::Fetching(round, _, fetch) if is_it(round) => {
-                status = fetch.take(&round.request.keys, status, reply);
+                if status == Status::Ok {
+                    status = fetch.take(&round.request.keys, index, reply);
+                }
                 round
             }
             Phase::Proposing(round, proposal) if is_it(round) => {
@@ -250,7 +253,7 @@ impl Term {
     fn check_round(&mut self, cx: &mut Scope<'_>) {
         let is_done = match &mut self.phase {
             Phase::Preparing(round, promises) => promises.are_enough(round, cx.now.mono_ns),
-            Phase::Fetching(round, ..) => round.is_met(),
+            Phase::Fetching(round, _, fetch) => fetch.is_done(round, cx.now.mono_ns),
             Phase::Proposing(round, proposal) => proposal.is_decided(round, cx.now.mono_ns),
             _ => return,
         };

@@ -37,7 +37,7 @@ impl Core {
     }
 
     /// Calls a role of a database, and delivers its outputs.
-    fn with_database<T>(
+    pub(super) fn with_database<T>(
         &mut self,
         now: Now,
         number: u8,
@@ -122,6 +122,7 @@ impl Core {
         }
         match origin {
             Origin::Nobody => {}
+            Origin::Size(request) => self.on_size(now, request, answer),
             Origin::Reader { tag, started } => {
                 let answer = answer.map_err(|error| match error {
                     RequestError::Undecided => RequestError::Overloaded(
@@ -324,6 +325,7 @@ impl Core {
             gap = gap.max(it.replica.closable_gap(cx));
         });
         self.resume_scans(now);
+        self.resume_sizes(now);
         let (wanted, asked_ns) = &mut self.sequencers.wanted_epoch;
         let closing = gap.map(|gap| Epoch(gap.0 + CLOSED_BEHIND));
         if let Some(closing) = closing.filter(|it| *it > self.view.epoch.max(*wanted))
@@ -351,6 +353,9 @@ impl Core {
             it.forwarder.fail_all(cx, error);
             it.with_term(cx, |term, _| term.fail(error.clone()));
         });
+        for (_, request) in std::mem::take(&mut self.sequencers.sizes) {
+            self.on_size(now, request, Err(error.clone()));
+        }
     }
 
     /// Whether this replica may store a plain write of a key, or take part in a Paxos round on it.

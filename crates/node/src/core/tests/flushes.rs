@@ -171,7 +171,7 @@ fn the_keys_from_before_the_upgrade_are_counted_between_commands() {
     fill(&mut trio, first, 0..3_000);
     trio.pass_ms(10);
     (1..=3).for_each(|node| trio.learn_of(node, FeatureLevel::FLUSH_MARKS));
-    assert_eq!(ask(&mut trio, first, SIZE), "Nil");
+    assert_eq!(ask(&mut trio, first, SIZE), "3000");
     for name in ["k0", "k999"] {
         ask(&mut trio, second, Op::Delete { key: key(name) });
     }
@@ -179,4 +179,57 @@ fn the_keys_from_before_the_upgrade_are_counted_between_commands() {
     trio.pass_ms(100);
     trio.kill(first);
     assert_eq!(ask(&mut trio, second, SIZE), "3003");
+}
+
+/// A database that is first used while a replica is away. That one may have older keys.
+fn first_used_without_a_replica() -> (Trio, [u64; 3]) {
+    let mut trio = Trio::knowing(FeatureLevel::KNOWN);
+    let nodes = replicas(&mut trio);
+    trio.kill(nodes[2]);
+    (trio, nodes)
+}
+
+#[test]
+fn a_small_database_has_its_exact_size_before_its_keys_are_counted() {
+    let (mut trio, [first, second, third]) = first_used_without_a_replica();
+    assert_eq!(ask(&mut trio, first, SIZE), "0");
+    fill(&mut trio, first, 0..30);
+    ask(&mut trio, first, command("SET brief v PX 5"));
+    trio.pass_ms(10);
+    trio.revive(third);
+    trio.kill(first);
+    let ops = [
+        command("DEL k0"),
+        command("INCR new"),
+        command("DEL k1"),
+        SIZE,
+    ];
+    let tags = ops.map(|op| trio.submit(third, op, RequestOptions::default()));
+    let answers = tags.map(|tag| text_of(wait(&mut trio, tag)));
+    assert_eq!(answers, ["1", "1", "1", "29"]);
+    ask(&mut trio, second, FLUSH);
+    assert_eq!(ask(&mut trio, second, SIZE), "0");
+}
+
+#[test]
+fn the_size_of_a_large_database_waits_for_its_count_or_is_refused() {
+    let (mut trio, [first, second, third]) = first_used_without_a_replica();
+    let value = Bytes::from(vec![0; 1024 * 1024]);
+    for name in ["a", "b", "c", "d", "e"] {
+        let put = Op::Put {
+            key: key(name),
+            value: value.clone(),
+            expires_at_ms: None,
+        };
+        ask(&mut trio, first, put);
+    }
+    let refusal = ask(&mut trio, second, SIZE);
+    assert!(refusal.contains("needs all of its replicas"), "{refusal}");
+    trio.revive(third);
+    let tag = trio.submit(second, SIZE, RequestOptions::default());
+    trio.pass_ms(3_000);
+    assert_eq!(ask(&mut trio, second, command("INCR other")), "1");
+    assert_eq!(trio.answer(tag), None);
+    trio.enter(5);
+    assert_eq!(text_of(wait(&mut trio, tag)), "6");
 }

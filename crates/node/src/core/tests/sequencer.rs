@@ -217,6 +217,8 @@ fn epochs_that_fall() -> usize {
 /// A restarted node numbers its commands from zero again.
 fn commands_mistaken_for_those_before_a_restart() -> usize {
     let (mut trio, [first, _, third]) = sequenced();
+    // With a pending batch, the node's first command after the restart would be its own.
+    trio.pass_ms(10);
     trio.kill(third);
     trio.restart(third);
     let mut view = ClusterView::clone(&view_of(id(third)));
@@ -279,6 +281,30 @@ fn a_new_replica_is_ready_only_with_a_batch_of_both_rings() {
     assert_eq!(replicas_ready_without_a_batch(), 0);
 }
 
+/// Two replicas that cannot reach each other have clients. The third can serve both.
+fn takeovers_of_rivals() -> usize {
+    let (mut trio, [first, _, third]) = sequenced();
+    trio.lost
+        .extend([(id(first), id(third)), (id(third), id(first))]);
+    trio.pass_ms(2_000);
+    let mut takeovers_after_commands = || {
+        for node in [first, third].repeat(3) {
+            ask(&mut trio, node, command("INCR k"));
+        }
+        let nodes = trio.nodes.values();
+        nodes
+            .map(|it| it.core.stats().sequencer_takeovers)
+            .sum::<u64>()
+    };
+    let before = takeovers_after_commands();
+    (takeovers_after_commands() - before) as usize
+}
+
+#[test]
+fn one_broken_link_causes_no_duel() {
+    assert_eq!(takeovers_of_rivals(), 0);
+}
+
 #[cfg(feature = "mutations")]
 #[test]
 fn planted_bugs_of_the_sequencer_are_noticed() {
@@ -297,6 +323,7 @@ fn planted_bugs_of_the_sequencer_are_noticed() {
     );
     assert_noticed(Mutation::ReadyWithoutBatch, replicas_ready_without_a_batch);
     assert_noticed(Mutation::BatchEpochFalls, epochs_that_fall);
+    assert_noticed(Mutation::RivalsDuel, takeovers_of_rivals);
     assert_noticed(
         Mutation::BootIgnored,
         commands_mistaken_for_those_before_a_restart,

@@ -71,8 +71,8 @@ fn fetches_without_committed_batch() -> usize {
             .reader()
             .get_committed((slot(), &commits), &[KEY.into()], 100)
     };
-    assert_eq!(fetch(Commits::default()).unwrap(), [None]);
-    usize::from(fetch(commits_of(&first)).unwrap() == [None])
+    assert_eq!(fetch(Commits::default()).unwrap(), [Some(None)]);
+    usize::from(fetch(commits_of(&first)).unwrap() == [Some(None)])
 }
 
 fn accepted_in_closed_epoch() -> usize {

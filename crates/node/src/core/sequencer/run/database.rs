@@ -8,6 +8,8 @@
 //! 2. A flushed record leaves the store as any other: a tombstone replaces it. The run that meets
 //!    it writes that, and garbage collection makes sure that one does.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use mds_commands::Reply;
 use mds_commands::database::before_keys;
@@ -52,8 +54,8 @@ impl Run {
         Ok(())
     }
 
-    /// Answers with the number of keys, or with nil if that is unknown. A small database is read,
-    /// so that expired keys do not count until their deletion.
+    /// Answers with the number of keys, or with nil if that is not known yet. A small database is
+    /// read, so that expired keys do not count until their deletion.
     pub(super) fn size(&mut self, source: &Source) -> Result<(), Obstacle> {
         let mut keys = source.count().keys;
         source.count().is_asked_for = true;
@@ -67,9 +69,35 @@ impl Run {
                 keys = Some(all.keys - all.expired);
             }
         }
+        if keys.is_none() && !self.reads_store {
+            let Some(listing) = &self.listing else {
+                return Err(Obstacle::Stop(Stop::NeedsListing));
+            };
+            match listing.as_ref().map(|it| self.count_among(source, it)) {
+                Some(Err(missing)) => return self.on_missing(source, missing),
+                counted => keys = counted.and_then(Result::ok),
+            }
+        }
         let reply = keys.map_or(Reply::Nil, |keys| Reply::length(keys as usize));
         self.answer(Ok(self.done(reply)), false);
         Ok(())
+    }
+
+    /// Counts the keys that exist among those that a majority has listed. Each is read as by a
+    /// command, so a later command agrees with the number. It is not kept: a write from before the
+    /// first batch may still surface. `Err`: these keys have to be fetched first.
+    fn count_among(&self, source: &Source, listed: &BTreeSet<Bytes>) -> Result<u64, Vec<Bytes>> {
+        let mut written = source.keys_written();
+        written.retain(|key| !listed.contains(key));
+        let (mut keys, mut missing) = (0, Vec::new());
+        for key in listed.iter().chain(&written) {
+            match source.get(key) {
+                Some(Some(record)) => keys += u64::from(record.is_visible_key(self.now_ms())),
+                Some(None) => {}
+                None => missing.push(key.clone()),
+            }
+        }
+        missing.is_empty().then_some(keys).ok_or(missing)
     }
 
     /// Does a step of counting the store.

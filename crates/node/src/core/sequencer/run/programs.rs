@@ -221,7 +221,7 @@ impl Run {
         }
     }
 
-    /// False if the first command was refused instead.
+    /// False if the first command was refused instead, or has to be tried again.
     fn apply(
         &mut self,
         source: &Source,

@@ -183,6 +183,13 @@ impl Source {
         known.writes.insert(record.key.clone(), record);
     }
 
+    /// The keys to which the run has given a value.
+    pub(super) fn keys_written(&self) -> Vec<Bytes> {
+        let known = self.known.borrow();
+        let values = known.writes.values().filter(|record| is_key(record));
+        values.map(|record| record.key.clone()).collect()
+    }
+
     pub(super) fn has_writes(&self) -> bool {
         !self.known.borrow().writes.is_empty()
     }

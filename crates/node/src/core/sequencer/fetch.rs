@@ -1,0 +1,158 @@
+//! A fetch: the sequencer reads keys from a majority, because its own store has a gap or cannot
+//! read them.
+//!
+//! **Invariant**: each key needs its own majority. A record that too few replicas can read fails
+//! only the commands that use it.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use mds_protocol::quorum::{Needs, ReplicaSet};
+use mds_protocol::sequence::newest;
+use mds_types::{Epoch, Record};
+
+use super::post::Scope;
+use super::round::Round;
+use super::run::Run;
+use super::term::{Phase, Term};
+use crate::core::upgrade::first_batch::needs_rewrite;
+use crate::core::write::unavailable;
+use crate::wire::{SequenceReply, Status, Step};
+
+/// The keys of one fetch, and the bytes after which a replica stops reading them.
+const FETCH_KEYS_MAX: usize = 16_384;
+const FETCH_BYTES: u64 = 4 * 1024 * 1024;
+
+/// What a fetch is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// The keys of commands.
+    Records,
+    /// Keys with write intents. All have to be read from the same majority, and rewritten.
+    Intents,
+    /// The list of all keys, for `DBSIZE`.
+    Listing,
+}
+
+/// The answers to a fetch so far.
+pub(super) struct Fetch {
+    purpose: Purpose,
+    answers: Vec<Answer>,
+}
+
+struct Answer {
+    /// The index among the acceptors.
+    replica: usize,
+    /// Those of the first keys: `None` if one cannot be read, `Some(None)` if it is absent.
+    records: Vec<Option<Option<Record>>>,
+    listed: Option<Vec<Bytes>>,
+    settled: Epoch,
+}
+
+impl Fetch {
+    /// Takes a replica's answer, and returns its status.
+    pub(super) fn take(&mut self, keys: &[Bytes], replica: usize, reply: SequenceReply) -> Status {
+        let mut records = Vec::with_capacity(reply.records.len());
+        for (bytes, key) in reply.records.into_iter().zip(keys) {
+            records.push(match bytes == SequenceReply::UNREADABLE {
+                true if self.purpose == Purpose::Intents => return Status::StorageFailed,
+                true => None,
+                false if bytes.is_empty() => Some(None),
+                false => match Record::decode(bytes) {
+                    Ok(record) if record.key == key => Some(Some(record)),
+                    _ => return Status::Malformed,
+                },
+            });
+        }
+        if records.is_empty() && self.purpose != Purpose::Listing {
+            return Status::Malformed;
+        }
+        self.answers.push(Answer {
+            replica,
+            records,
+            listed: reply.is_listed.then_some(reply.listed),
+            settled: Epoch(reply.settled),
+        });
+        Status::Ok
+    }
+
+    /// The number of keys that all answers cover.
+    fn covered(&self) -> usize {
+        let counts = self.answers.iter().map(|it| it.records.len());
+        counts.min().unwrap_or(0)
+    }
+
+    /// The replicas that have read the key with this index.
+    fn readers(&self, index: usize) -> ReplicaSet {
+        let answers = self.answers.iter().filter(|it| it.records[index].is_some());
+        answers.map(|it| it.replica).collect()
+    }
+
+    /// Whether each key has its majority, or no further replica can help.
+    pub(super) fn is_done(&self, round: &Round, now_ns: u64) -> bool {
+        let has_majority = |index| round.needs.are_met_by(self.readers(index));
+        round.is_met() && (round.is_exhausted(now_ns) || (0..self.covered()).all(has_majority))
+    }
+
+    /// All keys that a majority has listed. Every key that exists is among them.
+    fn into_listing(self, needs: Needs) -> Option<BTreeSet<Bytes>> {
+        let listers = self.answers.iter().filter(|it| it.listed.is_some());
+        let has_majority = needs.are_met_by(listers.map(|it| it.replica).collect());
+        let lists = self.answers.into_iter().filter_map(|it| it.listed);
+        has_majority.then(|| lists.flatten().collect())
+    }
+}
+
+impl Term {
+    /// Reads keys from a majority.
+    pub(super) fn fetch(
+        &mut self,
+        cx: &mut Scope<'_>,
+        run: Box<Run>,
+        keys: Vec<Bytes>,
+        purpose: Purpose,
+    ) {
+        cx.stats.sequencer_fetches += 1;
+        let mut request = self.request_with_commits(cx, Step::Fetch);
+        (request.keys, request.bytes_max) = (keys, u64::MAX);
+        request.lists_keys = purpose == Purpose::Listing;
+        if purpose != Purpose::Intents {
+            request.keys.truncate(FETCH_KEYS_MAX);
+            request.bytes_max = FETCH_BYTES;
+        }
+        let quorum = (&self.acceptors, cx.rings.fetch_needs(&self.acceptors));
+        let round = Round::start(cx, quorum, request, self.fastest);
+        let answers = Vec::new();
+        self.phase = Phase::Fetching(round, run, Fetch { purpose, answers });
+        cx.wake_term();
+    }
+
+    pub(super) fn on_fetched(
+        &mut self,
+        cx: &mut Scope<'_>,
+        round: Round,
+        mut run: Box<Run>,
+        fetch: Fetch,
+    ) {
+        let settled = cx.ledger_entry().map(|entry| entry.settled);
+        let keys = round.request.keys.into_iter().take(fetch.covered());
+        for (index, key) in keys.enumerate() {
+            if let Some(short) = round.needs.unmet_by(fetch.readers(index)) {
+                run.add_unreadable(key, unavailable(short));
+                continue;
+            }
+            let answers = (fetch.answers.iter())
+                .filter_map(|it| Some((it.records[index].as_ref()?.as_ref(), it.settled)));
+            let record = newest(answers.clone()).cloned();
+            let versions = answers.map(|(record, _)| record.map(|it| it.version));
+            let is_rewritten = fetch.purpose == Purpose::Intents
+                || needs_rewrite((&self.head, settled), &key, versions);
+            run.add_fetched(key, record, is_rewritten);
+        }
+        if fetch.purpose == Purpose::Listing {
+            run.listing = Some(fetch.into_listing(round.needs));
+        }
+        (self.fastest, self.has_progressed) = (round.acked, true);
+        self.dispatch(cx, run);
+    }
+}
