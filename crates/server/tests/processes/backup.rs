@@ -156,12 +156,19 @@ mod s3 {
 
     impl Minio {
         fn start(lab: &Lab, directory: &Path) -> Minio {
+            let minio = Minio::spawn(lab, directory);
+            lab.wait_until("MinIO serves", || minio.is_ready().unwrap_or(false));
+            minio
+        }
+
+        /// It serves HTTPS if the folder `tls` has `public.crt` and `private.key`.
+        fn spawn(lab: &Lab, directory: &Path) -> Minio {
             fs::create_dir_all(directory.join("minio/bucket")).unwrap();
             // A lab has ten ports, and three nodes.
             let port = lab.http_port(9);
             let mut command = Command::new("minio");
             command
-                .args(["server", "--quiet", "minio", "--address"])
+                .args(["server", "--quiet", "--certs-dir=tls", "minio", "--address"])
                 .arg(format!("127.0.0.1:{port}"))
                 .current_dir(directory)
                 .env("HOME", directory)
@@ -171,9 +178,7 @@ mod s3 {
                     ("MINIO_ROOT_PASSWORD", "password"),
                 ])
                 .stdout(Stdio::null());
-            let minio = Minio(command.spawn().expect("`minio` is installed"), port);
-            lab.wait_until("MinIO serves", || minio.is_ready().unwrap_or(false));
-            minio
+            Minio(command.spawn().expect("`minio` is installed"), port)
         }
 
         fn is_ready(&self) -> io::Result<bool> {
@@ -253,6 +258,37 @@ mod s3 {
         shell.expect("backup cat key:8 --db cluster", 0, "\"value 8\"");
         flaky.expect("backup restore --db 2 --into 4", 0, "1 key");
         shell.expect("redis LLEN list --db 4", 0, "900");
+        lab.stop();
+    }
+
+    #[test]
+    #[ignore = "needs the program `minio`; .ci/run installs it"]
+    fn minio_is_used_over_https_only_with_a_trusted_certificate() {
+        let (directory, lab) = (tempfile::tempdir().unwrap(), Lab::start("minio-tls"));
+        let (shell, tls) = (
+            Shell::of(&lab, directory.path()),
+            directory.path().join("tls"),
+        );
+        shell.expect("cert authority --dir other", 0, "");
+        shell.expect("cert authority --dir tls", 0, "");
+        shell.expect("cert node minio 127.0.0.1 --dir tls", 0, "");
+        fs::rename(tls.join("minio.crt"), tls.join("public.crt")).unwrap();
+        fs::rename(tls.join("minio.key"), tls.join("private.key")).unwrap();
+        let minio = Minio::spawn(&lab, directory.path());
+        let shell = shell
+            .with("MYDATASTORE_BACKUP_LOCATION", "s3://bucket")
+            .with("AWS_ENDPOINT_URL", format!("https://127.0.0.1:{}", minio.1))
+            .with("AWS_CA_BUNDLE", "tls/ca.crt")
+            .with("AWS_ACCESS_KEY_ID", "tester")
+            .with("AWS_SECRET_ACCESS_KEY", "password");
+        shell.fill();
+        // The command repeats its requests until MinIO serves.
+        shell.expect("backup create", 0, "201 keys");
+        shell.expect("backup verify", 0, "is intact: 201 keys");
+        shell.expect("backup restore --db 2 --into 4", 0, "1 key");
+        shell.expect("redis LLEN list --db 4", 0, "900");
+        let doubter = shell.with("AWS_CA_BUNDLE", "other/ca.crt");
+        doubter.expect("backup list", 3, "certificate");
         lab.stop();
     }
 }
