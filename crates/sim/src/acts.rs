@@ -421,6 +421,7 @@ impl World {
         self.env.drop_planned_faults();
         self.remove_clone();
         self.want_no_more();
+        self.programs.rest();
         self.clients.storm_until(0);
         for node in 0..self.machines.len() {
             let machine = &mut self.machines[node];

@@ -4,7 +4,7 @@
 //! **Invariants** of each cut that it has read in full
 //!
 //! 1. Every long collection in it is whole, and it has no page without an owner.
-//! 2. It has all that was acknowledged before it was asked for, or before any write in it began, or
+//! 2. It has all that was acknowledged before its last pin, or before any write in it began, or
 //!    something newer. It has no write that began after it was taken.
 //! 3. It has both increments of a transaction on two counters, or neither.
 //!
@@ -48,8 +48,8 @@ const FAILURES_MAX: u32 = 4;
 
 /// A cut and its records.
 pub(crate) struct Backup {
-    /// The instant of the cut lies between these times.
-    pub(crate) asked_ns: u64,
+    /// When its last member pinned it, and when the client got it.
+    pub(crate) pinned_ns: u64,
     pub(crate) taken_ns: u64,
     pub(crate) cut: Cut,
     /// By stored key.
@@ -58,9 +58,7 @@ pub(crate) struct Backup {
 
 enum State {
     Idle,
-    Taking {
-        asked_ns: u64,
-    },
+    Taking,
     Reading {
         backup: Box<Backup>,
         /// The index of the partition.
@@ -159,10 +157,9 @@ impl Backups {
                 return self.ask(env);
             }
             _ if is_hopeless => return self.end(env),
-            State::Idle | State::Taking { .. } if !self.is_working => return,
-            State::Idle | State::Taking { .. } => {
-                let asked_ns = env.now_ns;
-                self.state = State::Taking { asked_ns };
+            State::Idle | State::Taking if !self.is_working => return,
+            State::Idle | State::Taking => {
+                self.state = State::Taking;
                 CutOp::Take {
                     partitions: (0..self.partitions).map(PartitionId).collect(),
                     whatever_is_left: false,
@@ -195,7 +192,7 @@ impl Backups {
     fn on_outcome(&mut self, outcome: CutOutcome, env: &mut Env) {
         self.failures = 0;
         self.state = match (std::mem::replace(&mut self.state, State::Idle), outcome) {
-            (State::Taking { asked_ns }, CutOutcome::Taken(cut)) => {
+            (State::Taking, CutOutcome::Taken(cut)) => {
                 env.line(|| format!("backup client: took {cut:?}"));
                 if env
                     .newest_ring
@@ -205,7 +202,7 @@ impl Backups {
                     env.reached.count("cut during a ring change");
                 }
                 let backup = Box::new(Backup {
-                    asked_ns,
+                    pinned_ns: env.watch.cuts.instant_ns(cut.id).unwrap_or(env.now_ns),
                     taken_ns: env.now_ns,
                     cut,
                     records: BTreeMap::new(),
@@ -281,7 +278,7 @@ impl Backup {
         // The instant of the cut is later than the start of every write in it.
         let invoked_ns = writers
             .map(|it| it.invoked_ns)
-            .fold(self.asked_ns, u64::max);
+            .fold(self.pinned_ns, u64::max);
         if invoked_ns > self.taken_ns {
             let taken_ns = self.taken_ns;
             let detail = format!("the cut at {taken_ns} ns has a write from {invoked_ns} ns");

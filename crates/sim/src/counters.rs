@@ -206,7 +206,7 @@ impl Counters {
                 keys,
                 is_increment: false,
                 is_of_backup: true,
-                begun_ns: backup.asked_ns,
+                begun_ns: backup.pinned_ns,
                 ended_ns: backup.taken_ns,
             });
         }

@@ -6,7 +6,7 @@ use crate::rings::RingConfig;
 use crate::run::{Report, Settings};
 
 /// Faults that every batch of [`SEEDS_MIN`] seeds has.
-const FAULTS: [&str; 57] = [
+const FAULTS: [&str; 59] = [
     "address changed",
     "bit rot",
     "bit rot truncated",
@@ -64,10 +64,12 @@ const FAULTS: [&str; 57] = [
     "write error planned",
     "write retried as a new write",
     "power lost during bootstrap",
+    "timers late during a cut",
+    "flush during a pin",
 ];
 
 /// States of the nodes that every such batch reaches.
-const STATES: [&str; 34] = [
+const STATES: [&str; 36] = [
     "all closed epochs verified",
     "leader elected",
     "epoch closed",
@@ -102,6 +104,8 @@ const STATES: [&str; 34] = [
     "counter incremented by Paxos",
     "element popped from a list",
     "backup read",
+    "incremental backup stored",
+    "backups pruned",
 ];
 
 /// States that every such batch reaches in which the ring changes.
@@ -129,7 +133,7 @@ const OPERATOR_STATES: [&str; 1] = ["node replaced"];
 
 /// What every such batch with Redis clients reaches. Its runs are short, so it is not asked for
 /// the lists above.
-const RESP_STATES: [&str; 18] = [
+const RESP_STATES: [&str; 19] = [
     "Cluster port serializable",
     "single port serializable",
     "transaction committed",
@@ -148,6 +152,7 @@ const RESP_STATES: [&str; 18] = [
     "hint delivered",
     "backup amid writes checked",
     "backup has a long collection",
+    "import finished",
 ];
 
 /// Faults that every such batch has in which a [`LongFault`](crate::faults::LongFault) is drawn.
@@ -164,7 +169,7 @@ const LONG_STATES: [&str; 3] = [
 ];
 
 /// What every such batch reaches whose runs may damage a store.
-const REPAIR_STATES: [&str; 2] = ["store salvaged", "store repaired"];
+const REPAIR_STATES: [&str; 3] = ["store salvaged", "store repaired", "refill checked"];
 
 /// Batches of fewer seeds are not asked for all of it.
 pub const SEEDS_MIN: u64 = 200;

@@ -93,6 +93,8 @@ pub(crate) struct Env {
     /// A record that a disk has lost, and that has not been found yet.
     pub(crate) lost_record: Option<Loss>,
     pub(crate) repairs: crate::repairs::Repairs,
+    /// The timers of this machine's data thread do not fire before this time.
+    pub(crate) late_timers: (usize, u64),
     /// The latest survey of members, until it is taken.
     pub(crate) surveyed: Option<Surveyed>,
     /// Takes down what happens, for programs. Most runs have none.
@@ -176,6 +178,7 @@ impl Env {
             replicas_max: 0,
             lost_record: None,
             repairs: crate::repairs::Repairs::default(),
+            late_timers: (0, 0),
             surveyed: None,
             tape: None,
             client_ns: (20_000, 200_000),

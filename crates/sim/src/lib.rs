@@ -37,6 +37,7 @@ mod lists;
 mod network;
 mod node;
 mod oracle;
+mod programs;
 mod promises;
 mod queue;
 mod random;

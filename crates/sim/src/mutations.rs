@@ -2,9 +2,10 @@
 //!
 //! A seed counts only if it passes without the bug, so that nothing else is mistaken for it.
 
-use mds_types::mutation::{Mutation, switch};
+use mds_types::mutation::{Mutation, is_on, switch};
 
 use crate::faults::{Action, LongFault, SECOND_NS, Schedule, Traffic};
+use crate::rings::RingConfig;
 use crate::run::{Settings, run};
 
 /// What became of one planted bug.
@@ -18,6 +19,11 @@ pub struct Caught {
     pub seeds: u64,
 }
 
+/// The bug that is switched on for this thread.
+pub(crate) fn switched_on() -> Option<Mutation> {
+    Mutation::ALL.iter().copied().find(|it| is_on(*it))
+}
+
 /// How the runs of a bug are made. Those of the changes of the ring are drawn with such changes.
 pub fn settings_for(mutation: Mutation) -> Settings {
     let is_of_rings = matches!(
@@ -27,6 +33,10 @@ pub fn settings_for(mutation: Mutation) -> Settings {
             | Mutation::StaleRingServed
             | Mutation::VerifiedAcrossTopologies
     );
+    let with_backups = |settings| Settings {
+        backups: Some(true),
+        ..settings
+    };
     match mutation {
         Mutation::FloorIgnored => Settings {
             schedule: Some(slow_clocks_out_of_sight()),
@@ -64,11 +74,36 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         | Mutation::ResentRunsAgain
         | Mutation::WeakWritePassesSequencer
         | Mutation::FrontOnMachineClock => Settings::resp(),
-        Mutation::DamagedFrameSkipped => Settings::default().damaging(),
-        Mutation::CutOfMinority | Mutation::CutReadsStore => Settings {
-            backups: Some(true),
-            ..Settings::resp()
+        Mutation::DamagedFrameSkipped | Mutation::SwapBeforeMark | Mutation::RefillCountsEarly => {
+            Settings::default().damaging()
+        }
+        // The two nodes that are kept apart are then the other replicas of every partition.
+        Mutation::RefillFromOneSource => Settings {
+            nodes: Some(3),
+            rings: Some(RingConfig::none()),
+            ..Settings::resp().damaging()
         },
+        Mutation::CutOfStreamingReplica => with_backups(Settings::default().damaging()),
+        Mutation::HoldUnconfirmed
+        | Mutation::StoresWhileHeld
+        | Mutation::CutOfOneRing
+        | Mutation::IncrementLacksDeletion
+        | Mutation::PruneTakesSharedFile
+        | Mutation::CutDropsTombstones => with_backups(Settings {
+            votes: Some(true),
+            ..Settings::default()
+        }),
+        Mutation::CutOfMinority
+        | Mutation::EnginePinnedFirst
+        | Mutation::CutReadsStore
+        | Mutation::CutSkipsIntents
+        | Mutation::CutLacksHead
+        | Mutation::CutsMixed
+        | Mutation::ManifestFirst
+        | Mutation::MarkerWrittenApart
+        | Mutation::SweepWhileLoading
+        | Mutation::ExpiryWhileLoading
+        | Mutation::LoadKeepsOldEpochs => with_backups(Settings::resp()),
         Mutation::SilentNodeIsWell => Settings::checking_health(),
         Mutation::FullRepairUnconfirmed => Settings {
             votes: Some(true),

@@ -18,10 +18,13 @@ impl World {
             if let Some(broken) = self.too_few_hold(&told) {
                 self.env.violated(broken.0, broken.1);
             }
+            if let Some(placed) = self.env.watch.rings.newest() {
+                self.env.repairs.note_told(told, placed.rings.version);
+            }
         }
     }
 
-    fn too_few_hold(&self, told: &Told) -> Option<(&'static str, String)> {
+    pub(crate) fn too_few_hold(&self, told: &Told) -> Option<(&'static str, String)> {
         let placed = self.env.watch.rings.newest()?;
         let partition = partition_of(&told.key, self.config.partition_count);
         let used = rings_of(placed.rings.stage, told.is_write);

@@ -4,19 +4,33 @@
 //! is relaxed for it. The damage may cost the node all its data, so such a run loses no second
 //! disk, removes no node for being away, and has no request with R or W of one.
 //!
+//! **When the refill of a partition ends**, each write that was acknowledged before the loss is on
+//! a write quorum again. No other replica still accepts writes of the epochs that the damaged one
+//! has acknowledged, so none can be acknowledged later with the lost copy as one of its W.
+//!
 //! A repair waits for a ring change, and the change may wait for the damaged node. The
 //! administrator then aborts the change, and replaces the node if that is too late.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use mds_commands::database::database_of;
 use mds_node::core::RepairStep;
-use mds_types::{FeatureLevel, RingStage};
+use mds_storage::store::PartitionState;
+use mds_types::slot::partition_of;
+use mds_types::{Epoch, FeatureLevel, PartitionId, RingStage, RingUse, TopologyVersion};
 
 use crate::env::Env;
 use crate::faults::{Action, MILLISECOND_NS, SECOND_NS, Schedule};
+use crate::oracle::quorums_are_held::Told;
+use crate::programs::witness;
 use crate::random::Random;
 use crate::rings::RingAct;
-use crate::world::World;
+use crate::world::{PARTITION_COUNT, World};
 
 const REPAIRED: &str = "a damaged store is repaired after the faults";
+const REFILLED: &str = "a refill brings back every acknowledged write";
+const FENCED: &str = "a refill ends only after the epochs of the lost writes are closed";
 const REPAIR_NS_MAX: u64 = 90 * SECOND_NS;
 /// The administrator aborts a ring change that lasts half of this time after the faults, and
 /// replaces the damaged node after all of it.
@@ -31,6 +45,37 @@ pub(crate) struct Repairs {
     /// The machine whose disk was damaged.
     pub(crate) node: Option<usize>,
     pub(crate) is_salvaged: bool,
+    /// With it, the [`witness`] works before the damage.
+    pub(crate) witness: Option<Random>,
+    /// Until the salvage: the latest epoch that each machine has stored.
+    epochs: BTreeMap<usize, Epoch>,
+    /// Until the salvage: the last acknowledged write of each key, with the rings of that time.
+    told: BTreeMap<Bytes, (Told, TopologyVersion)>,
+    /// The partitions that the salvaged store has just got back.
+    refilled: Vec<PartitionId>,
+}
+
+impl Repairs {
+    pub(crate) fn note_stored(&mut self, node: usize, epoch: Epoch) {
+        if self.are_drawn && !self.is_salvaged {
+            let latest = self.epochs.entry(node).or_default();
+            *latest = epoch.max(*latest);
+        }
+    }
+
+    pub(crate) fn note_told(&mut self, told: Told, ring: TopologyVersion) {
+        // The write of a database may still be in a pending batch.
+        let is_plain = told.is_write && database_of(&told.key).is_none();
+        if self.are_drawn && !self.is_salvaged && is_plain {
+            self.told.insert(told.key.clone(), (told, ring));
+        }
+    }
+
+    pub(crate) fn note_streamed(&mut self, node: usize, partition: PartitionId) {
+        if self.is_salvaged && self.node == Some(node) {
+            self.refilled.push(partition);
+        }
+    }
 }
 
 impl Env {
@@ -69,6 +114,14 @@ impl World {
         if env.repairs.node.is_some() || level < Some(FeatureLevel::SELF_REPAIR) {
             return;
         }
+        if let Some(random) = env.repairs.witness.take() {
+            let damage = Action::Damage {
+                node,
+                draw,
+                down_ns,
+            };
+            return witness::start(self, &random, node, damage);
+        }
         if let Some(name) = machine.damage(draw, env) {
             env.repairs.node = Some(node);
             env.counts.count(name);
@@ -77,6 +130,44 @@ impl World {
         if machine.process.is_none() {
             machine.start_after(down_ns, env);
         }
+    }
+
+    /// Checks the refills that have just ended.
+    pub(crate) fn look_at_refilled(&mut self) {
+        for partition in std::mem::take(&mut self.env.repairs.refilled) {
+            self.env.reached.count("refill checked");
+            if let Some((invariant, detail)) = self.check_refill(partition) {
+                let detail = format!("partition {partition}: {detail}");
+                self.env.violated(invariant, detail);
+            }
+        }
+    }
+
+    fn check_refill(&self, partition: PartitionId) -> Option<(&'static str, String)> {
+        let (repairs, placed) = (&self.env.repairs, self.env.watch.rings.newest()?);
+        (placed.rings.stage == RingStage::Stable).then_some(())?;
+        let (replicas, _) = placed.replicas(partition, RingUse::CURRENT).next()?;
+        let (me, latest) = (repairs.node?, *repairs.epochs.get(&repairs.node?)?);
+        // A copy for a ring change may end after that change was aborted.
+        replicas
+            .contains(&self.machines[me].node_id()?)
+            .then_some(())?;
+        for (other, process) in self.replicas_of(me) {
+            let ledger = process.ledger();
+            let ledger = ledger.filter(|it| it.partition(partition).state == PartitionState::Held);
+            if replicas.contains(&process.node_id()) && ledger.is_some_and(|it| it.closed < latest)
+            {
+                return Some((
+                    FENCED,
+                    format!("epoch {latest} is open on node {}", other + 1),
+                ));
+            }
+        }
+        let told = repairs.told.values().filter(|(told, ring)| {
+            *ring == placed.rings.version && partition_of(&told.key, PARTITION_COUNT) == partition
+        });
+        let mut lost = told.filter_map(|(told, _)| self.too_few_hold(told));
+        lost.next().map(|(_, detail)| (REFILLED, detail))
     }
 
     /// Does what the core of the damaged node asks of its shell, after an event of this node.

@@ -26,6 +26,7 @@ use crate::faults::{
 use crate::node::Process;
 use crate::oracle::Violation;
 use crate::play::{self, Focus, Tape};
+use crate::programs::archive;
 use crate::random::Random;
 use crate::redis;
 use crate::rings::RingConfig;
@@ -54,6 +55,12 @@ const DAMAGE_ONE_IN: u64 = 4;
 
 /// No backups are taken in one of so many runs.
 const WITHOUT_BACKUPS_ONE_IN: u64 = 2;
+
+/// In one of so many runs with backups, a second client writes them to files.
+const FILES_ONE_IN: u64 = 2;
+
+/// The faults of a run that always has damage last long enough for most of its repair.
+const DAMAGE_FAULTS_NS_MIN: u64 = 10 * SECOND_NS;
 
 /// How a run is made.
 #[derive(Clone, Debug)]
@@ -91,8 +98,8 @@ pub struct Settings {
     pub has_damage: Option<bool>,
     /// Nodes assess the health of the cluster again and again, and that is checked.
     pub checks_health: bool,
-    /// A client takes backups, and these are checked. None: in a share of the runs whose schedule
-    /// is drawn.
+    /// Clients take backups, and these are checked. Beside Redis clients there may be an import.
+    /// None: in a share of the runs whose schedule is drawn.
     pub backups: Option<bool>,
     /// How much of the run is written down.
     pub detail: Detail,
@@ -133,6 +140,7 @@ impl Settings {
     pub fn damaging(self) -> Settings {
         Settings {
             has_damage: Some(true),
+            faults_ns: self.faults_ns.max(DAMAGE_FAULTS_NS_MIN),
             votes: Some(true),
             is_auto: Some(false),
             long_fault: Some(LongFault::None),
@@ -479,17 +487,20 @@ pub(crate) fn plan_faults(world: &mut World, drawn: Schedule, settings: &Setting
     world.look_after_ring();
 }
 
-pub(crate) fn start_backups(world: &mut World, random: &Random, settings: &Settings) {
+/// Returns whether this run has backups.
+pub(crate) fn start_backups(world: &mut World, random: &Random, settings: &Settings) -> bool {
     let is_drawn = random
         .part("takes backups", 0)
         .below(WITHOUT_BACKUPS_ONE_IN)
         > 0;
-    if settings
-        .backups
-        .unwrap_or(is_drawn && settings.schedule.is_none())
-    {
+    let has_backups = (settings.backups).unwrap_or(is_drawn && settings.schedule.is_none());
+    if has_backups {
         world.backups.start(&mut world.env);
+        if random.part("stores backups", 0).below(FILES_ONE_IN) == 0 {
+            archive::start(world, random);
+        }
     }
+    has_backups
 }
 
 fn suffer(world: &mut World, random: &Random, settings: &Settings, rings: &RingConfig) {

@@ -19,13 +19,14 @@ use crate::network::{ConnId, Network, Side};
 use crate::node::{ControlInput, Machines, Origin, Power, Process, peer_addr};
 use crate::oracle::settled_is_equal::{self, Held};
 use crate::play;
+use crate::programs::{self, Programs};
 use crate::random::Random;
 use crate::redis::{ClientInput, RedisClients, ServerInput};
 use crate::rings::{Administrator, RingConfig};
 use crate::trace::{Detail, Trace};
 
 /// Partitions of the simulated cluster: few, so that each holds several keys.
-const PARTITION_COUNT: u16 = 8;
+pub(crate) const PARTITION_COUNT: u16 = 8;
 
 /// An `init` that came too early is repeated after this long, nanoseconds.
 pub(crate) const INIT_AGAIN_NS: u64 = 500 * MILLISECOND_NS;
@@ -42,6 +43,7 @@ pub(crate) struct World {
     pub(crate) lists: Lists,
     pub(crate) redis: RedisClients,
     pub(crate) backups: Backups,
+    pub(crate) programs: Programs,
     pub(crate) config: ClusterConfig,
     /// Large faults in the schedule.
     pub(crate) scheduled: usize,
@@ -79,6 +81,7 @@ impl World {
             lists: Lists::new(random, nodes),
             redis: RedisClients::new(random, nodes),
             backups: Backups::new(random, nodes, PARTITION_COUNT),
+            programs: Programs::default(),
             config,
             scheduled: 0,
             founders: nodes,
@@ -149,6 +152,9 @@ impl World {
             }
             // A play's: they only listen.
             Event::Client { client, .. } if client >= play::CLIENTS => {}
+            Event::Client { client, event } if client >= programs::FIRST => {
+                self.on_program_event(client, event);
+            }
             Event::Client { client, event } if client == backups::CLIENT => {
                 self.backups.on_event(event, &mut self.env);
             }
@@ -188,6 +194,7 @@ impl World {
         self.look_at_gone();
         self.look_at_settled();
         self.look_at_told();
+        self.look_at_refilled();
     }
 
     /// What a replica has collected must have been dead, and older than what all others hold.
@@ -253,7 +260,7 @@ impl World {
     }
 
     /// The running nodes beside one, those on copies of directories left out.
-    fn replicas_of(&self, node: usize) -> impl Iterator<Item = (usize, &Process)> {
+    pub(crate) fn replicas_of(&self, node: usize) -> impl Iterator<Item = (usize, &Process)> {
         let machines = self.machines.iter().enumerate();
         machines
             .filter(move |(other, machine)| *other != node && machine.origin == Origin::Itself)

@@ -382,11 +382,6 @@ impl Mutation {
                 // `crates/node/src/core/anti_entropy/full_repair/tests.rs` has this one. It needs
                 // a replica that was excluded from a ring change and has also lost its index.
                 | Mutation::FullRepairKeepsDeleted
-                // `crates/node/src/core/tests/loading/mod.rs` has these.
-                | Mutation::MarkerWrittenApart
-                | Mutation::SweepWhileLoading
-                | Mutation::ExpiryWhileLoading
-                | Mutation::LoadKeepsOldEpochs
                 // `crates/resp/src/tests/planted.rs` has these.
                 | Mutation::LooksOnce
                 | Mutation::WatchSeesNoVersion
@@ -394,11 +389,6 @@ impl Mutation {
                 | Mutation::DatabasesMixed
                 | Mutation::ServedTwice
                 | Mutation::PipelineOrderedByKey
-                // `crates/transfer/src/tests/backups/creating.rs` has these.
-                | Mutation::CutsMixed
-                | Mutation::IncrementLacksDeletion
-                | Mutation::ManifestFirst
-                | Mutation::PruneTakesSharedFile
                 // `crates/protocol/src/sequence/tests.rs` has these.
                 | Mutation::BatchPassesPromise
                 | Mutation::HeadNotAdopted
@@ -414,24 +404,9 @@ impl Mutation {
                 | Mutation::BatchInClosedEpoch
                 | Mutation::PendingBatchSettled
                 | Mutation::WipeLeavesNoGap
-                // `crates/node/src/core/anti_entropy/refill/tests.rs` has these. Each needs a write
-                // that only the damaged replica and one other have when the refill ends.
-                | Mutation::RefillCountsEarly
-                | Mutation::RefillFromOneSource
+                // `crates/node/src/core/anti_entropy/refill/tests.rs` has this one. It needs a
+                // batch that stays pending at its only other replica for as long as a refill takes.
                 | Mutation::CopyIgnoresPending
-                // `crates/storage/src/store/tests/salvage.rs` has this one. It needs a power loss
-                // between two writes of a salvage.
-                | Mutation::SwapBeforeMark
-                // `crates/storage/src/store/tests/pin.rs` has this one.
-                | Mutation::EnginePinnedFirst
-                // `crates/node/src/core/tests/cuts.rs` has these.
-                | Mutation::HoldUnconfirmed
-                | Mutation::StoresWhileHeld
-                | Mutation::CutOfStreamingReplica
-                | Mutation::CutOfOneRing
-                | Mutation::CutDropsTombstones
-                | Mutation::CutSkipsIntents
-                | Mutation::CutLacksHead
                 // `crates/node/src/core/tests/sequencer.rs` has these.
                 | Mutation::ReadReplyNotKept
                 | Mutation::ReadsUnconfirmed

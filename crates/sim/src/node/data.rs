@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use mds_cluster::ClusterView;
 use mds_node::api::{FRONT_HTTP, Op, Request, Tag};
 use mds_node::core::{Core, Direction, LinkId, LongRun, Run};
+use mds_node::cut::CutOp;
 use mds_node::front::Frontend;
 use mds_node::handshake::{Answer, Channel, HANDSHAKE_TIMEOUT, HelloMaker, Pauses, check};
 use mds_node::store_io::{ReadQuery, Ticket, read};
@@ -107,6 +108,9 @@ impl Process {
             | Op::Survey(_)
             | Op::Cut(_) => None,
         };
+        if matches!(op, Op::Cut(op) if matches!(**op, CutOp::Take { .. })) {
+            super::cuts::delay_timers(self.node, env);
+        }
         self.data.calls.insert(tag.id, Call { asker: from, asked });
         self.data
             .core
@@ -183,7 +187,10 @@ impl Process {
     }
 
     fn arm_data_timer(&mut self, deadline_ns: u64, env: &mut Env) {
-        let at_ns = self.clock.when(deadline_ns).max(env.now_ns);
+        let mut at_ns = self.clock.when(deadline_ns).max(env.now_ns);
+        if env.late_timers.0 == self.node {
+            at_ns = at_ns.max(env.late_timers.1);
+        }
         if at_ns < self.data.timer_ns || self.data.timer_ns <= env.now_ns {
             self.data.timer_ns = at_ns;
             env.node_after(at_ns - env.now_ns, self.name(), NodeEvent::DataTimer);
@@ -196,6 +203,9 @@ impl Process {
             return;
         }
         self.data.timer_ns = u64::MAX;
+        if env.late_timers.0 == self.node && env.now_ns < env.late_timers.1 {
+            return self.arm_data_timer(self.clock.at(env.now_ns).mono_ns, env);
+        }
         let stats = self.data.core.stats();
         if let Some(broken) = queues_are_bounded::check(self.node, &stats) {
             env.violated(broken.0, broken.1);

@@ -10,9 +10,11 @@
 //! disk full only when there is no room at all.
 
 use std::io;
+use std::sync::Mutex;
 
 use bytes::Bytes;
 use mds_storage::engine::{Engine, EngineError, KeyRange, MemoryEngine, RunItem, Snapshot};
+use mds_storage::store::Flusher;
 use mds_storage::{Disk, FaultyDisk};
 
 /// Where the engine's files would be.
@@ -25,11 +27,22 @@ const RUN: &str = "engine/run.tmp";
 pub(super) struct EngineOnDisk {
     engine: MemoryEngine,
     disk: FaultyDisk,
+    /// It works right after the next snapshot, as its thread may.
+    racing: Mutex<Option<Flusher>>,
 }
 
 impl EngineOnDisk {
     pub(super) fn new(engine: MemoryEngine, disk: FaultyDisk) -> EngineOnDisk {
-        EngineOnDisk { engine, disk }
+        EngineOnDisk {
+            engine,
+            disk,
+            racing: Mutex::default(),
+        }
+    }
+
+    /// Sets the flusher that races with the next snapshot, and returns the one before.
+    pub(super) fn race_with(&self, flusher: Option<Flusher>) -> Option<Flusher> {
+        std::mem::replace(&mut *self.racing.lock().ok()?, flusher)
     }
 
     /// What makes a run durable.
@@ -75,7 +88,12 @@ impl Engine for EngineOnDisk {
     }
 
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, EngineError> {
-        self.engine.snapshot()
+        let snapshot = self.engine.snapshot();
+        if let Some(flusher) = self.race_with(None) {
+            // The next regular flush meets an error again, and reports it.
+            while flusher.work().unwrap_or(false) {}
+        }
+        snapshot
     }
 
     fn drop_ranges(&self, ranges: &[KeyRange]) -> Result<(), EngineError> {

@@ -8,6 +8,7 @@
 //! The machine outlives the node: its disk, its clock and the engine's content stay over crashes.
 
 mod control;
+mod cuts;
 mod damage;
 mod data;
 mod engine;

@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use mds_cluster::ClusterView;
 use mds_node::api::{FRONT_RESP, MachineTime, Now, Outcome, RequestError, Tag};
 use mds_node::core::{Core, Driver, Inquiry, LinkId, LongRun, Run};
+use mds_node::cut::CutOutcome;
 use mds_node::front::Frontend;
 use mds_node::store_io::{ReadQuery, StoreBatch, Ticket, read};
 use mds_resp::RespFront;
@@ -92,6 +93,15 @@ impl Driver for Outputs<'_> {
                 }
                 if let Ok(Outcome::Members(said)) = &result {
                     self.env.surveyed = Some((self.name, said.clone()));
+                }
+                if let Ok(Outcome::Cut(outcome)) = &result
+                    && let CutOutcome::Taken(cut) = &**outcome
+                {
+                    let watch = &self.env.watch;
+                    let partitions = cut.partitions.iter().map(|it| it.0.partition());
+                    if let Some(broken) = watch.cuts.taken(cut.id, partitions, &watch.rings) {
+                        self.env.violated(broken.0, broken.1);
+                    }
                 }
                 let (attempt, result) = (asker.attempt, Box::new(result));
                 self.env

@@ -17,6 +17,9 @@ use super::engine::EngineOnDisk;
 use super::{Machine, Process};
 use crate::env::Env;
 
+/// Half of the attempts at a salvage lose power within so many writes to the disk.
+const SALVAGE_WRITES_MAX: u64 = 40;
+
 /// A machine's engine and its copy, both with the faults of its disk.
 struct EnginesOnDisk<'a>(&'a MemoryEngine, &'a FaultyDisk);
 
@@ -110,7 +113,18 @@ impl Machine {
             sequences: (0..DATABASE_COUNT).map(slot_of_database).collect(),
             is_cancelled: &|| false,
         };
-        let grant = salvage.finish().map_err(|error| error.to_string())?;
+        let is_pending = salvage::is_pending(&self.disk).unwrap_or(false);
+        let loses_power = is_pending && env.some_ns(0, 1) == 0;
+        if loses_power {
+            self.disk.fail_after_ops(env.some_ns(0, SALVAGE_WRITES_MAX));
+        }
+        let grant = salvage.finish();
+        if loses_power && self.disk.is_stopped() {
+            env.counts.count("power lost during a salvage");
+        } else if loses_power {
+            self.disk.fail_after_ops(u64::MAX);
+        }
+        let grant = grant.map_err(|error| error.to_string())?;
         if grant > 0 && !std::mem::replace(&mut env.repairs.is_salvaged, true) {
             // A full or failing disk has stopped the copy, and the next grant is a day away.
             let name = match self.engine.undo_damage() {

@@ -25,6 +25,7 @@ use mds_storage::{Disk, FaultyDisk};
 use mds_types::slot::partition_of;
 use mds_types::{ClusterId, IncarnationId, NodeId, PartitionId, Record, Version};
 
+use super::cuts::{Race, delay_of};
 use super::engine::EngineOnDisk;
 use super::{Origin, Process};
 use crate::env::Env;
@@ -63,6 +64,7 @@ pub(super) struct StoreLane {
     io: StoreIo,
     pub(super) reader: StoreReader,
     flusher: Flusher,
+    engine: Arc<EngineOnDisk>,
     partitions: u16,
     queue: StoreQueue,
     /// What the disk is at.
@@ -118,7 +120,7 @@ impl StoreLane {
         let disk: Arc<dyn Disk> = Arc::new(disk.clone());
         let partitions = options.partition_count;
         let engine = Arc::new(EngineOnDisk::new(engine.clone(), machine_disk.clone()));
-        let store = Store::open(disk.clone(), engine, options)?;
+        let store = Store::open(disk.clone(), engine.clone(), options)?;
         let mut hint_limits = HintLimits::default();
         if env.run_files_max.is_some() {
             hint_limits.bytes_per_target_max = FEW_HINTS_BYTES_MAX;
@@ -138,6 +140,7 @@ impl StoreLane {
             io,
             reader,
             flusher,
+            engine,
             partitions,
             queue: StoreQueue::default(),
             work: None,
@@ -172,6 +175,22 @@ impl StoreLane {
             }
         }
         Ok(lane)
+    }
+
+    /// Merges a group, and lets the flusher race with its pins.
+    fn begin(&mut self, group: StoreBatch, env: &mut Env) -> Begun {
+        let race = Race::of(&group);
+        if race.freezes {
+            // If this poisons the store, the group reports that.
+            let _ = self.io.store().freeze();
+        }
+        if race.flushes && self.io.store().wants_flush() {
+            env.counts.count("flush during a pin");
+            self.engine.race_with(Some(self.flusher.clone()));
+        }
+        let begun = self.io.begin(group);
+        self.engine.race_with(None);
+        begun
     }
 
     pub(super) fn ledger(&self) -> Arc<Ledger> {
@@ -267,7 +286,7 @@ impl Process {
         let Some(lane) = &mut self.store else { return };
         lane.is_begin_due = false;
         let group = Box::new(lane.queue.next_group(self.data.core.now(now)));
-        let sync_ns = env.network.sync_ns(self.node, &mut env.counts);
+        let sync_ns = env.network.sync_ns(self.node, &mut env.counts) + delay_of(&group, env);
         env.note(|tape| tape.syncs(self.node, &group, sync_ns));
         lane.work = Some(Work::Group(group));
         env.node_after(sync_ns, name, NodeEvent::StoreFinish);
@@ -285,6 +304,9 @@ impl Process {
     /// Merges what is in a group, and has the oracle look at it.
     fn begin_group(&mut self, group: StoreBatch, env: &mut Env) {
         let name = self.name();
+        if let Some(lane) = &self.store {
+            self.look_at_pins(&group, &lane.seen, env);
+        }
         let Some(lane) = &mut self.store else { return };
         let reader = &lane.reader;
         let held = |key: &Bytes| match reader.get(key) {
@@ -296,7 +318,7 @@ impl Process {
         let mut recorded = env.tape.as_ref().map(|tape| tape.group(&group));
         let mut merged = records_of_batches(&group, reader);
         let batched: BTreeSet<Bytes> = merged.iter().map(|it| it.key.clone()).collect();
-        let mut begun = lane.io.begin(group);
+        let mut begun = lane.begin(group, env);
         if !merged.is_empty() && !arrivals.is_empty() {
             let pending = pending_records(&lane.reader);
             merged.retain(|record| !pending.contains(record));
@@ -326,6 +348,7 @@ impl Process {
             }
             match lane.reader.get(&key) {
                 Ok(Some(record)) => {
+                    env.repairs.note_stored(self.node, record.epoch);
                     if let Some(broken) = env.watch.visible_by(self.node, &record, &lane.seen) {
                         env.violated(broken.0, broken.1);
                     }
@@ -448,6 +471,7 @@ impl Process {
                 && entry.state == PartitionState::Held
             {
                 env.reached.count("partition streamed");
+                env.repairs.note_streamed(self.node, partition);
             }
             let is_gone = |state: &PartitionState| {
                 matches!(state, PartitionState::Wiping | PartitionState::Absent)

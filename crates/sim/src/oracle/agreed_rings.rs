@@ -68,6 +68,11 @@ impl AgreedRings {
         self.versions.values().next_back()
     }
 
+    /// One version, if a node has shown it.
+    pub(super) fn of(&self, version: TopologyVersion) -> Option<&Placed> {
+        self.versions.get(&version)
+    }
+
     /// The versions, the latest first.
     pub(super) fn versions(&self) -> impl Iterator<Item = TopologyVersion> {
         self.versions.keys().rev().copied()

@@ -12,6 +12,7 @@ pub(crate) mod closed_takes_nothing;
 mod collected_stays_gone;
 mod collected_when_due;
 mod counts_are_true;
+pub(crate) mod cuts_are_of_one_instant;
 mod election_safety;
 mod expires_in_time;
 mod failed_means_nothing;
@@ -119,6 +120,7 @@ pub(crate) struct Watch {
     verified: VerifiedUnderOneVersion,
     /// The rings that were agreed on.
     pub(crate) rings: AgreedRings,
+    pub(crate) cuts: cuts_are_of_one_instant::Cuts,
     /// What clients were told: the world's to look at, with all replicas in view.
     pub(crate) told: Vec<Told>,
     /// The answer to the last `init`.

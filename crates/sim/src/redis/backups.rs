@@ -1,7 +1,7 @@
 //! Holds backups against the model.
 //!
 //! A backup is what a power failure at the instant of its cut would have left. So a group's history
-//! is cut off there: the requests that were not answered before the cut was asked for may or may
+//! is cut off there: the requests that were not answered before its last pin may or may
 //! not have taken effect, whatever became of them later. Then a read of all keys in the backup has
 //! to fit into a serial order.
 
@@ -33,7 +33,7 @@ pub(super) fn judge(group: &Group, backups: &[Backup], rules: Rules, env: &mut E
     };
     for backup in backups.iter().filter(|it| it.taken_ns >= first_ns) {
         judge_one(group, backup, rules, env);
-        if backup.asked_ns > last_ns {
+        if backup.pinned_ns > last_ns {
             return;
         }
     }
@@ -44,8 +44,8 @@ fn judge_one(group: &Group, backup: &Backup, rules: Rules, env: &mut Env) {
     let sent = sent.filter(|it| it.sent_ns <= backup.taken_ns);
     let cut_off = |operation: &Operation| {
         let is_over = match operation.ending {
-            Ending::Replied(_, at_ns) => at_ns < backup.asked_ns,
-            Ending::Refused => operation.sent_ns + TIMEOUT_NS < backup.asked_ns,
+            Ending::Replied(_, at_ns) => at_ns < backup.pinned_ns,
+            Ending::Refused => operation.sent_ns + TIMEOUT_NS < backup.pinned_ns,
             Ending::Unknown => false,
         };
         let mut operation = operation.clone();
@@ -64,7 +64,7 @@ fn judge_one(group: &Group, backup: &Backup, rules: Rules, env: &mut Env) {
     let replies = request.commands().iter().map(|it| run(group, backup, it));
     history.push(Operation {
         connection: 0,
-        sent_ns: backup.asked_ns,
+        sent_ns: backup.pinned_ns,
         ending: Ending::Replied(Reply::Array(replies.collect()), backup.taken_ns),
         request,
     });

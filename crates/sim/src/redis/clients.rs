@@ -105,6 +105,8 @@ pub(crate) struct RedisClients {
     pub(super) duel: Option<Duel>,
     /// Some groups get a database of their own.
     pub(super) has_databases: bool,
+    /// An import has the Cluster port, so all groups use the other.
+    pub(super) avoids_cluster_port: bool,
     /// When the newest group begins.
     pub(crate) begins_ns: u64,
     connections: u64,
@@ -125,6 +127,7 @@ impl RedisClients {
             groups: Vec::new(),
             duel: None,
             has_databases: false,
+            avoids_cluster_port: false,
             begins_ns: 0,
             connections: 0,
             values: 0,
@@ -201,7 +204,10 @@ impl RedisClients {
         }
         let is_full = |group: &Group| group.operations.len() >= GROUP_OPERATIONS;
         if self.groups.last().is_none_or(is_full) {
-            let group = draw_group(&mut self.random, self.groups.len(), self.duel);
+            let mut group = draw_group(&mut self.random, self.groups.len(), self.duel);
+            if self.avoids_cluster_port {
+                group.port = Port::Single;
+            }
             let database = own_database(self.groups.len()).filter(|_| self.has_databases);
             self.groups
                 .push(database.into_iter().fold(group, in_database));

@@ -17,6 +17,7 @@ use crate::clock::wall_error_us_max;
 use crate::env::Env;
 use crate::faults::{Action, SECOND_NS, Schedule, Traffic};
 use crate::node::Process;
+use crate::programs::import;
 use crate::random::Random;
 use crate::rings::RingConfig;
 use crate::run::{Settings, bounded, draw_faults, plan_faults, start_backups};
@@ -39,6 +40,15 @@ const WRONG_CLOCK_ONE_IN: u64 = 6;
 
 /// In one run in this many, the databases get their sequencers during the faults.
 const UPGRADE_ONE_IN: u64 = 4;
+
+/// In one run in this many, the databases are first used during the faults.
+const UNCOUNTED_ONE_IN: u64 = 3;
+
+/// One run with backups in this many has an import, unless it begins with an upgrade.
+const IMPORT_ONE_IN: u64 = 2;
+
+/// In one run with damage in this many, some writes are only on the damaged replica and one other.
+const WITNESS_ONE_IN: u64 = 2;
 
 /// One run in this many ends by deleting all keys.
 const EMPTIED_ONE_IN: u64 = 8;
@@ -137,7 +147,9 @@ pub(crate) fn suffer(world: &mut World, random: &Random, settings: &Settings, ri
         world.env.sequencer_from_ns = world.env.now_ns + after_ns;
         world.env.reached.count("switch to the sequencer");
     } else {
-        count_databases(world, 1..=OWN_DATABASES);
+        if random.part("first use", 0).below(UNCOUNTED_ONE_IN) > 0 {
+            count_databases(world, 1..=OWN_DATABASES);
+        }
         world.redis.has_databases = true;
     }
     let mut drawn = draw_faults(world, random, settings, rings);
@@ -147,7 +159,17 @@ pub(crate) fn suffer(world: &mut World, random: &Random, settings: &Settings, ri
     drawn.extend(draw_lasting_faults(world, &mut lasting, settings.faults_ns));
     plan_faults(world, drawn, settings);
     world.redis.start(&mut world.env);
-    start_backups(world, random, settings);
+    let mut repair = random.part("repair", 0);
+    world.env.repairs.witness = (repair.below(WITNESS_ONE_IN) == 0).then_some(repair);
+    let mut imports = random.part("imports", 0);
+    if start_backups(world, random, settings)
+        && world.redis.has_databases
+        && imports.below(IMPORT_ONE_IN) == 0
+    {
+        let keyspace = [None, Some(OWN_DATABASES + 1)][imports.index(2)];
+        world.redis.avoids_cluster_port = keyspace.is_none();
+        import::start(world, random, keyspace);
+    }
     world.run(world.env.now_ns + settings.faults_ns, |_| false);
 }
 
@@ -159,6 +181,12 @@ pub(crate) fn heal(world: &mut World, random: &Random) {
     world.backups.rest();
     world.await_repair();
     bounded(world, READ_NS_MAX, "every request ends", are_idle);
+    bounded(
+        world,
+        READ_NS_MAX,
+        "an import ends after the faults",
+        |world| world.programs.have_ended(),
+    );
     if world.env.violations.is_empty() {
         for group in &world.redis.groups {
             let rules = rules_of(group, &world.env);
