@@ -37,6 +37,9 @@ const SIZES: Sizes = Sizes {
 const FAILURE_ONE_IN: u64 = 4;
 const FAILURE_WRITES_MAX: u64 = 12;
 
+/// The pins of a cut are dropped before one page in this many.
+const LOST_PIN_ONE_IN: u64 = 40;
+
 const PAUSE_NS_MAX: u64 = SECOND_NS;
 const THINK_NS_MAX: u64 = 5 * MILLISECOND_NS;
 const ATTEMPTS_MAX: usize = 3;
@@ -50,6 +53,7 @@ pub(crate) fn start(world: &mut World, random: &Random) {
             link,
             location: Location::default(),
             shown: RefCell::default(),
+            cut: Cell::new(0),
             waited_ms: Cell::new(0),
         };
         let mut expected = BTreeMap::new();
@@ -69,6 +73,8 @@ struct Archive<'a> {
     link: &'a Link,
     location: Location,
     shown: RefCell<Shown>,
+    /// The ID of the latest cut.
+    cut: Cell<u64>,
     /// The waits for the locks of killed commands, which take no simulated time.
     waited_ms: Cell<u64>,
 }
@@ -203,6 +209,7 @@ impl Cuts for Archive<'_> {
         let CutOutcome::Taken(cut) = self.ask(op)? else {
             return Err(Error::Refused("the answer is no cut".to_owned()));
         };
+        self.cut.set(cut.id);
         let part = |(token, has_quorum): &(Token, bool)| CutPartition {
             partition: token.partition().0,
             token: token.to_string(),
@@ -223,6 +230,10 @@ impl Cuts for Archive<'_> {
         let token = text.parse::<Token>();
         let token = token.map_err(|error| Error::Refused(error.to_string()))?;
         let (partition, is_first) = (token.partition().0, after.is_none());
+        if self.link.below(LOST_PIN_ONE_IN) == 0 {
+            // As if a member had restarted. A backup is too short to meet that often.
+            self.release(&self.cut.get().to_string());
+        }
         let Ok(CutOutcome::Page {
             mut records,
             mut next,
