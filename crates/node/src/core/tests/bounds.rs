@@ -48,7 +48,7 @@ fn left(trio: &mut Trio, node: u64, database: u8) -> Vec<usize> {
 #[test]
 fn what_was_not_used_for_longest_goes_from_all_replicas_and_from_no_other_database() {
     let mut trio = knowing_all();
-    let [first, _, third] = replicas(&mut trio, &key(CACHE, 0));
+    let [first, _, third] = replicas(&mut trio, key(CACHE, 0));
     for database in 0..16 {
         write(&mut trio, 1, database, 0..12);
     }
@@ -77,7 +77,7 @@ fn what_was_not_used_for_longest_goes_from_all_replicas_and_from_no_other_databa
 #[test]
 fn the_next_replica_keeps_the_bound_when_the_first_one_is_dead() {
     let mut trio = knowing_all();
-    let [first, second, _] = replicas(&mut trio, &key(CACHE, 0));
+    let [first, second, _] = replicas(&mut trio, key(CACHE, 0));
     agree(&mut trio, Some(BOUND_BYTES), Some(second));
     write(&mut trio, second, CACHE, 0..8);
     trio.kill(first);
