@@ -112,10 +112,12 @@ fn merges_and_reads_allocate_no_more_than_they_did() {
     assert_within("a key in a table", merge(&mut store, 1), MERGE);
     assert_within("a read from a table", read(), READ);
     flush(&mut store);
-    assert_within("a read from the cache, the first", read(), READ);
+    assert_within("a read from the cache, the first", read(), FIRST_READ);
     assert_within("a read from the cache", read(), READ);
     assert_within("a flushed key", merge(&mut store, 2), MERGE);
 }
 
 const MERGE: f64 = 0.15;
 const READ: f64 = 0.0;
+/// A shard of the cache may grow its list of pieces once.
+const FIRST_READ: f64 = 0.01;
