@@ -25,6 +25,7 @@ class Plain:
     distribution: str = "uniform"
     #: The length of the measurement, as a multiple of the section's.
     length: float = 1
+    clients: int = CLIENTS
 
 
 @dataclass(frozen=True)
@@ -107,7 +108,12 @@ COMMANDS = [
     Steps("zadd", "`ZADD` to one long sorted set", ("ZADD ranking {key} player:{new}",), prepare=5_000),
 ]
 
-THREADS = [Plain("get", "`GET`", False), Plain("set", "`SET`", True)]
+THREADS = [
+    Plain("get", "`GET`", False),
+    Plain("set", "`SET`", True),
+    Plain("get-c500", "`GET`, 500 clients", False, clients=500),
+    Plain("set-c500", "`SET`, 500 clients", True, clients=500),
+]
 
 BEYOND_MEMORY = [
     Plain("get-uniform", "`GET`, uniform", False),

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from compare.resp import Driven
-from compare.workloads import CLIENTS, KEY_BYTES, VALUE_BYTES, Plain
+from compare.workloads import KEY_BYTES, VALUE_BYTES, Plain
 from measure.generator import Failed
 
 from .system import REPLICAS, System
@@ -68,7 +68,7 @@ class Etcd(System):
 
     def drive(self, plain: Plain, seconds: float, seed: int) -> Driven:
         what = "write" if plain.writes else "weak-read" if plain.weak else "read"
-        return self.client(what, CLIENTS, plain.pipeline, seconds)
+        return self.client(what, plain.clients, plain.pipeline, seconds)
 
     def client(self, what: str, connections: int, pipeline: int, seconds: float) -> Driven:
         arguments = (CLIENT, self.leader, what, connections, pipeline, seconds, self.setup.keys, KEY_BYTES, VALUE_BYTES)

@@ -16,7 +16,7 @@ from typing import Any, Self
 
 from compare import resp
 from compare.resp import Driven
-from compare.workloads import CLIENTS, KEY_BYTES, KEYS, VALUE_BYTES, Plain
+from compare.workloads import KEY_BYTES, KEYS, VALUE_BYTES, Plain
 from measure import generator, processes
 from measure.generator import Failed
 
@@ -111,8 +111,8 @@ class System:
     def drive(self, plain: Plain, seconds: float, seed: int) -> Driven:
         weak = ("--read-quorum", 1) if plain.weak else ()
         result = self.bench("--workload", "set" if plain.writes else "get", "--distribution", plain.distribution,
-                            "-c", CLIENTS, "-P", plain.pipeline, "--warmup", 0, "--seconds", seconds, "--seed", seed,
-                            *weak)["result"]
+                            "-c", plain.clients, "-P", plain.pipeline, "--warmup", 0, "--seconds", seconds,
+                            "--seed", seed, *weak)["result"]
         return Driven(result["ops"], result["rate"])
 
     def bench(self, *arguments: object) -> Any:
