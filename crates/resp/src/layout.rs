@@ -1,4 +1,4 @@
-//! Parsing on an I/O thread: finding the whole commands in one read, without the connection's state.
+//! Parsing on an I/O thread: finding the commands in one read, without the connection's state.
 //!
 //! A read may begin inside a command, so the search can mistake a part of a value for a command.
 //! That is harmless: the connection's [`Parser`] uses an entry only if its own next command starts

@@ -13,7 +13,7 @@ use std::sync::LazyLock;
 use crate::ids::PartitionId;
 use crate::limits::SLOT_COUNT;
 
-/// `CRC16[n][byte]` is the CRC of that byte followed by `n` zeros, so that four bytes take one step.
+/// `CRC16[n][byte]` is the CRC of that byte followed by `n` zeros, so four bytes take one step.
 const CRC16: [[u16; 256]; 4] = crc16_tables();
 
 const fn crc16_tables() -> [[u16; 256]; 4] {

@@ -178,7 +178,7 @@ pub(super) struct DataLoop {
     pub(super) judged: Notify,
     /// No more clients are taken.
     pub(super) closed: watch::Sender<bool>,
-    /// The same without a lock, for the path of every reply.
+    /// The value of `closed`, which every reply can read without a lock.
     pub(super) is_closed: Cell<bool>,
     /// The task of a connection panicked: the core may be in any state.
     panicked: Notify,

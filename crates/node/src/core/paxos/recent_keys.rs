@@ -2,7 +2,7 @@
 //!
 //! It is a Bloom filter with one hash function, in two generations.
 //!
-//! **Invariant**: it contains the last [`GENERATION_KEYS`] keys, and at most an eighth of all others.
+//! **Invariant**: it contains the last [`GENERATION_KEYS`] keys, and at most an eighth of others.
 
 use xxhash_rust::xxh3::xxh3_64;
 
