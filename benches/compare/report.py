@@ -133,6 +133,7 @@ def ratios(results: Results) -> str:
     if section := results.get("latency"):
         add("Latency at half of the maximum load, p99 to p50",
             section.by_round(OURS, "half-load", "p99_to_p50").values())
+        add("The same without a disk", section.by_round(OURS, "half-load-tmpfs", "p99_to_p50").values())
     return table(["MyDataStore", "Ratio", "Range of the rounds"], rows)
 
 
@@ -155,10 +156,11 @@ def threads(section: Section) -> str:
 
 def latency(section: Section) -> str:
     figures = {"per_s": "Requests per second", "p50_ms": "p50, ms", "p99_ms": "p99, ms", "p99_to_p50": "p99 to p50",
-               "late_p99_ms": "Sent late at p99, ms", "unsent": "Never sent"}
+               "late_p99_ms": "Sent late at p99, ms", "unsent": "Never sent", "stolen_percent": "Steal time, %"}
     return table(["System", *figures.values()], [
-        [title, *(number(section.median(system, "half-load", figure)).removesuffix(".0") for figure in figures)]
-        for system, title in titles([section]).items() if section.by_round(system, "half-load", "ops")])
+        [title + place, *(number(section.median(system, name, figure)).removesuffix(".0") for figure in figures)]
+        for name, place in [("half-load", ""), ("half-load-tmpfs", ", without a disk")]
+        for system, title in titles([section]).items() if section.by_round(system, name, "ops")])
 
 
 def beyond_memory(section: Section) -> str:

@@ -2,6 +2,7 @@
 
 import contextlib
 import dataclasses
+import os
 import re
 import shutil
 import sys
@@ -16,7 +17,7 @@ from compare.results import Product, Sample, Section
 from compare.systems import Etcd, Kvrocks, MyDataStore, MyDataStoreOs, System, Valkey, ValkeyMemory, ValkeyWait
 from compare.systems.system import REPLICAS, Setup
 from compare.workloads import Plain, Queue, Steps, Workload
-from measure import generator, processes
+from measure import generator, machine, processes
 from measure.generator import Failed
 
 #: The warm-up before a measurement, as a share of the section's time for one.
@@ -24,6 +25,8 @@ WARM_UP = 0.2
 IO_THREADS = 4
 #: Enough connections that a pause of some milliseconds keeps no request of an open loop from being sent.
 OPEN_CLIENTS = 200
+#: A file system in memory, for the latency without a disk.
+TMPFS = "/dev/shm"
 SETTLE_S_MAX = 180
 #: The disk space for a key on all replicas of both systems, with logs and room for compaction.
 DISK_BYTES_PER_KEY = 1_800
@@ -230,22 +233,33 @@ def busiest_thread(run: Run, system: System, workload: Plain, io_threads: int) -
 
 
 def latency(run: Run) -> None:
-    kinds, seconds = run.systems(MyDataStore, MyDataStoreOs, Valkey, ValkeyMemory, Kvrocks), run.section.seconds
+    places = {"half-load": run.setup}
+    if os.access(TMPFS, os.W_OK):
+        places["half-load-tmpfs"] = dataclasses.replace(run.setup, parent=TMPFS)
+    kinds = run.systems(MyDataStore, MyDataStoreOs, Valkey, ValkeyMemory, Kvrocks)
     for _ in run.rounds():
-        for kind in kinds:
-            with run.attempt(kind.name), kind(run.setup) as system:
-                system.load()
-                settle(system)
-                load = ("--workload", "a", "--warmup", seconds / 15)
-                maximum = system.bench(*load, "-c", workloads.CLIENTS, "--seconds", seconds / 3)["result"]["rate"]
-                settle(system)
-                report = system.bench(*load, "-c", OPEN_CLIENTS, "--seconds", seconds, "--rate", round(maximum / 2))
-                took, loop = generator.latency(report), report["result"]["open_loop"]
-                run.record(kind.name, "half-load", {
-                    "ops": took["ops"], "per_s": loop["intended_rate"], "p50_ms": took["p50_us"] / 1e3,
-                    "p99_ms": took["p99_us"] / 1e3, "p99_to_p50": took["p99_us"] / took["p50_us"],
-                    "late_p99_ms": loop["send_delay"]["p99_us"] / 1e3, "unsent": loop["unsent"],
-                })
+        for name, setup in places.items():
+            for kind in kinds:
+                with run.attempt(kind.name, name), kind(setup) as system:
+                    run.record(kind.name, name, half_load(system, run.section.seconds))
+
+
+def half_load(system: System, seconds: float) -> Figures:
+    system.load()
+    settle(system)
+    load = ("--workload", "a", "--warmup", seconds / 15)
+    maximum = system.bench(*load, "-c", workloads.CLIENTS, "--seconds", seconds / 3)["result"]["rate"]
+    settle(system)
+    began, stolen = time.monotonic(), machine.stolen()
+    report = system.bench(*load, "-c", OPEN_CLIENTS, "--seconds", seconds, "--rate", round(maximum / 2))
+    stolen_share = (machine.stolen() - stolen) / (time.monotonic() - began) / (os.cpu_count() or 1)
+    took, loop = generator.latency(report), report["result"]["open_loop"]
+    return {
+        "ops": took["ops"], "per_s": loop["intended_rate"], "p50_ms": took["p50_us"] / 1e3,
+        "p99_ms": took["p99_us"] / 1e3, "p99_to_p50": took["p99_us"] / took["p50_us"],
+        "late_p99_ms": loop["send_delay"]["p99_us"] / 1e3, "unsent": loop["unsent"],
+        "stolen_percent": 100 * stolen_share,
+    }
 
 
 def beyond_memory(run: Run) -> None:
