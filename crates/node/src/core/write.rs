@@ -242,7 +242,7 @@ impl Core {
         let is_new = written.is_none() && options.stamp.is_none();
         let written = written.flatten();
         let stamped = admitted.and_then(|(replicas, quorum)| {
-            // A write that repeats none and has no name needs no fingerprint of its content.
+            // Only a write with an idempotency key or a retry token needs a hash of its content.
             let stamp = match options.request_id.is_none() && options.stamp.is_none() {
                 true => (self.draw_stamp(now, Hlc(0))?).map(|drawn| (drawn, expires_at_ms)),
                 false => (self.stamp(now, &request, expires_at_ms)?)

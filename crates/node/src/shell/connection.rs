@@ -15,7 +15,7 @@ pub(super) enum Connection {
     Unix(UnixStream),
 }
 
-/// One that belongs to no runtime.
+/// A connected socket that is not registered with any runtime.
 pub(super) enum StdConnection {
     Tcp(std::net::TcpStream),
     Unix(std::os::unix::net::UnixStream),

@@ -127,7 +127,7 @@ impl Outlet {
         }
     }
 
-    /// Only for one that has not been used yet.
+    /// Prepares a move to another thread. The outlet must not have been read or written.
     pub(super) fn detach(self) -> std::io::Result<Detached> {
         Ok(Detached(self.stream.into_std()?, self.speech.into_inner()))
     }

@@ -296,7 +296,8 @@ impl Links {
     ) -> Result<(), SendRefusal> {
         let id = *self.dialled.get(&peer).ok_or(SendRefusal::Down)?;
         let link = self.links.get_mut(&id).ok_or(SendRefusal::Down)?;
-        // Only a link with room starts anew, so a full one gets a bounded amount of texts.
+        // The script table is reset only while the link is below its backlog limit. So a backlogged
+        // link queues at most one table of texts.
         let is_drained = link.bulk.bytes() == 0 && link.out.len() < self.limits.0;
         for text in link.sent_scripts.shorten(&mut message, is_drained) {
             Self::append(&mut self.dirty, id, link, &Message::ScriptText(text));
