@@ -100,7 +100,7 @@ impl FeatureLevel {
     pub const BATCHED_REQUESTS: FeatureLevel = FeatureLevel(12);
 
     /// What this version knows.
-    pub const KNOWN: FeatureLevel = FeatureLevel(12);
+    pub const KNOWN: FeatureLevel = FeatureLevel(13);
 }
 
 impl fmt::Display for FeatureLevel {
