@@ -134,6 +134,18 @@ impl Progress {
             .collect()
     }
 
+    /// Whether a [pending](Progress::pending) epoch can get further with the members that can be
+    /// asked now. A replica that is alone needs none of them.
+    pub fn can_advance(&self, epoch: Epoch, can_ask: impl Fn(NodeId) -> bool) -> bool {
+        let all = self.members.iter();
+        let mut roots = all.filter_map(|(_, seen)| seen.equal.get(&epoch));
+        // Different roots: this replica's set has changed between two comparisons.
+        let is_one_root = roots.next().is_none_or(|first| roots.all(|it| it == first));
+        let is_confirmed = |seen: &Seen| is_one_root && seen.equal.contains_key(&epoch);
+        let mut members = self.members.iter();
+        self.is_alone() || members.any(|(node, seen)| !is_confirmed(seen) && can_ask(*node))
+    }
+
     /// Whether a member has to be asked about an epoch of which this is this replica's root now.
     pub fn has_to_ask(&self, member: NodeId, epoch: Epoch, root: u128) -> bool {
         self.seen(member)

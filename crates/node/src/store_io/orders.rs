@@ -23,7 +23,8 @@ pub enum LedgerOrder {
     Close(Epoch),
     /// Remember that this version of the rings is acknowledged.
     Acknowledge(TopologyVersion),
-    /// Raise watermarks: all other replicas were seen to have these roots. In order, without gaps.
+    /// Raise watermarks: all other replicas were seen to have these roots. By partition, then by
+    /// epoch, without gaps.
     Settle(Vec<RootOf>),
     /// Another replica has settled these, up to this epoch with this chain: follow, if this
     /// replica's own chain is the same; else the partition is wrong here.

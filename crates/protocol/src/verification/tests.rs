@@ -381,3 +381,16 @@ fn verification_goes_on_where_the_watermark_may_not_move() {
         "nobody to differ from"
     );
 }
+
+#[test]
+fn an_epoch_advances_only_through_a_member_that_has_not_confirmed_it() {
+    let (mut progress, version) = (Progress::default(), TopologyVersion(1));
+    assert!(progress.can_advance(Epoch(1), |_| false), "it is alone");
+    progress.regroup(version, [node(1), node(2)]);
+    let is_first = |member| member == node(1);
+    assert!(progress.can_advance(Epoch(1), is_first));
+    progress.heard(version, node(1), Epoch(1), 7, Verdict::Equal);
+    assert!(!progress.can_advance(Epoch(1), is_first));
+    progress.heard(version, node(2), Epoch(1), 8, Verdict::Equal);
+    assert!(progress.can_advance(Epoch(1), is_first), "its root is old");
+}

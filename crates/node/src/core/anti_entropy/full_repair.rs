@@ -41,6 +41,10 @@ const REPORT_AGAIN_NS: u64 = 2_000_000_000;
 /// An order that has not changed the ledger is repeated after this long, nanoseconds.
 const ORDER_AGAIN_NS: u64 = 1_000_000_000;
 
+/// The only replica of a partition settles up to this many epochs one by one, which reads each
+/// epoch's index. For more, one scan of the records is cheaper.
+const BACKLOG_EPOCHS_MAX: u64 = 256;
+
 /// The full repairs of this node.
 #[derive(Debug, Default)]
 pub(super) struct FullRepairs {
@@ -127,6 +131,31 @@ impl AntiEntropy {
                 not_before_ns: 0,
             }
         }))
+    }
+
+    /// Starts a full repair of the partitions that have no other replica and a long backlog of
+    /// epochs. With no member to pull from, it settles them all at once.
+    pub(super) fn skip_backlogs(&mut self, desk: &mut Desk<'_>) {
+        let Some(ledger) = &self.ledger else { return };
+        if desk.now.mono_ns < self.full.next_order_ns || !takes_part(desk) {
+            return;
+        }
+        let alone = self.progress.iter().filter(|(_, it)| it.is_alone());
+        let behind = alone.map(|(partition, _)| *partition).filter(|partition| {
+            ledger.partition(*partition).settled.0 + BACKLOG_EPOCHS_MAX < ledger.closed.0
+                && may_settle(desk.rings, ledger, *partition)
+                && !ledger.lacks_rows(*partition)
+        });
+        let targets: Vec<_> = behind.map(|it| (it, ledger.closed)).collect();
+        if !targets.is_empty() {
+            tracing::info!(
+                partitions = targets.len(),
+                up_to_epoch = ledger.closed.0,
+                "settling a backlog of epochs by a full repair"
+            );
+            self.full.next_order_ns = desk.now.mono_ns + ORDER_AGAIN_NS;
+            desk.order(LedgerOrder::BeginFullRepairs(targets));
+        }
     }
 
     /// Takes the decisions that are due, and sends this node's reports.

@@ -50,7 +50,7 @@ impl CompareOp {
 }
 
 impl AntiEntropy {
-    /// Begins a round, if one is due and there is something to ask somebody.
+    /// Begins a round, if one is due and some epoch can get further.
     pub(super) fn begin_round(&mut self, desk: &mut Desk<'_>) {
         if self.round.is_some() || desk.now.mono_ns < self.next_round_ns {
             return;
@@ -58,16 +58,11 @@ impl AntiEntropy {
         self.next_round_ns = desk.now.mono_ns + ROUND_NS_MIN;
         self.settle_verified(desk);
         self.note_blockers(desk);
-        let asked = self.pending_items();
+        let asked = self.pending_items(desk);
         if asked.is_empty() {
             return;
         }
-        let is_free = |(node, member): (&NodeId, &Member)| {
-            !member.in_flight && member.not_before_ns <= desk.now.mono_ns && desk.is_usable(*node)
-        };
-        if !self.members.iter().any(is_free) {
-            return;
-        }
+        self.skip_backlogs(desk);
         let id = self.ops.insert(SyncOp::Compare(CompareOp::Reading));
         self.deadlines
             .insert(desk.now.mono_ns + STEP_TIMEOUT_NS, id);
@@ -75,11 +70,21 @@ impl AntiEntropy {
         desk.ask(id, SyncQuery::Roots(asked));
     }
 
-    /// What has to be compared still, oldest epochs first.
-    pub(super) fn pending_items(&self) -> Vec<(PartitionId, Epoch)> {
+    /// Whether a comparison with a member can begin now.
+    fn is_free(&self, desk: &Desk<'_>, node: NodeId) -> bool {
+        let is_idle = |it: &Member| !it.in_flight && it.not_before_ns <= desk.now.mono_ns;
+        self.members.get(&node).is_some_and(is_idle) && desk.is_usable(node)
+    }
+
+    /// What can be compared now, oldest epochs first. Epochs that wait for an absent member are
+    /// left out: they would fill every round, and keep all other partitions from settling.
+    fn pending_items(&self, desk: &Desk<'_>) -> Vec<(PartitionId, Epoch)> {
         let Some(ledger) = &self.ledger else {
             return Vec::new();
         };
+        let members = self.members.keys().copied();
+        let free: Vec<NodeId> = members.filter(|it| self.is_free(desk, *it)).collect();
+        let can_ask = |node| free.binary_search(&node).is_ok();
         let mut items: Vec<(PartitionId, Epoch)> = Vec::new();
         for (&partition, progress) in &self.progress {
             let entry = ledger.partition(partition);
@@ -88,8 +93,9 @@ impl AntiEntropy {
             if entry.state != PartitionState::Held || ledger.lacks_rows(partition) {
                 continue;
             }
-            let pending = progress.pending(entry.settled, ledger.closed);
-            items.extend(pending.into_iter().map(|epoch| (partition, epoch)));
+            let pending = progress.pending(entry.settled, ledger.closed).into_iter();
+            let pending = pending.filter(|epoch| progress.can_advance(*epoch, can_ask));
+            items.extend(pending.map(|epoch| (partition, epoch)));
         }
         items.sort_unstable_by_key(|&(partition, epoch)| (epoch, partition));
         items.truncate(ROUND_ITEMS_MAX);
@@ -102,11 +108,7 @@ impl AntiEntropy {
         self.round = None;
         let members: Vec<NodeId> = self.members.keys().copied().collect();
         for member in members {
-            let Some(state) = self.members.get(&member) else {
-                continue;
-            };
-            if state.in_flight || state.not_before_ns > desk.now.mono_ns || !desk.is_usable(member)
-            {
+            if !self.is_free(desk, member) {
                 continue;
             }
             let items: Vec<RootOf> = roots

@@ -50,7 +50,7 @@ impl AntiEntropy {
         }
     }
 
-    /// Who holds a partition alone has nobody to differ from.
+    /// Settles the partitions that have no other replica to compare with.
     pub(super) fn settle_alone(&mut self, desk: &mut Desk<'_>, roots: &[RootOf]) {
         let Some(ledger) = self.ledger.clone() else {
             return;
@@ -60,7 +60,8 @@ impl AntiEntropy {
             progress.is_some_and(Progress::is_alone)
                 && may_settle(desk.rings, &ledger, root.partition)
         });
-        let alone: Vec<RootOf> = alone.copied().collect();
+        let mut alone: Vec<RootOf> = alone.copied().collect();
+        alone.sort_unstable_by_key(|root| (root.partition, root.epoch));
         if !alone.is_empty() && !self.duty.is_settling {
             self.duty.is_settling = true;
             desk.order(LedgerOrder::Settle(alone));

@@ -537,3 +537,16 @@ fn a_member_without_data_acknowledges_the_ring_and_makes_place_for_what_it_will_
     let is_ready = |state: &PartitionState| matches!(state, PartitionState::Streaming { .. });
     assert!(states(&ledger).iter().all(is_ready), "{ledger:?}");
 }
+
+#[test]
+fn epochs_that_wait_for_an_absent_replica_are_not_read_again() {
+    let mut trio = Trio::new();
+    trio.kill(3);
+    trio.enter(40);
+    trio.pass_ms(2_000);
+    for _ in 0..100 {
+        trio.step_for_us(10_000);
+        assert_eq!(trio.node(1).core.sync.round, None);
+    }
+    assert_eq!(trio.sync_stats(1).comparisons, 8 * 38);
+}

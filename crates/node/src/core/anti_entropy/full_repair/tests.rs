@@ -332,3 +332,39 @@ fn a_ring_change_gets_ready_although_the_copy_began_ahead_of_its_last_source() {
     assert_eq!(trio.stored("kept")[1].as_deref(), VALUE);
     assert_eq!(trio.stored("missed")[1].as_deref(), VALUE);
 }
+
+impl Trio {
+    /// Each partition has one replica.
+    fn unreplicated() -> Trio {
+        let mut trio = Trio::new();
+        for node in trio.nodes.values_mut() {
+            let mut view = (*node.core.view).clone();
+            let mut rings = Rings::clone(&view.rings);
+            let config = &mut rings.current.config;
+            (config.replicas, config.read_quorum, config.write_quorum) = (1, 1, 1);
+            rings.version = TopologyVersion(2);
+            (view.config, view.level) = (Some(config.clone()), FeatureLevel::KNOWN);
+            view.rings = Arc::new(rings);
+            node.core.on_view(Arc::new(view));
+        }
+        trio.pass_ms(2_000);
+        trio
+    }
+}
+
+#[test]
+fn the_only_replica_collects_its_tombstones_within_seconds_however_long_its_backlog() {
+    for epoch in [3, BACKLOG_EPOCHS_MAX, 35_000] {
+        let mut trio = Trio::unreplicated();
+        trio.put(1, "kept", "v").unwrap();
+        trio.put(1, "deleted", "v").unwrap();
+        trio.delete_key("deleted");
+        trio.enter_later(epoch);
+        trio.pass_ms(1_000);
+        assert_eq!(trio.settled(), [Epoch(epoch - 2); 3]);
+        assert_eq!(trio.stored("deleted"), [None, None, None], "{epoch}");
+        assert_eq!(trio.get(2, "kept").unwrap().as_deref(), VALUE);
+        let is_scanned = trio.sync_stats(1).full_repairs > 0;
+        assert_eq!(is_scanned, epoch > BACKLOG_EPOCHS_MAX);
+    }
+}
