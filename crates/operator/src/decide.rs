@@ -305,6 +305,11 @@ impl Eye<'_> {
     /// Why the node in this pod should not be restarted now.
     fn restart_blocked(&self, ordinal: u32) -> Option<String> {
         self.disturbed().or_else(|| {
+            // No other replica could catch up. Older nodes would ask to wait for ever, because
+            // without one they verify no epochs.
+            if self.cluster.quorums.n == 1 && self.is_stable() {
+                return None;
+            }
             let mut blocked = health::of(self.seen, self.cluster).restart_blocked;
             blocked.remove(&self.node(ordinal)?.id)
         })

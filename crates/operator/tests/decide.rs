@@ -568,6 +568,25 @@ fn the_cluster_says_whether_a_node_may_be_restarted_and_keys_are_available() {
 }
 
 #[test]
+fn a_node_without_other_replicas_is_updated_although_it_has_verified_no_epoch() {
+    let mut world = World::new();
+    (world.wanted.size, world.wanted.quorums) = (1, Quorums { n: 1, r: 1, w: 1 });
+    settle(&mut world);
+    world.revision += 1;
+    let mut seen = world.observed();
+    let reason = "64 partitions would have no quorum".to_owned();
+    seen.cluster.as_mut().unwrap().health = Some(Health {
+        unavailable: None,
+        problem: Some("Replica verification is 28 epochs behind.".to_owned()),
+        restart_blocked: [(world.volumes[&0].clone(), reason)].into(),
+    });
+    assert!(matches!(
+        decide(&seen),
+        Decision::Act(Action::RestartPod(0), _)
+    ));
+}
+
+#[test]
 fn who_is_only_down_is_neither_replaced_nor_excluded() {
     let mut world = World::new();
     world.wanted.size = 4;
