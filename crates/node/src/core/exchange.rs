@@ -424,10 +424,7 @@ impl Core {
                 self.links.reply(link, &Message::TraceReply(reply));
             }
             Message::Describe(question) => self.inquiries.push(Inquiry::new(link, question)),
-            Message::Ping(ping) => {
-                let pong = Message::Pong(self.pong(now, ping.id));
-                self.links.reply(link, &pong);
-            }
+            Message::Ping(ping) => self.send_pong(now, link, ping.id),
             // Of anti-entropy; or a reply, which belongs on the link that we dialled and answers
             // nothing here.
             message => {

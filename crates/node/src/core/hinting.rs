@@ -7,6 +7,9 @@
 //!
 //! Hints only shorten the time a replica is behind. They are never counted in a quorum, and nothing
 //! relies on their arrival. Delivering one twice is harmless: merging is idempotent.
+//!
+//! A replica refuses hints of an epoch that it has closed. Pongs therefore tell it whether hints
+//! are still to come, and it asks for early epochs only after the last one.
 
 use std::collections::BTreeMap;
 
@@ -53,6 +56,8 @@ pub(super) struct Delivery {
     token: HintToken,
     unacked: usize,
     count: u64,
+    /// Hints that the target has refused for good.
+    refused: u64,
 }
 
 impl Hinting {
@@ -74,6 +79,10 @@ impl Hinting {
         waiting
             .map(|(node, target)| (*node, target.pending))
             .collect()
+    }
+
+    pub(super) fn has_some_for(&self, node: NodeId) -> bool {
+        self.targets.get(&node).is_some_and(|it| it.pending > 0)
     }
 
     pub(super) fn pending_total(&self) -> u64 {
@@ -107,6 +116,15 @@ impl Core {
     /// How many hints wait here for whom.
     pub fn hints_pending(&self) -> Vec<(NodeId, u64)> {
         self.hinting.pending()
+    }
+
+    /// The store has counted the hints. A target that has had its last one learns so at once.
+    pub(super) fn on_hints_pending(&mut self, now: Now, pending: Vec<(NodeId, u64)>) {
+        let before = self.hinting.pending();
+        self.hinting.set_pending(pending);
+        if before.iter().any(|it| !self.hinting.has_some_for(it.0)) {
+            self.send_pongs(now);
+        }
     }
 
     /// Asks the store for hints of every target that can be reached and has some.
@@ -184,6 +202,7 @@ impl Core {
             token,
             unacked: count,
             count: count as u64,
+            refused: 0,
         };
         let id = self.pending.insert(Pending::HintDelivery(delivery));
         let deadline_ns = now.mono_ns + DELIVERY_TIMEOUT_NS;
@@ -201,32 +220,31 @@ impl Core {
 
     /// The target has answered to one hint of a batch.
     pub(super) fn on_hint_reply(&mut self, now: Now, id: u64, status: Status) {
-        let is_settled = match status {
-            Status::Ok => true,
+        let is_refused = match status {
+            Status::Ok => false,
+            // The target has a newer version, or has promised one to a Paxos round.
+            Status::Outvoted => false,
             // It will never take it: not its data any more, or a record that breaks its limits.
             Status::NotReplica | Status::Malformed => true,
             // Too late for a hint: what any replica has of that epoch, verification brings to all.
             Status::EpochClosed | Status::Settled => true,
-            // The vote brings something newer, or the target has the key voted on.
-            Status::Outvoted => true,
             Status::Overloaded
             | Status::NotServing
             | Status::ClockSkew
             | Status::StorageFailed
-            | Status::StaleTopology => false,
+            | Status::StaleTopology => return self.on_delivery_failed(now, id),
         };
-        if !is_settled {
-            return self.on_delivery_failed(now, id);
-        }
         let Some(Pending::HintDelivery(delivery)) = self.pending.get_mut(id) else {
             return;
         };
+        delivery.refused += u64::from(is_refused);
         delivery.unacked -= 1;
         if delivery.unacked > 0 {
             return;
         }
         if let Some(Pending::HintDelivery(delivery)) = self.pending.remove(id) {
-            self.stats.hints_delivered += delivery.count;
+            self.stats.hints_delivered += delivery.count - delivery.refused;
+            self.stats.hints_obsolete += delivery.refused;
             self.store
                 .batch
                 .hints_delivered

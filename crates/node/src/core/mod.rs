@@ -452,7 +452,7 @@ impl Core {
         self.stats.hints_stored += done.hints_stored;
         self.stats.hints_dropped += done.hints_dropped;
         if let Some(pending) = done.hints_pending {
-            self.hinting.set_pending(pending);
+            self.on_hints_pending(now, pending);
         }
         for (target, records, token) in done.hint_batches {
             self.on_hints_read(now, target, records, token);

@@ -13,7 +13,7 @@ use mds_types::{ClusterConfig, Epoch, NodeId, PartitionId, TopologyVersion};
 use super::condition::{Condition, Trouble, Unserved, standing_trouble};
 use super::links::Links;
 use super::rings::RingMap;
-use super::{CLOSED_BEHIND, Core};
+use super::{CLOSED_BEHIND, Core, LinkId};
 use crate::api::{MachineTime, Now};
 use crate::wire::{Message, Pong};
 
@@ -57,6 +57,8 @@ struct Reported {
     closed: Epoch,
     /// False until it has said so on the current link.
     is_ready: bool,
+    /// It has no hints for this node. False until it has said so on the current link.
+    is_handed_off: bool,
 }
 
 impl Readiness {
@@ -69,7 +71,7 @@ impl Readiness {
     /// The link to a peer has closed: the next answer may come from a new process.
     pub(super) fn hung_up(&mut self, peer: NodeId) {
         if let Some(reported) = self.peers.get_mut(&peer) {
-            reported.is_ready = false;
+            (reported.is_ready, reported.is_handed_off) = (false, false);
         }
     }
 
@@ -278,24 +280,33 @@ impl Core {
         }
     }
 
-    /// What this node reports about itself.
-    pub(super) fn pong(&self, now: Now, id: u64) -> Pong {
-        Pong {
+    /// Whether a reachable member may still deliver hints to this node.
+    pub(super) fn awaits_hints(&self) -> bool {
+        let reported = |node| self.readiness.peers.get(&node).copied().unwrap_or_default();
+        let mut reachable = self.links.usable();
+        reachable.any(|it| !reported(it).is_handed_off && self.view.members.contains_key(&it))
+    }
+
+    /// Reports this node's condition to the peer of a link.
+    pub(super) fn send_pong(&mut self, now: Now, link: LinkId, id: u64) {
+        let peer = self.links.peer(link);
+        let pong = Pong {
             id,
+            has_hints: peer.is_some_and(|(peer, _)| self.hinting.has_some_for(peer)),
             epoch: self.view.epoch.0,
             closed_epoch: self.closed_epoch().0,
             is_unfit: !self.readiness.is_ready,
             disk_level: self.disks.number(self.view.me),
             reply_delay_us: self.keyspace.delayed.delay_us(self.view.me),
             ..self.time.pong(now, &self.clock)
-        }
+        };
+        self.links.reply(link, &Message::Pong(pong));
     }
 
     /// Sends an unsolicited pong to every peer.
     pub(super) fn send_pongs(&mut self, now: Now) {
-        let pong = Message::Pong(self.pong(now, 0));
         for link in self.links.accepted() {
-            self.links.reply(link, &pong);
+            self.send_pong(now, link, 0);
         }
     }
 
@@ -304,6 +315,7 @@ impl Core {
         self.readiness.heard_epoch(from, Epoch(pong.epoch));
         let reported = self.readiness.peers.entry(from).or_default();
         reported.is_ready = !pong.is_unfit;
+        reported.is_handed_off = !pong.has_hints;
         reported.closed = reported.closed.max(Epoch(pong.closed_epoch));
         self.disks.hear(from, pong.disk_level);
         self.keyspace.delayed.set_delay(from, pong.reply_delay_us);

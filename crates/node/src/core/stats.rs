@@ -124,7 +124,7 @@ pub struct CoreStats {
     pub hints_stored: u64,
     /// Hints that no room was left for.
     pub hints_dropped: u64,
-    /// Hints whose replica is on no ring any more.
+    /// Hints whose replica is on no ring any more, or has refused them for good.
     pub hints_obsolete: u64,
     /// Hints that their replica has acknowledged.
     pub hints_delivered: u64,

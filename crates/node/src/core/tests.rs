@@ -136,6 +136,20 @@ fn what_a_dead_replica_misses_is_hinted_and_delivered_on_its_return() {
     assert_eq!((stats.hints_delivered, stats.hints_pending), (100, 0));
 }
 
+#[test]
+fn a_hint_of_a_closed_epoch_does_not_count_as_delivered() {
+    let mut trio = Trio::new();
+    trio.kill(3);
+    trio.put(1, "k", "v").unwrap();
+    trio.enter(3);
+    trio.pass_ms(500);
+    trio.revive(3);
+    trio.pass_ms(2_000);
+    let stats = trio.node(1).core.stats();
+    assert_eq!((stats.hints_delivered, stats.hints_obsolete), (0, 1));
+    assert_eq!(trio.stored("k"), same("v"), "by anti-entropy");
+}
+
 /// A change was called off: who was to become a replica, and missed a write meanwhile, waits and
 /// serves nothing.
 #[test]

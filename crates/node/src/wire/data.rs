@@ -244,6 +244,9 @@ pub struct Pong {
     /// The latest epoch that it has durably closed; 0 if it does not say.
     #[prost(uint64, tag = "9")]
     pub closed_epoch: u64,
+    /// It has hints to deliver to the receiver.
+    #[prost(bool, tag = "15")]
+    pub has_hints: bool,
 }
 
 /// Hand a message to the clients of yours that listen. It has no answer.

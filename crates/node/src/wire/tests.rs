@@ -147,6 +147,7 @@ fn a_message_of_a_newer_node_is_skipped() {
         disk_level: 2,
         reply_delay_us: 0,
         closed_epoch: 2,
+        has_hints: true,
     };
     encode(&Message::Pong(pong), &mut stream);
     assert_eq!(decode_all(&mut stream).unwrap(), [Message::Pong(pong)]);
@@ -258,6 +259,7 @@ fn one_of_each() -> Vec<Message> {
             disk_level: 0,
             reply_delay_us: 0,
             closed_epoch: 0,
+            has_hints: false,
         }),
         Message::Roots(Roots {
             id: 1,

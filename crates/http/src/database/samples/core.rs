@@ -55,7 +55,7 @@ pub(super) fn core_samples(core: &CoreStats) -> Vec<Sample> {
         counter "hints_stored" = core.hints_stored, "Hints stored for unreachable replicas.";
         counter "hints_dropped" = core.hints_dropped, "Hints dropped for lack of space.";
         counter "hints_obsolete" = core.hints_obsolete,
-            "Hints dropped because their replica left the ring.";
+            "Hints dropped because their replica left the ring or had closed their epoch.";
         counter "hints_delivered" = core.hints_delivered,
             "Hints delivered to their replica by hinted handoff.";
         gauge "hints_pending" = core.hints_pending, "Hints on disk that are waiting for delivery.";

@@ -326,6 +326,8 @@ impl Core {
         });
         self.resume_scans(now);
         self.resume_sizes(now);
+        // An early epoch would close the epoch of the hints that are on their way here.
+        let gap = gap.filter(|_| !self.awaits_hints());
         let (wanted, asked_ns) = &mut self.sequencers.wanted_epoch;
         let closing = gap.map(|gap| Epoch(gap.0 + CLOSED_BEHIND));
         if let Some(closing) = closing.filter(|it| *it > self.view.epoch.max(*wanted))

@@ -362,6 +362,33 @@ fn a_sequencer_with_a_gap_reads_from_a_majority_and_asks_for_epochs() {
 }
 
 #[test]
+fn a_returning_replica_asks_for_epochs_only_after_its_hints() {
+    let (mut trio, [first, second, _]) = sequenced();
+    trio.kill(second);
+    for name in ["a", "b", "c"] {
+        ask(&mut trio, first, command(&format!("INCR {name}")));
+    }
+    trio.pass_ms(500);
+    trio.revive(second);
+    ask(&mut trio, first, command("INCR d"));
+    // The sequencer's node cannot read its hints yet.
+    trio.node(first).is_store_slow = true;
+    trio.pass_ms(1_500);
+    let mut wanted = Epoch(0);
+    let mut wanted_now = |trio: &mut Trio| {
+        let report = trio.node(second).core.take_ring_report();
+        wanted = report.map_or(wanted, |it| it.wanted_epoch);
+        wanted
+    };
+    assert!(trio.node(first).core.stats().hints_pending > 0);
+    assert_eq!(wanted_now(&mut trio), Epoch(0));
+    trio.node(first).is_store_slow = false;
+    trio.pass_ms(500);
+    assert_eq!(trio.node(first).core.stats().hints_pending, 0);
+    assert_eq!(wanted_now(&mut trio), Epoch(1 + CLOSED_BEHIND));
+}
+
+#[test]
 fn the_sequencer_moves_to_the_node_of_the_clients() {
     let (mut trio, [first, _, third]) = sequenced();
     for count in 1..=150 {
