@@ -1,0 +1,252 @@
+#!/usr/bin/env python3
+"""Runs nodes of `start` through the epochs of a year, with constant live data, and fails if anything grows.
+
+    python3 e2e/soak.py BINARY [--nodes 3] [--epochs 35000]
+
+An epoch lasts 100 ms instead of 15 minutes, so the default takes about an hour. The load is a job queue, sessions that
+expire, a cache, a trimmed stream, and collections that grow and drain. Every reply is checked.
+
+The run has ten periods, each of which ends with a backup. All nodes are restarted in turn after the first three and
+after the last, so that a leak has seven periods in which to show. Disk, memory, files, CPU time per request and start
+time of the last period may be 1.3 times those of the first. No request may fail, and except during a restart, `status`
+may never warn. Runs of fewer than 3,500 epochs are too short to compare times: they only print them.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import random
+import signal
+import statistics
+import sys
+import tempfile
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+from harness import CLUSTER_OFFSET, Client, Command, Node, ReplyError, start_cluster, wait
+
+EPOCH_MS = 100
+PERIODS = 10
+RESTARTED_AFTER = (1, 2, 3, PERIODS)
+GROWTH_MAX = 1.3
+TIMED_EPOCHS_MIN = 3_500
+SAMPLE_EVERY_S = 0.5
+MIB = 1 << 20
+
+#: Each part of the load adds and removes this many items in a step. A step is due with each epoch.
+ITEMS = 4
+#: The items that stay in the queue, in the stream, and in each pair of collections.
+BACKLOG = 400
+SESSION_MS = 2_000
+CACHE_BYTES, CACHED_BYTES = 1 * MIB, 2_000
+
+
+@dataclass(frozen=True)
+class Figure:
+    name: str
+    #: The figure moves by this much without any trend, because a WAL segment or a table comes or goes. Smaller values
+    #: of the first period are compared as this one.
+    least: float
+    is_time: bool = False
+
+
+DISK, MEMORY = Figure("disk MiB", least=8), Figure("memory MiB", least=32)
+FILES, DESCRIPTORS = Figure("files", least=40), Figure("open files", least=40)
+CPU, START = Figure("CPU µs/request", least=0, is_time=True), Figure("start s", least=0, is_time=True)
+FIGURES = (DISK, MEMORY, FILES, DESCRIPTORS, CPU, START)
+
+
+class Load:
+    """The application. Items are numbered, so each reply follows from the number of the step."""
+
+    def __init__(self, seed: int) -> None:
+        self.random = random.Random(seed)
+        self.next_item = self.requests = 0
+
+    def text(self, size: int) -> str:
+        return self.random.randbytes(size // 2).hex()
+
+    def send(self, client: Client, expected: list[tuple[Command, object]]) -> None:
+        """Sends commands, each with its reply. `...` stands for any reply."""
+        replies = client.pipeline([command for command, _ in expected])
+        self.requests += len(replies)
+        for (command, wanted), reply in zip(expected, replies, strict=True):
+            if wanted is not ... and reply != wanted:
+                sys.exit(f"FAILED: {command[:3]} replied {reply!r} instead of {wanted!r}")
+
+    def fill(self, single: Client, cluster: Client) -> None:
+        """Brings the live data to its constant size."""
+        self.send(single, [(("XGROUP", "CREATE", "events", "readers", "$", "MKSTREAM"), "OK")])
+        while self.next_item < max(BACKLOG, 2 * CACHE_BYTES // CACHED_BYTES):
+            self.step(single, cluster)
+
+    def step(self, single: Client, cluster: Client) -> None:
+        items = range(self.next_item, self.next_item + ITEMS)
+        self.next_item = items.stop
+        parts = (self.queue, self.sessions, self.stream, self.collections)
+        self.send(single, [it for item in items for part in parts for it in part(item)])
+        cached: list[tuple[Command, object]] = [(("SET", f"page:{it}", self.text(CACHED_BYTES)), "OK") for it in items]
+        self.send(single, [(("SELECT", 1), "OK"), *cached, (("SELECT", 0), "OK")])
+        self.send(cluster, [*self.sessions(items.start), (("INCR", "steps"), items.stop // ITEMS)])
+
+    def queue(self, item: int) -> list[tuple[Command, object]]:
+        added: list[tuple[Command, object]] = [
+            (("HSET", f"job:{item}", "payload", self.text(200)), 1),
+            (("LPUSH", "jobs", item), min(item, BACKLOG) + 1),
+        ]
+        done = item - BACKLOG
+        return added if done < 0 else [*added, (("RPOP", "jobs"), str(done)), (("DEL", f"job:{done}"), 1)]
+
+    def sessions(self, item: int) -> list[tuple[Command, object]]:
+        return [(("SET", f"session:{item}", self.text(300), "PX", SESSION_MS), "OK")]
+
+    def stream(self, item: int) -> list[tuple[Command, object]]:
+        entry, text = f"{item + 1}-0", self.text(200)
+        read = ("XREADGROUP", "GROUP", "readers", "reader", "STREAMS", "events", ">")
+        return [
+            (("XADD", "events", "MAXLEN", BACKLOG, entry, "text", text), entry),
+            (read, [["events", [[entry, ["text", text]]]]]),
+            (("XACK", "events", "readers", entry), 1),
+        ]
+
+    def collections(self, item: int) -> list[tuple[Command, object]]:
+        """Of each type one collection grows while another one drains to its last element. Then they change roles."""
+
+        def place(number: int) -> tuple[int, str]:
+            return number // BACKLOG % 2, f"{number:010}".ljust(200, ".")
+
+        side, member = place(item)
+        commands: list[Command] = [
+            ("HSET", f"hash:{side}", member, item),
+            ("SADD", f"set:{side}", member),
+            ("ZADD", f"zset:{side}", item, member),
+        ]
+        if item > BACKLOG:
+            side, member = place(item - BACKLOG)
+            commands += [(name, f"{key}:{side}", member) for name, key in REMOVALS]
+        return [(command, 1) for command in commands]
+
+
+REMOVALS = (("HDEL", "hash"), ("SREM", "set"), ("ZREM", "zset"))
+
+
+class Soak:
+    def __init__(self, nodes: list[Node], backups: Path, seed: int) -> None:
+        self.nodes, self.backups, self.load = nodes, backups, Load(seed)
+
+    def epoch(self) -> int:
+        return int(self.nodes[0].get("/v1/epochs?limit=1")["epoch"])
+
+    def clients(self, node: Node, stack: contextlib.ExitStack) -> tuple[Client, Client]:
+        single, cluster = (Client(port) for port in (node.port, node.port + CLUSTER_OFFSET))
+        stack.callback(single.close)
+        stack.callback(cluster.close)
+        return single, cluster
+
+    def await_health(self) -> None:
+        def is_well(node: Node) -> bool:
+            health = node.get("/v1/health")
+            return health["level"] == "well" and all(it["restart"]["answer"] != "later" for it in health["nodes"])
+
+        wait("a healthy cluster", lambda: all(map(is_well, self.nodes)))
+
+    def prepare(self) -> None:
+        self.await_health()
+        self.nodes[0].cli("database", "1", "--bytes-max", str(CACHE_BYTES))
+        with contextlib.ExitStack() as stack:
+            self.load.fill(*self.clients(self.nodes[0], stack))
+
+    def sample(self) -> dict[Figure, float]:
+        """Of each figure, that of the worst node."""
+        health = self.nodes[0].get("/v1/health")
+        if health["level"] != "well":
+            sys.exit(f"FAILED: status warns in epoch {self.epoch()}: {health['summary']}")
+        sizes = [node.file_sizes() for node in self.nodes]
+        return {
+            DISK: max(map(sum, sizes)) / MIB,
+            MEMORY: max(node.memory_bytes() for node in self.nodes) / MIB,
+            FILES: max(map(len, sizes)),
+            DESCRIPTORS: max(node.descriptors() for node in self.nodes),
+        }
+
+    def serve(self, node: Node, until_epoch: int) -> dict[Figure, float]:
+        """Runs the load through a node, and returns the mean of each figure."""
+        cpu_s, requests = sum(it.cpu_s() for it in self.nodes), self.load.requests
+        samples = [self.sample()]
+        with contextlib.ExitStack() as stack:
+            clients = self.clients(node, stack)
+            while True:
+                for _ in range(round(SAMPLE_EVERY_S * 1000 / EPOCH_MS)):
+                    due = time.monotonic() + EPOCH_MS / 1000
+                    self.load.step(*clients)
+                    time.sleep(max(0.0, due - time.monotonic()))
+                samples.append(self.sample())
+                if self.epoch() >= until_epoch:
+                    break
+        cpu_s = sum(it.cpu_s() for it in self.nodes) - cpu_s
+        means = {figure: statistics.mean(it[figure] for it in samples) for figure in samples[0]}
+        return {**means, CPU: cpu_s * 1e6 / (self.load.requests - requests)}
+
+    def restart(self) -> float:
+        """Restarts three times, the nodes in turn, once by SIGKILL. Returns the median start time."""
+        times = []
+        for turn, how in enumerate((signal.SIGKILL, signal.SIGTERM, signal.SIGTERM)):
+            times.append(self.nodes[turn % len(self.nodes)].restart(how))
+            self.await_health()
+        return statistics.median(times)
+
+    def period(self, number: int, epochs: int) -> dict[Figure, float]:
+        """The figures of its second half."""
+        node, first = self.nodes[number % len(self.nodes)], self.epoch()
+        self.serve(node, first + epochs // 2)
+        figures = self.serve(node, first + epochs)
+        node.cli("backup", "create", str(self.backups), "--keep", "2")
+        node.cli("backup", "verify", str(self.backups))
+        return {**figures, START: self.restart()} if number in RESTARTED_AFTER else figures
+
+
+def print_row(head: str, cells: list[str]) -> None:
+    print(f"{head:>8}", *(cell.rjust(len(it.name) + 2) for it, cell in zip(FIGURES, cells, strict=True)), flush=True)
+
+
+def run(soak: Soak, epochs: int) -> None:
+    soak.prepare()
+    print_row("epoch", [figure.name for figure in FIGURES])
+    periods = []
+    for number in range(1, PERIODS + 1):
+        figures = soak.period(number, epochs // PERIODS)
+        periods.append(figures)
+        print_row(str(soak.epoch()), [f"{figures[it]:.2f}" if it in figures else "" for it in FIGURES])
+    growth = {it: periods[-1][it] / max(periods[0][it], it.least) for it in FIGURES}
+    print_row("growth", [f"{growth[it]:.2f}" for it in FIGURES])
+    judged = [it for it in FIGURES if not it.is_time or epochs >= TIMED_EPOCHS_MIN]
+    if grown := [it.name for it in judged if growth[it] > GROWTH_MAX]:
+        sys.exit(f"FAILED: more than {GROWTH_MAX} times the first period: {', '.join(grown)}")
+    print(f"ok: {soak.load.requests:,} requests, none failed, and `status` never warned")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary", type=Path)
+    parser.add_argument("--nodes", type=int, choices=(1, 3), default=1, help="default: %(default)s")
+    parser.add_argument("--epochs", type=int, default=35_000, help="default: %(default)s")
+    parser.add_argument("--port", type=int, default=16_379, help="of the first node; default: %(default)s")
+    parser.add_argument("--seed", type=int, default=1, help="of the values; default: %(default)s")
+    options = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    with tempfile.TemporaryDirectory(prefix="mds-soak-") as folder, contextlib.ExitStack() as stack:
+        home, flags = Path(folder), ["--epoch-interval-ms", str(EPOCH_MS)]
+        try:
+            nodes = start_cluster(options.binary.resolve(), home, options.port, options.nodes, flags, stack)
+            run(Soak(nodes, home / "backups", options.seed), options.epochs)
+        except (SystemExit, OSError, ReplyError) as failure:
+            for log in sorted(home.glob("*.log")):
+                problems = [it for it in log.read_text().splitlines() if "WARN" in it or "ERROR" in it]
+                print(f"{log.name}:", *problems[-10:], sep="\n  ", file=sys.stderr)
+            sys.exit(str(failure) if isinstance(failure, SystemExit) else f"FAILED: {failure}")
+
+
+if __name__ == "__main__":
+    main()
