@@ -421,6 +421,11 @@ pub trait Submit {
         0
     }
 
+    /// What counts against the size limit of a database, if it has one and this node knows that.
+    fn cache_bytes(&self, _database: u8) -> Option<u64> {
+        None
+    }
+
     /// Expired keys that garbage collection on this node has deleted.
     fn expired_keys(&self) -> u64 {
         0

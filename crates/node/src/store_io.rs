@@ -18,6 +18,7 @@
 //!    [`HINT_SYNC_EVERY_MS`], and their failure is counted, never a reason to refuse a write.
 
 mod batch;
+mod caches;
 mod flush;
 mod flushes;
 mod garbage;
@@ -42,6 +43,7 @@ use mds_storage::store::{
 use mds_types::{ClusterId, Epoch, EpochFloors, Hlc, PartitionId, Record};
 
 pub use batch::{EndedVote, Merge, MergeResult, ReplyTo, StoreBatch, StoreDone, Ticket};
+pub use caches::{CacheChange, CachePage, CacheQuery, CacheWatch, KeyInfo};
 pub use flush::{Flushed, flush};
 pub use flushes::Flushes;
 pub use garbage::{Candidate, Cost, GarbageAnswer, GarbageQuery, Orphans};
@@ -108,6 +110,7 @@ pub struct StoreIo {
     space: space::SpaceWatch,
     /// The databases of which a batch was merged since the start.
     sequenced: BTreeSet<u8>,
+    cache_watch: CacheWatch,
     /// The damage that was last reported.
     damaged: Option<BTreeSet<PartitionId>>,
 }
@@ -135,6 +138,7 @@ impl StoreIo {
             wants_wiping: true,
             space: space::SpaceWatch::default(),
             sequenced: BTreeSet::new(),
+            cache_watch: CacheWatch::default(),
             damaged: None,
             disk,
             store,
@@ -170,6 +174,9 @@ impl StoreIo {
         let is_asked_for = !group.is_empty();
         let mut done = StoreDone::default();
         self.keep_reserve(&mut group, &mut done);
+        if let Some(watch) = group.cache_watch.take() {
+            (self.cache_watch, done.cache_watch_id) = (watch, Some(watch.id));
+        }
         if let Some(mark) = group.mark.take() {
             match datadir::write_hlc_mark(&*self.disk, mark) {
                 Ok(()) => done.mark = Some(mark),
@@ -467,7 +474,7 @@ impl StoreIo {
                 let outcomes = merges.iter().zip(&merged);
                 let applied = outcomes.filter(|(_, merged)| **merged == Merged::Applied);
                 for (((purpose, new), _), old) in applied.zip(self.store.take_replaced()) {
-                    garbage::of_merge(*purpose, old.as_ref(), new, &mut done.candidates);
+                    done.note_merge(self.cache_watch, *purpose, old, new);
                 }
                 let (merges, joint_merges) = merges.split_at(tickets.len());
                 let (merged, joint_merged) = merged.split_at(tickets.len());

@@ -92,6 +92,7 @@ pub use self::options::{
 };
 pub use self::pin::{PageLimit, Pin, PinnedPage};
 pub use self::reader::{Lookup, StoreReader};
+pub use self::replaced::Previous;
 pub use self::scrub::{RangeOf, Scrub, ScrubFinding, ScrubOptions, ScrubStep, SettledRange};
 pub use self::sequence::{Acceptors, Applied, SequenceRefusal};
 pub use self::shared::StoreStats;

@@ -51,6 +51,7 @@ pub(crate) struct Entry {
     pub(crate) epoch: Epoch,
     /// Whether the record was collected: there is none of this key any more.
     pub(crate) gone: bool,
+    pub(crate) kind: Kind,
     /// Whether it has an expiry or is a collection.
     pub(crate) is_collectable: bool,
     key_at: u8,
@@ -388,6 +389,7 @@ impl Table {
             partition,
             epoch: record.epoch,
             gone,
+            kind: record.kind(),
             is_collectable: is_collectable(record),
         };
         if let Some(index) = known {

@@ -100,8 +100,8 @@ impl Core {
                 self.finish_kind(now, started_ns, kind, tag, result);
             }
             Caller::Peer { link, id, .. } => reply_to_peer(&mut self.links, link, id, result),
-            Caller::Eviction(database) => {
-                self.with_keyspace(now, |it, cx| it.eviction.on_reply(cx, database, result))
+            Caller::Eviction(round) => {
+                self.with_keyspace(now, |it, cx| it.eviction.on_reply(cx, round, result))
             }
             Caller::Gc(job) => self.with_keyspace(now, |it, cx| it.gc.on_reply(cx, job, result)),
         }

@@ -409,6 +409,7 @@ impl Core {
                     self.keyspace.changes.on_message(now, from, changes);
                 }
             }
+            Message::KeysRead(keys) => self.keyspace.eviction.on_keys_read(now, &keys),
             Message::LargeTransfer(it) => self.links.expect_transfer(now.mono_ns, it.bytes),
             Message::Telling(telling) => self.keyspace.events.on_setting(telling),
             Message::News(news) => {
@@ -455,8 +456,6 @@ impl Core {
                 }
                 self.links.reply(link, &message);
             }
-            // Its reads are answered in `on_read_answer`.
-            (ReplyTo::Eviction, _) => {}
             (ReplyTo::AntiEntropy, ReplicaReply::Put(status)) => self.sync.on_merged(id, status),
             (ReplyTo::AntiEntropy, ReplicaReply::Outvoted(..)) => {
                 self.sync.on_merged(id, Status::Outvoted);

@@ -449,6 +449,12 @@ impl Core {
         if !done.candidates.is_empty() {
             self.with_keyspace(now, |it, cx| it.gc.note_candidates(cx, done.candidates));
         }
+        if self.keyspace.eviction.is_active() {
+            let (changes, watch_id) = (&done.cache_changes, done.cache_watch_id);
+            self.with_keyspace(now, |it, cx| {
+                it.eviction.on_store_done(cx, changes, watch_id)
+            });
+        }
         self.stats.hints_stored += done.hints_stored;
         self.stats.hints_dropped += done.hints_dropped;
         if let Some(pending) = done.hints_pending {
@@ -524,6 +530,8 @@ impl Core {
             }
             self.tick_sequencers(now);
             self.with_keyspace(now, Keyspace::tick);
+            let eviction = &mut self.keyspace.eviction;
+            eviction.share_reads(self.view.level, &self.rings, &mut self.links);
             self.tick_anti_entropy(now);
             self.update_readiness(now);
             self.settle_pulse(now.mono_ns);

@@ -83,7 +83,8 @@ impl Core {
                 self.stats.replica_puts += 1;
                 self.proposer.observe_write(&record.key);
                 self.keyspace
-                    .note_write(now, &record, &self.rings, self.view.me);
+                    .events
+                    .note_write(&record, &self.rings, self.view.me);
                 self.unblock(now, |it| it.unblock_all(&record.key));
                 self.store.merge(ticket, purpose_of(purpose), record);
             }
@@ -91,7 +92,8 @@ impl Core {
                 self.stats.replica_puts += 1;
                 for (_, record) in &records {
                     self.keyspace
-                        .note_write(now, record, &self.rings, self.view.me);
+                        .events
+                        .note_write(record, &self.rings, self.view.me);
                 }
                 if !matches!(reply_to, ReplyTo::Me) {
                     for (_, record) in &records {
@@ -406,7 +408,7 @@ impl Core {
         if let ReadQuery::Fetch { database, .. } = query {
             return self.on_fetch_read(now, (*database, ticket), answer);
         }
-        if ticket.reply_to == ReplyTo::Eviction {
+        if let ReadQuery::Cache(_) = query {
             return self.with_keyspace(now, |it, cx| it.eviction.on_read(cx, ticket.id, answer));
         }
         if let ReadQuery::Sync(question) = query {
@@ -461,7 +463,7 @@ impl Core {
                 let status = planted!(FailureIsNotFound => Status::Ok, else Status::StorageFailed);
                 ReplicaReply::Get(status, Reading::default())
             }
-            (ReadQuery::Page { .. } | ReadQuery::ReadablePage { .. }, None) => {
+            (ReadQuery::Page { .. }, None) => {
                 ReplicaReply::Page(Status::StorageFailed, ReplicaPage::default())
             }
             (ReadQuery::Count { .. }, None) => {
@@ -469,6 +471,7 @@ impl Core {
             }
             // Dealt with above.
             (ReadQuery::Pin(_), _) | (_, Some(ReadAnswer::Pin(_))) => return,
+            (ReadQuery::Cache(_), _) | (_, Some(ReadAnswer::Cache(_))) => return,
             (ReadQuery::Sync(_) | ReadQuery::Garbage(_) | ReadQuery::Fetch { .. }, _)
             | (
                 _,

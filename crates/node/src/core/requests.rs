@@ -120,6 +120,10 @@ impl Submit for Core {
         self.stats.evicted_keys
     }
 
+    fn cache_bytes(&self, database: u8) -> Option<u64> {
+        self.keyspace.eviction.bytes_of(database)
+    }
+
     fn expired_keys(&self) -> u64 {
         self.stats.gc_expired_keys
     }

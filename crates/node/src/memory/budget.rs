@@ -19,9 +19,6 @@ pub const LIMIT_BYTES_MIN: u64 = 256_000_000;
 
 const MIB: usize = 1024 * 1024;
 
-/// The approximate memory of one key in the eviction index.
-const EVICTION_KEY_BYTES: usize = 200;
-
 /// The approximate memory of one key whose expiry event is scheduled.
 const EXPIRY_KEY_BYTES: usize = 200;
 
@@ -47,8 +44,10 @@ pub struct Budget {
     pub epoch_index: usize,
     /// Each of the two indexes of garbage collection.
     pub gc_index: usize,
-    /// The number of keys in the databases whose size limit this node enforces.
-    pub eviction_keys: usize,
+    /// The candidates for eviction, of all databases with a size limit.
+    pub eviction_pool: usize,
+    /// The times at which the keys of these databases were read.
+    pub eviction_reads: usize,
     /// The number of keys whose `expired` event is scheduled.
     pub expiry_keys: usize,
     /// The table of the keys that clients cache.
@@ -103,7 +102,8 @@ impl Budget {
             recent_results: share(128, 24 * MIB),
             epoch_index: share(64, store.index_bytes_max),
             gc_index: share(128, 32 * MIB),
-            eviction_keys: share(8 * EVICTION_KEY_BYTES, usize::MAX),
+            eviction_pool: share(10, 128 * MIB),
+            eviction_reads: share(40, 32 * MIB),
             expiry_keys: share(64 * EXPIRY_KEY_BYTES, 256 * 1024),
             tracking: share(64, 16 * MIB),
             pending: share(8, 256 * MIB),
@@ -146,7 +146,8 @@ mod tests {
             + 2 * budget.recent_results
             + budget.epoch_index
             + 2 * budget.gc_index
-            + budget.eviction_keys * EVICTION_KEY_BYTES
+            + budget.eviction_pool
+            + budget.eviction_reads
             + budget.expiry_keys * EXPIRY_KEY_BYTES
             + budget.tracking
     }
@@ -176,7 +177,6 @@ mod tests {
         let unbounded = Budget {
             limit: None,
             memtable: usize::MAX,
-            eviction_keys: usize::MAX,
             disk_reads: usize::MAX,
             promised: usize::MAX,
             collected: usize::MAX,

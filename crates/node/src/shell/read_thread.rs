@@ -158,7 +158,7 @@ impl ReadThreads {
                 self.counts.next.push(question)
             }
             ReadQuery::Page { .. }
-            | ReadQuery::ReadablePage { .. }
+            | ReadQuery::Cache(_)
             | ReadQuery::Garbage(GarbageQuery::Orphans { .. }) => self.scans.next.push(question),
             ReadQuery::Sync(_) => self.walks.next.push(question),
             ReadQuery::Pin(_) => self.pins.next.push(question),

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use mds_storage::Shortage;
 use mds_storage::hints::HintToken;
 use mds_storage::space::DiskSpace;
-use mds_storage::store::{Ledger, Prepare, PrepareReply, Purpose};
+use mds_storage::store::{Ledger, Prepare, PrepareReply, Previous, Purpose};
 use mds_types::{Epoch, EpochFloors, Hlc, NodeId, PartitionId, Record, Version};
 
-use super::Candidate;
+use super::{CacheChange, CacheWatch, Candidate, garbage};
 use super::{LedgerOrder, PinDone, PinOp, SequenceDone, SequenceOp};
 use crate::core::LinkId;
 
@@ -32,8 +32,6 @@ pub enum ReplyTo {
     Me,
     /// This node's own anti-entropy.
     AntiEntropy,
-    /// This node's own eviction.
-    Eviction,
     /// The peer at the other end of a link.
     Link(LinkId),
 }
@@ -91,6 +89,8 @@ pub struct StoreBatch {
     pub orders: Vec<LedgerOrder>,
     /// What cuts ask for.
     pub pins: Vec<PinOp>,
+    /// The databases whose changes eviction wants from now on.
+    pub cache_watch: Option<CacheWatch>,
     /// Milliseconds since 1970, for the age of hints.
     pub wall_ms: u64,
     /// Monotonic nanoseconds, for syncing at intervals.
@@ -117,6 +117,7 @@ impl StoreBatch {
             && self.floors.is_none()
             && self.orders.is_empty()
             && self.pins.is_empty()
+            && self.cache_watch.is_none()
     }
 
     /// Adds a record to merge.
@@ -167,6 +168,7 @@ impl StoreBatch {
         self.floors = later.floors.or(self.floors.take());
         self.orders.append(&mut later.orders);
         self.pins.append(&mut later.pins);
+        self.cache_watch = later.cache_watch.or(self.cache_watch);
         self.wall_ms = later.wall_ms;
         self.mono_ns = later.mono_ns;
     }
@@ -223,6 +225,10 @@ pub struct StoreDone {
     pub kept_out: Vec<Bytes>,
     /// What the merged records mean for garbage collection, in the order of their merges.
     pub candidates: Vec<Candidate>,
+    /// How they have changed the keys of watched databases, in the same order.
+    pub cache_changes: Vec<CacheChange>,
+    /// The id of the batch's [`CacheWatch`].
+    pub cache_watch_id: Option<u64>,
     /// The mark is durable.
     pub mark: Option<Hlc>,
     /// The mark could not be made durable; it may be tried again.
@@ -265,6 +271,19 @@ pub struct StoreDone {
 }
 
 impl StoreDone {
+    /// Reports that `new` has replaced `old` to garbage collection and eviction.
+    pub(super) fn note_merge(
+        &mut self,
+        watch: CacheWatch,
+        purpose: Purpose,
+        old: Option<Previous>,
+        new: &Record,
+    ) {
+        self.cache_changes.extend(watch.change(old.as_ref(), new));
+        let old = old.and_then(|it| it.collectable);
+        garbage::of_merge(purpose, old.as_ref(), new, &mut self.candidates);
+    }
+
     /// Whether the core has to hear of it although it had asked for nothing: what went on by itself
     /// has come somewhere. The changes of the ledger and of the hints that wait are told once, so
     /// they must not be dropped.

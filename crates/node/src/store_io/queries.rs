@@ -7,6 +7,7 @@ use mds_storage::pace::Pace;
 use mds_storage::store::{KeyQuery, KeyState, StoreError, StoreReader};
 use mds_types::{Census, Epoch, Hlc, PartitionId, Record, planted};
 
+use super::caches::{self, CachePage, CacheQuery};
 use super::garbage::{self, GarbageAnswer, GarbageQuery};
 use super::pins::{self, PinAnswer, PinQuery};
 use super::{Flushes, Ticket};
@@ -51,15 +52,8 @@ pub enum ReadQuery {
         /// Records at most.
         limit: u32,
     },
-    /// A page of a partition that skips damaged records. It says nothing about absent keys.
-    ReadablePage {
-        /// The partition.
-        partition: PartitionId,
-        /// Only keys after this one.
-        after: Option<Bytes>,
-        /// Records at most.
-        limit: u32,
-    },
+    /// Keys of a database, for eviction.
+    Cache(CacheQuery),
     /// Something that anti-entropy wants to know.
     Sync(SyncQuery),
     /// Something that garbage collection wants to know.
@@ -102,6 +96,8 @@ pub enum ReadAnswer {
         /// The watermark of their partition.
         settled: Epoch,
     },
+    /// To `Cache`.
+    Cache(CachePage),
     /// To `Sync`.
     Sync(SyncAnswer),
     /// To `Garbage`.
@@ -201,25 +197,16 @@ pub fn read(
         }
         ReadQuery::Sync(query) => Ok(ReadAnswer::Sync(sync_io::answer(reader, query, pace)?)),
         ReadQuery::Garbage(query) => Ok(ReadAnswer::Garbage(garbage::answer(reader, query)?)),
+        ReadQuery::Cache(query) => Ok(ReadAnswer::Cache(caches::answer(reader, query)?)),
         ReadQuery::Pin(query) => Ok(ReadAnswer::Pin(pins::answer(query)?)),
         ReadQuery::Page {
-            partition,
-            after,
-            limit,
-        }
-        | ReadQuery::ReadablePage {
             partition,
             after,
             limit,
         } => {
             let (after, limit) = (after.as_deref(), *limit as usize);
             let settled = reader.ledger().partition(*partition).settled;
-            let (records, more) = match query {
-                ReadQuery::Page { .. } => {
-                    reader.scan_page(*partition, after, limit, PAGE_BYTES_MAX)?
-                }
-                _ => reader.readable_page(*partition, after, (limit, PAGE_BYTES_MAX))?,
-            };
+            let (records, more) = reader.scan_page(*partition, after, limit, PAGE_BYTES_MAX)?;
             Ok(ReadAnswer::Page {
                 records,
                 more,

@@ -9,7 +9,7 @@ use mds_protocol::sequence::{Acceptor, Batch, Commits};
 use mds_storage::store::{Applied, Merged, Purpose, SequenceRefusal, Store, StoreError};
 use mds_types::{TopologyVersion, Version};
 
-use super::{StoreDone, StoreIo, Ticket, garbage, is_passing};
+use super::{StoreDone, StoreIo, Ticket, is_passing};
 
 /// A step of an acceptor.
 #[derive(Clone, Debug)]
@@ -131,7 +131,7 @@ impl StoreIo {
         let records = batch.writes().iter().zip(outcomes);
         let records = records.filter(|(_, outcome)| *outcome == Merged::Applied);
         for ((new, _), old) in records.zip(self.store.take_replaced()) {
-            garbage::of_merge(Purpose::Batch, old.as_ref(), new, &mut done.candidates);
+            done.note_merge(self.cache_watch, Purpose::Batch, old, new);
         }
         // The first batch has rewritten the keys of all Paxos rounds that were under way.
         if self.sequenced.insert(database) {

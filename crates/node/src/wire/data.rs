@@ -317,6 +317,14 @@ pub struct Changes {
     pub keys: Vec<Bytes>,
 }
 
+/// Keys of a cache that the sender has read for clients. It needs feature level 13.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeysRead {
+    /// The xxh3-64 of each stored key.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub hashes: Vec<u64>,
+}
+
 /// A pause of Redis clients.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
 pub struct Pause {

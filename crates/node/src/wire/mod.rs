@@ -42,8 +42,8 @@ use xxhash_rust::xxh3::xxh3_64;
 pub use batch::{BATCHED_RECORD_BYTES_MAX, Batch, BatchWriter, Entry, Fingerprint};
 pub use cut::{CutReply, CutRequest, CutStep, PinnedAcceptor};
 pub use data::{
-    Changes, Describe, Description, Get, GetReply, Listeners, News, Pause, Ping, Pong, Publish,
-    Purpose, Put, PutReply, Scan, ScanReply, Status, Telling,
+    Changes, Describe, Description, Get, GetReply, KeysRead, Listeners, News, Pause, Ping, Pong,
+    Publish, Purpose, Put, PutReply, Scan, ScanReply, Status, Telling,
 };
 pub use full_repair::{RepairReport, RepairReports, Versions, VersionsReply};
 pub use paxos::{
@@ -176,6 +176,7 @@ messages! {
     40 => RepairReports,
     41 => Versions,
     42 => VersionsReply,
+    47 => KeysRead,
     50 => FindSequencer,
     51 => SequencerStatus,
     52 => Commands,

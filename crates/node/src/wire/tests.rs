@@ -459,6 +459,7 @@ fn one_of_each() -> Vec<Message> {
             scripts: vec![bytes("s")],
             ..News::default()
         }),
+        Message::KeysRead(KeysRead { hashes: vec![1, 2] }),
         Message::Changes(Changes {
             subscribes: true,
             sequence: Some(3),
@@ -723,7 +724,7 @@ fn every_message_keeps_its_bytes() {
 }
 
 /// Kind and body of each message in [`one_of_each`] and the functions after it.
-const PAYLOADS: [&str; 53] = [
+const PAYLOADS: [&str; 54] = [
     "0108011002180320022a0172",
     "02080110011802",
     "0308011002180322016b",
@@ -754,6 +755,7 @@ const PAYLOADS: [&str; 53] = [
     "2308011002",
     "210a016b",
     "2208011207080112016318021801220173",
+    "2f0a1001000000000000000200000000000000",
     "2408011103000000000000001a016b",
     "1a0a016312016d1801",
     "1b08071008",

@@ -157,6 +157,10 @@ fn memory(call: &Call<'_>) -> String {
         "memory_max:{limit_bytes}\nmemory_max_human:{}\nmemory_refusals:{refusals}\n",
         human(limit_bytes)
     );
+    let database = call.conn.space.database();
+    if let Some(bytes) = database.and_then(|it| call.core.cache_bytes(it)) {
+        let _ = writeln!(text, "used_memory_dataset:{bytes}");
+    }
     let (bound, policy) = super::config::maxmemory(call);
     let clients = call.shared.untaken_bytes;
     let _ = write!(

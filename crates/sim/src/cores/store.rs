@@ -155,7 +155,7 @@ impl MapStore {
             }
             // Nobody asks.
             ReadQuery::Page { .. }
-            | ReadQuery::ReadablePage { .. }
+            | ReadQuery::Cache(_)
             | ReadQuery::Count { .. }
             | ReadQuery::Sync(_)
             | ReadQuery::Fetch { .. }

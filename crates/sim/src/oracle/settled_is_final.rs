@@ -40,7 +40,7 @@ impl SettledIsFinal {
             };
             if *result == MergeResult::Settled && arrival.purpose == Purpose::Repair {
                 let link = match ticket.reply_to {
-                    ReplyTo::Me | ReplyTo::AntiEntropy | ReplyTo::Eviction => None,
+                    ReplyTo::Me | ReplyTo::AntiEntropy => None,
                     ReplyTo::Link(link) => Some(link),
                 };
                 broken = broken.or(self.refused(node, link, ticket.id, arrival));

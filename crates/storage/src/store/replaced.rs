@@ -1,13 +1,14 @@
-//! Records that a merge has replaced: the input of garbage collection.
+//! Records that a merge has replaced: the input of garbage collection and eviction.
 //!
-//! The caller learns of replaced records that had an expiry or were collections, to keep its expiry
-//! index current and to find orphaned pages. The engine learns how many of its bytes tombstones
-//! supersede, so that it frees them without waiting for the tombstones to be collected.
+//! The caller learns the size of each replaced value. It gets the records that had an expiry or were
+//! collections, to keep its expiry index current and to find orphaned pages. The engine learns how
+//! many of its bytes tombstones supersede, so that it frees them without waiting for the tombstones
+//! to be collected.
 //!
 //! **Invariant**: once the tombstones of the active segment supersede [`flush_worthy_bytes`], the
 //! segment is cut [`CUT_DELAY_NS`] later, or as soon after that as the flusher allows.
 
-use mds_types::{Kind, Record};
+use mds_types::{Kind, Record, Version};
 
 use super::judge::Accepted;
 use super::{Store, StoreError, StoreOptions};
@@ -31,10 +32,21 @@ pub(super) fn estimate_after_replay(table: &mut Table, options: &StoreOptions) {
     }
 }
 
+/// A record with a value that a merge has replaced.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Previous {
+    /// Its version.
+    pub version: Version,
+    /// Its encoded length.
+    pub bytes: usize,
+    /// The record, if it had an expiry or was a collection. It may lack a long string or page.
+    pub collectable: Option<Record>,
+}
+
 #[derive(Default)]
 pub(super) struct Replaced {
     /// One for each record that the last merge applied.
-    records: Vec<Option<Record>>,
+    records: Vec<Option<Previous>>,
     /// A segment that justifies a flush, and when to cut it.
     cut_at_ns: Option<(u64, u64)>,
 }
@@ -56,18 +68,27 @@ impl Replaced {
         {
             active.note_superseded(old.bytes as u64);
         }
-        self.records.push(match entry {
-            Some(entry) if entry.is_collectable => entry.record().ok(),
-            Some(_) => None,
-            None => (accepted.beneath.as_ref()).and_then(|old| old.collectable.as_deref().cloned()),
+        self.records.push(match (entry, &accepted.beneath) {
+            (Some(entry), _) => (entry.kind == Kind::Value).then(|| Previous {
+                version: entry.version,
+                bytes: entry.encoded.len(),
+                collectable: entry.is_collectable.then(|| entry.record().ok()).flatten(),
+            }),
+            (None, Some(old)) if old.kind == Kind::Value => {
+                accepted.replaced.map(|version| Previous {
+                    version,
+                    bytes: old.bytes,
+                    collectable: old.collectable.as_deref().cloned(),
+                })
+            }
+            (None, _) => None,
         });
     }
 }
 
 impl Store {
-    /// For each record that the last merge applied, in order: the record that it replaced, if that
-    /// had an expiry or was a collection.
-    pub fn take_replaced(&mut self) -> impl Iterator<Item = Option<Record>> {
+    /// For each record that the last merge applied, in order: the value that it replaced, if any.
+    pub fn take_replaced(&mut self) -> impl Iterator<Item = Option<Previous>> {
         self.replaced.records.drain(..)
     }
 

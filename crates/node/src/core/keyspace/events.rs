@@ -158,7 +158,7 @@ impl KeyspaceEvents {
         true
     }
 
-    pub(super) fn note_write(&mut self, record: &Record, rings: &RingMap, me: NodeId) {
+    pub(in crate::core) fn note_write(&mut self, record: &Record, rings: &RingMap, me: NodeId) {
         if self.tells_expiry() {
             let partition = partition_of(&record.key, rings.partition_count());
             let rank = rings.write_replicas(partition).index_of(me);

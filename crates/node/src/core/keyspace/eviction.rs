@@ -1,126 +1,176 @@
 //! LRU eviction in databases with a size limit (Redis' `maxmemory`).
 //!
-//! The first reachable replica of such a database keeps its [`lru`] index. It builds the index by a
-//! scan of its own store, and sees every write and every read of two or more replicas. Above the
-//! limit it deletes keys in Paxos rounds. These are ordinary deletions, so the replicas agree and
-//! epochs can be verified.
+//! Every replica of such a database follows its own store with a [`cache`]: the size, and the keys
+//! to evict next. Replicas also share their [`reads`]. So any of them can take over at once as the
+//! *evictor*, which deletes keys while the database is above its limit. These are ordinary
+//! deletions, so the replicas agree and epochs can be verified.
 //!
 //! **Invariants**
 //!
 //! 1. No key is evicted from a database without a limit. A node that was away may know a limit that
 //!    has been removed, so it evicts only after it has been in contact with the leader for a while.
 //! 2. A key that was written after it was chosen stays ([`Eviction`]).
-//! 3. No write waits or is refused because of a limit: the database exceeds it for a moment.
-//! 4. The next scan finds what the index has missed.
+//! 3. No write is refused because of a limit: the database exceeds it for a moment. If clients write
+//!    faster than the evictor deletes, backpressure delays their replies.
+//! 4. Memory is bounded by the node's budget. The budget affects which keys are evicted, but never
+//!    how many.
 
-mod lru;
+mod cache;
+mod page;
+mod pool;
+mod ranges;
+mod reads;
+mod size;
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_commands::database::{before_keys, client_key, database_of, prefix};
+use mds_commands::database::{client_key, database_of, prefix};
 use mds_commands::{Eviction, Reply};
 use mds_exec::Maintenance;
-use mds_types::{Record, Version};
+use mds_storage::store::PartitionState;
+use mds_types::{FeatureLevel, Hlc};
 
+use super::gc::Flow;
 use super::{Context, Job};
 use crate::api::Now;
+use crate::core::links::Links;
+use crate::core::loading::is_loading;
 use crate::core::paxos::{Caller, Completion};
-use crate::store_io::{ReadAnswer, ReadQuery, ReplyTo, Ticket};
-use lru::LruIndex;
-
-/// Keys of a database with a limit, at most; more are evicted. Each takes about 200 bytes.
-const KEYS_MAX: usize = 16_000_000;
+use crate::core::rings::RingMap;
+use crate::store_io::{CacheChange, CacheWatch, ReadAnswer, ReadQuery, ReplyTo, Ticket};
+use crate::wire::{KeysRead, Message};
+use cache::Cache;
+use pool::{Pool, Victim};
+use reads::ReadTimes;
 
 /// How long a node has to be in contact with the leader before it evicts.
 const CONTACT_NS: u64 = 3_000_000_000;
 
-/// The time between two scans, and until the scan that follows a failed eviction.
-const SCAN_INTERVAL_NS: u64 = 3_600_000_000_000;
-const RESCAN_NS: u64 = 5_000_000_000;
+/// The same for the only member of a cluster, which cannot have missed a change. After a restart,
+/// this is the time in which clients show it their hot keys.
+const CONTACT_ALONE_NS: u64 = 1_000_000_000;
 
-/// Records that one step of a scan reads.
-const STEP_RECORDS: u32 = 512;
+/// The pause after a round has failed.
+const RETRY_NS: u64 = 500_000_000;
 
 const ROUND_TIMEOUT_NS: u64 = 5_000_000_000;
 
-/// Rounds in flight for one database, and the keys and bytes of each, at most.
-const ROUNDS_MAX: usize = 8;
-const ROUND_KEYS_MAX: usize = 256;
-const ROUND_BYTES_MAX: u64 = 1024 * 1024;
+/// Rounds in flight for one database, at most: with a sequencer, and with Paxos, where each key
+/// needs a promise.
+const ROUNDS_MAX: usize = 64;
+const PAXOS_ROUNDS_MAX: usize = 8;
 
-/// Keys that leave an index at a time, at most, so that requests get in between.
-const FORGOTTEN_MAX: usize = 4_096;
+/// Between two ticks, writes start a round only for an excess of this many bytes, or of this
+/// fraction of the limit. A small write then costs no batch of its own.
+const URGENT_BYTES: u64 = 1024 * 1024;
+const URGENT_PARTS: u64 = 64;
 
-/// The databases whose limits this node enforces.
+/// The evictor reads candidates from the store when less than this fraction of the limit is free.
+const FREE_PARTS: u64 = 8;
+
+/// The evictor asks for backpressure after it has been behind for this long.
+const OVERDUE_NS: u64 = 250_000_000;
+
+/// Keys that one event takes out of a pool, at most, so that requests get in between.
+const KEYS_PER_EVENT: usize = 8_192;
+
+/// Reads that a replica shares in one tick for one database, at most.
+const SHARED_READS_MAX: usize = 16 * 1024;
+
+/// The databases with a size limit of which this node is a replica.
 #[derive(Default)]
 pub(in crate::core) struct Evictor {
-    caches: BTreeMap<u8, Cache>,
-    /// Indexes that are no longer needed. They are freed in steps.
-    dropped: Vec<LruIndex>,
+    databases: BTreeMap<u8, Database>,
+    reads: ReadTimes,
+    /// A pool that is no longer needed. It is freed in steps.
+    dropped: Pool,
+    /// In bytes, since the last tick.
+    flow: Flow,
     ticked_ns: u64,
     paused_until_ns: u64,
-    last_read_id: u64,
+    /// Of watches, reads and rounds.
+    last_id: u64,
 }
 
-#[derive(Default)]
-struct Cache {
-    index: LruIndex,
-    /// A scan has finished, so the oldest keys are known.
-    is_complete: bool,
-    /// The key after which the current scan continues, and the id of its read in flight.
-    after: Option<Bytes>,
+struct Database {
+    cache: Cache,
+    /// Whether this node is its evictor.
+    is_mine: bool,
+    /// The watch that the store has to return before the cache goes on reading.
+    watch_id: Option<u64>,
     read_id: Option<u64>,
-    next_scan_ns: u64,
-    rounds: usize,
+    rounds: BTreeMap<u64, Round>,
+    /// Since when the evictor has been unable to cover the excess with rounds.
+    behind_since_ns: Option<u64>,
+    /// Hashes of the keys whose reads the other replicas have not been told.
+    unshared_reads: Vec<u64>,
 }
 
-impl Cache {
-    /// Takes the keys for one round out of the index; none if the database is within its limit.
-    fn choose(&mut self, bytes_max: u64, keys_max: usize) -> Vec<(Bytes, Version)> {
-        let (index, mut keys) = (&mut self.index, Vec::new());
-        let bytes_before = index.bytes();
-        while keys.len() < ROUND_KEYS_MAX
-            && (index.len() > keys_max || self.is_complete && index.bytes() > bytes_max)
-        {
-            let room = match keys.is_empty() {
-                true => u64::MAX,
-                false => ROUND_BYTES_MAX.saturating_sub(bytes_before - index.bytes()),
-            };
-            let Some(key) = index.pop(room) else { break };
-            keys.push(key);
-        }
-        keys
-    }
+/// Keys that are being evicted. They do not count towards the size, so the round lasts until this
+/// replica has merged their tombstones.
+struct Round {
+    victims: Vec<Victim>,
+    /// The timestamp of the tombstones, once they are committed.
+    committed: Option<Hlc>,
 }
 
 impl Evictor {
-    /// The size of all these databases.
+    /// The size of the databases whose limit this node enforces.
     pub(in crate::core) fn bytes(&self) -> u64 {
-        self.caches.values().map(|cache| cache.index.bytes()).sum()
+        let mine = self.databases.values().filter(|it| it.is_mine);
+        mine.filter_map(|it| it.cache.bytes()).sum()
     }
 
-    /// The most keys of one database. All of them share the memory budget equally.
-    fn keys_max(&self, cx: &Context<'_>) -> usize {
-        KEYS_MAX.min(cx.config.memory.budget().eviction_keys / self.caches.len().max(1))
+    /// The size of a database with a limit, if this node is a replica and has counted it.
+    pub(in crate::core) fn bytes_of(&self, database: u8) -> Option<u64> {
+        self.databases.get(&database)?.cache.bytes()
     }
 
-    fn index_of(&mut self, key: &[u8]) -> Option<&mut LruIndex> {
-        Some(&mut self.caches.get_mut(&database_of(key)?)?.index)
+    /// What was written and evicted since the last call.
+    pub(super) fn take_flow(&mut self) -> Flow {
+        std::mem::take(&mut self.flow)
     }
 
-    pub(super) fn note_write(&mut self, now: Now, record: &Record) {
-        if let Some(index) = self.index_of(&record.key) {
-            index.note(record, now.wall_us);
-            // Expired keys leave the index faster than new ones enter.
-            index.expire(now.wall_ms(), 2);
+    /// This node, as a replica or as the sequencer, is asked for a key.
+    pub(in crate::core) fn note_read(&mut self, now: Now, key: &[u8]) {
+        if self.databases.is_empty() {
+            return;
+        }
+        if let Some(it) = database_of(key).and_then(|number| self.databases.get_mut(&number)) {
+            let hash = reads::hash_of(key);
+            if self.reads.note(now, hash) && it.unshared_reads.len() < SHARED_READS_MAX {
+                it.unshared_reads.push(hash);
+            }
         }
     }
 
-    /// This node, as a replica, is asked for a key.
-    pub(in crate::core) fn note_read(&mut self, now: Now, key: &[u8]) {
-        if let Some(index) = self.index_of(key) {
-            index.touch(key, now.wall_us);
+    /// Another replica was asked for these keys.
+    pub(in crate::core) fn on_keys_read(&mut self, now: Now, message: &KeysRead) {
+        for hash in &message.hashes {
+            self.reads.note(now, *hash);
+        }
+    }
+
+    /// Tells the other replicas of the reads since the last call.
+    pub(in crate::core) fn share_reads(
+        &mut self,
+        level: FeatureLevel,
+        rings: &RingMap,
+        links: &mut Links,
+    ) {
+        for (number, it) in &mut self.databases {
+            let hashes = std::mem::take(&mut it.unshared_reads);
+            if hashes.is_empty() || level < FeatureLevel::SHARED_READS {
+                continue;
+            }
+            let message = Message::KeysRead(KeysRead { hashes });
+            let partition =
+                mds_types::slot::partition_of(&prefix(*number), rings.partition_count());
+            // A node has no link to itself.
+            for node in rings.write_replicas(partition).nodes() {
+                links.tell(*node, &message);
+            }
         }
     }
 
@@ -131,118 +181,268 @@ impl Evictor {
         let is_current = me.is_some_and(|me| me.boot == view.my_boot);
         let was_frozen = now_ns > self.ticked_ns + CONTACT_NS;
         if was_frozen || !is_current || !view.raft.leader.is_some_and(|it| cx.is_usable(it)) {
-            self.paused_until_ns = now_ns + CONTACT_NS;
+            let is_alone = view.members.len() == 1;
+            self.paused_until_ns = now_ns
+                + if is_alone {
+                    CONTACT_ALONE_NS
+                } else {
+                    CONTACT_NS
+                };
         }
         self.ticked_ns = now_ns;
-        let is_mine = |it: &u8| cx.first_replica(cx.partition_of(&prefix(*it))) == Some(view.me);
-        let mut mine: Vec<u8> = view.bounds.keys().copied().filter(is_mine).collect();
-        mine.retain(|it| !crate::core::loading::is_loading(view, &prefix(*it)));
-        let others = self.caches.extract_if(.., |it, _| !mine.contains(it));
-        self.dropped.extend(others.map(|(_, cache)| cache.index));
-        self.dropped
-            .retain_mut(|index| (0..FORGOTTEN_MAX).all(|_| index.pop(u64::MAX).is_some()));
-        for database in mine {
-            self.scan(cx, database);
-            self.evict(cx, database);
+        self.dropped.free(2 * KEYS_PER_EVENT);
+        self.follow_store(cx);
+        for number in self.numbers() {
+            self.evict(cx, number, 0);
+            self.read(cx, number);
+        }
+        let mut behind = self.databases.values().filter_map(|it| it.behind_since_ns);
+        self.flow.is_overdue |= behind.any(|since_ns| since_ns + OVERDUE_NS <= now_ns);
+    }
+
+    fn numbers(&self) -> Vec<u8> {
+        self.databases.keys().copied().collect()
+    }
+
+    /// Whether the node is a replica of any database with a limit.
+    pub(in crate::core) fn is_active(&self) -> bool {
+        !self.databases.is_empty()
+    }
+
+    /// Keeps a cache for each database with a limit that the store holds, and tells it of flushes
+    /// and gaps.
+    fn follow_store(&mut self, cx: &mut Context<'_>) {
+        let entry_of = |number| Some(cx.ledger?.partition(cx.partition_of(&prefix(number))));
+        let is_wanted = |number: &u8| {
+            let replicas = cx.rings.write_replicas(cx.partition_of(&prefix(*number)));
+            cx.view.bounds.contains_key(number)
+                && replicas.nodes().contains(&cx.view.me)
+                && entry_of(*number).is_some_and(|it| it.state == PartitionState::Held)
+        };
+        let mut has_changed = false;
+        for (_, it) in self.databases.extract_if(.., |it, _| !is_wanted(it)) {
+            (self.dropped, has_changed) = (it.cache.into_pool(), true);
+        }
+        for number in cx.view.bounds.keys().copied().filter(is_wanted) {
+            let it = self.databases.entry(number).or_insert_with(|| {
+                has_changed = true;
+                Database::new(number, self.last_id + 1)
+            });
+            let acceptor = cx.sequencers.acceptor(number);
+            if let Some(pool) = it.cache.flush(acceptor.flushed()) {
+                (self.dropped, it.read_id) = (pool, None);
+                it.rounds.clear();
+            }
+            let has_gap = entry_of(number).is_some_and(|it| !acceptor.is_complete(it.settled));
+            it.cache
+                .set_gap(acceptor.last().header().keys.filter(|_| has_gap));
+            it.is_mine = cx.first_replica(cx.partition_of(&prefix(number))) == Some(cx.view.me);
+        }
+        let budget = cx.config.memory.budget();
+        if has_changed {
+            self.watch(cx);
+        }
+        self.reads
+            .set_bytes(usize::from(self.is_active()) * budget.eviction_reads);
+        self.share_memory(budget.eviction_pool);
+    }
+
+    /// A pool may take the memory that the others leave. All that have keys can claim equal shares.
+    fn share_memory(&mut self, budget: usize) {
+        let used = || self.databases.values().map(|it| it.cache.memory());
+        let (total, users) = (used().sum::<usize>(), used().filter(|it| *it > 0).count());
+        for it in self.databases.values_mut() {
+            let own = it.cache.memory();
+            let share = budget / (users + usize::from(own == 0));
+            it.cache
+                .limit_memory(share.max(budget.saturating_sub(total - own)));
         }
     }
 
-    /// Starts the next step of a scan, if one is due.
-    fn scan(&mut self, cx: &mut Context<'_>, database: u8) {
-        let keys_max = self.keys_max(cx);
-        let cache = self.caches.entry(database).or_default();
-        if cache.after.is_none() && cache.next_scan_ns <= cx.now.mono_ns {
-            cache.after = Some(before_keys(database));
-            cache.next_scan_ns = cx.now.mono_ns + SCAN_INTERVAL_NS;
+    /// Sends the store a watch, and returns its id.
+    fn watch(&mut self, cx: &mut Context<'_>) -> u64 {
+        self.last_id += 1;
+        let id = self.last_id;
+        let databases = self.databases.keys().map(|number| 1 << number).sum();
+        cx.store.batch.cache_watch = Some(CacheWatch { id, databases });
+        id
+    }
+
+    /// The store has done something: these changes, and then perhaps a watch.
+    pub(in crate::core) fn on_store_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        changes: &[CacheChange],
+        watch_id: Option<u64>,
+    ) {
+        self.follow_store(cx);
+        for change in changes {
+            if let Some(it) = database_of(&change.key).and_then(|it| self.databases.get_mut(&it)) {
+                it.cache.on_change(cx.now, change);
+                let [old, new] = [change.old, change.new].map(|it| it.map_or(0, |it| it.bytes));
+                self.flow.created += i64::from(it.is_mine) * new.saturating_sub(old) as i64;
+            }
         }
-        if cache.after.is_none() || cache.read_id.is_some() || cache.index.len() > keys_max {
+        for number in self.numbers() {
+            let Some(it) = self.databases.get_mut(&number) else {
+                continue;
+            };
+            it.end_merged_rounds();
+            let may_read = it.watch_id.take_if(|id| Some(*id) <= watch_id).is_some();
+            if may_read {
+                it.cache.take_page(cx.now, &self.reads);
+            }
+            let bytes_max = cx.view.bounds.get(&number).copied().unwrap_or(0);
+            self.evict(cx, number, URGENT_BYTES.min(bytes_max / URGENT_PARTS));
+            if may_read {
+                self.read(cx, number);
+            }
+        }
+    }
+
+    /// Asks the store for the page that a cache needs next, if any.
+    fn read(&mut self, cx: &mut Context<'_>, number: u8) {
+        let it = self.databases.get_mut(&number);
+        let (Some(it), Some(bytes_max)) = (it, cx.view.bounds.get(&number)) else {
             return;
+        };
+        let is_nearly_full = it.cache.bytes() >= Some(bytes_max - bytes_max / FREE_PARTS);
+        if it.watch_id.is_none()
+            && let Some(query) = it.cache.next_query(cx.now, it.is_mine && is_nearly_full)
+        {
+            self.last_id += 1;
+            it.read_id = Some(self.last_id);
+            let ticket = Ticket {
+                reply_to: ReplyTo::Me,
+                id: self.last_id,
+                bytes: 0,
+            };
+            cx.store.ask(ticket, ReadQuery::Cache(query));
         }
-        self.last_read_id += 1;
-        cache.read_id = Some(self.last_read_id);
-        let ticket = Ticket {
-            reply_to: ReplyTo::Eviction,
-            id: self.last_read_id,
-            bytes: 0,
-        };
-        let query = ReadQuery::ReadablePage {
-            partition: cx.partition_of(&prefix(database)),
-            after: cache.after.clone(),
-            limit: STEP_RECORDS,
-        };
-        cx.store.ask(ticket, query);
     }
 
-    /// A step has been read. If it failed, the next tick repeats it.
+    /// A page has been read. If that failed, a later tick asks again.
     pub(in crate::core) fn on_read(
         &mut self,
         cx: &mut Context<'_>,
         id: u64,
         answer: Option<ReadAnswer>,
     ) {
-        let mut caches = self.caches.iter_mut();
-        let Some((&database, cache)) = caches.find(|(_, cache)| cache.read_id == Some(id)) else {
+        let mut databases = self.databases.iter_mut();
+        let Some((&number, it)) = databases.find(|(_, it)| it.read_id == Some(id)) else {
             return;
         };
-        cache.read_id = None;
-        let Some(ReadAnswer::Page { records, more, .. }) = answer else {
-            return;
+        it.read_id = None;
+        let Some(ReadAnswer::Cache(page)) = answer else {
+            return it.cache.on_failed_read();
         };
-        let is_its = |key: &Bytes| database_of(key) == Some(database);
-        for record in records.iter().filter(|record| is_its(&record.key)) {
-            cache.index.note(record, record.version.hlc.physical_us());
+        if it.is_mine && it.cache.bytes().is_none() {
+            // The first count ends only if it is faster than the writes.
+            self.flow.deleted += page.bytes as i64;
         }
-        cache.index.expire(cx.now.wall_ms(), records.len());
-        let last = records.last().map(|record| record.key.clone());
-        cache.after = last.filter(|key| more && (is_its(key) || key[..] < prefix(database)[..]));
-        cache.is_complete |= cache.after.is_none();
-        self.scan(cx, database);
+        if it.cache.on_page(page) {
+            it.watch_id = Some(self.last_id + 1);
+            self.watch(cx);
+        } else {
+            it.cache.take_page(cx.now, &self.reads);
+            self.evict(cx, number, 0);
+            self.read(cx, number);
+        }
     }
 
-    fn evict(&mut self, cx: &mut Context<'_>, database: u8) {
-        let keys_max = self.keys_max(cx);
-        let cache = self.caches.get_mut(&database);
-        let (Some(cache), Some(bytes_max)) = (cache, cx.view.bounds.get(&database)) else {
+    /// Begins rounds if the database exceeds its limit by more than `tolerance` bytes.
+    fn evict(&mut self, cx: &mut Context<'_>, number: u8, tolerance: u64) {
+        let it = self.databases.get_mut(&number);
+        let (Some(it), Some(&bytes_max)) = (it, cx.view.bounds.get(&number)) else {
             return;
         };
-        let is_exact = cache.index.expire(cx.now.wall_ms(), FORGOTTEN_MAX);
-        let may_evict = is_exact && self.paused_until_ns <= cx.now.mono_ns && !cx.is_draining;
-        while may_evict && cache.rounds < ROUNDS_MAX {
-            let mut chosen = cache.choose(*bytes_max, keys_max);
-            if chosen.is_empty() {
-                return;
-            }
-            cache.rounds += 1;
-            chosen.sort_unstable();
-            let versions = chosen
-                .iter()
-                .map(|(key, version)| (client_key(key), *version));
-            cx.jobs.push(Job::Run {
-                caller: Caller::Eviction(database),
-                command: Box::new(Maintenance::Eviction(Eviction(versions.collect()))),
-                keys: chosen.into_iter().map(|(key, _)| key).collect(),
-                deadline_ns: cx.now.mono_ns + ROUND_TIMEOUT_NS,
-            });
+        let now_ns = cx.now.mono_ns;
+        let is_current = it.cache.expire(cx.now.wall_ms());
+        let is_paused = now_ns < self.paused_until_ns || cx.is_draining;
+        if !it.is_mine || is_paused || is_loading(cx.view, &prefix(number)) {
+            return it.behind_since_ns = None;
         }
+        let exceeds = |cache: &Cache| {
+            let bytes = cache.bytes();
+            bytes.is_none_or(|bytes| bytes.saturating_sub(bytes_max) > tolerance)
+        };
+        let rounds_max = match cx.view.level >= FeatureLevel::SEQUENCER {
+            true => ROUNDS_MAX,
+            false => PAXOS_ROUNDS_MAX,
+        };
+        let mut steps = KEYS_PER_EVENT;
+        while is_current && exceeds(&it.cache) && it.rounds.len() < rounds_max {
+            let mut victims = it.cache.choose(cx.now, &self.reads, bytes_max, &mut steps);
+            if victims.is_empty() {
+                break;
+            }
+            victims.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+            let keys = victims.iter().map(|it| Bytes::copy_from_slice(&it.key));
+            let keys: Vec<Bytes> = keys.collect();
+            let versions = victims.iter().map(|it| it.version);
+            let chosen = keys.iter().map(client_key).zip(versions).collect();
+            self.last_id += 1;
+            cx.jobs.push(Job::Run {
+                caller: Caller::Eviction(self.last_id),
+                command: Box::new(Maintenance::Eviction(Eviction(chosen))),
+                keys,
+                deadline_ns: now_ns + ROUND_TIMEOUT_NS,
+            });
+            let committed = None;
+            it.rounds.insert(self.last_id, Round { victims, committed });
+        }
+        it.behind_since_ns = exceeds(&it.cache).then(|| it.behind_since_ns.unwrap_or(now_ns));
     }
 
     /// A round has evicted keys, or has failed.
-    pub(in crate::core) fn on_reply(
-        &mut self,
-        cx: &mut Context<'_>,
-        database: u8,
-        result: Completion,
-    ) {
-        let Some(cache) = self.caches.get_mut(&database) else {
+    pub(in crate::core) fn on_reply(&mut self, cx: &mut Context<'_>, id: u64, result: Completion) {
+        let evicted = match result {
+            Ok((Reply::Integer(count), version)) => Some((count.unsigned_abs(), version.hlc)),
+            _ => None,
+        };
+        cx.stats.evicted_keys += evicted.map_or(0, |(count, _)| count);
+        let mut databases = self.databases.iter_mut();
+        let Some((number, mut round, it)) =
+            databases.find_map(|(number, it)| Some((*number, it.rounds.remove(&id)?, it)))
+        else {
             return;
         };
-        cache.rounds = cache.rounds.saturating_sub(1);
-        if let Ok((Reply::Integer(count), _)) = result {
-            cx.stats.evicted_keys += count.unsigned_abs();
-            return self.evict(cx, database);
+        match evicted {
+            None => {
+                it.cache.put_back(&round.victims);
+                self.paused_until_ns = self.paused_until_ns.max(cx.now.mono_ns + RETRY_NS);
+            }
+            Some((0, _)) => it.cache.forget(&round.victims),
+            Some((_, stamp)) => {
+                self.flow.deleted += round.victims.iter().map(|it| it.bytes as i64).sum::<i64>();
+                round.committed = Some(stamp);
+                it.rounds.insert(id, round);
+                it.end_merged_rounds();
+            }
         }
-        // Its keys have left the index, and may still exist.
-        cache.next_scan_ns = cache.next_scan_ns.min(cx.now.mono_ns + RESCAN_NS);
-        self.paused_until_ns = cx.now.mono_ns + CONTACT_NS;
+        self.evict(cx, number, 0);
+        self.read(cx, number);
+    }
+}
+
+impl Database {
+    fn new(number: u8, watch_id: u64) -> Database {
+        Database {
+            cache: Cache::new(number),
+            is_mine: false,
+            watch_id: Some(watch_id),
+            read_id: None,
+            rounds: BTreeMap::new(),
+            behind_since_ns: None,
+            unshared_reads: Vec::new(),
+        }
+    }
+
+    fn end_merged_rounds(&mut self) {
+        let newest = self.cache.newest();
+        let is_merged = |_: &u64, it: &mut Round| it.committed.is_some_and(|it| it <= newest);
+        for (_, round) in self.rounds.extract_if(.., is_merged) {
+            self.cache.forget(&round.victims);
+        }
     }
 }

@@ -44,7 +44,7 @@ use crate::store_io::{
     Candidate, Cost, GarbageAnswer, GarbageQuery, ReadAnswer, ReadQuery, ReplyTo, Ticket,
 };
 use backpressure::Controller;
-pub(super) use backpressure::DelayedReplies;
+pub(super) use backpressure::{DelayedReplies, Flow};
 use index::{ExpiryIndex, PageQueue};
 use scans::Scans;
 
@@ -256,7 +256,7 @@ impl Collector {
         let by_ms = by_ms - by_ms % (delay_ms / BATCHES_PER_DELAY).max(1);
         let overdue_ms = OVERDUE_DELAYS * delay_ms;
         let overdue_by_ns = cx.now.mono_ns.saturating_sub(overdue_ms * NS_PER_MS);
-        let [keys, pages] = &mut self.backpressure.flows;
+        let [keys, pages, _] = &mut self.backpressure.flows;
         keys.is_overdue |= self
             .expiring
             .first(by_ms.saturating_sub(overdue_ms))

@@ -21,8 +21,9 @@ use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_commands::Events;
 use mds_exec::Maintenance;
+use mds_storage::store::Ledger;
 use mds_types::slot::partition_of;
-use mds_types::{NodeId, PartitionId, Record};
+use mds_types::{NodeId, PartitionId};
 
 pub(super) use events::KeyspaceEvents;
 
@@ -30,6 +31,7 @@ use super::links::Links;
 use super::outbox::Outbox;
 use super::paxos::Caller;
 use super::rings::{Replicas, RingMap};
+use super::sequencer::Sequencers;
 use super::timekeeping::Timekeeping;
 use super::{CoreConfig, CoreStats};
 use crate::api::{Now, Outcome, RequestError};
@@ -56,17 +58,12 @@ impl Keyspace {
         keyspace
     }
 
-    /// This node, as a replica, is about to store a record.
-    pub(super) fn note_write(&mut self, now: Now, record: &Record, rings: &RingMap, me: NodeId) {
-        self.events.note_write(record, rings, me);
-        self.eviction.note_write(now, record);
-    }
-
     pub(super) fn tick(&mut self, cx: &mut Context<'_>) {
         self.gc.collect(cx);
         self.events.tick(cx);
         self.pubsub.tick(cx);
         self.eviction.tick(cx);
+        self.gc.backpressure.add_eviction(self.eviction.take_flow());
     }
 }
 
@@ -97,6 +94,9 @@ pub(super) struct Context<'a> {
     /// Operations in flight on the node, without `jobs`.
     pub operations: usize,
     pub links: &'a Links,
+    pub sequencers: &'a Sequencers,
+    /// None until the store is open.
+    pub ledger: Option<&'a Ledger>,
     pub store: &'a mut Outbox,
     pub stats: &'a mut CoreStats,
     pub jobs: Vec<Job>,

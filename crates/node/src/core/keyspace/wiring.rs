@@ -1,6 +1,7 @@
 //! Connects the keyspace to the rest of the core.
 
 use bytes::Bytes;
+use mds_commands::database::database_of;
 use mds_commands::{Flags, Reply};
 use mds_types::Version;
 
@@ -28,6 +29,8 @@ impl Core {
             config: &self.config,
             time: &self.time,
             links: &self.links,
+            sequencers: &self.sequencers,
+            ledger: self.sync.ledger().map(|it| &**it),
             store: &mut self.store,
             stats: &mut self.stats,
             jobs: Vec::new(),
@@ -102,12 +105,17 @@ impl Core {
         }
     }
 
-    /// Has the reply to a request delayed if it may create garbage for a collector that is behind.
+    /// Has the reply to a request delayed if it may add work for a collector or an evictor that is
+    /// behind.
     pub(in crate::core) fn apply_backpressure(&mut self, now: Now, op: &Op, tag: Tag) {
         let key = match op {
             Op::Put {
                 key, expires_at_ms, ..
-            } => expires_at_ms.and(Some(key)),
+            } => {
+                let is_cached =
+                    database_of(key).is_some_and(|it| self.view.bounds.contains_key(&it));
+                (is_cached || expires_at_ms.is_some()).then_some(key)
+            }
             Op::Update { keys, program } => {
                 let spec = program.spec();
                 keys.first()

@@ -39,8 +39,8 @@ pub(in crate::core) enum Caller {
         /// The accept phase waits until the node acknowledges the provisional reply.
         acks_provisional: bool,
     },
-    /// The eviction of keys from this database.
-    Eviction(u8),
+    /// This round of eviction.
+    Eviction(u64),
     /// Garbage collection, with the id of its job.
     Gc(u64),
 }

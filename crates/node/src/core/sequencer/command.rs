@@ -86,6 +86,15 @@ pub(super) struct Done {
 pub(super) type Answer = Result<Done, RequestError>;
 
 impl Command {
+    /// Whether it reads its keys for a client, which makes them recently used.
+    pub(super) fn is_client_read(&self) -> bool {
+        match &self.action {
+            Action::Get => true,
+            Action::Run(program) => program.maintenance().is_none(),
+            _ => false,
+        }
+    }
+
     pub(in crate::core) fn new(keys: Vec<Bytes>, action: Action) -> Command {
         Command {
             keys,

@@ -53,6 +53,7 @@ use std::sync::Arc;
 
 use mds_cluster::ClusterView;
 use mds_commands::database::{DATABASE_COUNT, database_of, slot_of_database};
+use mds_protocol::sequence::Acceptor;
 use mds_storage::store::{Acceptors, Ledger};
 use mds_types::{Epoch, FeatureLevel, NodeId, TopologyVersion, Version};
 
@@ -119,6 +120,11 @@ impl Sequencers {
 
     pub(super) fn on_ledger(&mut self, ledger: Arc<Ledger>) {
         self.ledger = Some(ledger);
+    }
+
+    /// This node's acceptor of a database, as the store last reported it.
+    pub(super) fn acceptor(&self, database: u8) -> &Acceptor {
+        self.databases[usize::from(database)].replica.acceptor()
     }
 
     /// The clock, the rings or a deadline may let the sequencers on this node go on.

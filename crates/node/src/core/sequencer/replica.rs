@@ -74,6 +74,10 @@ impl Replica {
         self.acceptor = acceptor;
     }
 
+    pub(super) fn acceptor(&self) -> &Acceptor {
+        &self.acceptor
+    }
+
     /// Whether it has lost its acceptor with its WAL, and has not recovered it yet.
     pub(super) fn is_forgotten(&self) -> bool {
         self.acceptor.is_forgotten()

@@ -74,7 +74,8 @@ impl Core {
             Output::Accepting(batch, deleted_streams) => {
                 for record in batch.writes() {
                     self.keyspace
-                        .note_write(now, record, &self.rings, self.view.me);
+                        .events
+                        .note_write(record, &self.rings, self.view.me);
                     match &record.body {
                         Body::Collection(Collection::List | Collection::SortedSet, _) => {
                             self.unblock(now, |it| it.unblock_first(&record.key));
@@ -102,7 +103,7 @@ impl Core {
                 self.with_keyspace(now, |it, cx| it.gc.note_flush(cx, database));
             }
             Output::Used(command) => {
-                for key in &command.keys {
+                for key in command.keys.iter().filter(|_| command.is_client_read()) {
                     self.keyspace.eviction.note_read(now, key);
                 }
             }

@@ -1,11 +1,17 @@
 //! Databases that are caches.
 
+use std::ops::Range;
+use std::sync::atomic::AtomicU64;
+
 use mds_commands::database::key_in;
 use mds_exec::Program;
+use mds_types::FeatureLevel;
 
 use super::collections::knowing_all;
+use super::sequencer::wait;
 use super::votes::replicas;
 use super::*;
+use crate::memory::{Budget, Memory};
 
 const CACHE: u8 = 3;
 
@@ -26,7 +32,7 @@ fn agree(trio: &mut Trio, bytes_max: Option<u64>, leader: Option<u64>) {
     trio.pass_ms(4_000);
 }
 
-fn write(trio: &mut Trio, node: u64, database: u8, numbers: std::ops::Range<usize>) {
+fn write(trio: &mut Trio, node: u64, database: u8, numbers: Range<usize>) {
     for number in numbers {
         trio.put(node, &key(database, number), &"x".repeat(1_000))
             .unwrap();
@@ -109,4 +115,124 @@ fn what_has_expired_takes_no_room_and_long_collections_take_theirs() {
     assert_eq!(left(&mut trio, 1, CACHE).len(), 10);
     command(&mut trio, format!("RPUSH 500{}", " element".repeat(3_000)));
     assert!(left(&mut trio, 1, CACHE).is_empty());
+}
+
+/// The size of a key from [`run_on`] with its value.
+const SMALL_BYTES: u64 = 38 + 4 + 5 + 5;
+
+/// Runs `MSET`, `MGET` or `DEL` on keys that all have the same size.
+fn run_on(trio: &mut Trio, node: u64, command: &str, numbers: Range<usize>) {
+    let names: Vec<String> = numbers.map(|it| format!("{it:05}")).collect();
+    let keys = names
+        .iter()
+        .map(|it| key_in(CACHE, it.as_bytes()))
+        .collect();
+    let copies = 1 + usize::from(command == "MSET");
+    let words = names.iter().flat_map(|it| vec![it.clone(); copies]);
+    let program = Program::builtin([command.to_owned()].into_iter().chain(words));
+    let tag = trio.submit(
+        node,
+        Op::Update { keys, program },
+        RequestOptions::default(),
+    );
+    wait(trio, tag).unwrap();
+    trio.pass_ms(60);
+}
+
+fn stream(trio: &mut Trio, node: u64, numbers: Range<usize>) {
+    for first in numbers.step_by(100) {
+        run_on(trio, node, "MSET", first..first + 100);
+    }
+}
+
+fn count_left(trio: &mut Trio, node: u64, numbers: Range<usize>) -> usize {
+    let reader = trio.node(node).io.store().reader();
+    let record = |it| reader.get(&key_in(CACHE, format!("{it:05}").as_bytes()));
+    let records = numbers.filter_map(|it| record(it).unwrap());
+    records.filter(|it| it.value().is_some()).count()
+}
+
+/// Makes all databases caches of 1,000 keys, on nodes whose pools have room for 200.
+fn small_pools(trio: &mut Trio, leader: u64) {
+    for node in trio.nodes.values_mut() {
+        let budget = Budget {
+            eviction_pool: 200 * 210,
+            ..Budget::default()
+        };
+        node.core.config.memory = Memory::new(budget, Arc::new(AtomicU64::new(0)));
+        let mut view = (*node.core.view).clone();
+        view.bounds = (0..16).map(|it| (it, 1_000 * SMALL_BYTES)).collect();
+        view.raft.leader = Some(id(leader));
+        node.core.on_view(Arc::new(view));
+    }
+    trio.pass_ms(4_000);
+}
+
+#[test]
+fn a_cache_fills_its_limit_with_more_keys_than_memory_holds_also_after_a_restart() {
+    let mut trio = knowing_all();
+    let [first, second, _] = replicas(&mut trio, key(CACHE, 0));
+    small_pools(&mut trio, second);
+    stream(&mut trio, second, 0..3_000);
+    assert_eq!(count_left(&mut trio, second, 0..3_000), 1_000);
+    // The restarted node has to count the records in its engine.
+    trio.node(first).io.store().freeze().unwrap();
+    trio.kill(first);
+    trio.restart(first);
+    let mut view = ClusterView::clone(&view_of(id(first)));
+    (view.level, view.my_boot) = (FeatureLevel::KNOWN, 2);
+    view.members.get_mut(&id(first)).unwrap().boot = 2;
+    trio.node(first).core.on_view(Arc::new(view));
+    trio.revive(first);
+    small_pools(&mut trio, second);
+    stream(&mut trio, second, 3_000..5_000);
+    assert_eq!(count_left(&mut trio, second, 0..5_000), 1_000);
+    assert_eq!(count_left(&mut trio, second, 4_500..5_000), 500);
+    let stats = trio.node(first).core.stats();
+    assert_eq!(stats.evicted_keys, 2_000);
+    assert_eq!(stats.bounded_bytes, 1_000 * SMALL_BYTES);
+}
+
+#[test]
+fn the_next_evictor_knows_the_reads_that_only_the_sequencer_has_seen() {
+    let mut trio = knowing_all();
+    let [first, second, third] = replicas(&mut trio, key(CACHE, 0));
+    small_pools(&mut trio, second);
+    stream(&mut trio, first, 0..1_000);
+    run_on(&mut trio, first, "MGET", 0..50);
+    trio.kill(first);
+    stream(&mut trio, third, 1_000..1_500);
+    assert_eq!(count_left(&mut trio, third, 0..1_500), 1_000);
+    assert_eq!(count_left(&mut trio, third, 0..50), 50);
+}
+
+#[test]
+fn an_evictor_that_has_missed_deletions_evicts_nothing_for_them() {
+    let mut trio = knowing_all();
+    let [first, second, _] = replicas(&mut trio, key(CACHE, 0));
+    small_pools(&mut trio, second);
+    stream(&mut trio, second, 0..1_000);
+    trio.kill(first);
+    run_on(&mut trio, second, "DEL", 500..1_000);
+    trio.revive(first);
+    stream(&mut trio, second, 1_000..1_500);
+    trio.pass_ms(2_000);
+    assert_eq!(count_left(&mut trio, second, 0..1_500), 1_000);
+}
+
+#[test]
+fn flushed_keys_take_no_room() {
+    let mut trio = knowing_all();
+    small_pools(&mut trio, 1);
+    stream(&mut trio, 1, 0..1_000);
+    let tag = trio.submit(1, Op::Flush { database: CACHE }, RequestOptions::default());
+    wait(&mut trio, tag).unwrap();
+    stream(&mut trio, 1, 500..1_500);
+    trio.pass_ms(8_000);
+    assert_eq!(count_left(&mut trio, 1, 0..1_500), 1_000);
+    for node in trio.nodes.values() {
+        assert_eq!(node.core.stats().evicted_keys, 0);
+        let bytes = node.core.keyspace.eviction.bytes_of(CACHE);
+        assert_eq!(bytes, Some(1_000 * SMALL_BYTES));
+    }
 }

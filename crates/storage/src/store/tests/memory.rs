@@ -32,7 +32,8 @@ fn a_batch_keeps_no_large_value_that_it_replaces() {
     store.merge(&[old]).unwrap();
     store.freeze().unwrap();
     merge(&mut store, "k", 120);
-    let replaced: Vec<Record> = store.take_replaced().flatten().collect();
+    let replaced = store.take_replaced().filter_map(|it| it?.collectable);
+    let replaced: Vec<Record> = replaced.collect();
     assert_eq!(replaced[0].expires_at_ms, Some(5));
     assert!(replaced[0].encoded_len() < 100);
 }

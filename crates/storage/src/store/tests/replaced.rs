@@ -71,7 +71,18 @@ fn replaced_collections_and_expiring_values_are_reported_wherever_they_were() {
         ];
         batch.extend(later.map(|(key, hlc)| with_body(key, hlc, Body::Tombstone)));
         store.merge(&batch).unwrap();
-        expected.extend([Some(list), None, Some(brief), None]);
+        let previous = |old: Record, is_collectable: bool| Previous {
+            version: old.version,
+            bytes: old.encoded_len(),
+            collectable: is_collectable.then_some(old),
+        };
+        let olds = [
+            (list, true),
+            (record("plain", 1, "v"), false),
+            (brief, true),
+        ];
+        expected.extend(olds.map(|(old, is_collectable)| Some(previous(old, is_collectable))));
+        expected.push(None);
         assert_eq!(
             store.take_replaced().collect::<Vec<_>>(),
             expected,

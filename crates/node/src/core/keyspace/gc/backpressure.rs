@@ -1,4 +1,5 @@
-//! Backpressure: keeps clients from creating garbage faster than it is deleted.
+//! Backpressure: keeps clients from creating garbage faster than it is deleted, and from filling a
+//! cache faster than it evicts.
 //!
 //! A collector that has fallen behind computes a delay ([`Controller`]) and announces it in its
 //! pongs. A coordinator holds back its *replies* to writes in that collector's partitions for that
@@ -28,25 +29,32 @@ const DELAY_US_MAX: u32 = 500_000;
 /// Replies that a node holds back, at most. Further ones leave at once.
 const DELAYED_MAX: usize = 64 * 1024;
 
-/// What happened to one kind of garbage in the current interval, in records.
+/// What happened to one kind of garbage in the current interval, in records. Eviction counts bytes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Flow {
+pub(in crate::core) struct Flow {
     /// New records that can become garbage.
-    pub(super) created: i64,
-    pub(super) deleted: i64,
-    pub(super) is_overdue: bool,
+    pub created: i64,
+    pub deleted: i64,
+    pub is_overdue: bool,
 }
 
 /// The collector's side.
 #[derive(Debug, Default)]
 pub(in crate::core) struct Controller {
-    /// Of expiring keys, and of pages.
-    pub(super) flows: [Flow; 2],
+    /// Of expiring keys, of pages, and of eviction.
+    pub(super) flows: [Flow; 3],
     next_ns: u64,
     delay_us: u32,
 }
 
 impl Controller {
+    pub(in crate::core) fn add_eviction(&mut self, flow: Flow) {
+        let [.., sum] = &mut self.flows;
+        sum.created += flow.created;
+        sum.deleted += flow.deleted;
+        sum.is_overdue |= flow.is_overdue;
+    }
+
     /// The new delay, if an interval has ended and changed it.
     pub(in crate::core) fn adjust(&mut self, now_ns: u64) -> Option<u32> {
         if now_ns < self.next_ns {
