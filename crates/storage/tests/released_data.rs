@@ -8,12 +8,12 @@
 //!     cargo test -p mds-storage --test released_data -- --ignored make_the_files
 //! ```
 //!
-//! The folder `cbd6f49` has all types, functions, users and Paxos promises. The server's test
-//! `released` also starts it and reads it as clients do. To make it again, build that commit,
-//! install `faketime`, and run:
+//! The folders `cbd6f49` and `08e0fad4` have all types, functions, users and Paxos promises, and the
+//! second also batches of sequencers and a flush. The server's test `released` also starts them and
+//! reads them as clients do. To make one again, build that commit, install `faketime`, and run:
 //!
 //! ```text
-//! MDS_PROGRAM=PATH/OF/mydatastore \
+//! MDS_RELEASE=08e0fad4 MDS_PROGRAM=PATH/OF/mydatastore \
 //!     cargo test -p mds-storage --test released_data -- --ignored make_the_cluster_of_all_types
 //! ```
 
@@ -24,6 +24,7 @@ mod released;
 use std::fs;
 
 use mds_types::format::NEWER;
+use released::types::RELEASES;
 use released::{NODES, PACK, data, released, tell, told, try_open, unpack};
 
 /// Everything but the hints, which were taken out when they were told.
@@ -78,7 +79,8 @@ fn what_a_later_version_has_written_is_left_to_it() {
         if name == "engine" {
             path.push("version");
         } else if path.is_dir() {
-            path = fs::read_dir(path).unwrap().next().unwrap().unwrap().path();
+            let files = fs::read_dir(path).unwrap().map(|it| it.unwrap().path());
+            path = files.min().unwrap();
         }
         let kept = fs::read(&path).unwrap();
         let mark = MARKS.iter().find(|mark| kept.starts_with(mark));
@@ -107,7 +109,9 @@ fn program() -> std::path::PathBuf {
 #[test]
 #[ignore = "makes the files that other tests read"]
 fn make_the_cluster_of_all_types() {
-    released::make_types::make(program());
+    let name = variable("MDS_RELEASE");
+    let release = RELEASES.iter().find(|it| it.folder == name).unwrap();
+    released::make_types::make(release, program());
 }
 
 #[test]

@@ -1,10 +1,11 @@
-//! A cluster that the released version cbd6f49 has left, killed in the middle of Paxos rounds, is
-//! started by this version. `crates/storage/tests/released_data.rs` says how it is made.
+//! Clusters that released versions have left, killed in the middle of their work, are started by
+//! this version. `crates/storage/tests/released_data.rs` says how they are made.
 
 #[path = "../../../storage/tests/released/pack.rs"]
 #[allow(dead_code, reason = "only the maker packs")]
 mod pack;
 #[path = "../../../storage/tests/released/types.rs"]
+#[allow(dead_code, reason = "the maker needs more of it")]
 mod types;
 
 use std::collections::BTreeSet;
@@ -14,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::client::Client;
 use crate::cluster::lab::Lab;
-use types::{BOUND, LIBRARY, LONG, ROUNDS, USERS, element};
+use types::{BOUND, LIBRARY, LONG, RELEASES, ROUNDS, Release, USERS, element};
 
 fn connect(lab: &Lab, node: usize, database: Option<u8>) -> Client {
     let mut client = lab.connect(node);
@@ -31,8 +32,8 @@ fn call(client: &mut Client, command: &str) -> String {
         .unwrap()
 }
 
-fn check_keys(lab: &Lab, node: usize) {
-    let keys = types::keys();
+fn check_keys(lab: &Lab, node: usize, release: &Release) {
+    let keys = types::keys(release);
     for database in (0..16).map(Some).chain([None]) {
         let mut client = connect(lab, node, database);
         let mut expected = BTreeSet::new();
@@ -109,13 +110,22 @@ fn write_on(lab: &Lab) {
 
 #[test]
 fn all_that_cbd6f49_has_stored_is_served_and_can_be_changed() {
+    serve_and_change(&RELEASES[0]);
+}
+
+#[test]
+fn all_that_08e0fad4_has_stored_is_served_and_can_be_changed() {
+    serve_and_change(&RELEASES[1]);
+}
+
+fn serve_and_change(release: &Release) {
     let kept = concat!(env!("CARGO_MANIFEST_DIR"), "/../storage/tests/released");
-    let packed = std::fs::read(format!("{kept}/{}/{}", types::FOLDER, pack::PACK)).unwrap();
+    let packed = std::fs::read(format!("{kept}/{}/{}", release.folder, pack::PACK)).unwrap();
     let temp = tempfile::tempdir().unwrap();
     pack::unpack(&packed, &temp.path().join("lab"));
-    let lab = Lab::resume_at(temp, types::OFFSET, &["--epoch-interval-ms", "1000"]);
+    let lab = Lab::resume_at(temp, release.offset, &["--epoch-interval-ms", "1000"]);
     for node in 1..=3 {
-        check_keys(&lab, node);
+        check_keys(&lab, node, release);
         check_functions_users_and_bounds(&lab, node);
     }
     lab.wait_until("the features of this version are in force", || {

@@ -3,8 +3,8 @@
 //! A folder `format-N` beside this file is of the first version that wrote format N. It holds a lab
 //! of three nodes as one file, and for each of them a text that says all that its directory holds.
 //! Whatever comes later has to read the same there. [`make`] made it, from a build of that version.
-//! The folder `cbd6f49` is of the same form, with all types, functions, users and Paxos promises:
-//! [`make_types`] made it.
+//! The folders that are named after a commit are of the same form, with all types, functions, users,
+//! Paxos promises and the state of sequencers: [`make_types`] made them.
 
 // Each test that shares it uses a part, and helpers may fail like the test itself.
 #![allow(dead_code, clippy::unwrap_used)]
@@ -15,7 +15,7 @@ pub(crate) mod content;
 pub(crate) mod make;
 pub(crate) mod make_types;
 mod pack;
-mod types;
+pub(crate) mod types;
 
 use std::fmt::Write as _;
 use std::fs;
@@ -120,6 +120,7 @@ pub(crate) fn tell(data: &Path) -> String {
         }
     }
     tell_promises(&store, &mut text);
+    tell_acceptors(&store, &mut text);
     tell_hints(disk, &mut text);
     drop((store, reader));
     engine.close().unwrap();
@@ -164,13 +165,32 @@ fn tell_records(
 }
 
 /// What is in force of the Paxos rounds that were cut short.
-fn tell_promises(store: &Store, text: &mut String) {
+pub(crate) fn tell_promises(store: &Store, text: &mut String) {
     for key in (0..types::ROUNDS).flat_map(types::cut_short) {
         if let Some(ballot) = store.promised(key.as_bytes()) {
             writeln!(text, "promise {key} {ballot}").unwrap();
         }
         if let Some(ballot) = store.reader().tied_by(key.as_bytes()) {
             writeln!(text, "tie {key} {ballot}").unwrap();
+        }
+    }
+}
+
+/// What the replica has promised to the sequencer of each database, and accepted from it.
+pub(crate) fn tell_acceptors(store: &Store, text: &mut String) {
+    for (slot, acceptor) in store.reader().acceptors() {
+        let (promise, last) = (acceptor.promise(), acceptor.last().header());
+        let (number, origin, keys) = (last.id.number, last.id.origin, last.keys);
+        writeln!(
+            text,
+            "sequence {slot}: promise {promise}, batch {number} of {origin}, keys {keys:?}"
+        )
+        .unwrap();
+        if acceptor.flushed().0 > 0 {
+            writeln!(text, "  flushed at {:016x}", acceptor.flushed().0).unwrap();
+        }
+        for record in acceptor.pending().iter().flat_map(|batch| batch.writes()) {
+            writeln!(text, "  pending {}", words(record)).unwrap();
         }
     }
 }

@@ -1,11 +1,41 @@
-//! What was put into the cluster kept of cbd6f49, and what it has to read as: every type, short and
-//! long, on both ports. The expected replies are written down here, not recorded from a server.
+//! What was put into the clusters kept of the [`RELEASES`], and what it has to read as: every type,
+//! short and long, on both ports. The expected replies are written down here, not recorded from a
+//! server.
 
-/// The folder of this cluster.
-pub(crate) const FOLDER: &str = "cbd6f49";
+/// A release of which such a cluster is kept.
+pub(crate) struct Release {
+    /// Its commit, which names the folder.
+    pub(crate) folder: &'static str,
+    /// Added to the lab's usual ports. A killed node starts again only at the same addresses.
+    pub(crate) offset: u16,
+    /// Its highest feature level.
+    pub(crate) level: u8,
+    /// Its databases have sequencers. One has been flushed, and some have a pending batch.
+    pub(crate) has_sequencers: bool,
+}
 
-/// Added to the lab's usual ports. A node that was killed starts again only at the same addresses.
-pub(crate) const OFFSET: u16 = 12_900;
+/// Oldest first.
+pub(crate) const RELEASES: [Release; 2] = [
+    Release {
+        folder: "cbd6f49",
+        offset: 12_900,
+        level: 6,
+        has_sequencers: false,
+    },
+    Release {
+        folder: "08e0fad4",
+        offset: 12_910,
+        level: 12,
+        has_sequencers: true,
+    },
+];
+
+/// The database that was flushed.
+const FLUSHED: u8 = 7;
+
+/// The databases in which `SET pending 5` was cut short. They are so many that each node is the
+/// sequencer of some.
+pub(crate) const PENDING: [u8; 12] = [1, 2, 4, 5, 6, 8, 9, 10, 11, 12, 13, 14];
 
 /// Elements of a long collection: more bytes than one record holds, so it has pages.
 pub(crate) const LONG: usize = 800;
@@ -218,7 +248,7 @@ fn others(database: Option<u8>) -> Vec<Key> {
 }
 
 /// All keys.
-pub(crate) fn keys() -> Vec<Key> {
+pub(crate) fn keys(release: &Release) -> Vec<Key> {
     let mut keys = Vec::new();
     for database in [None, Some(0), Some(BOUND.0), Some(15)] {
         keys.extend(collections(database, "short", 5));
@@ -234,6 +264,16 @@ pub(crate) fn keys() -> Vec<Key> {
         for name in cut_short(round) {
             let key = Key::new(None, &name, "string");
             keys.push(key.early("SET KEY 5").reads("GET KEY", "5"));
+        }
+    }
+    if release.has_sequencers {
+        keys.push(Key::new(Some(FLUSHED), "before-flush", "none").early("SET KEY v"));
+        let after = Key::new(Some(FLUSHED), "after-flush", "string").late("FLUSHDB");
+        let after = after.late("SET KEY v").reads("GET KEY", "v");
+        keys.push(after.reads("DBSIZE", ":1"));
+        for database in PENDING {
+            let key = Key::new(Some(database), "pending", "string");
+            keys.push(key.late("SET KEY 5").reads("GET KEY", "5"));
         }
     }
     keys
