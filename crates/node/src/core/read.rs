@@ -20,6 +20,9 @@
 //! alone knows whether the batch is committed. So does a read that finds a record from before a
 //! flush, because the sequencer replaces that with a tombstone, whose version `WATCH` can rely on.
 //!
+//! If one replica has a record and another has settled its epoch without it, the remaining replicas
+//! decide ([`AbsenceRule`](mds_protocol::quorum::AbsenceRule)).
+//!
 //! "Absent" is an answer. An expired or deleted key is a record like any other here; only the
 //! client sees it as absent.
 
@@ -183,7 +186,8 @@ impl Core {
         let (asked_r, asked_w) = (options.read_quorum, options.write_quorum);
         let mut quorum = self
             .rings
-            .read_quorum(&replicas, r, asked_r, asked_w, shown_from);
+            .read_quorum(&replicas, r, asked_r, asked_w, shown_from)
+            .at_time(now.wall_ms());
         let write_quorum = self.rings.stable_w(&replicas, asked_w);
         self.admit_quorum(&replicas, readable, &mut quorum)?;
         let op = ReadOp {
@@ -546,6 +550,16 @@ impl Core {
                 Quorum::Impossible { .. } => {
                     let short = op.quorum.hopeless().unwrap_or(op.quorum.shortfall());
                     return self.end_read(now, id, Err(unavailable(short)));
+                }
+                Quorum::Met if op.quorum.dispute().is_some() => {
+                    if op.quorum.arbiters().is_empty() {
+                        let error = unavailable(op.quorum.shortfall());
+                        return self.end_read(now, id, Err(error));
+                    }
+                    if op.quorum.to_ask(op.asked).is_empty() {
+                        return;
+                    }
+                    self.ask_another(now, id);
                 }
                 Quorum::Met
                     if op

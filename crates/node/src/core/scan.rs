@@ -4,17 +4,18 @@
 //! somewhere, and beyond that key nothing is known of it, so the merged page ends at the earliest
 //! end. What a page shows of a key is what a read with the same R would have found at that moment;
 //! the page as a whole is no snapshot, and nothing is repaired. As with a read, absence below a
-//! replica's watermark is information: it dismisses what another one still showed.
+//! replica's watermark is information: it dismisses what only a minority still shows. On a tie, the
+//! remaining replicas are asked too.
 //!
 //! Counting asks one replica only and is an estimate by nature.
 
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_protocol::quorum::{Outcome as Quorum, ReadQuorum, ReplicaSet, check_quorum};
-use mds_types::planted;
-use mds_types::{Census, ClusterConfig, Epoch, NodeId, PartitionId, Record, TopologyVersion};
+use mds_protocol::quorum::{
+    AbsenceRule, Answer, Outcome as Quorum, ReadQuorum, ReplicaSet, Shortfall, check_quorum,
+};
+use mds_types::{Census, ClusterConfig, NodeId, PartitionId, Record, TopologyVersion};
 
 use super::exchange::{ReplicaPage, ReplicaRequest};
 use super::loading::{before_any_expiry, is_loading};
@@ -40,7 +41,8 @@ pub(super) struct ScanOp {
     asked: ReplicaSet,
     /// The version of the rings that it goes by.
     pub(super) ring: TopologyVersion,
-    pages: Vec<ReplicaPage>,
+    /// With the index of each one's replica.
+    pages: Vec<(usize, ReplicaPage)>,
     count: Census,
     is_for_load: bool,
     started_ns: u64,
@@ -115,7 +117,8 @@ impl Core {
         };
         let mut quorum = self
             .rings
-            .read_quorum(&replicas, r, read_quorum, None, None);
+            .read_quorum(&replicas, r, read_quorum, None, None)
+            .at_time(now.wall_ms());
         self.admit_quorum(&replicas, replicas.of(reads), &mut quorum)?;
         let op = ScanOp {
             tag,
@@ -156,7 +159,7 @@ impl Core {
             return self.on_scan_failed(now, id, index);
         }
         if op.quorum.outstanding().contains(index) {
-            op.pages.push(page);
+            op.pages.push((index, page));
             op.quorum.answer(index, None);
         }
         self.settle_scan(now, id);
@@ -202,33 +205,45 @@ impl Core {
             let Some(Pending::Scan(op)) = self.pending.get_mut(id) else {
                 return;
             };
-            match op.quorum.outcome() {
+            let among = match op.quorum.outcome() {
                 Quorum::Met => {
                     // A count does not say whether any of its keys has an expiry.
-                    let mut records = op.pages.iter().flat_map(|page| &page.records);
+                    let mut records = op.pages.iter().flat_map(|(_, page)| &page.records);
                     if (op.limit == 0 || records.any(has_expiry))
                         && let Err(error) = self.time.check_for_expiry(now, now, &self.links)
                     {
                         return self.end_scan(now, id, Err(error));
                     }
-                    let (pages, limit) = (std::mem::take(&mut op.pages), op.limit as usize);
-                    let mut outcome = match limit {
-                        0 => Outcome::Count(op.count),
-                        _ if op.is_for_load => merge_pages(pages, limit, before_any_expiry(now)),
-                        _ => merge_pages(pages, limit, now),
+                    let (pages, rule) = (&op.pages, op.quorum.absence_rule());
+                    let outcome = match op.limit as usize {
+                        0 => Ok(Outcome::Count(op.count)),
+                        limit if op.is_for_load => {
+                            merge_pages(pages, rule, limit, before_any_expiry(now))
+                        }
+                        limit => merge_pages(pages, rule, limit, now),
                     };
-                    if let (Outcome::Page { records, .. }, false) = (&mut outcome, op.is_for_load) {
-                        records.retain(|record| !is_loading(&self.view, &record.key));
+                    match outcome {
+                        Ok(mut outcome) => {
+                            if let (Outcome::Page { records, .. }, false) =
+                                (&mut outcome, op.is_for_load)
+                            {
+                                records.retain(|record| !is_loading(&self.view, &record.key));
+                            }
+                            return self.end_scan(now, id, Ok(outcome));
+                        }
+                        Err(short) if op.quorum.arbiters().is_empty() => {
+                            return self.end_scan(now, id, Err(unavailable(short)));
+                        }
+                        Err(_) => op.quorum.arbiters().without(op.asked),
                     }
-                    return self.end_scan(now, id, Ok(outcome));
                 }
                 Quorum::Impossible { .. } => {
                     let short = op.quorum.hopeless().unwrap_or(op.quorum.shortfall());
                     return self.end_scan(now, id, Err(unavailable(short)));
                 }
-                Quorum::Pending => {}
-            }
-            let (among, replicas) = (op.quorum.to_ask(op.asked), op.replicas);
+                Quorum::Pending => op.quorum.to_ask(op.asked),
+            };
+            let replicas = op.replicas;
             let Some(index) = self.preferred(&replicas, among) else {
                 return;
             };
@@ -256,28 +271,40 @@ impl Core {
 
 /// Merges the replicas' pages of one stretch: the newest record per key that is not dismissed, up
 /// to the first key beyond which some replica has not said what it has.
-fn merge_pages(pages: Vec<ReplicaPage>, limit: usize, now: Now) -> Outcome {
+///
+/// # Errors
+/// If a key depends on replicas that have not answered.
+fn merge_pages(
+    pages: &[(usize, ReplicaPage)],
+    rule: AbsenceRule,
+    limit: usize,
+    now: Now,
+) -> Result<Outcome, Shortfall> {
     let ends = pages
         .iter()
-        .filter(|page| page.more)
-        .filter_map(|page| page.records.last());
+        .filter(|(_, page)| page.more)
+        .filter_map(|(_, page)| page.records.last());
     let end = ends.map(|record| record.key.clone()).min();
-    let settled: Vec<Epoch> = pages.iter().map(|page| page.settled).collect();
     let mut flushes = Flushes::default();
-    pages.iter().for_each(|page| flushes.merge(&page.flushes));
-    let mut held: BTreeMap<Bytes, Vec<(usize, Record)>> = BTreeMap::new();
-    for (at, page) in pages.into_iter().enumerate() {
-        for record in page.records {
+    let mut held: BTreeMap<&Bytes, Vec<(usize, &Record)>> = BTreeMap::new();
+    for (replica, page) in pages {
+        flushes.merge(&page.flushes);
+        for record in &page.records {
             if end.as_ref().is_none_or(|end| record.key <= *end) {
-                let of_key = held.entry(record.key.clone()).or_default();
-                of_key.push((at, record));
+                let of_key = held.entry(&record.key).or_default();
+                of_key.push((*replica, record));
             }
         }
     }
-    let newest = held
-        .into_values()
-        .filter_map(|held| newest_of(held, &settled));
-    let mut records: Vec<Record> = newest.take(limit + 1).collect();
+    let newest = held.values().filter_map(|held| {
+        let answers = pages.iter().map(|(replica, page)| Answer {
+            replica: *replica,
+            record: held.iter().find(|it| it.0 == *replica).map(|it| it.1),
+            settled: page.settled,
+        });
+        rule.newest(answers).map(|it| it.cloned()).transpose()
+    });
+    let mut records: Vec<Record> = newest.take(limit + 1).collect::<Result<_, _>>()?;
     let is_cut = records.len() > limit;
     records.truncate(limit);
     let next = if is_cut {
@@ -286,37 +313,13 @@ fn merge_pages(pages: Vec<ReplicaPage>, limit: usize, now: Now) -> Outcome {
         end
     };
     records.retain(|record| record.is_visible_key(now.wall_ms()) && !flushes.hide(record));
-    Outcome::Page { records, next }
-}
-
-/// The newest of the records that pages have of one key. One that another page's replica has
-/// settled the epoch of, and has nothing of, or something older, is *dismissed*: it was deleted or
-/// superseded on all replicas (see [`ReadQuorum`]). Pages are not read at the same time, so an old
-/// value and its tombstone's collection may well lie between them.
-pub(super) fn newest_of(mut held: Vec<(usize, Record)>, settled: &[Epoch]) -> Option<Record> {
-    let mut is_asked = vec![true; settled.len()];
-    loop {
-        let newest = held.iter().max_by(|(_, a), (_, b)| a.merge_order(b))?;
-        let newest = newest.1.clone();
-        let is_newest = |record: &Record| record.merge_order(&newest) == Ordering::Equal;
-        for (at, _) in held.iter().filter(|(_, record)| is_newest(record)) {
-            is_asked[*at] = false;
-        }
-        let mut others = settled
-            .iter()
-            .zip(&is_asked)
-            .filter(|(_, is_asked)| **is_asked);
-        let is_dismissed = others.any(|(settled, _)| *settled >= newest.epoch);
-        if !is_dismissed || planted!(DismissesNothing) {
-            return Some(newest);
-        }
-        held.retain(|(_, record)| !is_newest(record));
-    }
+    Ok(Outcome::Page { records, next })
 }
 
 #[cfg(test)]
 mod tests {
-    use mds_types::{Body, Hlc, Version};
+    use mds_protocol::quorum::Needs;
+    use mds_types::{Body, Epoch, Hlc, Version};
 
     use super::*;
 
@@ -346,7 +349,9 @@ mod tests {
             mono_ns: 0,
             wall_us: 0,
         };
-        match merge_pages(pages.iter().map(page).collect(), 10, now) {
+        let pages: Vec<_> = pages.iter().map(page).enumerate().collect();
+        let (needs, now_ms) = (Needs::single(2, 2), 0);
+        match merge_pages(&pages, AbsenceRule { needs, now_ms }, 10, now).unwrap() {
             Outcome::Page { records, next } => {
                 assert_eq!(next, None);
                 let seen = |record: Record| (record.key, record.version.hlc.0);

@@ -43,6 +43,7 @@
 //!
 //! What this does not do: choose replicas, wait, hedge, or know the stage of a change.
 
+mod absence;
 mod needs;
 mod prepare;
 mod read;
@@ -55,6 +56,7 @@ use std::fmt;
 use mds_types::limits::REPLICAS_MAX;
 use mds_types::planted;
 
+pub use absence::{AbsenceRule, Answer};
 pub use needs::{Need, Needs, RingSide, Shortfall};
 pub use prepare::{InDoubt, PrepareQuorum, Promised, Resolution};
 pub use read::ReadQuorum;
@@ -268,6 +270,12 @@ impl Tally {
 
     fn outstanding(&self) -> ReplicaSet {
         self.unanswered().without(self.failed)
+    }
+
+    /// The outstanding replicas of the rings that are asked.
+    fn arbiters(&self) -> ReplicaSet {
+        let asked = self.needs.lacking(ReplicaSet::EMPTY);
+        self.outstanding().intersection(asked)
     }
 
     /// Replicas that answered or still may.

@@ -23,6 +23,7 @@
 
 use mds_types::{Descent, Epoch, Record, Version, planted};
 
+use super::absence::{AbsenceRule, Answer, Evidence, Verdict};
 use super::{Needs, Outcome, ReplicaSet, Shortfall, Tally};
 
 /// What an acceptor returns for one key with its promise.
@@ -69,6 +70,8 @@ pub struct PrepareQuorum {
     tally: Tally,
     promised: Vec<(usize, Promised)>,
     adopts_newest: bool,
+    /// The time by which values have expired.
+    now_ms: u64,
 }
 
 impl PrepareQuorum {
@@ -79,7 +82,15 @@ impl PrepareQuorum {
             tally: Tally::over(needs, of),
             promised: Vec::new(),
             adopts_newest: false,
+            now_ms: 0,
         }
+    }
+
+    /// Sets the time of the round. A replica may have collected a value that has expired by then.
+    #[must_use]
+    pub fn at_time(mut self, now_ms: u64) -> PrepareQuorum {
+        self.now_ms = now_ms;
+        self
     }
 
     /// The replica has promised. Returns where the quorum stands.
@@ -114,16 +125,43 @@ impl PrepareQuorum {
 
     /// What the promises so far lack, in the ring that lacks most.
     pub fn shortfall(&self) -> Shortfall {
-        self.tally.shortfall()
+        self.dispute().unwrap_or_else(|| self.tally.shortfall())
     }
 
-    /// Whether an acceptor proves a record obsolete: it has settled the record's epoch, and has
-    /// neither that record nor a newer one.
-    fn is_obsolete(&self, record: &Record) -> bool {
-        self.promised.iter().any(|(_, other)| {
-            let newest = other.record.as_ref().map(|record| record.version);
-            newest < Some(record.version) && other.settled >= record.epoch
+    /// Whether an acceptor has settled the epoch of a record without it.
+    fn is_denied(&self, record: &Record) -> bool {
+        self.answers().any(|answer| answer.denies(record))
+    }
+
+    fn answers(&self) -> impl Iterator<Item = Answer<'_>> + Clone {
+        self.promised.iter().map(|(replica, one)| Answer {
+            replica: *replica,
+            record: one.record.as_ref(),
+            settled: one.settled,
         })
+    }
+
+    fn verdict(&self, record: &Record) -> Verdict {
+        if !self.is_denied(record) {
+            return Verdict::Current;
+        }
+        let (needs, now_ms) = (self.tally.needs, self.now_ms);
+        AbsenceRule { needs, now_ms }.verdict(record, Evidence::of(record, self.answers()))
+    }
+
+    fn is_obsolete(&self, record: &Record) -> bool {
+        self.verdict(record) == Verdict::Obsolete
+    }
+
+    /// How far the holders of the found record are from a majority, if only further promises can
+    /// tell whether it was deleted. The proposer must conclude nothing meanwhile.
+    pub fn dispute(&self) -> Option<Shortfall> {
+        let mut records = self.answers().filter_map(|answer| answer.record);
+        // This is the common case, and `found` allocates.
+        if !records.any(|record| self.is_denied(record)) {
+            return None;
+        }
+        self.verdict(self.found()?).dispute()
     }
 
     /// The records that count, newest first.

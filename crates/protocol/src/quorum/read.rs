@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 use mds_types::planted;
 use mds_types::{Epoch, Record, Version};
 
+use super::absence::{AbsenceRule, Evidence, Verdict};
 use super::{Needs, Outcome, REPLICAS_JOINT_MAX, ReplicaSet, RingSide, Shortfall, Tally};
 
 /// What the replicas answered to one read.
@@ -15,11 +16,8 @@ use super::{Needs, Outcome, REPLICAS_JOINT_MAX, ReplicaSet, RingSide, Shortfall,
 /// replica at most.
 ///
 /// **Absence below the watermark is information.** Each answer says how far its replica has
-/// *settled*: of the epochs up to there it lacks nothing, so what it does not show of them was
-/// deleted, superseded, or never part of what was verified. A record that one replica reports is
-/// therefore *dismissed* if another has settled the record's epoch and answers with something
-/// older, or with nothing (else a tombstone that one replica has collected would be
-/// written back to it for ever, and a value that came back from the dead would be spread).
+/// *settled*. A record that is obsolete by the [`AbsenceRule`] is *dismissed*, so that neither a
+/// collected tombstone nor a deleted value is written back.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReadQuorum {
     tally: Tally,
@@ -32,6 +30,8 @@ pub struct ReadQuorum {
     dismissed: ReplicaSet,
     /// How far each replica that answered has settled.
     settled: [Epoch; REPLICAS_JOINT_MAX as usize],
+    /// The time by which values have expired.
+    now_ms: u64,
     /// Acknowledged that they hold it since.
     repaired: ReplicaSet,
     /// While the ring changes.
@@ -62,6 +62,7 @@ impl ReadQuorum {
             older: Vec::new(),
             dismissed: ReplicaSet::EMPTY,
             settled: [Epoch(0); REPLICAS_JOINT_MAX as usize],
+            now_ms: 0,
             repaired: ReplicaSet::EMPTY,
             joint,
         }
@@ -87,6 +88,13 @@ impl ReadQuorum {
         ReadQuorum::without_answers(Tally::over(reads, of), Some(joint))
     }
 
+    /// Sets the time of the read. A replica may have collected a value that has expired by then.
+    #[must_use]
+    pub fn at_time(mut self, now_ms: u64) -> ReadQuorum {
+        self.now_ms = now_ms;
+        self
+    }
+
     /// The replica's answer: its record of the key (a tombstone is one), or none if it has none,
     /// and the epoch up to which it has settled the key's partition. Returns where the quorum
     /// stands.
@@ -104,7 +112,7 @@ impl ReadQuorum {
             self.take_record(replica, record);
         }
         self.tally.answer(replica);
-        while self.is_newest_dismissed() {
+        while self.verdict() == Verdict::Obsolete {
             self.dismiss_newest();
         }
         self.tally.outcome
@@ -165,18 +173,53 @@ impl ReadQuorum {
     /// something *older* of the key, which is alive then, or nothing, because the record was a
     /// tombstone that is collected. Its answer to this question does.
     pub fn again(&self) -> ReadQuorum {
-        ReadQuorum::without_answers(self.tally.again(), self.joint)
+        ReadQuorum::without_answers(self.tally.again(), self.joint).at_time(self.now_ms)
     }
 
-    /// Whether a replica that does not hold the newest record, nor a newer one that was dismissed,
-    /// has settled its epoch.
-    fn is_newest_dismissed(&self) -> bool {
-        let Some(newest) = &self.newest else {
-            return false;
+    /// The replicas that answered with nothing, or with something older than the newest record.
+    fn behind(&self) -> ReplicaSet {
+        let others = self.tally.answered.without(self.holders);
+        others.without(self.dismissed)
+    }
+
+    /// Those of them that have settled the epoch of the newest record.
+    fn deniers(&self) -> ReplicaSet {
+        match (&self.newest, self.behind()) {
+            (Some(newest), behind) if !behind.is_empty() => {
+                let has_settled = |replica: &usize| self.settled[*replica] >= newest.epoch;
+                behind.iter().filter(has_settled).collect()
+            }
+            _ => ReplicaSet::EMPTY,
+        }
+    }
+
+    fn verdict(&self) -> Verdict {
+        let deniers = self.deniers();
+        let Some(newest) = self.newest.as_ref().filter(|_| !deniers.is_empty()) else {
+            return Verdict::Current;
         };
-        let without = self.tally.answered.without(self.holders);
-        let mut without = without.without(self.dismissed).iter();
-        without.any(|replica| self.settled[replica] >= newest.epoch) && !planted!(DismissesNothing)
+        let older = self.older.iter().map(|(_, holders)| *holders);
+        let evidence = Evidence {
+            answered: self.tally.answered,
+            holders: self.holders,
+            deniers,
+            empty: older.fold(self.behind(), ReplicaSet::without),
+        };
+        self.absence_rule().verdict(newest, evidence)
+    }
+
+    /// The rule for the records that the replicas of this read show.
+    pub fn absence_rule(&self) -> AbsenceRule {
+        AbsenceRule {
+            needs: self.tally.needs,
+            now_ms: self.now_ms,
+        }
+    }
+
+    /// How far the holders of the newest record are from a majority, if only further answers can
+    /// tell whether it was deleted.
+    pub fn dispute(&self) -> Option<Shortfall> {
+        self.verdict().dispute()
     }
 
     fn dismiss_newest(&mut self) {
@@ -229,9 +272,9 @@ impl ReadQuorum {
         self.newest.as_ref()
     }
 
-    /// Whether all answers so far say the same, dismissed ones left out.
+    /// Whether all answers so far say the same, dismissed and outvoted ones left out.
     pub fn is_unanimous(&self) -> bool {
-        self.newest.is_none() || self.holders == self.tally.answered.without(self.dismissed)
+        self.newest.is_none() || self.behind().without(self.deniers()).is_empty()
     }
 
     /// The replicas known to hold the newest record durably: answered with it or acknowledged it.
@@ -266,6 +309,7 @@ impl ReadQuorum {
     /// See the module's chapter for what this promises.
     pub fn may_answer(&self, w: u8) -> bool {
         self.tally.outcome == Outcome::Met
+            && self.dispute().is_none()
             && (planted!(NoBlockingRepair)
                 || (self.is_unanimous() && !self.may_be_missed_later())
                 || self.repair_acks_needed(w) == 0)
@@ -294,10 +338,8 @@ impl ReadQuorum {
     pub fn stale(&self) -> ReplicaSet {
         match self.newest {
             None => ReplicaSet::EMPTY,
-            Some(_) => {
-                let answered = self.tally.answered.without(self.dismissed);
-                answered.without(self.durable_on())
-            }
+            // A replica that has settled its epoch would refuse it.
+            Some(_) => self.behind().without(self.repaired).without(self.deniers()),
         }
     }
 
@@ -314,9 +356,17 @@ impl ReadQuorum {
 
     /// The replicas to ask beside those `asked` already, if those that were asked and have not
     /// failed would not be enough. Those of a ring that this read does not ask are never among
-    /// them.
+    /// them. A dispute needs all others.
     pub fn to_ask(&self, asked: ReplicaSet) -> ReplicaSet {
-        self.tally.to_ask(asked)
+        match self.dispute() {
+            Some(_) => self.tally.arbiters().without(asked),
+            None => self.tally.to_ask(asked),
+        }
+    }
+
+    /// The replicas whose answers could still end a dispute.
+    pub fn arbiters(&self) -> ReplicaSet {
+        self.tally.arbiters()
     }
 
     /// The ring in which those that answered and those that still may are too few, with their
@@ -332,7 +382,7 @@ impl ReadQuorum {
 
     /// What the answers so far lack, in the ring that lacks most: for numbers that people read.
     pub fn shortfall(&self) -> Shortfall {
-        self.tally.shortfall()
+        self.dispute().unwrap_or_else(|| self.tally.shortfall())
     }
 
     /// R, in the current ring if there are two.
@@ -407,8 +457,8 @@ mod tests {
         let mut quorum = ReadQuorum::new(3, 3);
         quorum.answer_settled(0, Some(value(9, 3)), Epoch(1));
         quorum.answer_settled(1, Some(value(5, 2)), Epoch(4));
-        assert_eq!(quorum.newest(), Some(&value(5, 2)));
         quorum.answer_settled(2, Some(value(5, 2)), Epoch(4));
+        assert_eq!(quorum.newest(), Some(&value(5, 2)));
         assert!(quorum.is_unanimous() && quorum.may_answer(2));
         // In any order.
         let mut quorum = ReadQuorum::new(3, 3);
@@ -431,7 +481,7 @@ mod tests {
         assert_eq!(again.outstanding().iter().collect::<Vec<_>>(), [0, 2]);
         again.answer_settled(0, None, Epoch(3));
         again.answer_settled(2, Some(value(5, 1)), Epoch(0));
-        assert!(again.newest().is_none() && again.may_answer(2));
+        assert!(again.dispute().is_some() && again.arbiters().is_empty());
     }
 
     #[test]

@@ -70,18 +70,6 @@ impl Takeover {
     }
 }
 
-/// The current record of a key, from the answers of a majority: each replica's record and
-/// watermark. A record is obsolete if a replica has settled its epoch and has none.
-pub fn newest<'a>(
-    answers: impl Iterator<Item = (Option<&'a Record>, Epoch)> + Clone,
-) -> Option<&'a Record> {
-    let absent = answers.clone().filter(|(record, _)| record.is_none());
-    let settled = absent.map(|(_, settled)| settled).max();
-    let records = answers.filter_map(|(record, _)| record);
-    let current = records.filter(|record| Some(record.epoch) > settled);
-    current.max_by_key(|record| record.version)
-}
-
 /// Whether a flush with this timestamp has deleted a record. Pages are left to garbage collection,
 /// as after any deletion.
 pub fn is_flushed(record: &Record, flushed: Hlc) -> bool {

@@ -260,17 +260,3 @@ fn a_truncated_batch_or_acceptor_is_refused() {
         assert!(decode(bytes.len() - 1).is_err());
     }
 }
-
-#[test]
-fn a_record_is_obsolete_where_its_epoch_is_settled_without_it() {
-    let (old, new) = (
-        record("k", version(1, 1), ""),
-        record("k", version(2, 1), ""),
-    );
-    let of = |answers: [(Option<&Record>, u64); 2]| {
-        newest(answers.iter().map(|(it, settled)| (*it, Epoch(*settled)))).cloned()
-    };
-    assert_eq!(of([(Some(&old), 0), (Some(&new), 0)]), Some(new));
-    assert_eq!(of([(Some(&old), 0), (None, 0)]), Some(old.clone()));
-    assert_eq!(of([(Some(&old), 0), (None, 1)]), None);
-}

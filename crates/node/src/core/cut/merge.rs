@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use mds_commands::TreeName;
 use mds_commands::database::{client_key, database_of, key_in};
+use mds_protocol::quorum::{AbsenceRule, Answer, Needs};
 use mds_types::{Collection, Epoch, Record, planted};
 
 use crate::api::RequestError;
 use crate::core::requests::check_key;
-use crate::core::scan::newest_of;
 use crate::cut::{Keyspaces, Token};
 use crate::store_io::Flushes;
 
@@ -73,9 +73,23 @@ fn merge(pages: Vec<MemberPage>) -> (Vec<Record>, Option<Bytes>) {
         if held.len() == settled.len() && held.iter().all(|(_, it)| *it == held[0].1) {
             merged.extend(held.drain(..).next().map(|(_, record)| record));
         } else {
-            merged.extend(newest_of(std::mem::take(&mut held), &settled));
+            merged.extend(newest_of(&held, &settled).cloned());
+            held.clear();
         }
     }
+}
+
+/// The newest record of one key that is not obsolete. All members have answered, so a majority of
+/// them decides.
+fn newest_of<'a>(held: &'a [(usize, Record)], settled: &[Epoch]) -> Option<&'a Record> {
+    let answers = settled.iter().enumerate().map(|(replica, settled)| Answer {
+        replica,
+        record: held.iter().find(|it| it.0 == replica).map(|it| &it.1),
+        settled: *settled,
+    });
+    let members = settled.len() as u8;
+    let (needs, now_ms) = (Needs::single(members, members), 0);
+    AbsenceRule { needs, now_ms }.newest(answers).ok()?
 }
 
 /// A page of a cut in the making.

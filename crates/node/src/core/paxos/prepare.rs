@@ -117,6 +117,7 @@ impl Proposer {
         (round.acceptors, round.ring) = (cx.acceptors(&round.keys[0]), cx.rings.version());
         let needs = cx.rings.vote_needs(&round.acceptors);
         let quorum = PrepareQuorum::new(needs, round.acceptors.nodes().len() as u8);
+        let quorum = quorum.at_time(cx.now.wall_ms());
         let mut preparing = Box::new(Preparing {
             ballot,
             epoch,
@@ -225,6 +226,16 @@ impl Proposer {
             // Promises under an older ring say nothing about the replicas that are written now.
             Quorum::Met if round.ring != cx.rings.version() => return self.back_off(cx, round),
             Quorum::Met => {}
+        }
+        if let Some(short) = preparing.quorums.iter().find_map(PrepareQuorum::dispute) {
+            if is_waiting {
+                return;
+            }
+            if preparing.is_preempted || !round.attempts.is_empty() {
+                return self.on_preempted(cx, round);
+            }
+            round.abort_if_single_key(cx);
+            return self.finish(cx, round, Err(unavailable(short)));
         }
         // If the records differ, the acceptor that has not answered may settle the question.
         let is_agreed = preparing.quorums.iter().all(PrepareQuorum::is_on_majority)

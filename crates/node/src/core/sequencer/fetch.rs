@@ -7,8 +7,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use mds_protocol::quorum::{Needs, ReplicaSet};
-use mds_protocol::sequence::newest;
+use mds_protocol::quorum::{self, AbsenceRule, Needs, ReplicaSet, Shortfall};
 use mds_types::{Epoch, Record};
 
 use super::post::Scope;
@@ -37,6 +36,7 @@ pub(super) enum Purpose {
 /// The answers to a fetch so far.
 pub(super) struct Fetch {
     purpose: Purpose,
+    rule: AbsenceRule,
     answers: Vec<Answer>,
 }
 
@@ -82,15 +82,29 @@ impl Fetch {
         counts.min().unwrap_or(0)
     }
 
-    /// The replicas that have read the key with this index.
-    fn readers(&self, index: usize) -> ReplicaSet {
-        let answers = self.answers.iter().filter(|it| it.records[index].is_some());
-        answers.map(|it| it.replica).collect()
+    /// The answers of the replicas that have read the key with this index.
+    fn answers_for(&self, index: usize) -> impl Iterator<Item = quorum::Answer<'_>> + Clone {
+        self.answers.iter().filter_map(move |it| {
+            Some(quorum::Answer {
+                replica: it.replica,
+                record: it.records[index].as_ref()?.as_ref(),
+                settled: it.settled,
+            })
+        })
+    }
+
+    /// The current record of that key, unless too few replicas have read it to tell.
+    fn record(&self, index: usize) -> Result<Option<&Record>, Shortfall> {
+        let readers: ReplicaSet = self.answers_for(index).map(|it| it.replica).collect();
+        match self.rule.needs.unmet_by(readers) {
+            Some(short) => Err(short),
+            None => self.rule.newest(self.answers_for(index)),
+        }
     }
 
     /// Whether each key has its majority, or no further replica can help.
     pub(super) fn is_done(&self, round: &Round, now_ns: u64) -> bool {
-        let has_majority = |index| round.needs.are_met_by(self.readers(index));
+        let has_majority = |index| self.record(index).is_ok();
         round.is_met() && (round.is_exhausted(now_ns) || (0..self.covered()).all(has_majority))
     }
 
@@ -122,8 +136,13 @@ impl Term {
         }
         let quorum = (&self.acceptors, cx.rings.fetch_needs(&self.acceptors));
         let round = Round::start(cx, quorum, request, self.fastest);
-        let answers = Vec::new();
-        self.phase = Phase::Fetching(round, run, Fetch { purpose, answers });
+        let (needs, now_ms) = (round.needs, cx.now.wall_ms());
+        let fetch = Fetch {
+            purpose,
+            rule: AbsenceRule { needs, now_ms },
+            answers: Vec::new(),
+        };
+        self.phase = Phase::Fetching(round, run, fetch);
         cx.wake_term();
     }
 
@@ -134,17 +153,26 @@ impl Term {
         mut run: Box<Run>,
         fetch: Fetch,
     ) {
+        let first_short = || (0..fetch.covered()).find_map(|index| fetch.record(index).err());
+        if fetch.purpose == Purpose::Intents
+            && let Some(short) = first_short()
+        {
+            // The end of the term refuses the commands of the run.
+            self.phase = Phase::Fetching(round, run, fetch);
+            return self.fail(unavailable(short));
+        }
         let settled = cx.ledger_entry().map(|entry| entry.settled);
         let keys = round.request.keys.into_iter().take(fetch.covered());
         for (index, key) in keys.enumerate() {
-            if let Some(short) = round.needs.unmet_by(fetch.readers(index)) {
-                run.add_unreadable(key, unavailable(short));
-                continue;
-            }
-            let answers = (fetch.answers.iter())
-                .filter_map(|it| Some((it.records[index].as_ref()?.as_ref(), it.settled)));
-            let record = newest(answers.clone()).cloned();
-            let versions = answers.map(|(record, _)| record.map(|it| it.version));
+            let record = match fetch.record(index) {
+                Ok(record) => record.cloned(),
+                Err(short) => {
+                    run.add_unreadable(key, unavailable(short));
+                    continue;
+                }
+            };
+            let answers = fetch.answers_for(index);
+            let versions = answers.map(|it| it.record.map(|record| record.version));
             let is_rewritten = fetch.purpose == Purpose::Intents
                 || needs_rewrite((&self.head, settled), &key, versions);
             run.add_fetched(key, record, is_rewritten);

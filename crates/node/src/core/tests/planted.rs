@@ -156,7 +156,7 @@ fn the_last_element_of_a_list_is_taken_once() {
 }
 
 #[test]
-fn a_replica_that_has_settled_a_deletion_is_believed() {
+fn replicas_that_have_settled_a_deletion_are_believed() {
     assert_noticed(Mutation::DismissesNothing, || {
         let left = Record {
             key: Bytes::from_static(b"k"),
@@ -167,8 +167,9 @@ fn a_replica_that_has_settled_a_deletion_is_believed() {
         };
         let mut quorum = ReadQuorum::new(2, 3);
         quorum.answer_settled(0, Some(left), Epoch(0));
-        // It has collected the tombstone.
+        // They have collected the tombstone.
         quorum.answer_settled(1, None, Epoch(2));
+        quorum.answer_settled(2, None, Epoch(2));
         usize::from(quorum.newest().is_some())
     });
 }
