@@ -409,7 +409,7 @@ impl Core {
         let now = self.time.judge(now);
         if let Some(reason) = &done.failed {
             tracing::error!(%reason, "the store has stopped");
-            self.stop(format!("the store has stopped: {reason}"));
+            self.on_store_stopped(now, format!("the store has stopped: {reason}"));
         }
         if let Some(mark) = done.mark {
             self.clock.mark_persisted(mark);

@@ -13,6 +13,8 @@
 //!    the grant. A ring change may have given up the replicas that the refill needed.
 //! 3. A node whose store does not open exits unless it gets a grant, so that the cluster can
 //!    replace it like any dead node.
+//! 4. A node whose store has stopped exits, because only a restart can tell what is on its disk. If
+//!    the store has met damage, the node first waits for a grant in the same way.
 
 use mds_cluster::state::{Damage, Obstacle, StoreReport};
 use mds_cluster::{ClusterView, Standing};
@@ -21,7 +23,7 @@ use mds_storage::store::salvage::Order;
 use mds_types::{Epoch, FeatureLevel, RingStage, RingUse};
 
 use super::{CLOSED_BEHIND, Core};
-use crate::api::MachineTime;
+use crate::api::{MachineTime, Now};
 
 /// A node whose store does not open waits so long for a grant.
 const GRANT_WAIT_NS: u64 = 60_000_000_000;
@@ -45,6 +47,8 @@ pub(super) struct SelfRepair {
     damage: Option<Damage>,
     /// Why the store does not open, and since when.
     refusal: Option<(String, u64)>,
+    /// Why the store has stopped after it had opened, and since when.
+    failure: Option<(String, u64)>,
 }
 
 /// The salvage that a view allows its node.
@@ -70,6 +74,20 @@ impl Core {
         self.stop(format!("the store is damaged and awaits a repair: {why}"));
         self.repair.refusal = Some((why, now.mono_ns));
         self.repair.damage.get_or_insert_default().is_total = true;
+    }
+
+    /// The store has stopped for good.
+    pub(super) fn on_store_stopped(&mut self, now: Now, why: String) {
+        self.stop(why.clone());
+        self.repair.failure.get_or_insert((why, now.mono_ns));
+    }
+
+    /// Why the process has to exit now, if its store has stopped.
+    pub fn reason_to_exit(&self, now: MachineTime) -> Option<&str> {
+        let (why, since_ns) = self.repair.failure.as_ref()?;
+        let is_late = now.mono_ns >= since_ns + GRANT_WAIT_NS;
+        let may_be_repaired = self.repair.damage.is_some() && self.why_no_grant(is_late).is_none();
+        (!may_be_repaired).then_some(why)
     }
 
     /// The engine has met damage, in these partitions as far as that is known.

@@ -152,6 +152,7 @@ pub(super) struct Health {
     /// Why not everything can be done, though reads go on.
     pub(super) hindrance: Option<String>,
     pub(super) repair_step: Option<crate::core::RepairStep>,
+    pub(super) reason_to_exit: Option<String>,
 }
 
 /// The data thread's state, shared by its tasks.
@@ -340,6 +341,7 @@ impl DataLoop {
         health.hints = core.hints_pending();
         health.away = core.away(now);
         health.repair_step = core.repair_step(now);
+        health.reason_to_exit = core.reason_to_exit(now).map(str::to_owned);
         health.ring = Some(core.ring().clone());
         if health.stopped.is_none() {
             health.stopped = core.stopped().map(str::to_owned);

@@ -174,7 +174,8 @@ impl NodeHandle {
 
     /// Why this node has to stop, if it has.
     pub fn fatal(&self) -> Option<String> {
-        self.fatal.borrow().clone()
+        let fatal = self.fatal.borrow().clone();
+        fatal.or_else(|| self.health.lock().reason_to_exit.clone())
     }
 
     /// What the process has to do for the repair of a damaged store.

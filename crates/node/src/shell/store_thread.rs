@@ -240,8 +240,10 @@ fn flush_loop(
             Err(error) => {
                 let failed = Some(format!("memtable flush failed: {error}"));
                 tracing::error!(%error, "memtable flush failed: this node stops serving requests");
+                let damaged = reader.damaged_partitions();
                 return done.push(StoreDone {
                     failed,
+                    damaged: damaged.map(|all| all.iter().map(|it| it.0).collect()),
                     ..StoreDone::default()
                 });
             }

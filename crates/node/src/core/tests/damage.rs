@@ -1,6 +1,9 @@
-//! A replica that cannot read one of its records.
+//! A replica that cannot read one of its records, has lost one, or whose store stops.
 
 use mds_commands::Reply;
+use mds_storage::Engine as _;
+use mds_storage::keys::{Keyspace, engine_key};
+use mds_storage::store::Settlement;
 
 use super::sequencer::{ask, command, key, replicas, sequenced, text_of, wait};
 use super::votes::{update, voting};
@@ -13,6 +16,40 @@ impl Trio {
         node.io.store().freeze().unwrap();
         while node.io.store().flusher().work().unwrap() {}
         node.engine.damage(key.as_bytes());
+    }
+
+    /// Has a node settle epoch 1 without its record of this key. The cluster goes on in epoch 3.
+    fn settle_without(&mut self, number: u64, key: &[u8]) {
+        self.damage(number, "no key");
+        let node = self.node(number);
+        let (store, epoch) = (node.io.store(), Epoch(1));
+        let partition = store.reader().partition_of(key);
+        store.close_epochs(epoch).unwrap();
+        let settlement = Settlement {
+            partition,
+            epoch,
+            chain: 1,
+        };
+        store.settle(&[settlement]).unwrap();
+        let removal = (engine_key(partition, Keyspace::Eventual, key), None);
+        node.engine.ingest(&mut [removal].into_iter()).unwrap();
+        for number in 1..=3 {
+            let core = &mut self.node(number).core;
+            let mut view = ClusterView::clone(&core.view);
+            view.epoch = Epoch(3);
+            core.on_view(Arc::new(view));
+        }
+    }
+
+    fn is_listed(&mut self, through: u64, key: &str) -> Result<bool, RequestError> {
+        let scan = Op::Scan {
+            partition: self.node(through).core.partition_of(key.as_bytes()),
+            after: None,
+            limit: 10,
+        };
+        let tag = self.submit(through, scan, RequestOptions::default());
+        let page = wait(self, tag)?;
+        Ok(matches!(page, Outcome::Page { records, .. } if !records.is_empty()))
     }
 }
 
@@ -136,4 +173,86 @@ fn a_plain_write_in_a_database_replaces_a_record_that_no_majority_can_read() {
     // The count needs the damaged block, which this flush replaces.
     trio.damage(first, "no key");
     assert_eq!(ask(&mut trio, first, Op::Size { database: 0 }), "7");
+}
+
+/// The key `k` was 41, and these replicas have settled its epoch without it.
+fn settled_without(lacking: &[u64]) -> Trio {
+    let mut trio = voting();
+    trio.put(1, "k", "41").unwrap();
+    for number in lacking {
+        trio.settle_without(*number, b"k");
+    }
+    trio
+}
+
+#[test]
+fn a_replica_that_has_lost_a_settled_record_is_outvoted() {
+    for (lost, through) in (1..=3).flat_map(|lost| (1..=3).map(move |it| (lost, it))) {
+        let mut trio = settled_without(&[lost]);
+        assert_eq!(trio.get(through, "k"), Ok(Some("41".into())));
+        assert_eq!(trio.is_listed(through, "k"), Ok(true));
+        assert_eq!(ask(&mut trio, through, update("INCR k")), "42");
+    }
+}
+
+#[test]
+fn a_key_that_a_majority_has_collected_does_not_come_back() {
+    for through in 1..=3 {
+        let mut trio = settled_without(&[2, 3]);
+        assert_eq!(trio.get(through, "k"), Ok(None));
+        assert_eq!(trio.is_listed(through, "k"), Ok(false));
+        assert_eq!(ask(&mut trio, through, update("INCR k")), "1");
+    }
+}
+
+#[test]
+fn one_replica_against_one_is_an_error_until_the_third_answers() {
+    let mut trio = settled_without(&[3]);
+    trio.kill(2);
+    let is_short = |error| matches!(error, RequestError::Unavailable { got: 1, .. });
+    for through in [1, 3] {
+        assert!(trio.get(through, "k").is_err_and(is_short));
+        assert!(trio.is_listed(through, "k").is_err_and(is_short));
+        let tag = trio.submit(through, update("INCR k"), RequestOptions::default());
+        assert!(wait(&mut trio, tag).is_err_and(is_short));
+    }
+    trio.revive(2);
+    assert_eq!(ask(&mut trio, 3, update("INCR k")), "42");
+}
+
+#[test]
+fn a_fetch_believes_the_majority_about_a_settled_record() {
+    for (lacking, expected) in [(&[0][..], "42"), (&[1], "42"), (&[1, 2], "1")] {
+        let (mut trio, nodes) = sequenced();
+        ask(&mut trio, nodes[0], command("SET k 41"));
+        // It misses a batch, so it fetches every key once it is the sequencer.
+        trio.kill(nodes[1]);
+        ask(&mut trio, nodes[0], command("INCR missed"));
+        trio.pass_ms(100);
+        for index in lacking {
+            trio.settle_without(nodes[*index], &key("k"));
+        }
+        ask(&mut trio, nodes[0], command("INCR missed"));
+        ask(&mut trio, nodes[0], command("INCR missed"));
+        trio.revive(nodes[1]);
+        trio.kill(nodes[0]);
+        ask(&mut trio, nodes[1], command("INCR other"));
+        trio.revive(nodes[0]);
+        let fetches = |trio: &mut Trio| trio.node(nodes[1]).core.stats().sequencer_fetches;
+        let before = fetches(&mut trio);
+        assert_eq!(ask(&mut trio, nodes[1], command("INCR k")), expected);
+        assert!(fetches(&mut trio) > before, "{lacking:?}");
+    }
+}
+
+#[test]
+fn a_node_whose_store_has_stopped_has_to_exit() {
+    let mut trio = voting();
+    trio.put(1, "k", "1").unwrap();
+    let now = trio.now;
+    assert_eq!(trio.node(3).core.reason_to_exit(now), None);
+    trio.node(3).disk.fail_sync_in(0);
+    trio.put(1, "k", "2").unwrap();
+    let reason = trio.node(3).core.reason_to_exit(now).unwrap();
+    assert!(reason.contains("cannot sync the WAL"), "{reason}");
 }
