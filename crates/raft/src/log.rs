@@ -15,7 +15,7 @@
 //! 3. After a failed write or sync the log takes nothing more: what lies on the disk is unknown.
 //! 4. A torn end is cut off at start, for nothing in it was promised; damage before it is refused,
 //!    by name. Which is which [`mds_storage::frame`] knows, because frames say whether a sync lies
-//!    before them.
+//!    before them. A log that ends before its synced length is refused too.
 //! 5. What a start has read is durable before it is relied upon: the file is written afresh.
 
 use std::collections::BTreeMap;
@@ -26,6 +26,7 @@ use std::sync::{Arc, Mutex};
 
 use mds_storage::datadir::{KEEP, RAFT_DIR};
 use mds_storage::frame::{End, FILE_HEADER_BYTES, FileHeader, FileKind, FrameEncoder, scan};
+use mds_storage::synced_length::{LogPosition, SyncedLength};
 use mds_storage::{Disk, DiskFile};
 use mds_types::NodeId;
 use mds_types::format::NEWER;
@@ -41,6 +42,9 @@ use crate::state::Command;
 
 const NAME_PREFIX: &str = "log-";
 const TEMPORARY_SUFFIX: &str = ".tmp";
+
+/// The log's [synced length](mds_storage::synced_length).
+const SYNCED_LENGTH: &str = "raft/synced";
 
 /// With the next vote the file is rewritten when it has grown beyond this, in bytes: votes without
 /// commits, as in a long partition, would otherwise grow it for ever.
@@ -75,6 +79,7 @@ struct Log {
     file: Box<dyn DiskFile>,
     /// All that was written is on disk.
     is_synced: bool,
+    synced_length: SyncedLength,
     entries: BTreeMap<u64, Entry>,
     vote: Option<Vote>,
     committed: Option<LogId>,
@@ -227,6 +232,7 @@ impl Log {
             salt: header.salt,
             file,
             is_synced: true,
+            synced_length: SyncedLength::new(SYNCED_LENGTH),
             entries: BTreeMap::new(),
             vote: None,
             committed: None,
@@ -250,6 +256,10 @@ impl Log {
             }
             End::Corrupt { at } => return Err(invalid(damage(&name, at, "checksum mismatch"))),
         }
+        let intact = end.intact_bytes(&bytes);
+        let length = intact as u64;
+        SyncedLength::check(&*disk, SYNCED_LENGTH, LogPosition { number, length })
+            .map_err(|what| invalid(damage(&name, intact, &what)))?;
         let mut log = Log {
             disk,
             salt_seed,
@@ -257,6 +267,7 @@ impl Log {
             salt: header.salt,
             file,
             is_synced: true,
+            synced_length: SyncedLength::new(SYNCED_LENGTH),
             entries: BTreeMap::new(),
             vote: None,
             committed: None,
@@ -350,7 +361,17 @@ impl Log {
         }
         let result = self.file.sync();
         self.is_synced = result.is_ok();
-        self.remember_failure(result)
+        self.remember_failure(result)?;
+        self.note_synced_length();
+        Ok(())
+    }
+
+    fn note_synced_length(&mut self) {
+        if let Ok(length) = self.file.len() {
+            let number = self.number;
+            let end = LogPosition { number, length };
+            self.synced_length.note(&*self.disk, end);
+        }
     }
 
     fn remember_failure<T>(&mut self, result: io::Result<T>) -> io::Result<T> {
@@ -382,6 +403,7 @@ impl Log {
         let old = std::mem::replace(&mut self.number, number);
         self.salt = header.salt;
         self.is_synced = true;
+        self.note_synced_length();
         let removed = self.disk.remove(&name_of(old));
         self.remember_failure(removed)
     }

@@ -345,6 +345,23 @@ impl DataDir {
         Ok(boot)
     }
 
+    /// The clock's durable mark, at which a restarted clock begins. A new directory gets one before
+    /// its store is opened, so that a later start can tell if it is lost.
+    ///
+    /// # Errors
+    /// If the mark is lost or damaged, or the disk fails.
+    pub fn hlc_mark(&self) -> Result<Hlc, DataDirError> {
+        if let Some(mark) = read_hlc_mark(&*self.disk)? {
+            return Ok(mark);
+        }
+        // Releases without a manifest wrote the first mark only when they needed it.
+        if self.disk.open(crate::log::MANIFEST).is_ok() {
+            return Err(DataDirError::Damaged(format!("{HLC} is missing")));
+        }
+        write_hlc_mark(&*self.disk, Hlc::default())?;
+        Ok(Hlc::default())
+    }
+
     /// Counts on from `boot`, durably, if the directory has not counted so far: the next start has
     /// a greater number.
     ///

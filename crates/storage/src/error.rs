@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use mds_types::DecodeError;
 
+use crate::disk::is_media_error;
 use crate::engine::EngineError;
 use crate::frame::HeaderError;
 use crate::shortage::Shortage;
@@ -83,6 +84,14 @@ impl StoreError {
         }
     }
 
+    /// The error for a failed read from `offset` of a file. An unreadable sector is damage.
+    pub(crate) fn read(file: &str, offset: usize, source: io::Error) -> StoreError {
+        match is_media_error(&source) {
+            true => StoreError::corrupt(file, offset, format!("it cannot be read ({source})")),
+            false => StoreError::io(format!("read {file}"), source),
+        }
+    }
+
     pub(crate) fn short(of: Shortage) -> StoreError {
         match of {
             Shortage::Room => StoreError::Full,
@@ -100,12 +109,14 @@ impl StoreError {
         }
     }
 
-    /// Whether stored bytes fail their checksum or make no sense. Reading them again will not help.
+    /// Whether stored bytes are missing, unreadable, fail their checksum or make no sense. Reading
+    /// them again will not help.
     pub fn is_damage(&self) -> bool {
-        matches!(
-            self,
-            StoreError::Corrupt { .. } | StoreError::Engine(EngineError::Corrupt(_))
-        )
+        match self {
+            StoreError::Corrupt { .. } => true,
+            StoreError::Engine(error) => error.is_damage(),
+            _ => false,
+        }
     }
 
     /// Whether a read has failed for a reason that may concern only what was read: damage, or an

@@ -20,13 +20,14 @@
 //! they read as zeroes afterwards (Pillai et al., *All File Systems Are Not Created Equal*, OSDI
 //! 2014). What was synced stays. So there are two cases:
 //!
-//! - **torn**, legal where something was being written: nothing valid lies behind the bad frame; or
-//!   only tied frames do, and there are zeroes where a sector should be. Nothing from there on was
-//!   ever promised;
+//! - **torn**, legal where something was being written: the file ends within the bad frame, or has
+//!   zeroes where a sector of it should be, and only tied frames lie behind it. Nothing from there
+//!   on was ever promised;
 //! - **corrupt**, never to be skipped: a frame that is not tied lies behind it, whose writer knew
 //!   the bad one to be on disk. Or no sector is missing: something has changed what was written.
 //!
-//! What it does not do: tell rot in the very last frame from a torn tail. No log can.
+//! Damage that truncates a file or zeroes its end looks torn. Only a
+//! [synced length](crate::synced_length) reveals that.
 
 use std::ops::Range;
 
@@ -302,8 +303,8 @@ impl Frame<'_> {
 pub enum End {
     /// With its last frame.
     Clean,
-    /// With something that is not a frame, at `at`: what lies there and behind was never synced, or
-    /// is the last frame.
+    /// With something that is not a frame, at `at`: what lies there and behind was never synced, as
+    /// far as the file can tell.
     Torn {
         /// Offset of the first byte that belongs to no frame: where to cut.
         at: usize,
@@ -313,6 +314,16 @@ pub enum End {
         /// Offset of the bad frame.
         at: usize,
     },
+}
+
+impl End {
+    /// The length of the scanned file up to its first bad frame.
+    pub fn intact_bytes(self, scanned: &[u8]) -> usize {
+        match self {
+            End::Clean => scanned.len(),
+            End::Torn { at } | End::Corrupt { at } => at,
+        }
+    }
 }
 
 /// The frames of `bytes` from offset `from` on (behind the file header, usually), up to the first
@@ -346,10 +357,25 @@ fn meaning_of_bad(bytes: &[u8], at: usize, salt: u64) -> End {
             None => later += 1,
         }
     }
-    match next_valid {
-        Some(next) if !is_sector_missing(&bytes[..next], at) => End::Corrupt { at },
-        _ => End::Torn { at },
+    let is_torn = match next_valid {
+        Some(next) => is_sector_missing(&bytes[..next], at),
+        None => is_incomplete(bytes, at, salt),
+    };
+    match is_torn {
+        true => End::Torn { at },
+        false => End::Corrupt { at },
     }
+}
+
+/// Whether a part of the bad frame at `at` may never have been written.
+fn is_incomplete(bytes: &[u8], at: usize, salt: u64) -> bool {
+    let end = at + FRAME_HEADER_BYTES + declared_length(&bytes[at..], salt).unwrap_or(0);
+    if end > bytes.len() {
+        return true;
+    }
+    let sectors = &bytes[..end.next_multiple_of(SECTOR_BYTES).min(bytes.len())];
+    // A short write into reserved space can end at any byte.
+    is_sector_missing(sectors, at) || sectors[end - 1..].iter().all(|byte| *byte == 0)
 }
 
 /// Whether some sector holds nothing but zeroes, from offset `from` on.
@@ -366,22 +392,23 @@ fn is_sector_missing(bytes: &[u8], from: usize) -> bool {
     false
 }
 
+/// The payload length in the frame header that `frame` begins with, if that header is valid.
+fn declared_length(frame: &[u8], salt: u64) -> Option<usize> {
+    let header = frame.get(..FRAME_HEADER_BYTES)?;
+    let (length, kind) = (u32_at(header, 0), header[KIND_AT]);
+    let guard_found = u16::from_le_bytes([header[8], header[9]]);
+    let is_valid = kind != 0 && guard_found == guard(salt, length, kind);
+    (is_valid && length as usize <= FRAME_PAYLOAD_BYTES_MAX).then_some(length as usize)
+}
+
 /// The frame that begins at `offset`, if a valid one does.
 pub fn frame_at(bytes: &[u8], offset: usize, salt: u64) -> Option<Frame<'_>> {
     let frame = bytes.get(offset..)?;
-    if frame.len() < FRAME_HEADER_BYTES {
+    let length = declared_length(frame, salt)?;
+    if length > frame.len() - FRAME_HEADER_BYTES {
         return None;
     }
     let kind = frame[KIND_AT];
-    let length = u32_at(frame, 0);
-    let guard_found = u16::from_le_bytes([frame[8], frame[9]]);
-    if kind == 0 || guard_found != guard(salt, length, kind) {
-        return None;
-    }
-    let length = length as usize;
-    if length > FRAME_PAYLOAD_BYTES_MAX || length > frame.len() - FRAME_HEADER_BYTES {
-        return None;
-    }
     let hashed = &frame[KIND_AT..FRAME_HEADER_BYTES + length];
     if u32_at(frame, 4) != xxh3_64_with_seed(hashed, salt) as u32 {
         return None;
@@ -474,7 +501,7 @@ mod tests {
             }
         }
 
-        /// One flipped bit anywhere is noticed, and named: torn in the last frame, else corrupt.
+        /// One flipped bit anywhere is noticed, and before the last frame it is always corruption.
         #[test]
         fn a_flipped_bit_is_never_missed(frames in any_frames(), bit in 0u8..8) {
             let bytes = encode(&frames, SALT);
@@ -483,17 +510,16 @@ mod tests {
                 let mut damaged = bytes.clone();
                 damaged[at] ^= 1 << bit;
                 let whole = boundaries.iter().filter(|&&start| start <= at).count() - 1;
-                let start = boundaries[whole];
-                let end = if whole + 1 == frames.len() {
-                    End::Torn { at: start }
-                } else {
-                    End::Corrupt { at: start }
-                };
-                prop_assert_eq!(decoded(&damaged, SALT), (frames[..whole].to_vec(), end));
+                let (found, end) = decoded(&damaged, SALT);
+                prop_assert_eq!(&found[..], &frames[..whole]);
+                prop_assert_eq!(end.intact_bytes(&damaged), boundaries[whole]);
+                if whole + 1 < frames.len() {
+                    prop_assert_eq!(end, End::Corrupt { at: boundaries[whole] });
+                }
             }
         }
 
-        /// Garbage behind the frames, or nothing but garbage, is a torn tail, not a panic.
+        /// Garbage behind the frames, or nothing but garbage, is no frame, and no panic.
         #[test]
         fn garbage_is_no_frame(
             frames in any_frames(),
@@ -502,17 +528,18 @@ mod tests {
             let mut bytes = encode(&frames, SALT);
             let at = bytes.len();
             bytes.extend_from_slice(&garbage);
-            prop_assert_eq!(decoded(&bytes, SALT), (frames, End::Torn { at }));
+            let (found, end) = decoded(&bytes, SALT);
+            prop_assert_eq!((found, end.intact_bytes(&bytes)), (frames, at));
         }
 
-        /// Frames of another file never pass, so stale bytes behind the end are a torn tail.
         #[test]
         fn frames_of_another_file_do_not_pass(ours in any_frames(), theirs in any_frames()) {
             prop_assume!(!theirs.is_empty());
             let mut bytes = encode(&ours, SALT);
             let at = bytes.len();
             bytes.extend_from_slice(&encode(&theirs, SALT + 1));
-            prop_assert_eq!(decoded(&bytes, SALT), (ours, End::Torn { at }));
+            let (found, end) = decoded(&bytes, SALT);
+            prop_assert_eq!((found, end.intact_bytes(&bytes)), (ours, at));
         }
 
         #[test]
@@ -588,17 +615,28 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_in_the_last_append_is_damage_too_unless_it_is_in_the_last_frame() {
-        let (bytes, last) = synced_appends();
-        let frame = FRAME_HEADER_BYTES + 700;
-        for at in last..bytes.len() {
+    fn a_flipped_bit_in_the_last_append_is_damage_too() {
+        let (mut bytes, last) = synced_appends();
+        let (frame, end) = (FRAME_HEADER_BYTES + 700, bytes.len());
+        bytes.resize(end + 2 * SECTOR_BYTES, 0);
+        for at in last..end {
             let mut damaged = bytes.clone();
-            damaged[at] ^= 1;
-            let end = scan(&damaged, 0, SALT).1;
+            damaged[at] ^= 4;
             let start = last + (at - last) / frame * frame;
-            match at < last + 2 * frame {
-                true => assert_eq!(end, End::Corrupt { at: start }),
-                false => assert_eq!(end, End::Torn { at: start }),
+            assert_eq!(scan(&damaged, 0, SALT).1, End::Corrupt { at: start });
+        }
+    }
+
+    #[test]
+    fn garbage_in_the_last_sectors_is_damage_and_a_short_write_is_torn() {
+        let (bytes, last) = synced_appends();
+        for from in last..bytes.len() {
+            for (filling, is_damage) in [(0xa5, true), (0, false)] {
+                let mut changed = bytes[..from].to_vec();
+                changed.resize(bytes.len().next_multiple_of(SECTOR_BYTES), filling);
+                changed.resize(changed.len() + SECTOR_BYTES, 0);
+                let end = scan(&changed, 0, SALT).1;
+                assert_eq!(matches!(end, End::Corrupt { .. }), is_damage, "{from}");
             }
         }
     }

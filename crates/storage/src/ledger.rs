@@ -199,6 +199,11 @@ impl Ledger {
         }
     }
 
+    /// Whether nothing has been promised yet.
+    pub(crate) fn is_new(&self) -> bool {
+        *self == Ledger::new(self.partitions.len() as u16)
+    }
+
     /// What is promised about a partition. One that does not exist is absent.
     pub fn partition(&self, partition: PartitionId) -> &PartitionLedger {
         static NONE: PartitionLedger = PartitionLedger {

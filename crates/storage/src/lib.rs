@@ -15,6 +15,7 @@ pub mod pace;
 pub mod runs;
 pub mod space;
 pub mod store;
+pub mod synced_length;
 
 mod cache;
 mod closed_leaves;

@@ -20,6 +20,7 @@ use crate::disk::{self, Disk, DiskFile};
 use crate::error::StoreError;
 use crate::frame::{End, FILE_HEADER_BYTES, FileHeader, FileKind, Frame, FrameEncoder, scan};
 use crate::shortage::Shortage;
+use crate::synced_length::LogPosition;
 
 /// The directory of the segments.
 pub(crate) const LOG_DIR: &str = "log";
@@ -28,6 +29,11 @@ const SUFFIX: &str = ".log";
 
 /// Ends the names of files that are being written; those found at start-up are removed.
 pub(crate) const TEMPORARY_SUFFIX: &str = ".tmp";
+
+/// The store's manifest, and the WAL's [synced length](crate::synced_length). They have temporary
+/// names so that older releases, which would leave them outdated, delete them at startup.
+pub(crate) const MANIFEST: &str = "log/manifest.tmp";
+pub(crate) const SYNCED_LENGTH: &str = "log/synced.tmp";
 
 /// The kind of a frame that holds a record that won its merge; it is also the record's epoch row.
 pub(crate) const RECORD_FRAME: u8 = 1;
@@ -74,6 +80,7 @@ pub(crate) fn list_segments(disk: &dyn Disk) -> Result<Vec<u64>, StoreError> {
     for name in names {
         match name.strip_suffix(SUFFIX).and_then(|id| id.parse().ok()) {
             Some(id) => ids.push(id),
+            None if name.contains(TEMPORARY_SUFFIX) => {}
             None => tracing::warn!(name, "ignoring an unknown file in the WAL directory"),
         }
     }
@@ -85,9 +92,9 @@ pub(crate) fn list_segments(disk: &dyn Disk) -> Result<Vec<u64>, StoreError> {
 pub(crate) fn remove_temporaries(disk: &dyn Disk, dir: &str) -> Result<(), StoreError> {
     let doing = || format!("clean up {dir}");
     for name in disk.list(dir).map_err(|e| StoreError::io(doing(), e))? {
-        if name.ends_with(TEMPORARY_SUFFIX) {
-            disk.remove(&format!("{dir}/{name}"))
-                .map_err(|e| StoreError::io(doing(), e))?;
+        let path = format!("{dir}/{name}");
+        if name.ends_with(TEMPORARY_SUFFIX) && path != MANIFEST && path != SYNCED_LENGTH {
+            disk.remove(&path).map_err(|e| StoreError::io(doing(), e))?;
         }
     }
     Ok(())
@@ -122,6 +129,8 @@ pub(crate) struct FramedWriter {
     file: Box<dyn DiskFile>,
     len: u64,
     synced: bool,
+    /// The length at the last sync.
+    synced_len: u64,
     /// Bytes of the file with the zeroes behind its frames.
     reserved: u64,
     /// So many zeroes are written at a time; none if 0.
@@ -194,6 +203,7 @@ impl FramedWriter {
             file,
             len: bytes.len() as u64,
             synced: true,
+            synced_len: bytes.len() as u64,
             reserved: 0,
             reserve_bytes: 0,
             is_padded: false,
@@ -225,6 +235,14 @@ impl FramedWriter {
 
     pub(crate) fn is_synced(&self) -> bool {
         self.synced
+    }
+
+    /// The end of what is durable.
+    pub(crate) fn synced_end(&self) -> LogPosition {
+        LogPosition {
+            number: self.id,
+            length: self.synced_len,
+        }
     }
 
     /// Encodes frames for one [`FramedWriter::append`], with room for so many bytes.
@@ -313,7 +331,7 @@ impl FramedWriter {
     /// Makes everything appended durable. After a failure the segment must not be used any more.
     pub(crate) fn sync(&mut self) -> std::io::Result<()> {
         self.file.sync()?;
-        self.synced = true;
+        (self.synced, self.synced_len) = (true, self.len);
         Ok(())
     }
 }
@@ -330,7 +348,7 @@ impl SegmentBytes {
         let path = segment_path(id);
         let bytes = disk
             .read(&path)
-            .map_err(|error| StoreError::io(format!("read {path}"), error))?;
+            .map_err(|error| StoreError::read(&path, 0, error))?;
         let header = FileHeader::decode(&bytes, FileKind::DataLog)
             .map_err(|error| StoreError::header(&path, error))?;
         if header.id != id {

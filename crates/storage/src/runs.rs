@@ -135,12 +135,30 @@ impl Runs {
         Ok(runs)
     }
 
+    /// Marks those of these files, given by epoch and segment, that were not found as damaged.
+    pub(crate) fn expect(&self, files: &[(Epoch, u64)]) {
+        let mut list = self.list.lock();
+        for &(epoch, segment) in files {
+            list.entry((epoch, segment)).or_insert_with(|| {
+                let error = StoreError::corrupt(run_path(epoch, segment), 0, "the file is missing");
+                self.note_if_damaged(epoch, segment, &error);
+                RunInfo {
+                    epoch,
+                    segment,
+                    bytes: 0,
+                    commits: false,
+                    may_have_tombstones: true,
+                }
+            });
+        }
+    }
+
     fn open_file(&self, epoch: Epoch, segment: u64) -> Result<RunReader, StoreError> {
         let path = run_path(epoch, segment);
         let file = self
             .disk
             .open(&path)
-            .map_err(|error| StoreError::io(format!("open {path}"), error))?;
+            .map_err(|error| StoreError::read(&path, 0, error))?;
         RunReader::open(path, file)
     }
 

@@ -7,6 +7,8 @@
 use std::fmt;
 use std::io;
 
+use crate::disk::is_media_error;
+
 /// What there was too little of.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Shortage {
@@ -79,6 +81,8 @@ impl Shortage {
 pub(crate) fn retold(error: &io::Error, text: String) -> io::Error {
     match Shortage::of(error) {
         Some(shortage) => shortage.told(text),
+        // The error number is lost, so the kind has to tell.
+        None if is_media_error(error) => io::Error::new(io::ErrorKind::InvalidData, text),
         None => io::Error::new(error.kind(), text),
     }
 }

@@ -40,6 +40,7 @@ mod damage;
 mod flush;
 mod index_loss;
 mod judge;
+mod manifest;
 mod many;
 mod options;
 mod pin;
@@ -78,6 +79,7 @@ use crate::log::{
 };
 use crate::prefetch::GROUP_KEYS;
 use crate::row::{self, IndexRow, Rank};
+use crate::synced_length::SyncedLength;
 use crate::table::{Entry, Table};
 
 pub use self::acceptor::promises::PROMISES_MAX;
@@ -184,10 +186,17 @@ const EPOCH_CUT_PART: usize = 2;
 /// A segment in which something was written so many epochs ago is cut at the end of the next.
 const EPOCHS_IN_LOG_MAX: u64 = 64;
 
+/// The synced length of the WAL is recorded at most this often, so that a busy store does not pay
+/// one more write for each sync.
+const SYNCED_LENGTH_EVERY_NS: u64 = 10_000_000;
+
 /// The single writer of a store.
 pub struct Store {
     shared: Arc<Shared>,
     log: FramedWriter,
+    synced_length: SyncedLength,
+    /// When [`Store::tick`] may record the synced length again, nanoseconds.
+    synced_length_due_ns: u64,
     /// The epoch changed while no table could be frozen: cut as soon as one can.
     cut_pending: bool,
     promises: Promises,
@@ -594,6 +603,7 @@ impl Store {
         self.log = log
             .map_err(|error| self.shared.poison_unless_short(error))?
             .reserving(self.shared.options.reserve_bytes());
+        self.note_synced_length();
         self.cut_pending = false;
         self.released.clear();
         self.older_max = self.history.greatest();
@@ -654,6 +664,9 @@ impl Store {
             self.shared
                 .poison(format!("cannot append to the WAL: {error}"))
         })?;
+        if mono_ns >= self.synced_length_due_ns && self.note_synced_length() {
+            self.synced_length_due_ns = mono_ns.saturating_add(SYNCED_LENGTH_EVERY_NS);
+        }
         let FsyncPolicy::Interval { ms } = self.shared.options.fsync else {
             return Ok(());
         };
@@ -665,6 +678,12 @@ impl Store {
             self.synced_at_ns = Some(mono_ns);
         }
         Ok(())
+    }
+
+    /// False if the length has not changed.
+    fn note_synced_length(&mut self) -> bool {
+        let end = self.log.synced_end();
+        self.synced_length.note(&*self.shared.disk, end)
     }
 
     /// A handle for reading, for any thread.
@@ -692,6 +711,7 @@ impl Store {
     /// durable as the policy promised.
     pub fn close(mut self) -> Result<(), StoreError> {
         self.sync()?;
+        self.note_synced_length();
         let flusher = self.flusher();
         while flusher.flush_oldest()? {}
         self.freeze()?;

@@ -9,47 +9,18 @@
 
 mod faulty_disk;
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use faulty_disk::FaultyDisk;
+use faulty_disk::{FaultyDisk, home, on_a_faulty_disk};
 use mds_storage::engine::{EngineKind, EngineOptions, open_with};
 use mds_storage::{Engine, EngineError, RealDisk, Store, StoreError, StoreOptions};
 use mds_types::{Body, Epoch, Hlc, NodeId, Record, Version};
 
-/// Where the program within finds its directory.
-const ROOM_VARIABLE: &str = "MDS_TEST_FAULTY_ROOM";
-
 /// How often a run is handed over again before the test gives up.
 const ATTEMPTS_MAX: usize = 10;
-
-/// Runs the ignored test of this name on a faulty disk.
-fn on_a_faulty_disk(name: &str) {
-    let root = tempfile::tempdir().unwrap();
-    let Some(environment) = faulty_disk::environment(root.path()) else {
-        return;
-    };
-    let output = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", name, "--ignored", "--nocapture"])
-        .envs(environment)
-        .env(ROOM_VARIABLE, root.path().canonicalize().unwrap())
-        .output()
-        .unwrap();
-    let said = [output.stdout, output.stderr].concat();
-    let said = String::from_utf8_lossy(&said);
-    println!("{said}");
-    assert!(
-        output.status.success() && said.contains("1 passed"),
-        "{said}"
-    );
-}
-
-/// Within: the home, or nothing if the test was called by itself.
-fn home() -> Option<PathBuf> {
-    Some(PathBuf::from(std::env::var_os(ROOM_VARIABLE)?).join("home"))
-}
 
 /// The engines that write to disk and are built in.
 fn engines() -> Vec<EngineKind> {
@@ -296,4 +267,30 @@ fn within_a_store_flushes_on_when_there_is_room_and_loses_nothing() {
             "{key}, after a restart"
         );
     }
+}
+
+#[test]
+fn a_bad_sector_that_compaction_reads_first_is_reported_and_stops_nothing() {
+    on_a_faulty_disk("within_a_bad_sector_that_compaction_reads_first");
+}
+
+#[test]
+#[ignore = "run by the test of the same name, on a faulty disk"]
+fn within_a_bad_sector_that_compaction_reads_first() {
+    let Some(home) = home() else { return };
+    let disk = FaultyDisk::new(&home);
+    let path = home.join("data/engine");
+    let engine = open(EngineKind::Fjall, &path);
+    ingest(&*engine, 1).unwrap();
+    let mut tables = std::fs::read_dir(path.join("keyspaces/1/tables")).unwrap();
+    let table = std::fs::File::open(tables.next().unwrap().unwrap().path()).unwrap();
+    disk.set_bad_sector(Some((&table, 0)));
+    let deadline = Instant::now() + Duration::from_secs(60);
+    (2..12).for_each(|round| ingest(&*engine, round).unwrap());
+    while !engine.has_met_damage() {
+        assert!(Instant::now() < deadline, "compaction has met no damage");
+        std::thread::yield_now();
+    }
+    ingest(&*engine, 12).unwrap();
+    assert_eq!(engine.get(b"key-001").unwrap().unwrap(), vec![12; 50]);
 }

@@ -65,9 +65,7 @@ pub(super) fn open_directory(config: &NodeConfig) -> Result<Opened, NodeError> {
     };
     directory.check_place(&place).map_err(refuse)?;
     let boot = directory.next_boot().map_err(refuse)?;
-    let mark = datadir::read_hlc_mark(&*disk)
-        .map_err(refuse)?
-        .unwrap_or_default();
+    let mark = directory.hlc_mark().map_err(refuse)?;
     let partition_count = datadir::read_partition_count(&*disk).map_err(refuse)?;
     Ok(Opened {
         disk,
@@ -143,7 +141,7 @@ impl StoreOpener {
         };
         let store = match opened {
             Ok(store) => store,
-            Err((what, error)) if error.is_data_loss() => {
+            Err((what, error)) if error.is_damage() => {
                 let store = Err(format!("{}: {error}", at(what)));
                 // A data thread that has ended already needs no store.
                 let _ = self.attach.send(Opening { salvaged, store });

@@ -296,7 +296,7 @@ impl Machine {
                 env,
             ) {
                 Ok(lane) => store = Some(lane),
-                Err(error) if error.is_data_loss() && env.is_damaged(self.node) => {
+                Err(error) if error.is_damage() && env.is_damaged(self.node) => {
                     damage = Some(error.to_string());
                 }
                 Err(error) => return Err(error.to_string()),

@@ -131,6 +131,23 @@ pub fn write_whole(
     Ok(file)
 }
 
+/// Removes a file if it exists, and syncs its directory.
+pub(crate) fn remove_durably(disk: &dyn Disk, path: &str) -> io::Result<()> {
+    match disk.remove(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => disk.sync_dir(path.rsplit_once('/').map_or("", |(dir, _)| dir)),
+    }
+}
+
+/// Whether a read has failed because the stored bytes are lost. A drive reports a bad sector as
+/// `EIO`, and so do btrfs and ZFS for a bad checksum. ext4 and XFS have two more numbers for damaged
+/// metadata.
+pub(crate) fn is_media_error(error: &io::Error) -> bool {
+    use libc::{EBADMSG, EIO, EUCLEAN};
+    matches!(error.raw_os_error(), Some(EIO | EBADMSG | EUCLEAN))
+        || error.kind() == io::ErrorKind::InvalidData
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -18,3 +18,11 @@ pub(super) fn sync_parent(path: &Path) -> io::Result<()> {
         None => Ok(()),
     }
 }
+
+/// The paths in a directory. One that does not exist has none.
+pub(super) fn entries(directory: &Path) -> io::Result<Vec<std::path::PathBuf>> {
+    match std::fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        entries => entries?.map(|entry| Ok(entry?.path())).collect(),
+    }
+}

@@ -18,8 +18,8 @@
 //! is nothing for them to flush, and a thread of ours compacts after each run until the tree is
 //! settled, where one step of a worker's need not keep up with what was ingested.
 //! [`Engine::is_behind`] watches level 0. [`Engine::close`] drops the database on a thread and
-//! waits [`CLOSE_WAIT_MAX`] at most. A panic inside fjall (it trusts its files) comes out as an
-//! error.
+//! waits [`CLOSE_WAIT_MAX`] at most. A panic inside fjall comes out as an error. fjall trusts its
+//! files, so [`versions`] and [`archives`] check them first, and a panic in a read counts as damage.
 //!
 //! After a failed ingestion or compaction reads go on (each block carries a checksum), and every
 //! further ingestion fails: with the same [`EngineError::shortage`] as long as that was all, else
@@ -41,6 +41,7 @@ mod merge;
 mod purge;
 mod snapshot;
 mod stepwise;
+mod versions;
 mod write_behind;
 
 use std::any::Any;
@@ -68,6 +69,7 @@ use self::companion::Companion;
 use self::lookup::Lookups;
 use self::merge::Merger;
 use self::snapshot::FjallSnapshot;
+pub(super) use self::versions::is_created;
 use self::write_behind::WriteBehind;
 use super::directory::{sync_directory, sync_parent};
 use super::kind::EngineOptions;
@@ -103,6 +105,7 @@ const VERSION_MARKER: &str = "version";
 const VERSION_MAGIC: &[u8] = b"FJL";
 /// The number behind it that this fjall writes, the greatest that it reads.
 const VERSION_MAX: u8 = 3;
+const LOCK: &str = "lock";
 const KEYSPACES_DIRECTORY: &str = "keyspaces";
 const TABLES_DIRECTORY: &str = "tables";
 const BLOBS_DIRECTORY: &str = "blobs";
@@ -132,6 +135,8 @@ struct Health {
     is_compacting: AtomicBool,
     /// Compaction cannot go on for now, so there is no use in waiting for it.
     is_stalled: AtomicBool,
+    /// Compaction has met a damaged file.
+    has_met_damage: AtomicBool,
     /// Why no further run is taken.
     failure: Mutex<Option<Failure>>,
     /// Bytes that tombstones have superseded since the last purge.
@@ -197,10 +202,11 @@ impl FjallEngine {
     pub fn open(path: &Path, options: &EngineOptions) -> Result<FjallEngine, EngineError> {
         remove_unfinished_creation(path)?;
         check_version(path)?;
+        versions::check_all(path)?;
         archives::check_all(&path.join(KEYSPACES_DIRECTORY))?;
         let free_bytes = Arc::new(|path: &Path| Ok(Capacity::of(path)?.free_bytes));
         let companion = Companion::new(Arc::new(sync_directory), free_bytes, options.reserve);
-        let (db, records) = unwound(|| open_database(path, options, &companion))?;
+        let (db, records) = unwound_read(|| open_database(path, options, &companion))?;
         let health = Arc::new(Health::default());
         // The count is not durable. A purge leaves one run, so only further runs can hide values.
         let version = records.tree.current_version();
@@ -357,6 +363,10 @@ impl Engine for FjallEngine {
         self.health.is_compacting.load(Ordering::Relaxed)
     }
 
+    fn has_met_damage(&self) -> bool {
+        self.health.has_met_damage.load(Ordering::Relaxed)
+    }
+
     fn disk_bytes(&self) -> u64 {
         // Without fjall's journal: ingestion bypasses it, so it is an empty sparse file.
         self.call(|open| Ok(open.records.disk_space())).unwrap_or(0)
@@ -426,7 +436,7 @@ fn call<T>(
     // Recursive, for a run may be read from this very engine while it is ingested.
     let open = open.read_recursive();
     let open = open.as_ref().ok_or_else(EngineError::closed)?;
-    unwound(|| operation(open))
+    unwound_read(|| operation(open))
 }
 
 /// Shows the current version to lookups and to the companion.
@@ -441,6 +451,10 @@ fn open_database(
     companion: &Companion,
 ) -> Result<(Database, Keyspace), EngineError> {
     fs::create_dir_all(path)?;
+    if path.join(VERSION_MARKER).try_exists()? && !path.join(LOCK).try_exists()? {
+        // fjall creates it only with the database.
+        fs::File::create(path.join(LOCK))?;
+    }
     let filter: Arc<dyn Factory> = Arc::new(companion.clone());
     let db = Database::builder(path)
         .worker_threads_unchecked(WORKER_THREADS)
@@ -474,8 +488,12 @@ fn check_version(path: &Path) -> Result<(), EngineError> {
         Err(error) => return Err(error.into()),
     };
     match marker.strip_prefix(VERSION_MAGIC) {
+        Some([VERSION_MAX, ..]) => Ok(()),
         Some([version, ..]) if *version > VERSION_MAX => Err(EngineError::newer()),
-        _ => Ok(()),
+        _ => Err(EngineError::Corrupt(format!(
+            "{} is damaged",
+            path.join(VERSION_MARKER).display()
+        ))),
     }
 }
 
@@ -500,7 +518,7 @@ fn remove_unfinished_creation(path: &Path) -> Result<(), EngineError> {
         let is_leftover = if name == KEYSPACES_DIRECTORY {
             fs::read_dir(entry.path())?.next().is_none()
         } else {
-            name == VERSION_MARKER || name == "lock" || name == "0.jnl"
+            name == VERSION_MARKER || name == LOCK || name == "0.jnl"
         };
         if !is_leftover {
             return Err(EngineError::Corrupt(format!(
@@ -559,12 +577,24 @@ fn value_bytes(value: Slice) -> Bytes {
 
 /// Runs `operation`; a panic in it becomes an error.
 fn unwound<T>(operation: impl FnOnce() -> Result<T, EngineError>) -> Result<T, EngineError> {
+    unwound_as(EngineError::Stopped, operation)
+}
+
+/// Runs `operation`, in which only the content of a file can cause a panic.
+fn unwound_read<T>(operation: impl FnOnce() -> Result<T, EngineError>) -> Result<T, EngineError> {
+    unwound_as(EngineError::Corrupt, operation)
+}
+
+fn unwound_as<T>(
+    panicked: fn(String) -> EngineError,
+    operation: impl FnOnce() -> Result<T, EngineError>,
+) -> Result<T, EngineError> {
     // What a panic may have left half-done lies inside fjall, behind locks that it poisons.
     catch_unwind(AssertUnwindSafe(operation)).unwrap_or_else(|panic| {
         let text = format!("fjall panicked: {}", panic_text(&*panic));
         // See the companion: an error that had no other way out.
         let error = panic.downcast::<io::Error>();
-        Err(error.map_or(EngineError::Stopped(text), |error| EngineError::Io(*error)))
+        Err(error.map_or(panicked(text), |error| EngineError::Io(*error)))
     })
 }
 

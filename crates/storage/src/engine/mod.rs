@@ -46,6 +46,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_types::format::NEWER;
 
+use crate::disk::is_media_error;
 use crate::pace::Pace;
 use crate::shortage::Shortage;
 
@@ -98,6 +99,19 @@ impl EngineError {
         match self {
             EngineError::Io(error) => Shortage::of(error),
             _ => None,
+        }
+    }
+
+    /// For an error of a read or of opening: whether stored bytes are damaged, unreadable, or
+    /// missing with the end of their file or all of it.
+    pub fn is_damage(&self) -> bool {
+        use std::io::ErrorKind::{NotFound, UnexpectedEof};
+        match self {
+            EngineError::Corrupt(_) => true,
+            EngineError::Io(error) => {
+                is_media_error(error) || matches!(error.kind(), NotFound | UnexpectedEof)
+            }
+            EngineError::BadRun(_) | EngineError::Stopped(_) => false,
         }
     }
 
@@ -243,6 +257,11 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Whether the engine is compacting now, so that a run that can wait had better wait.
     fn is_compacting(&self) -> bool {
+        false
+    }
+
+    /// Whether compaction has met damage, which no caller has seen as an error.
+    fn has_met_damage(&self) -> bool {
         false
     }
 

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::{fs, io};
 
-use super::directory::sync_directory;
+use super::directory::{entries, sync_directory};
 use super::{Engine, EngineError, EngineKind, EngineOptions, open_with};
-use crate::datadir::ENGINE_DIR;
+use crate::datadir::{ENGINE_DIR, LOG_DIR};
 use crate::store::salvage::Engines;
 
 const COPY_DIR: &str = "engine.copy";
@@ -23,7 +23,21 @@ pub struct EnginesOnDisk {
 
 impl Engines for EnginesOnDisk {
     fn open(&self) -> Result<Arc<dyn Engine>, EngineError> {
-        open_with(self.kind, &self.root.join(ENGINE_DIR), &self.options)
+        let path = self.root.join(ENGINE_DIR);
+        let is_created = match self.kind {
+            EngineKind::Fjall => super::fjall::is_created(&path)?,
+            EngineKind::LevelDb => path.join("CURRENT").try_exists()?,
+            // It refuses every directory that it has used before.
+            EngineKind::Memory => true,
+        };
+        // The engine is created before the WAL. A new one would serve an empty store.
+        if !is_created && !entries(&self.root.join(LOG_DIR))?.is_empty() {
+            return Err(EngineError::Corrupt(format!(
+                "{} has lost its list of tables, or all its files",
+                path.display()
+            )));
+        }
+        open_with(self.kind, &path, &self.options)
     }
 
     fn open_copy(&self) -> Result<Arc<dyn Engine>, EngineError> {

@@ -269,6 +269,10 @@ impl Engine for ReopeningEngine {
         self.glance(|engine| engine.is_compacting()) == Some(true)
     }
 
+    fn has_met_damage(&self) -> bool {
+        self.glance(|engine| engine.has_met_damage()) == Some(true)
+    }
+
     fn disk_bytes(&self) -> u64 {
         if let Some(bytes) = self.glance(|engine| engine.disk_bytes()) {
             self.disk_bytes.store(bytes, Ordering::Relaxed);

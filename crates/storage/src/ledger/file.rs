@@ -8,8 +8,8 @@
 //! file header | WHOLE frame | (CHANGE frame | the same once more)*
 //! ```
 //!
-//! **Each change is written twice.** No log can tell rot in its last frame from an append that a
-//! crash has cut short, and a promise that is forgotten is worse than a record of which others have
+//! **Each change is written twice.** Rot in the last frame can look like an append that a crash
+//! has cut short, and a promise that is forgotten is worse than a record of which others have
 //! copies. Of a change that was made durable one frame is whole, whichever bit has changed. Both
 //! are one append, of which a crash may leave any part, so of the last two one is enough; a bad
 //! frame before them is damage, by which the file is refused.
@@ -32,9 +32,13 @@ use crate::frame::{
 };
 use crate::log::{AppendError, FramedWriter};
 use crate::shortage::Shortage;
+use crate::synced_length::{LogPosition, SyncedLength};
 
 /// The file's name, in the data directory.
 pub(super) const LEDGER: &str = crate::datadir::EPOCHS;
+
+/// The ledger's [synced length](crate::synced_length).
+const SYNCED_LENGTH: &str = "epochs.synced";
 
 /// Bytes of changes behind a whole ledger, at most.
 const CHANGES_BYTES_MAX: u64 = 256 * 1024;
@@ -47,7 +51,7 @@ pub(crate) struct LedgerFile {
     secret: u64,
     current: RwLock<Arc<Ledger>>,
     /// Held by the one that changes the ledger.
-    written: Mutex<Written>,
+    written: Mutex<(Written, SyncedLength)>,
 }
 
 struct Written {
@@ -73,9 +77,15 @@ impl LedgerFile {
         secret: u64,
         is_new: bool,
     ) -> Result<LedgerFile, StoreError> {
+        let mut synced = SyncedLength::new(SYNCED_LENGTH);
         let (ledger, id) = match read(disk)? {
             Some(found) => found,
-            None if is_new => (Ledger::new(partition_count), 0),
+            None if is_new => {
+                // A salvage leaves that of the old ledger.
+                let forgotten = synced.forget(disk);
+                forgotten.map_err(|error| StoreError::io("create the ledger", error))?;
+                (Ledger::new(partition_count), 0)
+            }
             None => {
                 let what = "the file is missing, so this replica does not know which epochs it has \
                      closed and verified";
@@ -93,7 +103,7 @@ impl LedgerFile {
         Ok(LedgerFile {
             secret,
             current: RwLock::new(Arc::new(ledger)),
-            written: Mutex::new(written),
+            written: Mutex::new((written, synced)),
         })
     }
 
@@ -108,7 +118,7 @@ impl LedgerFile {
         disk: &dyn Disk,
         change: impl FnOnce(&mut Ledger),
     ) -> Result<(), ChangeError> {
-        let mut written = self.written.lock();
+        let (written, synced) = &mut *self.written.lock();
         let current = self.get();
         let mut next = Ledger::clone(&current);
         change(&mut next);
@@ -130,6 +140,7 @@ impl LedgerFile {
         } else {
             written.append(&change)?;
         }
+        synced.note(disk, written.file.synced_end());
         *self.current.write() = Arc::new(next);
         Ok(())
     }
@@ -177,7 +188,7 @@ fn read(disk: &dyn Disk) -> Result<Option<(Ledger, u64)>, StoreError> {
     let bytes = match disk.read(LEDGER) {
         Ok(bytes) => Bytes::from(bytes),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(StoreError::io(format!("read {LEDGER}"), error)),
+        Err(error) => return Err(StoreError::read(LEDGER, 0, error)),
     };
     // The bytes are as they were written, for their checksum is right.
     let unknown = || StoreError::newer(LEDGER, format!("its content is {NEWER}"));
@@ -190,10 +201,24 @@ fn read(disk: &dyn Disk) -> Result<Option<(Ledger, u64)>, StoreError> {
     let header = FileHeader::decode(&bytes, FileKind::Ledger);
     let header = header.map_err(|error| StoreError::header(LEDGER, error))?;
     let (mut frames, end) = scan(&bytes, FILE_HEADER_BYTES, header.salt);
-    if let End::Corrupt { at } = end {
-        let last = last_of_two(&bytes, at, header.salt);
-        frames.push(last.ok_or_else(|| StoreError::corrupt(LEDGER, at, "a change is damaged"))?);
+    let mut intact = end.intact_bytes(&bytes);
+    if let Some(second) = last_of_two(&bytes, intact, header.salt) {
+        frames.push(second);
+        intact = bytes.len();
+    } else if let Some(first) = frames.last().filter(|_| frames.len().is_multiple_of(2)) {
+        // The first frame of a change stands for the second.
+        intact += first.end() - first.offset;
     }
+    if matches!(end, End::Corrupt { .. }) && intact != bytes.len() {
+        let at = end.intact_bytes(&bytes);
+        return Err(StoreError::corrupt(LEDGER, at, "a change is damaged"));
+    }
+    let position = LogPosition {
+        number: header.id,
+        length: intact as u64,
+    };
+    SyncedLength::check(disk, SYNCED_LENGTH, position)
+        .map_err(|what| StoreError::corrupt(LEDGER, intact, what))?;
     // The salt follows from the number: changes never pass for those of another file.
     let id = header.id + u64::from(frames.len() > 1 || end != End::Clean);
     let mut frames = frames.iter();
@@ -220,7 +245,7 @@ fn last_of_two(bytes: &[u8], at: usize, salt: u64) -> Option<Frame<'_>> {
 
 fn cell_error(error: CellError) -> StoreError {
     match error {
-        CellError::Io { path, source } => StoreError::io(format!("read {path}"), source),
+        CellError::Io { path, source } => StoreError::read(&path, 0, source),
         error @ CellError::UnknownFormat { .. } => StoreError::newer(LEDGER, error),
         error => StoreError::corrupt(LEDGER, 0, error.to_string()),
     }

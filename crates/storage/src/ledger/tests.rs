@@ -85,7 +85,7 @@ fn a_ledger_that_is_missing_or_of_other_partitions_is_named() {
 }
 
 #[test]
-fn a_change_costs_one_append_and_one_sync_and_the_file_stays_small() {
+fn a_change_costs_one_sync_and_the_file_stays_small() {
     let disk = FaultyDisk::new(1);
     let file = open(&disk, true).unwrap();
     let before = disk.counts();
@@ -93,7 +93,8 @@ fn a_change_costs_one_append_and_one_sync_and_the_file_stays_small() {
     let after = disk.counts();
     assert_eq!(
         (after.appends, after.syncs),
-        (before.appends + 1, before.syncs + 1)
+        (before.appends + 2, before.syncs + 1),
+        "the change, and its synced length"
     );
     for number in 2..2_000 {
         file.change(&disk, |ledger| change(ledger, number))
@@ -126,6 +127,27 @@ fn of_the_last_change_either_frame_is_enough_and_of_an_earlier_one_none_may_be_b
     assert!(open(&disk, false).is_err());
     assert!(disk.rot(LEDGER, earlier, 1));
     assert_eq!(open(&disk, false).unwrap().get(), file.get());
+}
+
+#[test]
+fn a_truncated_ledger_is_refused_unless_it_has_each_change() {
+    let written = || {
+        let disk = FaultyDisk::new(1);
+        let file = open(&disk, true).unwrap();
+        for number in [1, 2] {
+            let changed = file.change(&disk, |ledger| change(ledger, number));
+            changed.ok().unwrap();
+        }
+        (disk, file.get())
+    };
+    for length in 0..written().0.files()[0].1 {
+        let (disk, ledger) = written();
+        disk.open(LEDGER).unwrap().truncate(length).unwrap();
+        match open(&disk, false) {
+            Ok(found) => assert_eq!(found.get(), ledger, "{length}"),
+            Err(error) => assert!(error.is_damage(), "{error}"),
+        }
+    }
 }
 
 #[test]

@@ -317,7 +317,7 @@ fn read_at(
     let mut bytes = vec![0; len];
     let count = file
         .read_at(offset, &mut bytes)
-        .map_err(|error| StoreError::io(format!("read {path}"), error))?;
+        .map_err(|error| StoreError::read(path, offset as usize, error))?;
     bytes.truncate(count);
     Ok(bytes)
 }

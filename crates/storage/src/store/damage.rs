@@ -1,34 +1,17 @@
 //! What the store knows about damage in its engine, and how a walk gets past it.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
 
 use bytes::Bytes;
 use mds_types::{PartitionId, Record};
 
 use super::shared::Shared;
 use super::{StoreError, StoreReader};
-use crate::engine::EngineError;
 
-/// The error number of a sector that the disk cannot read.
-const EIO: i32 = 5;
 /// The search for the end of a damaged range compares so many bytes beyond the last readable key's
 /// length, and never more than [`SEARCHED_BYTES_MAX`]. It takes eight reads for each.
 const SEARCHED_BYTES_MORE: usize = 32;
 const SEARCHED_BYTES_MAX: usize = 256;
-
-impl StoreError {
-    /// Whether stored data is lost, so that a salvage is needed: [damage](StoreError::is_damage),
-    /// or an engine's file with an unreadable sector or a missing end.
-    pub fn is_data_loss(&self) -> bool {
-        match self {
-            StoreError::Engine(EngineError::Io(error)) => {
-                error.raw_os_error() == Some(EIO) || error.kind() == ErrorKind::UnexpectedEof
-            }
-            error => error.is_damage(),
-        }
-    }
-}
 
 impl Shared {
     /// Passes on the result of a call to the engine, and remembers if it shows damage.
@@ -38,7 +21,7 @@ impl Shared {
         result: Result<T, impl Into<StoreError>>,
     ) -> Result<T, StoreError> {
         result.map_err(Into::into).inspect_err(|error| {
-            if error.is_data_loss() {
+            if error.is_damage() {
                 let mut damaged = self.damaged.lock();
                 damaged.get_or_insert_default().extend(partition);
             }
@@ -48,9 +31,10 @@ impl Shared {
 
 impl StoreReader {
     /// The partitions in which the engine has met damage since the store was opened. `None` if it
-    /// has met none. The set is empty if only a flush has met it.
+    /// has met none. The set is empty if only a flush or a compaction has met it.
     pub fn damaged_partitions(&self) -> Option<BTreeSet<PartitionId>> {
-        self.shared.damaged.lock().clone()
+        let read = self.shared.damaged.lock().clone();
+        read.or_else(|| self.shared.engine.has_met_damage().then(BTreeSet::new))
     }
 
     /// As [`StoreReader::scan_page`], but it skips damaged records and perhaps their neighbours.

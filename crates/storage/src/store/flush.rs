@@ -5,7 +5,7 @@
 //!
 //! 1. the engine ingests its records, durably;
 //! 2. its run files are written, durably; the last one is the *commit point*;
-//! 3. the segment's file is deleted, durably;
+//! 3. the manifest is replaced, and the segment's file is deleted, durably;
 //! 4. only then is n+1 handed over.
 //!
 //! A crash before the commit point finds the segment and flushes it again, onto an engine that
@@ -28,6 +28,7 @@ use mds_types::{DecodeError, Epoch, Kind, PartitionId, Record};
 use super::StoreError;
 use super::collect::Search;
 use super::shared::{Counter, Shared};
+use crate::engine::EngineError;
 use crate::epoch_index::Leaves;
 use crate::keys::{Keyspace, engine_key};
 use crate::ledger::has_passed;
@@ -238,6 +239,7 @@ impl Flusher {
             planted!(FlushNewestFirst => frozen.pop_back(), else frozen.pop_front());
         }
 
+        shared.write_manifest(|_| true)?;
         planted!(SegmentDroppedFirst => Ok(()), else self.remove_segment(table))
     }
 
@@ -270,8 +272,11 @@ impl Flusher {
                 || (planted!(TombstoneDropped) && entry.record().is_ok_and(is_tombstone));
             (key, (!is_gone).then(|| entry.encoded.clone()))
         });
-        let ingested = self.shared.engine.ingest(&mut run);
-        self.shared.noting_damage(None, ingested)?;
+        match self.shared.engine.ingest(&mut run) {
+            // A failed write says nothing about the stored data.
+            Err(error @ EngineError::Io(_)) => return Err(error.into()),
+            ingested => self.shared.noting_damage(None, ingested)?,
+        }
         if table.superseded_bytes() > 0 {
             self.shared.engine.note_superseded(table.superseded_bytes());
         }

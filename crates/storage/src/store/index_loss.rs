@@ -70,8 +70,7 @@ impl Flusher {
             }
         }
         shared.tables.write().index.forget(epoch);
-        let removed = shared.runs.remove(|info| info.epoch == epoch);
-        removed.map_err(|error| shared.poison(error.to_string()))?;
+        shared.remove_runs(|info| info.epoch == epoch)?;
         Ok(true)
     }
 }

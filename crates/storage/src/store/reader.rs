@@ -411,11 +411,7 @@ impl StoreReader {
         if up_to == Epoch(0) {
             return Ok(0);
         }
-        let removed = self
-            .shared
-            .runs
-            .remove(|info| info.epoch <= up_to)
-            .map_err(|error| self.shared.poison(error.to_string()))?;
+        let removed = self.shared.remove_runs(|info| info.epoch <= up_to)?;
         self.shared.tables.write().index.drop_up_to(up_to);
         Ok(removed)
     }

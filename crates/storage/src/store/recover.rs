@@ -11,6 +11,9 @@
 //!    reserved; that is cut off, with the beginning of what a vote on several keys had stored if
 //!    the end of that is lost, and it is written afresh and goes on as the active segment.
 //!
+//! The [manifest](super::manifest) tells whether the oldest segment or a run file is missing, and
+//! the [synced length](crate::synced_length) whether the end of the WAL is.
+//!
 //! The ledger is read first; it says which rows are void. A wipe that was cut short goes on when
 //! asked to (see the `wipe` module).
 //!
@@ -29,22 +32,24 @@ use mds_types::{DecodeError, Epoch, Record, Version};
 use super::acceptor::history::{self, History};
 use super::acceptor::intents::{self, Intents};
 use super::acceptor::promises::{self, Promise, Promises};
+use super::manifest::Manifest;
 use super::replaced::{self, Replaced};
 use super::sequence::Replay;
 use super::shared::Shared;
 use super::{Store, StoreError, StoreOptions, Tables};
-use crate::disk::Disk;
+use crate::disk::{Disk, remove_durably};
 use crate::engine::Engine;
 use crate::epoch_index::EpochIndex;
 use crate::frame::{End, Frame};
-use crate::ledger::LedgerFile;
+use crate::ledger::{Ledger, LedgerFile};
 use crate::log::{
-    BATCH_FRAME, FramedWriter, LOG_DIR, PAST_FRAME, PROMISE_FRAME, RECORD_FRAME, RELEASE_FRAME,
-    REMOVAL_FRAME, ROW_FRAME, SEQUENCE_FRAME, SegmentBytes, TIE_FRAME, list_segments,
-    remove_temporaries, segment_path,
+    BATCH_FRAME, FramedWriter, LOG_DIR, MANIFEST, PAST_FRAME, PROMISE_FRAME, RECORD_FRAME,
+    RELEASE_FRAME, REMOVAL_FRAME, ROW_FRAME, SEQUENCE_FRAME, SYNCED_LENGTH, SegmentBytes,
+    TIE_FRAME, list_segments, remove_temporaries, segment_path,
 };
 use crate::row::{RowAlone, take_alone};
 use crate::runs::{RUNS_DIR, Runs};
+use crate::synced_length::{LogPosition, SyncedLength};
 use crate::table::{KeyHashing, Table};
 
 /// The first segment of a store.
@@ -65,12 +70,15 @@ pub(super) fn open(
         options.partition_count,
         options.bucket_count,
     )?;
-    let segments = finish_flushes(&*disk, &runs)?;
+    let manifest = Manifest::read(&*disk);
+    runs.expect(manifest.as_ref().map_or(&[], |it| &it.runs));
+    let oldest = manifest.map(|it| it.oldest_segment);
+    let segments = finish_flushes(&*disk, &runs, oldest)?;
     let mut votes = Votes::new(&options);
     let (log, active, frozen) = match segments.split_last() {
         None => {
             votes.greatest = Some(Version::default());
-            check_engine_is_empty(&*engine)?;
+            check_is_unused(&*engine, &ledger.get())?;
             let log = FramedWriter::create(&*disk, FIRST_SEGMENT, options.secret)?;
             let active = empty_table(FIRST_SEGMENT, &options);
             (log, active, VecDeque::new())
@@ -101,17 +109,22 @@ pub(super) fn open(
     };
     let shared = Shared::new(disk, engine, options, tables, runs, ledger);
     let history = History::new(shared.hashing(), votes.greatest, !segments.is_empty());
-    Ok(Store {
+    shared.write_manifest(|_| true)?;
+    let mut store = Store {
         promises: votes.promises,
         released: Vec::new(),
         older_max: history.greatest(),
         history,
         shared: Arc::new(shared),
         log,
+        synced_length: SyncedLength::new(SYNCED_LENGTH),
+        synced_length_due_ns: 0,
         cut_pending: false,
         synced_at_ns: None,
         replaced: Replaced::default(),
-    })
+    };
+    store.note_synced_length();
+    Ok(store)
 }
 
 /// What a segment says of votes.
@@ -161,12 +174,12 @@ fn index_of(
     ))
 }
 
-/// A store without a log is a new one; an engine that holds something has lost its log.
-fn check_engine_is_empty(engine: &dyn Engine) -> Result<(), StoreError> {
-    if engine.scan(&[], &[0xff], 1, 1)?.pairs.is_empty() {
+/// A store without a WAL is a new one, unless its engine or its ledger has been written to.
+fn check_is_unused(engine: &dyn Engine, ledger: &Ledger) -> Result<(), StoreError> {
+    if ledger.is_new() && engine.scan(&[], &[0xff], 1, 1)?.pairs.is_empty() {
         return Ok(());
     }
-    let what = "the engine holds records, but the WAL is missing";
+    let what = "the store has been in use, but the WAL is missing";
     Err(StoreError::corrupt(LOG_DIR, 0, what))
 }
 
@@ -187,8 +200,13 @@ fn prepare_dirs(disk: &dyn Disk) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Finishes or undoes what a flush had begun, and returns the segments to replay.
-fn finish_flushes(disk: &dyn Disk, runs: &Runs) -> Result<Vec<u64>, StoreError> {
+/// Finishes or undoes what a flush had begun, and returns the segments to replay. `oldest`: the
+/// first segment that the manifest does not know to be flushed.
+fn finish_flushes(
+    disk: &dyn Disk,
+    runs: &Runs,
+    oldest: Option<u64>,
+) -> Result<Vec<u64>, StoreError> {
     let found = list_segments(disk)?;
     let list = runs.list();
     let newest_run = list.iter().map(|info| info.segment).max();
@@ -196,6 +214,10 @@ fn finish_flushes(disk: &dyn Disk, runs: &Runs) -> Result<Vec<u64>, StoreError> 
         // A segment is not flushed before the next one is there for good.
         let what = format!("WAL segment {run} was flushed, but no later segment exists");
         return Err(StoreError::corrupt(LOG_DIR, 0, what));
+    }
+    if let Some(oldest) = oldest.filter(|id| !found.contains(id)) {
+        let what = "the segment is missing, and was not flushed";
+        return Err(StoreError::corrupt(segment_path(oldest), 0, what));
     }
     let committed: BTreeSet<u64> = list
         .iter()
@@ -211,6 +233,11 @@ fn finish_flushes(disk: &dyn Disk, runs: &Runs) -> Result<Vec<u64>, StoreError> 
     if let Some(pair) = rest.windows(2).find(|pair| pair[0] + 1 != pair[1]) {
         let what = format!("the segment is missing, but segment {} exists", pair[1]);
         return Err(StoreError::corrupt(segment_path(pair[0] + 1), 0, what));
+    }
+    if !done.is_empty() {
+        // It may still name them.
+        remove_durably(disk, MANIFEST)
+            .map_err(|error| StoreError::io("remove the manifest", error))?;
     }
     for id in done {
         let path = segment_path(id);
@@ -246,6 +273,19 @@ fn replay_newest(
 ) -> Result<(FramedWriter, Table), StoreError> {
     let segment = SegmentBytes::read(disk, id)?;
     let (frames, end) = segment.frames();
+    let intact = LogPosition {
+        number: id,
+        length: end.intact_bytes(&segment.bytes) as u64,
+    };
+    if let Err(what) = SyncedLength::check(disk, SYNCED_LENGTH, intact)
+        && !planted!(DamagedFrameSkipped)
+    {
+        return Err(StoreError::corrupt(
+            segment.path,
+            intact.length as usize,
+            what,
+        ));
+    }
     let valid = match end {
         End::Clean => segment.bytes.len(),
         End::Torn { at } => {
@@ -259,7 +299,7 @@ fn replay_newest(
         }
         End::Corrupt { at } if planted!(DamagedFrameSkipped) => at,
         End::Corrupt { at } => {
-            let what = "a record is damaged, and valid records follow it";
+            let what = "a record is damaged in a way that no torn write explains";
             return Err(StoreError::corrupt(segment.path, at, what));
         }
     };

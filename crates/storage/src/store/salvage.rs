@@ -142,7 +142,7 @@ impl Salvage<'_> {
         let remove_copy = || self.engines.remove_copy().map_err(failed("delete a copy"));
         remove_copy()?;
         let mut store = match self.open() {
-            Err(error) if error.is_data_loss() => {
+            Err(error) if error.is_damage() => {
                 tracing::warn!(%error, "salvage: the store does not open, so it starts empty");
                 self.engines.open_copy()?.close()?;
                 return Ok(Stage::Clearing);
@@ -282,7 +282,7 @@ impl Walk<'_> {
             return Ok(None);
         };
         let page = match self.read_page(partition) {
-            Err(error) if error.is_data_loss() => {
+            Err(error) if error.is_damage() => {
                 tracing::warn!(%partition, %error, "salvage: a partition is damaged");
                 self.lost.insert(partition);
                 Vec::new()

@@ -193,7 +193,7 @@ fn crashed() -> Bench {
         }
     }
     drop(store);
-    bench.disk.crash();
+    bench.disk.process_crash();
     bench
 }
 
@@ -477,7 +477,7 @@ fn a_closed_store_leaves_an_empty_log_and_opens_the_same() {
     store.close().unwrap();
     let logs = |bench: &Bench| -> Vec<_> {
         let files = bench.disk.files().into_iter();
-        files.filter(|(path, _)| path.starts_with("log/")).collect()
+        files.filter(|(path, _)| path.ends_with(".log")).collect()
     };
     let header_bytes = crate::frame::FILE_HEADER_BYTES as u64;
     assert_eq!(logs(&bench), [(segment_path(2), header_bytes)]);
@@ -493,7 +493,9 @@ fn a_closed_store_leaves_an_empty_log_and_opens_the_same() {
 fn opening_again_changes_nothing() {
     let bench = crashed();
     let contents = |bench: &Bench| -> Vec<_> {
+        // That one is never synced.
         let files = bench.disk.files().into_iter();
+        let files = files.filter(|(path, _)| path != crate::log::SYNCED_LENGTH);
         let read = |path: &str| bench.disk.read(path).unwrap();
         files.map(|(path, _)| (read(&path), path)).collect()
     };

@@ -5,7 +5,7 @@
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
@@ -20,7 +20,9 @@ const WRITES_REFUSED: u64 = 4;
 const SYNCS: u64 = 5;
 const SYNCS_DELAYED: u64 = 6;
 const SYNCS_FAILED: u64 = 7;
-const PLACES: u64 = 8;
+const BAD_INODE: u64 = 8;
+const BAD_SECTOR: u64 = 9;
+const PLACES: u64 = 10;
 
 /// The variables with which a process uses faulty disks below a directory, given absolutely.
 /// `None`, with a line that says so, where there is no such thing.
@@ -34,6 +36,38 @@ pub(crate) fn environment(root: &Path) -> Option<[(&'static str, OsString); 2]> 
         ("LD_PRELOAD", shim().as_os_str().to_owned()),
         ("FAULTY_DISK_ROOT", root.into_os_string()),
     ])
+}
+
+/// Where the program within finds its directory.
+const ROOM_VARIABLE: &str = "MDS_TEST_FAULTY_ROOM";
+
+/// Runs the ignored test of this name on a faulty disk.
+pub(crate) fn on_a_faulty_disk(name: &str) {
+    let root = tempfile::tempdir().expect("the test can run itself");
+    let Some(environment) = environment(root.path()) else {
+        return;
+    };
+    let output = Command::new(std::env::current_exe().expect("the test can run itself"))
+        .args(["--exact", name, "--ignored", "--nocapture"])
+        .envs(environment)
+        .env(
+            ROOM_VARIABLE,
+            root.path().canonicalize().expect("the test can run itself"),
+        )
+        .output()
+        .expect("the test can run itself");
+    let said = [output.stdout, output.stderr].concat();
+    let said = String::from_utf8_lossy(&said);
+    println!("{said}");
+    assert!(
+        output.status.success() && said.contains("1 passed"),
+        "{said}"
+    );
+}
+
+/// Within: the home, or nothing if the test was called by itself.
+pub(crate) fn home() -> Option<PathBuf> {
+    Some(PathBuf::from(std::env::var_os(ROOM_VARIABLE)?).join("home"))
 }
 
 /// The compiled shim.
@@ -117,7 +151,7 @@ impl FaultyDisk {
         let numbers = options
             .open(home.join("faults"))
             .expect("a file of the test's");
-        numbers.set_len(PLACES * 8).expect("eight numbers");
+        numbers.set_len(PLACES * 8).expect("a few numbers");
         let disk = FaultyDisk { numbers };
         disk.set_room(None);
         disk
@@ -141,6 +175,14 @@ impl FaultyDisk {
     /// Whether each sync fails.
     pub(crate) fn set_syncs_fail(&self, fail: bool) {
         self.set(SYNCS_FAIL, fail.into());
+    }
+
+    /// Makes the sector with this byte of a file unreadable, in place of any other. The caller keeps
+    /// the file open, so that no later file gets its inode.
+    pub(crate) fn set_bad_sector(&self, bad: Option<(&File, u64)>) {
+        let inode = |file: &File| file.metadata().expect("an open file").ino();
+        self.set(BAD_SECTOR, bad.map_or(0, |(_, offset)| offset));
+        self.set(BAD_INODE, bad.map_or(0, |(file, _)| inode(file)));
     }
 
     /// What has happened.

@@ -12,7 +12,7 @@
 //! none. A write takes from it, is cut short where it ends (as a real one is), and fails with
 //! `ENOSPC` when there is none; new files and directories fail then as well. What is deleted gives
 //! no room back: on a full disk others are faster. **Slowness** is a pause before each sync.
-//! **Brokenness** is `EIO` from each sync.
+//! **Brokenness** is `EIO` from each sync. A **bad sector** is `EIO` from each read that includes it.
 //!
 //! What it does not do: see raw system calls, io_uring or memory-mapped writes (the database uses
 //! none), or forget unsynced data; that is for simulated disks.
@@ -22,8 +22,9 @@
 
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::fs::File;
-use std::io::Write;
+use std::io::{Seek, Write};
 use std::os::fd::{AsRawFd, FromRawFd};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::ptr;
 use std::sync::OnceLock;
@@ -39,7 +40,9 @@ const WRITES_REFUSED: usize = 4;
 const SYNCS: usize = 5;
 const SYNCS_DELAYED: usize = 6;
 const SYNCS_FAILED: usize = 7;
-const PLACES: usize = 8;
+const BAD_INODE: usize = 8;
+const BAD_SECTOR: usize = 9;
+const PLACES: usize = 10;
 
 /// There is room for everything.
 const ENDLESS: u64 = u64::MAX;
@@ -259,6 +262,29 @@ fn before_sync(fd: c_int) -> bool {
     false
 }
 
+/// Whether a read includes the bad sector. Without `at`, it begins at the file's position.
+fn refuses_read(fd: c_int, bytes: usize, at: Option<i64>) -> bool {
+    const SECTOR_BYTES: u64 = 512;
+    let Some(Some(Home { numbers, .. })) = HOME.get() else {
+        return false;
+    };
+    let inode = numbers[BAD_INODE].load(SeqCst);
+    if inode == 0 || numbers_of_fd(fd).is_none() {
+        return false;
+    }
+    // SAFETY: the caller's descriptor is open for as long as the call lasts, and stays open.
+    let mut file = std::mem::ManuallyDrop::new(unsafe { File::from_raw_fd(fd) });
+    let from = at.map_or_else(|| file.stream_position().unwrap_or(0), |at| at as u64);
+    let bad = numbers[BAD_SECTOR].load(SeqCst) / SECTOR_BYTES * SECTOR_BYTES;
+    let is_refused = file.metadata().is_ok_and(|it| it.ino() == inode)
+        && from < bad + SECTOR_BYTES
+        && bad < from + bytes as u64;
+    if is_refused {
+        fail(EIO);
+    }
+    is_refused
+}
+
 // SAFETY of all functions below: they take what the C library's functions of the same names take,
 // and hand it on. (`open` is variadic in C; on the platforms concerned its third argument comes
 // like any other.)
@@ -298,6 +324,24 @@ pub unsafe extern "C" fn write(fd: c_int, from: *const c_void, bytes: usize) -> 
         None => Some(bytes),
     };
     fits.map_or(-1, |fits| unsafe { real(fd, from, fits) })
+}
+
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn read(fd: c_int, into: *mut c_void, bytes: usize) -> isize {
+    if refuses_read(fd, bytes, None) {
+        return -1;
+    }
+    let real = real!(c"read", fn(c_int, *mut c_void, usize) -> isize);
+    unsafe { real(fd, into, bytes) }
+}
+
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn pread64(fd: c_int, into: *mut c_void, bytes: usize, at: i64) -> isize {
+    if refuses_read(fd, bytes, Some(at)) {
+        return -1;
+    }
+    let real = real!(c"pread64", fn(c_int, *mut c_void, usize, i64) -> isize);
+    unsafe { real(fd, into, bytes, at) }
 }
 
 macro_rules! interpose_pwrite {

@@ -87,8 +87,15 @@ impl Compactor {
         Ok(match self.merger.compact()? {
             None | Some(Abandoned::GaveWay) => None,
             Some(Abandoned::NoRoom) => Some(NO_ROOM_PAUSE),
-            Some(Abandoned::Damaged) => Some(DAMAGE_PAUSE),
+            Some(Abandoned::Damaged) => {
+                self.note_damage();
+                Some(DAMAGE_PAUSE)
+            }
         })
+    }
+
+    fn note_damage(&self) {
+        self.health.has_met_damage.store(true, Ordering::Relaxed);
     }
 
     fn next_purge(&self, purges: &Purges) -> Option<Instant> {
@@ -104,6 +111,7 @@ impl Compactor {
         let (held, began) = (Held::of(&self.merger.records), Instant::now());
         let purged = self.merger.purge()?;
         match purged {
+            Purged::Abandoned(Abandoned::Damaged) => self.note_damage(),
             Purged::Abandoned(Abandoned::NoRoom) => tracing::warn!(
                 bytes = held.bytes,
                 "compaction skipped for lack of free disk space; deleted data may stay on disk"

@@ -3,8 +3,8 @@
 //! **Invariant**: a merge that ends early has installed no version, and its files are deleted.
 
 use std::collections::HashSet;
-use std::fs;
 use std::sync::Arc;
+use std::{fs, io};
 
 use fjall::{AbstractTree, Database, Keyspace, LsmError, SeqNo};
 use lsm_tree::compaction::Leveled;
@@ -13,7 +13,8 @@ use parking_lot::Mutex;
 use super::companion::Companion;
 use super::lookup::Lookups;
 use super::write_behind::numbers_in;
-use super::{BLOBS_DIRECTORY, EngineError, TABLES_DIRECTORY};
+use super::{BLOBS_DIRECTORY, EngineError, TABLES_DIRECTORY, versions};
+use crate::disk::is_media_error;
 
 /// The tables in level 0 at which it is merged down: as a rule, and while it is small.
 const L0_TABLES: u8 = 4;
@@ -55,19 +56,46 @@ impl Merger {
         let why = match (self.companion.take_abandoned(), merged) {
             (Some(why), _) => why,
             (None, Ok(())) => return Ok(None),
-            (None, Err(EngineError::Corrupt(error))) => {
-                tracing::error!(
-                    error,
-                    "compaction cannot read a damaged file: the node keeps serving, but its disk \
-                     usage grows and its reads get slower until it is repaired"
-                );
-                Abandoned::Damaged
-            }
-            (None, Err(error)) => return Err(error),
+            (None, Err(error)) => self.abandon_if_damaged(error)?,
         };
         let _alone = self.ingesting.lock();
+        // After a failure to install a version, the disk may list the new files.
+        let (on_disk, _) = versions::current(self.records.path())?;
+        if on_disk != self.records.tree.current_version().id() {
+            let what = "a compaction failed while it replaced the list of tables";
+            return Err(EngineError::Stopped(what.to_owned()));
+        }
         next.remove_unlisted(&self.records)?;
         Ok(Some(why))
+    }
+
+    /// Tells a damaged input, which stalls compaction, from a failure that stops the engine.
+    pub(super) fn abandon_if_damaged(&self, error: EngineError) -> Result<Abandoned, EngineError> {
+        let is_damage = match &error {
+            // fjall does not say whether a read or a write has failed.
+            EngineError::Io(error) if is_media_error(error) => self.has_unreadable_file(),
+            error => error.is_damage(),
+        };
+        if !is_damage {
+            return Err(error);
+        }
+        tracing::error!(
+            %error,
+            "compaction cannot read a damaged file: the node keeps serving, but its disk usage \
+             grows and its reads get slower until it is repaired"
+        );
+        Ok(Abandoned::Damaged)
+    }
+
+    /// Reads the tables and blob files up to the first unreadable sector.
+    fn has_unreadable_file(&self) -> bool {
+        let version = self.records.tree.current_version();
+        let tables = version.iter_tables().map(|table| table.path.as_path());
+        let paths = tables.chain(version.blob_files.iter().map(|file| file.path()));
+        let read = |path| io::copy(&mut fs::File::open(path)?, &mut io::sink());
+        paths
+            .take_while(|_| !self.companion.is_closing())
+            .any(|path| read(path).is_err_and(|error| is_media_error(&error)))
     }
 
     /// Ordinary compaction, which gives way to requests.

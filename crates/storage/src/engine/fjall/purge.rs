@@ -184,7 +184,10 @@ impl Merger {
             if tables > budget && !reserve.is_near(free) {
                 return Ok(Purged::Abandoned(Abandoned::NoRoom));
             }
-            let moving = Moving::within(&self.records, budget.saturating_sub(tables))?;
+            let moving = match Moving::within(&self.records, budget.saturating_sub(tables)) {
+                Ok(moving) => moving,
+                Err(error) => return self.abandon_if_damaged(error).map(Purged::Abandoned),
+            };
             is_complete = moving.is_complete;
             let moving = self.companion.move_along(moving);
             let abandoned = self.merge(|below| tree.major_compact(reserve.table_bytes(), below));

@@ -392,3 +392,26 @@ fn what_only_a_snapshot_shows_leaves_the_disk_when_that_is_dropped() {
         thread::sleep(Duration::from_millis(5));
     }
 }
+
+#[test]
+fn no_flipped_bit_in_a_list_of_tables_reaches_fjall() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path()).unwrap();
+    engine.ingest(&mut [item("a")].into_iter()).unwrap();
+    drop(engine);
+    for keyspace in ["0", "1"] {
+        let keyspace = directory.path().join(KEYSPACES_DIRECTORY).join(keyspace);
+        let (number, _) = versions::current(&keyspace).unwrap();
+        let list = keyspace.join(format!("v{number}"));
+        let sound = fs::read(&list).unwrap();
+        for at in 0..sound.len() {
+            let mut damaged = sound.clone();
+            damaged[at] ^= 1 << (at % 8);
+            fs::write(&list, damaged).unwrap();
+            let opened = open(directory.path());
+            assert!(matches!(opened, Err(EngineError::Corrupt(_))), "{at}");
+        }
+        fs::write(&list, sound).unwrap();
+    }
+    assert!(open(directory.path()).unwrap().get(b"a").unwrap().is_some());
+}

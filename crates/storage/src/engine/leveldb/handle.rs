@@ -412,6 +412,9 @@ impl ErrorSlot {
             let met = shortages.iter().find(|(words, _)| message.ends_with(words));
             EngineError::Io(match met {
                 Some((_, shortage)) => shortage.told(message),
+                None if message.ends_with("Input/output error") => {
+                    io::Error::new(io::ErrorKind::InvalidData, message)
+                }
                 None => io::Error::other(message),
             })
         } else {

@@ -474,6 +474,11 @@ impl Store {
 
     /// Replaces the newest segment, which holds no records, with an empty one.
     fn replace_segment(&mut self) -> Result<(), StoreError> {
+        let forgotten = self.synced_length.forget(&*self.shared.disk);
+        forgotten.map_err(|error| {
+            let error = StoreError::io("remove the synced length of the WAL", error);
+            self.shared.poison_unless_short(error)
+        })?;
         let log = FramedWriter::create_with(
             &*self.shared.disk,
             self.log.id(),

@@ -195,16 +195,16 @@ fn a_torn_tail_is_cut_off_and_never_appended_to() {
     let bench = Bench::new();
     let mut store = bench.open();
     merge(&mut store, "a", 1);
-    let whole = bench.disk.files().last().unwrap().1;
+    let path = segment_path(1);
+    let len = || bench.disk.read(&path).unwrap().len() as u64;
+    let whole = len();
     merge(&mut store, "a", 2);
     drop(store);
-    let path = segment_path(1);
     bench.disk.process_crash();
-    let len = bench.disk.files().last().unwrap().1;
-    bench.disk.open(&path).unwrap().truncate(len - 1).unwrap();
+    bench.disk.open(&path).unwrap().truncate(len() - 1).unwrap();
     let mut store = bench.open();
     assert_eq!(hlc_of(&store.reader(), "a"), Some(1));
-    assert_eq!(bench.disk.files().last().unwrap().1, whole);
+    assert_eq!(len(), whole);
     merge(&mut store, "b", 3);
     drop(store);
     bench.disk.crash();
@@ -214,15 +214,12 @@ fn a_torn_tail_is_cut_off_and_never_appended_to() {
 }
 
 #[test]
-fn rot_in_any_byte_is_named_and_refused_but_in_the_last_record() {
+fn rot_in_any_byte_is_named_and_refused() {
     for segment in 1..=3 {
         let path = segment_path(segment);
         let files = crashed().disk.files();
         let len = files.iter().find(|(name, _)| *name == path).unwrap().1;
-        // The last record of the newest segment cannot be told from a torn tail.
-        let frame_bytes = (len - crate::frame::FILE_HEADER_BYTES as u64) / 2;
-        let end = if segment == 3 { len - frame_bytes } else { len };
-        for at in 0..end {
+        for at in 0..len {
             let bench = crashed();
             assert!(bench.disk.rot(&path, at, 0x10));
             let refusal = bench.refusal();
@@ -236,9 +233,11 @@ fn rot_in_any_byte_is_named_and_refused_but_in_the_last_record() {
 
 #[test]
 fn missing_segments_are_named_and_refused() {
-    let bench = crashed();
-    bench.disk.remove(&segment_path(2)).unwrap();
-    assert!(bench.refusal().to_string().contains(&segment_path(2)));
+    for (segment, named) in [(1, 1), (2, 2), (3, 2)] {
+        let bench = crashed();
+        bench.disk.remove(&segment_path(segment)).unwrap();
+        assert!(bench.refusal().to_string().contains(&segment_path(named)));
+    }
 
     // Segment 1 was flushed: the log cannot end with it, or be gone.
     let bench = crashed();
@@ -250,6 +249,40 @@ fn missing_segments_are_named_and_refused() {
     }
     let refusal = bench.refusal().to_string();
     assert!(refusal.contains("no later segment"), "{refusal}");
+}
+
+#[test]
+fn a_wal_that_has_lost_its_synced_end_is_refused() {
+    let written = || {
+        let bench = Bench::new();
+        let mut store = bench.open();
+        for hlc in 1..=3 {
+            merge(&mut store, "a", hlc);
+            store.tick(hlc * SYNCED_LENGTH_EVERY_NS).unwrap();
+        }
+        bench
+    };
+    let path = segment_path(1);
+    let whole = written().disk.read(&path).unwrap().len();
+    for (length, is_zeroed) in (0..whole).flat_map(|it| [(it, false), (it, true)]) {
+        let bench = written();
+        let mut file = bench.disk.open(&path).unwrap();
+        file.truncate(length as u64).unwrap();
+        if is_zeroed {
+            file.append(&vec![0; whole - length]).unwrap();
+        }
+        assert!(bench.refusal().is_damage(), "{length}");
+    }
+}
+
+#[test]
+fn a_ledger_without_any_wal_is_refused() {
+    let bench = Bench::new();
+    bench.open().close_epochs(Epoch(1)).unwrap();
+    for name in bench.disk.list("log").unwrap() {
+        bench.disk.remove(&format!("log/{name}")).unwrap();
+    }
+    assert!(bench.refusal().to_string().contains("the WAL is missing"));
 }
 
 #[test]

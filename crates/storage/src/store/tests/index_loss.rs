@@ -138,4 +138,9 @@ fn a_damaged_or_missing_run_file_costs_its_epochs_index_and_no_data() {
     let store = bench.open();
     bench.disk.remove(RUN).unwrap();
     check(store);
+    let bench = written();
+    bench.disk.remove(RUN).unwrap();
+    // A start that ends before it has recorded the loss must not forget it.
+    drop(bench.open());
+    check(bench.open());
 }

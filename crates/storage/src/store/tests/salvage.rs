@@ -184,7 +184,7 @@ fn salvage_real_engine(kind: EngineKind) {
         let is_noticed = match open() {
             Ok(store) if !lacks_a_held_key(&store, KEYS) => continue,
             Ok(store) => store.reader().damaged_partitions().is_some(),
-            Err(error) => error.is_data_loss(),
+            Err(error) => error.is_damage(),
         };
         assert!(is_noticed, "at {thousandths}");
 
