@@ -42,6 +42,8 @@ pub struct Report {
     pub partitions_held: u64,
     /// Partitions that it still has to copy from other replicas.
     pub partitions_to_copy: u64,
+    /// Databases of which it has missed batches that are not verified yet.
+    pub gaps: u64,
     /// Epochs that are closed and not verified there.
     pub lag_epochs: u64,
     /// How long the oldest of these epochs has been closed, at least, milliseconds.
@@ -80,7 +82,7 @@ const NO_REPLICA: [&str; 8] = [
 ];
 
 /// Troubles with which a replica answers reads and refuses writes.
-const READ_ONLY: [&str; 2] = ["store_hindered", "disk_low"];
+const READ_ONLY: [&str; 3] = ["store_hindered", "disk_low", "disk_stalled"];
 
 impl Report {
     pub(crate) fn has(&self, kind: &str) -> bool {

@@ -81,7 +81,10 @@ fn obstacles(cluster: &Cluster) -> Vec<Obstacle> {
             continue;
         };
         if !report.ready || !report.troubles.is_empty() {
-            let reason = format!("{label} is not serving all requests");
+            let reason = match report.troubles == ["disk_slow"] {
+                true => format!("{label} has a slow disk"),
+                false => format!("{label} is not serving all requests"),
+            };
             add(Some(node.id), !node.is_voter, reason);
         } else if node.partitions_missing > 0 {
             add(
@@ -89,7 +92,7 @@ fn obstacles(cluster: &Cluster) -> Vec<Obstacle> {
                 true,
                 format!("{label} is copying partitions"),
             );
-        } else if node.holds_data && node.missed_writes > 0 {
+        } else if node.holds_data && (node.missed_writes > 0 || report.gaps > 0) {
             add(Some(node.id), true, format!("{label} is catching up"));
         }
         if report.ring_version != version {

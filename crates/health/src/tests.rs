@@ -188,6 +188,23 @@ fn a_node_that_does_not_answer_is_down_although_gossip_says_it_is_alive() {
 }
 
 #[test]
+fn a_replica_with_a_gap_is_not_well_and_only_it_may_be_restarted() {
+    let scene = Scene::three().says(2, |report| report.gaps = 3);
+    let summary = "node-2 has missed writes; wait for verification";
+    assert_eq!(scene.summary(), summary);
+    assert_eq!(scene.restarts(), [Later, Yes, Later]);
+}
+
+#[test]
+fn a_slow_disk_delays_the_restarts_of_others_and_a_stalled_one_forbids_them() {
+    let slow = Scene::three().troubled(2, "disk_slow", true, "syncs take long");
+    assert_eq!(slow.summary(), "node-2 has a slow disk; syncs take long");
+    assert_eq!(slow.restarts(), [Later, Yes, Later]);
+    let stalled = Scene::three().troubled(2, "disk_stalled", false, "a sync does not end");
+    assert_eq!(stalled.restarts(), [No, Yes, No]);
+}
+
+#[test]
 fn the_requests_that_fail_are_named() {
     let title = |scene: Scene| scene.health().findings.remove(0).title;
     assert_eq!(

@@ -120,6 +120,7 @@ pub(crate) fn of(cluster: &Cluster, restarts: &[Restart]) -> Vec<Draft> {
         nodes::clocks,
         redundancy::too_few_replicas,
         redundancy::verification_lag,
+        redundancy::gaps,
         nodes::down_without_data,
         redundancy::weak_quorums,
         redundancy::catching_up,

@@ -16,9 +16,10 @@ const RESERVES_FREE_MIN: u64 = 2;
 
 const FIX_CLOCK: &str = "Fix its time synchronization (NTP). The node recovers automatically.";
 const FREE_DISK: &str = "Delete data or enlarge its disk. The node recovers automatically.";
+const CHECK_DISK: &str = "Check its disk and what else uses it. The node recovers automatically.";
 
 /// What to do about each kind of trouble, the most fundamental first.
-const ADVICE: [(&str, &str); 10] = [
+const ADVICE: [(&str, &str); 12] = [
     (
         "stopped",
         "Its disk has failed. Repair it and restart the node. If in doubt, keep its data \
@@ -31,10 +32,9 @@ const ADVICE: [(&str, &str); 10] = [
     ("stuck", "Restart it. If this recurs, read its log."),
     ("store_hindered", FREE_DISK),
     ("disk_low", FREE_DISK),
-    (
-        "mark_not_durable",
-        "Check whether its disk is full or very slow.",
-    ),
+    ("disk_stalled", CHECK_DISK),
+    ("disk_slow", CHECK_DISK),
+    ("mark_not_durable", "Check whether its disk is full."),
     ("clock_wrong", FIX_CLOCK),
     ("clock_behind", FIX_CLOCK),
     ("clock_set_back", FIX_CLOCK),
@@ -75,6 +75,7 @@ fn trouble(node: &Node, report: &Report, kinds: &[&str]) -> Draft {
     let is_passing = !kinds.is_empty() && kinds.iter().all(|kind| PASSING.contains(kind));
     let (kind, level, what) = match report.ready {
         true if kinds.contains(&"disk_low") => ("disk_low", Level::Warning, "accepts no new data"),
+        true if kinds == ["disk_slow"] => ("disk_slow", Level::Warning, "has a slow disk"),
         true => ("node_impaired", Level::Warning, "fails some requests"),
         false if is_passing => ("not_serving", Level::Warning, "is not serving requests"),
         false => ("not_serving", Level::Critical, "is not serving requests"),

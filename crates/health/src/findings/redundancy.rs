@@ -190,6 +190,27 @@ pub(super) fn rebuilding(cluster: &Cluster) -> Option<Draft> {
     Some(draft.why(why).advise("Wait for the copy to finish."))
 }
 
+/// Replicas that have missed batches of a database.
+pub(super) fn gaps(cluster: &Cluster) -> Option<Draft> {
+    let nodes = cluster.those(|it| it.holds_data && it.report().is_some_and(|it| it.gaps > 0));
+    let gaps = nodes.iter().filter_map(|it| it.report()).map(|it| it.gaps);
+    let databases = counted(gaps.max()?, "database");
+    let clause = format!("{} missed writes", subject(&nodes, "has", "have"));
+    let draft = Draft::new("gaps", Level::Warning, clause).about(&nodes);
+    let why = format!(
+        "This affects up to {databases} per node. Until such a replica is verified, it has to read \
+         each key from a majority if it becomes the sequencer."
+    );
+    let advice = "Wait before you stop another node. Verification needs all replicas, and usually \
+         takes less than a minute.";
+    Some(
+        draft
+            .why(why)
+            .advise(advice)
+            .remedy("wait for verification"),
+    )
+}
+
 /// The configuration that is in force, or that a ring change is about to put in force.
 fn config<'a>(cluster: &Cluster<'a>) -> &'a ClusterConfig {
     let rings = &cluster.view.rings;

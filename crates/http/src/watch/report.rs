@@ -32,6 +32,7 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
         hints: hints(view, portrait),
         partitions_held: whole(&epochs["partitions"]["held"]),
         partitions_to_copy: whole(&portrait["transition"]["copying"]["left"]),
+        gaps: whole(&numbers["sequencer_gaps"]),
         lag_epochs: whole(&epochs["lag_epochs"]),
         lag_ms: whole(&epochs["lag_ms"]),
         clock_ahead_ms: (clock_ahead_s * 1e3).round() as i64,

@@ -35,6 +35,10 @@ pub enum Trouble {
         /// Its reserve, bytes.
         reserve_bytes: u64,
     },
+    /// Syncs or reads have been slow for seconds. Other replicas take this node's roles.
+    DiskSlow,
+    /// A sync or a read does not end.
+    DiskStalled,
     /// The cluster has no ring yet, or this node has not heard of it.
     NoRing,
     /// Started again, the node knows an older ring than it had acknowledged.
@@ -92,7 +96,7 @@ impl Unserved {
 
 impl Trouble {
     /// All kinds, as metrics name them.
-    pub const KINDS: [&'static str; 18] = [
+    pub const KINDS: [&'static str; 20] = [
         "starting",
         "unborn",
         "joining",
@@ -102,6 +106,8 @@ impl Trouble {
         "store_closed",
         "store_hindered",
         "disk_low",
+        "disk_slow",
+        "disk_stalled",
         "no_ring",
         "behind_its_word",
         "clock_wrong",
@@ -125,6 +131,8 @@ impl Trouble {
             Trouble::StoreClosed => "store_closed",
             Trouble::StoreHindered(_) => "store_hindered",
             Trouble::DiskLow { .. } => "disk_low",
+            Trouble::DiskSlow => "disk_slow",
+            Trouble::DiskStalled => "disk_stalled",
             Trouble::NoRing => "no_ring",
             Trouble::BehindItsWord => "behind_its_word",
             Trouble::ClockWrong(_) => "clock_wrong",
@@ -144,6 +152,8 @@ impl Trouble {
             Trouble::NoQuorum(unserved) => unserved.are_most(unserved.reads),
             // Reads and deletes have to reach it, and all disks may be low at once.
             Trouble::DiskLow { .. } => false,
+            // Its requests succeed, and it may be the only node.
+            Trouble::DiskSlow => false,
             _ => true,
         }
     }
@@ -176,6 +186,12 @@ impl fmt::Display for Trouble {
                 "free disk space is below the reserve of {} MiB: commands that add data are \
                 refused if they need this node; delete data or enlarge the disk",
                 reserve_bytes >> 20
+            ),
+            Trouble::DiskSlow => f.write_str(
+                "syncs or reads take more than 200 ms: requests that need this node's disk are slow",
+            ),
+            Trouble::DiskStalled => f.write_str(
+                "a sync or a read has not ended for 15 s: requests that need this node's disk fail",
             ),
             Trouble::Stopping => f.write_str("this node is shutting down"),
             Trouble::StoreClosed => f.write_str("the store is being opened"),
@@ -216,7 +232,7 @@ impl fmt::Display for Trouble {
             ),
             Trouble::MarkNotDurable => f.write_str(
                 "the clock's upper bound cannot be synced to disk, so this node refuses writes; \
-                 check whether its disk is full or slow",
+                 check whether its disk is full",
             ),
             Trouble::BehindInEpochs { here, elsewhere } => write!(
                 f,

@@ -24,6 +24,7 @@ impl Core {
             rings: &self.rings,
             config: &self.config,
             disks: &self.disks,
+            abilities: &self.abilities,
             time: &mut self.time,
             clock: &mut self.clock,
             links: &mut self.links,

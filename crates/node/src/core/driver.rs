@@ -102,7 +102,10 @@ impl Core {
         self.settle(now);
         let questions = take_sized(&mut self.store.reads);
         if !questions.is_empty() {
+            let queries = questions.iter().map(|(_, query)| query);
+            self.abilities.work.before_reads(queries);
             driver.read(self, now, questions);
+            self.abilities.work.after_reads();
             self.settle(now);
         }
         if !self.conditional_reads.is_empty() {
@@ -121,6 +124,7 @@ impl Core {
         let changes = &mut self.keyspace.changes;
         changes.end_turn(now.mono_ns, &self.view, &mut self.links, driver);
         let mut answers = take_sized(&mut self.done);
+        self.abilities.note_answers(answers.iter().map(|it| it.0));
         self.keyspace.delayed.hold(now.mono_ns, &mut answers);
         let is_stopping = self.is_draining || self.stopped.is_some();
         let by_ns = if is_stopping { u64::MAX } else { now.mono_ns };

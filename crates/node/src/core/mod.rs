@@ -28,6 +28,7 @@
 //!   what becomes of single requests;
 //! - [`rings`]: who holds what, in the ring and in the one that it changes to;
 //! - [`links`]: connections to peers and their health; [`outbox`]: what goes to the store;
+//! - [`ability`]: which nodes complete their work, and so should fill the roles;
 //! - [`pulse`]: how often all of that is looked after;
 //! - [`condition`], [`readiness`]: whether this node is ready, and why not;
 //! - [`self_repair`]: reports damage in the store, and has it salvaged;
@@ -46,6 +47,7 @@
 //! 5. Given the same inputs, the core produces the same outputs: no clock, no randomness, no
 //!    iteration in hash order.
 
+mod ability;
 mod admission;
 mod anti_entropy;
 mod batched;
@@ -110,6 +112,7 @@ pub use turns::{LARGE_VALUE_BYTES, TURN_WAIT_MS_MAX};
 use crate::api::{MachineTime, Now, Outcome, Request, RequestError, Submit, Tag};
 use crate::store_io::{LedgerOrder, ReadAnswer, ReadQuery, StoreDone, Ticket};
 use crate::wire::{self, Message, Status, WireError};
+use ability::Abilities;
 use anti_entropy::AntiEntropy;
 use exchange::{ReplicaReply, ReplicaRequest};
 use hinting::Hinting;
@@ -185,6 +188,7 @@ pub struct Core {
     traces: Traces,
     pulse: Pulse,
     readiness: Readiness,
+    abilities: Abilities,
     fence: loading::Fence,
     disks: Disks,
     repair: self_repair::SelfRepair,
@@ -235,6 +239,7 @@ impl Core {
             traces: Traces::default(),
             pulse: Pulse::default(),
             readiness: Readiness::default(),
+            abilities: Abilities::default(),
             disks: Disks::default(),
             repair: self_repair::SelfRepair::default(),
             stats: CoreStats::default(),
@@ -280,8 +285,9 @@ impl Core {
         }
         let members = &self.view.members;
         self.links.forget_all_but(|peer| members.contains_key(peer));
-        self.disks
-            .forget_all_but(|node| members.contains_key(node) || *node == self.view.me);
+        let is_known = |node: &NodeId| members.contains_key(node) || *node == self.view.me;
+        self.disks.forget_all_but(is_known);
+        self.abilities.retain(is_known);
         self.sync.regroup(&self.rings, self.view.me);
         self.sequencers.wake();
     }
@@ -399,6 +405,7 @@ impl Core {
         self.traces.hung_up(link);
         if let Some(peer) = self.links.close(link) {
             self.readiness.hung_up(peer);
+            self.abilities.retain(|node| *node != peer);
             self.on_peer_lost(now, peer);
         }
     }
@@ -428,6 +435,7 @@ impl Core {
             self.on_damage(partitions);
         }
         self.store.on_done(&done);
+        self.abilities.work.on_store_done();
         if let Some(ledger) = &done.ledger {
             self.sequencers.on_ledger(ledger.clone());
         }
@@ -474,6 +482,7 @@ impl Core {
         answer: Option<ReadAnswer>,
     ) {
         let now = self.time.judge(now);
+        self.abilities.work.on_read_done(query);
         self.on_read_answer(now, ticket, query, answer);
     }
 
@@ -484,7 +493,10 @@ impl Core {
             self.on_hedge_due(now, id);
         }
         while let Some(id) = self.deadlines.pop_due(now.mono_ns) {
-            self.on_deadline(now, id);
+            match self.is_in_grace(now, id) {
+                true => self.deadlines.insert(now.mono_ns + ability::RECHECK_NS, id),
+                false => self.on_deadline(now, id),
+            }
         }
         self.with_proposer(now, Proposer::on_timer);
         if self
@@ -519,6 +531,9 @@ impl Core {
             let mark = &mut self.store.batch.mark;
             self.time.tick(now, &self.rings, &mut self.clock, mark);
             self.stats.clock_ahead_us = self.time.ahead_us(now);
+            self.measure_work(now);
+            self.update_readiness(now);
+            self.bypass_slow_replicas(now);
             self.retry_unstamped(now);
             self.tick_hints(now);
             if self.view.level >= FeatureLevel::VOTES && self.is_store_open {
@@ -533,7 +548,6 @@ impl Core {
             let eviction = &mut self.keyspace.eviction;
             eviction.share_reads(self.view.level, &self.rings, &mut self.links);
             self.tick_anti_entropy(now);
-            self.update_readiness(now);
             self.settle_pulse(now.mono_ns);
         }
     }
@@ -607,6 +621,8 @@ impl Core {
         self.hedging.due.prune(|id| pending.contains(id));
         self.deadlines.prune(|id| pending.contains(id));
         let mark = self.awaiting_mark.iter().map(|&(_, at_ns)| at_ns).min();
+        // With slow disks these writes may wait beyond their deadlines, so ticks check them.
+        let mark = mark.filter(|_| !self.abilities.is_any_lagging());
         let sync = self.sync.due_ns();
         let late = self.turns.next_late_ns();
         let due = [
@@ -664,6 +680,7 @@ impl Core {
             bounded_bytes: self.keyspace.eviction.bytes(),
             disk: self.disks.own,
             sequenced_databases: self.sequencers.leading() as u64,
+            sequencer_gaps: self.sequencers.gaps() as u64,
             gc_delayed_replies: self.keyspace.delayed.count(),
             ..self.stats
         }

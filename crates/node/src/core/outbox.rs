@@ -146,7 +146,6 @@ impl Outbox {
     }
 
     /// Bytes of records among them.
-    #[cfg(test)]
     pub(super) fn merge_bytes_unanswered(&self) -> usize {
         self.merge_bytes_unanswered
     }

@@ -78,6 +78,7 @@ impl Core {
     fn is_at_rest(&self, now_ns: u64) -> bool {
         self.operations() == 0
             && self.store.is_at_rest()
+            && self.abilities.work.is_at_rest()
             && self.sequencers.is_at_rest()
             && self.awaiting_mark.is_empty()
             && self.turns.waiting_count() == 0

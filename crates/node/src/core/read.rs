@@ -61,7 +61,7 @@ const KEPT_OUT_NS_MAX: u64 = 100_000_000;
 
 /// A read in flight.
 pub(super) struct ReadOp {
-    tag: Tag,
+    pub(super) tag: Tag,
     key: Bytes,
     pub(super) replicas: Replicas,
     quorum: ReadQuorum,
@@ -95,7 +95,7 @@ pub(super) struct ReadOp {
     /// The version of the rings that it goes by.
     pub(super) ring: TopologyVersion,
     started: Now,
-    deadline_ns: u64,
+    pub(super) deadline_ns: u64,
 }
 
 /// The record whose fingerprint a read has sent, or its absence.
@@ -252,10 +252,13 @@ impl Core {
     }
 
     /// Which of these replicas to ask next: this node's own first, then in the order of the ring.
+    /// Slow ones come last.
     pub(super) fn preferred(&self, replicas: &Replicas, among: ReplicaSet) -> Option<usize> {
         let own = replicas.index_of(self.view.me);
-        own.filter(|&index| among.contains(index))
-            .or_else(|| among.iter().next())
+        let own = own.filter(|&index| among.contains(index));
+        let in_order = || own.into_iter().chain(among.iter());
+        let is_prompt = |index: &usize| !self.abilities.lags(replicas.nodes()[*index]);
+        in_order().find(is_prompt).or_else(|| in_order().next())
     }
 
     /// Asks one more replica, if there is one.

@@ -189,8 +189,11 @@ impl Core {
             readiness.is_leaving.then_some(Trouble::Stopping),
             readiness.hindrance.clone().map(Trouble::StoreHindered),
             self.time.trouble(now, &self.clock, floor),
-            self.time.mark_trouble(now.mono_ns),
+            self.time
+                .is_mark_refused()
+                .then_some(Trouble::MarkNotDurable),
             readiness.quorum_trouble(epoch, &self.links),
+            self.disk_trouble(),
             low_disk.map(|DiskSpace { reserve_bytes, .. }| Trouble::DiskLow { reserve_bytes }),
         ];
         Condition {
@@ -242,7 +245,8 @@ impl Core {
         self.update_readiness(now);
     }
 
-    /// Computes the condition again, and tells all peers at once if readiness has changed.
+    /// Computes the condition again, and tells all peers at once if readiness or ability has
+    /// changed.
     pub(super) fn update_readiness(&mut self, now: Now) {
         let members = &self.view.members;
         let peers = &mut self.readiness.peers;
@@ -254,7 +258,8 @@ impl Core {
             self.readiness.check_quorums(now.mono_ns, rings, reaches);
         }
         let is_ready = self.condition(self.time.own_time(now)).is_ready();
-        if std::mem::replace(&mut self.readiness.is_ready, is_ready) != is_ready {
+        let is_news = self.update_own_report(is_ready);
+        if std::mem::replace(&mut self.readiness.is_ready, is_ready) != is_ready || is_news {
             self.send_pongs(now);
         }
     }
@@ -300,6 +305,7 @@ impl Core {
             reply_delay_us: self.keyspace.delayed.delay_us(self.view.me),
             ..self.time.pong(now, &self.clock)
         };
+        let pong = self.with_own_report(pong);
         self.links.reply(link, &Message::Pong(pong));
     }
 
@@ -318,6 +324,7 @@ impl Core {
         reported.is_handed_off = !pong.has_hints;
         reported.closed = reported.closed.max(Epoch(pong.closed_epoch));
         self.disks.hear(from, pong.disk_level);
+        self.abilities.hear(from, pong);
         self.keyspace.delayed.set_delay(from, pong.reply_delay_us);
         self.time.on_pong(now, from, pong, &mut self.clock);
         self.retry_unstamped(now);

@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 use mds_protocol::quorum::Promised;
 use mds_storage::store::{Held, Ledger, PartitionState, Prepare, PrepareReply};
-use mds_types::limits::KEY_BYTES_MAX;
+use mds_types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use mds_types::planted;
 use mds_types::{Census, FeatureLevel, Hlc, PartitionId, Record, RingUse, TopologyVersion};
 
@@ -293,10 +293,8 @@ impl Core {
         if self.store.is_full() || !self.config.memory.admits_from_reserve(record.encoded_len()) {
             return Err(Status::Overloaded);
         }
-        if record
-            .value()
-            .is_some_and(|value| value.len() > self.config.value_bytes_max)
-        {
+        // The limit in the settings is for this node's clients. Other nodes may have a higher one.
+        if record.value().map_or(0, Bytes::len) > VALUE_BYTES_MAX {
             return Err(Status::Malformed);
         }
         if self

@@ -17,7 +17,7 @@ use mds_types::{FeatureLevel, NodeId};
 use super::paxos::{Operation, Submission, check_keys};
 use super::turns::TURN_WAIT_MS_MAX;
 use super::write::Unstamped;
-use super::{Core, Pending};
+use super::{Core, Pending, Replicas};
 use crate::api::{FRONT_RESP, MachineTime, Now, Op, Outcome, Request, RequestError, Submit, Tag};
 use crate::wire::{Message, Publish};
 
@@ -77,6 +77,9 @@ impl Submit for Core {
         }
         if self.keyspace.delayed.is_active() {
             self.apply_backpressure(now, &request.op, tag);
+        }
+        if request.options.timeout_ms.is_some() {
+            self.abilities.note_own_timeout(tag);
         }
         if self.needs_turn(&request) {
             return self.wait_for_turn(now, request, tag);
@@ -314,6 +317,32 @@ impl Core {
         }
     }
 
+    /// Gives the writes that wait for a slow disk to sync the clock's mark to more able replicas.
+    pub(super) fn reroute_unstamped(&mut self, now: Now) {
+        for (write, deadline_ns) in std::mem::take(&mut self.awaiting_mark) {
+            match write {
+                _ if !self
+                    .ranking()
+                    .should_step_aside(|| self.replicas_of(&write)) =>
+                {
+                    self.awaiting_mark.push((write, deadline_ns));
+                }
+                Unstamped::Request(request, tag) if !self.needs_turn(&request) => {
+                    self.resubmit(now, request, tag, deadline_ns);
+                }
+                Unstamped::Request(..) => self.awaiting_mark.push((write, deadline_ns)),
+                Unstamped::Handed(write) => {
+                    self.with_proposer(now, |it, cx| it.give_back(cx, write));
+                }
+            }
+        }
+    }
+
+    fn replicas_of(&self, write: &Unstamped) -> Replicas {
+        let of_key = |key: &Bytes| self.rings.write_replicas(self.partition_of(key));
+        write.key().map(of_key).unwrap_or_default()
+    }
+
     fn end_unstamped(&mut self, now: Now, write: Unstamped, error: RequestError) {
         match write {
             Unstamped::Request(request, tag) => {
@@ -326,7 +355,11 @@ impl Core {
     /// Refuses the writes that wait for the clock's mark and are due by then.
     pub(super) fn refuse_unstamped(&mut self, now: Now, due_ns: u64) {
         let waiting = std::mem::take(&mut self.awaiting_mark);
-        let (due, rest) = waiting.into_iter().partition(|&(_, at_ns)| at_ns <= due_ns);
+        let is_due = |(write, at_ns): &(Unstamped, u64)| {
+            let replicas = || self.replicas_of(write);
+            at_ns + self.ranking().request_grace_ns(write.tag(), replicas) <= due_ns
+        };
+        let (due, rest): (Vec<_>, _) = waiting.into_iter().partition(is_due);
         self.awaiting_mark = rest;
         for (write, _) in due {
             let error = RequestError::Overloaded(

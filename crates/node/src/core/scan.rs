@@ -30,7 +30,7 @@ use crate::wire::Status;
 
 /// A scan or count in flight.
 pub(super) struct ScanOp {
-    tag: Tag,
+    pub(super) tag: Tag,
     partition: PartitionId,
     after: Option<Bytes>,
     /// Zero counts.
@@ -46,7 +46,7 @@ pub(super) struct ScanOp {
     count: Census,
     is_for_load: bool,
     started_ns: u64,
-    deadline_ns: u64,
+    pub(super) deadline_ns: u64,
 }
 
 impl Core {
@@ -247,18 +247,37 @@ impl Core {
             let Some(index) = self.preferred(&replicas, among) else {
                 return;
             };
-            let Some(Pending::Scan(op)) = self.pending.get_mut(id) else {
-                return;
-            };
-            op.asked = op.asked.union(ReplicaSet::from_iter([index]));
-            let node = op.replicas.nodes()[index];
-            let request = ReplicaRequest::scan(op.partition, op.after.clone(), op.limit);
-            let deadline_ns = op.deadline_ns;
-            if !self.ask(now, node, id, request, deadline_ns)
-                && let Some(Pending::Scan(op)) = self.pending.get_mut(id)
-            {
-                op.quorum.fail(index);
-            }
+            self.ask_for_page(now, id, index);
+        }
+    }
+
+    fn ask_for_page(&mut self, now: Now, id: u64, index: usize) {
+        let Some(Pending::Scan(op)) = self.pending.get_mut(id) else {
+            return;
+        };
+        op.asked = op.asked.union(ReplicaSet::from_iter([index]));
+        let node = op.replicas.nodes()[index];
+        let request = ReplicaRequest::scan(op.partition, op.after.clone(), op.limit);
+        let deadline_ns = op.deadline_ns;
+        if !self.ask(now, node, id, request, deadline_ns)
+            && let Some(Pending::Scan(op)) = self.pending.get_mut(id)
+        {
+            op.quorum.fail(index);
+        }
+    }
+
+    /// Asks one more replica if the scan waits for a slow one.
+    pub(super) fn hedge_scan(&mut self, now: Now, id: u64) {
+        let Some(Pending::Scan(op)) = self.pending.get(id) else {
+            return;
+        };
+        let outstanding = op.quorum.outstanding();
+        let is_slow = |index: usize| self.abilities.lags(op.replicas.nodes()[index]);
+        if outstanding.intersection(op.asked).iter().any(is_slow)
+            && let Some(index) = self.preferred(&op.replicas, outstanding.without(op.asked))
+        {
+            self.ask_for_page(now, id, index);
+            self.settle_scan(now, id);
         }
     }
 

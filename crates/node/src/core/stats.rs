@@ -80,6 +80,8 @@ pub struct CoreStats {
     pub votes: u64,
     /// Databases whose sequencer is this node.
     pub sequenced_databases: u64,
+    /// Databases of which this replica has missed batches that are not verified yet.
+    pub sequencer_gaps: u64,
     /// Times that this node has become the sequencer of a database.
     pub sequencer_takeovers: u64,
     /// Batches that it has committed as a sequencer.

@@ -1,5 +1,6 @@
 //! What clients see of three cores, and what lies on their disks.
 
+mod ability;
 mod batched;
 mod bounds;
 mod clocks;

@@ -45,12 +45,13 @@ const FOLLOW_MARGIN_US: u64 = 1_000_000;
 /// A timestamp that only one member has is followed this far into the future: a week.
 const FOLLOW_ALONE_US_MAX: u64 = 7 * 86_400_000_000;
 
-/// How far the mark is reserved ahead while timestamps lead the wall clock. The others follow a
+/// While timestamps lead the wall clock, the mark's lead is divided by this. The others follow a
 /// node that restarts at its mark, so the full lead would move the cluster ahead with each restart.
-const MARK_LEAD_FOLLOWING_US: u64 = 250_000;
+const MARK_LEAD_FOLLOWING_DIVISOR: u64 = 8;
 
-/// The mark may take this long to become durable. Writes wait no longer for a replica.
-const MARK_LATE_NS: u64 = 2_000_000_000;
+/// On a slow disk the mark is reserved further ahead, or it would be used up before it is durable.
+/// This is the limit.
+const MARK_LEAD_US_MAX: u64 = 32_000_000;
 
 /// A mark that the store has refused is requested again after this long.
 const MARK_RETRY_NS: u64 = 500_000_000;
@@ -89,6 +90,8 @@ pub(super) struct Timekeeping {
     stored: Hlc,
     /// When the *mark* that is being synced was requested: the durable upper bound of timestamps.
     mark_asked_ns: Option<u64>,
+    /// How far ahead the next mark is reserved.
+    mark_lead_us: u64,
     /// When the store refused the latest mark.
     mark_refused_ns: Option<u64>,
     /// A majority of a key's replicas.
@@ -113,6 +116,7 @@ impl Timekeeping {
             lead: None,
             stored: Hlc(0),
             mark_asked_ns: None,
+            mark_lead_us: MARK_LEAD_US,
             mark_refused_ns: None,
             majority: 1,
         };
@@ -349,7 +353,7 @@ impl Timekeeping {
 
     /// Sets `mark` to the next one for the store to sync, if one is due and none is being synced.
     fn renew_mark(&mut self, now: Now, clock: &mut HlcClock, mark: &mut Option<Hlc>) {
-        let lead_us = self.lead.map_or(MARK_LEAD_US, |_| MARK_LEAD_FOLLOWING_US);
+        let lead_us = self.mark_lead_us / self.lead.map_or(1, |_| MARK_LEAD_FOLLOWING_DIVISOR);
         if !self.is_syncing_mark()
             && let Some(next) = clock.reserve_ahead(self.stamping_us(now), lead_us)
         {
@@ -363,14 +367,17 @@ impl Timekeeping {
 
     /// The store has synced the mark, or had no space for it.
     pub(super) fn on_mark(&mut self, now: Now, is_durable: bool) {
-        self.mark_asked_ns = None;
+        let asked_ns = self.mark_asked_ns.take().unwrap_or(now.mono_ns);
+        let took_us = now.mono_ns.saturating_sub(asked_ns) / 1_000;
+        // The lead doubles at most, so that one long sync does not put a restart far ahead.
+        let lead_us_max = (2 * self.mark_lead_us).min(MARK_LEAD_US_MAX);
+        self.mark_lead_us = (2 * took_us).clamp(MARK_LEAD_US, lead_us_max);
         self.mark_refused_ns = (!is_durable).then_some(now.mono_ns);
     }
 
-    pub(super) fn mark_trouble(&self, now_ns: u64) -> Option<Trouble> {
-        let is_late = |at_ns| now_ns.saturating_sub(at_ns) > MARK_LATE_NS;
-        let is_failing = self.mark_asked_ns.is_some_and(is_late) || self.mark_refused_ns.is_some();
-        is_failing.then_some(Trouble::MarkNotDurable)
+    /// Whether the store has refused the latest mark.
+    pub(super) fn is_mark_refused(&self) -> bool {
+        self.mark_refused_ns.is_some()
     }
 
     /// Forgets old readings, follows the members' timestamps, and renews `mark` if necessary.

@@ -61,9 +61,29 @@ pub(super) enum Unstamped {
     Handed(Submission),
 }
 
+impl Unstamped {
+    pub(super) fn key(&self) -> Option<&Bytes> {
+        match self {
+            Unstamped::Request(request, _) => match &request.op {
+                Op::Put { key, .. } | Op::Delete { key } => Some(key),
+                _ => None,
+            },
+            Unstamped::Handed(write) => write.keys.first(),
+        }
+    }
+
+    /// The request, if it is that of a client of this node.
+    pub(super) fn tag(&self) -> Option<Tag> {
+        match self {
+            Unstamped::Request(_, tag) => Some(*tag),
+            Unstamped::Handed(write) => write.caller.tag(),
+        }
+    }
+}
+
 /// A write in flight.
 pub(super) struct WriteOp {
-    caller: Caller,
+    pub(super) caller: Caller,
     record: Record,
     pub(super) replicas: Replicas,
     quorum: WriteQuorum,
@@ -89,7 +109,7 @@ pub(super) struct WriteOp {
     is_strict: bool,
     /// W, if the request asked for one by itself.
     asked_w: Option<u8>,
-    deadline_ns: u64,
+    pub(super) deadline_ns: u64,
     /// The version of the rings that it goes by.
     pub(super) ring: TopologyVersion,
     started_ns: u64,
@@ -724,6 +744,21 @@ impl Core {
         op.may_be_applied |= !is_definite;
         op.quorum.fail(index);
         self.settle_write(now, id);
+    }
+
+    /// Stops waiting for impaired replicas if another one has rejected the write. A Paxos round
+    /// among the others can decide it sooner.
+    pub(super) fn bypass_for_write(&mut self, now: Now, id: u64) {
+        if let Some(Pending::Write(op)) = self.pending.get(id)
+            && op.outvoted.is_some()
+            && op.is_new
+            && !op.is_answered
+        {
+            let needs = (self.rings).result_needs(&op.replicas, op.asked_w.unwrap_or(0));
+            for index in self.ranking().dispensable(&op.replicas, needs).iter() {
+                self.on_write_failed(now, id, index, false);
+            }
+        }
     }
 
     /// The time of a write is over.

@@ -185,6 +185,12 @@ impl Memory {
         self.count(bytes <= LARGE_BYTES || 2 * bytes < self.reserve())
     }
 
+    /// The most bytes that [`Memory::admits_from_reserve`] takes now. None without a limit.
+    pub fn batch_bytes_max(&self) -> Option<usize> {
+        self.is_limited()
+            .then(|| LARGE_BYTES.max(self.reserve() / 2))
+    }
+
     fn count(&self, is_admitted: bool) -> bool {
         if !is_admitted {
             self.count_refusal();

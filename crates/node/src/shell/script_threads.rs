@@ -6,6 +6,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SendError, Sender, channel};
 use std::time::Duration;
@@ -111,7 +112,10 @@ fn work(waiting: &Mutex<Receiver<Work>>, done: &UnboundedSender<WorkDone>) {
         let Ok(run) = waiting.lock().recv() else {
             return;
         };
-        if done.send(run.run()).is_err() {
+        // A panic drops the run, which has had no side effects. A sequencer notices that, and a
+        // Paxos round ends at its deadline.
+        let result = catch_unwind(AssertUnwindSafe(|| run.run()));
+        if result.is_ok_and(|result| done.send(result).is_err()) {
             return;
         }
     }

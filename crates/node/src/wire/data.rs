@@ -214,7 +214,7 @@ pub struct Ping {
 
 /// Answer to [`Ping`]; also sent unasked, with number 0, when a node has something new to say of
 /// itself.
-#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Pong {
     /// The asker's number.
     #[prost(uint64, tag = "1")]
@@ -247,6 +247,16 @@ pub struct Pong {
     /// It has hints to deliver to the receiver.
     #[prost(bool, tag = "15")]
     pub has_hints: bool,
+    /// How it completes its work: 0 promptly, or if it does not say; 1 with a recent delay;
+    /// 2 slowly; 3 it is not ready.
+    #[prost(uint32, tag = "20")]
+    pub state: u32,
+    /// The members that it cannot reach.
+    #[prost(uint64, repeated, tag = "21")]
+    pub unreachable: Vec<u64>,
+    /// The largest batch of a sequencer that it has memory for, if it has a limit.
+    #[prost(uint64, optional, tag = "22")]
+    pub batch_bytes_max: Option<u64>,
 }
 
 /// Hand a message to the clients of yours that listen. It has no answer.

@@ -385,6 +385,9 @@ pub struct ForwardReply {
     /// For each key of a read command: 0 if it is absent, else its expiry or the greatest number.
     #[prost(uint64, repeated, tag = "12")]
     pub found: Vec<u64>,
+    /// With `Overloaded`: a sequencer with a gap would have to fetch too many keys for it.
+    #[prost(bool, tag = "20")]
+    pub is_catching_up: bool,
 }
 
 impl ForwardReply {

@@ -148,8 +148,11 @@ fn a_message_of_a_newer_node_is_skipped() {
         reply_delay_us: 0,
         closed_epoch: 2,
         has_hints: true,
+        state: 1,
+        unreachable: vec![3],
+        batch_bytes_max: Some(8),
     };
-    encode(&Message::Pong(pong), &mut stream);
+    encode(&Message::Pong(pong.clone()), &mut stream);
     assert_eq!(decode_all(&mut stream).unwrap(), [Message::Pong(pong)]);
 }
 
@@ -258,8 +261,7 @@ fn one_of_each() -> Vec<Message> {
             stamping_us: 5,
             disk_level: 0,
             reply_delay_us: 0,
-            closed_epoch: 0,
-            has_hints: false,
+            ..Pong::default()
         }),
         Message::Roots(Roots {
             id: 1,
@@ -502,6 +504,7 @@ fn one_of_each() -> Vec<Message> {
             of: 6,
             is_disk_full: false,
             is_out_of_memory: false,
+            is_catching_up: false,
         }),
         Message::RepairReports(RepairReports {
             topology: 1,

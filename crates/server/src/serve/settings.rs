@@ -36,7 +36,6 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> shell::NodeConfig {
             table_bytes_max: budget.memtable,
             promised_bytes_max: budget.promised,
             index_bytes_max: budget.epoch_index,
-            value_bytes_max,
             ..StoreOptions::default()
         },
         disk_reserve_bytes: config.disk_reserve_bytes,

@@ -38,6 +38,7 @@ pub(super) fn report(
         hints: core.hints_pending(),
         partitions_held: settled.len() as u64,
         partitions_to_copy: sync.copying.left,
+        gaps: stats.sequencer_gaps,
         lag_epochs: closed.saturating_sub(settled.iter().copied().min().unwrap_or(closed)),
         lag_ms: blocked_since_ms.map_or(0, |since_ms| {
             (now.wall_us / 1_000).saturating_sub(*since_ms)

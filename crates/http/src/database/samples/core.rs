@@ -25,6 +25,8 @@ pub(super) fn core_samples(core: &CoreStats) -> Vec<Sample> {
         counter "votes" = core.votes, "Paxos rounds that this node ran as the proposer.";
         gauge "sequencer_databases" = core.sequenced_databases,
             "Databases whose sequencer is this node.";
+        gauge "sequencer_gaps" = core.sequencer_gaps,
+            "Databases of which this replica has missed batches that are not verified yet.";
         counter "sequencer_takeovers" = core.sequencer_takeovers,
             "Times that this node became the sequencer of a database.";
         counter "sequencer_batches" = core.sequencer_batches,

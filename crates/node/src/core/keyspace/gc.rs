@@ -1,7 +1,7 @@
 //! Garbage collection: deleting expired and flushed keys, expired hash fields, and orphaned pages.
 //!
 //! Deleting, overwriting or trimming a long collection writes one small record and orphans its
-//! pages. Expiry writes nothing at all. The first reachable replica of a partition, its
+//! pages. Expiry writes nothing at all. The first able replica of a partition, its
 //! *collector*, replaces both kinds of garbage with tombstones. The store then frees the values,
 //! and drops the tombstones once their epoch is verified. Expired fields are removed from their
 //! hash in batches: the record that one round writes is the candidate for the next.
@@ -122,15 +122,15 @@ pub(in crate::core) struct Collector {
     pub(in crate::core) backpressure: Controller,
 }
 
-/// Whether this node collects a partition: it is the first reachable replica, and reaches a
+/// Whether this node collects a partition: it is the first able replica, and reaches a
 /// majority. A partition that is being loaded has no collector.
 fn is_collector_of(cx: &Context<'_>, partition: PartitionId) -> bool {
     if holds_load(cx.view, partition, cx.rings.partition_count()) {
         return false;
     }
     let replicas = cx.replicas(partition);
-    let mut usable = replicas.nodes().iter().filter(|node| cx.is_usable(**node));
-    usable.next() == Some(&cx.view.me) && 2 * (1 + usable.count()) > replicas.nodes().len()
+    let usable = replicas.nodes().iter().filter(|node| cx.is_usable(**node));
+    cx.first_replica(partition) == Some(cx.view.me) && 2 * usable.count() > replicas.nodes().len()
 }
 
 fn reaches_all_replicas(cx: &Context<'_>, partition: PartitionId) -> bool {

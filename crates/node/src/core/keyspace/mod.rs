@@ -27,11 +27,13 @@ use mds_types::{NodeId, PartitionId};
 
 pub(super) use events::KeyspaceEvents;
 
+use super::ability::{Abilities, Ranking};
 use super::links::Links;
 use super::outbox::Outbox;
 use super::paxos::Caller;
 use super::rings::{Replicas, RingMap};
 use super::sequencer::Sequencers;
+use super::space::Disks;
 use super::timekeeping::Timekeeping;
 use super::{CoreConfig, CoreStats};
 use crate::api::{Now, Outcome, RequestError};
@@ -97,6 +99,8 @@ pub(super) struct Context<'a> {
     pub sequencers: &'a Sequencers,
     /// None until the store is open.
     pub ledger: Option<&'a Ledger>,
+    pub disks: &'a Disks,
+    pub abilities: &'a Abilities,
     pub store: &'a mut Outbox,
     pub stats: &'a mut CoreStats,
     pub jobs: Vec<Job>,
@@ -118,11 +122,16 @@ impl Context<'_> {
         self.rings.replicas(partition, self.rings.stage().reads())
     }
 
-    /// The first reachable replica of a partition. It proposes the partition's rounds, and so it
-    /// also evicts its keys and collects its garbage.
+    /// The first of the most able replicas of a partition. It evicts the partition's keys and
+    /// collects its garbage.
     fn first_replica(&self, partition: PartitionId) -> Option<NodeId> {
-        let replicas = self.replicas(partition);
-        let mut nodes = replicas.nodes().iter().copied();
-        nodes.find(|node| self.is_usable(*node))
+        let ranking = Ranking {
+            view: self.view,
+            links: self.links,
+            disks: self.disks,
+            abilities: self.abilities,
+            is_serving: self.is_serving,
+        };
+        ranking.background_node(&self.replicas(partition))
     }
 }

@@ -31,6 +31,8 @@ impl Core {
             links: &self.links,
             sequencers: &self.sequencers,
             ledger: self.sync.ledger().map(|it| &**it),
+            disks: &self.disks,
+            abilities: &self.abilities,
             store: &mut self.store,
             stats: &mut self.stats,
             jobs: Vec::new(),

@@ -28,6 +28,7 @@ use super::submission::Queued;
 use super::{Caller, Context, LossyCache, Proposer};
 use crate::api::Now;
 use crate::core::LinkId;
+use crate::core::ability::Ability;
 use crate::core::links::Links;
 use crate::wire::{self, Message};
 
@@ -117,7 +118,6 @@ impl Proposer {
             && program.spec().is_some()
             && !program.finds_keys()
             && !self.affinity.shared.may_contain(key)
-            && !cx.disks.is_scarce(cx.view.me)
     }
 
     /// Whether a command runs on this node, even if that is not the distinguished proposer.
@@ -139,6 +139,7 @@ impl Proposer {
             return false;
         }
         let proposers = cx.proposers(key);
-        proposers.index_of(cx.view.me).is_some() && cx.reaches_live(&proposers)
+        proposers.index_of(cx.view.me).is_some()
+            && cx.ranking().of(cx.view.me, &proposers) == Ability::Able
     }
 }

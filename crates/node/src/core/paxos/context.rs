@@ -13,8 +13,9 @@ use mds_types::slot::partition_of;
 use mds_types::{Epoch, Hlc, HlcClock, HlcError, NodeId, PartitionId, Version};
 
 use super::evaluate::{Events, Published};
-use super::{Caller, Completion, Submission};
+use super::{Caller, Completion, Operation, Submission};
 use crate::api::{Now, RequestError, Tag};
+use crate::core::ability::{Abilities, Ranking};
 use crate::core::exchange::ReplicaRequest;
 use crate::core::links::Links;
 use crate::core::outbox::Outbox;
@@ -57,6 +58,7 @@ pub(in crate::core) struct Context<'a> {
     pub rings: &'a RingMap,
     pub config: &'a CoreConfig,
     pub disks: &'a Disks,
+    pub abilities: &'a Abilities,
     /// Whether this node serves as a replica.
     pub is_serving: bool,
     /// The keyspace events that commands emit.
@@ -85,10 +87,33 @@ impl Context<'_> {
         }
     }
 
-    /// Whether this node reaches every one of these replicas that the failure detector calls alive.
-    pub(in crate::core) fn reaches_live(&self, replicas: &Replicas) -> bool {
-        let mut nodes = replicas.nodes().iter();
-        nodes.all(|node| self.is_usable(*node) || !self.view.is_alive(*node))
+    pub(in crate::core) fn ranking(&self) -> Ranking<'_> {
+        Ranking {
+            view: self.view,
+            links: self.links,
+            disks: self.disks,
+            abilities: self.abilities,
+            is_serving: self.is_serving,
+        }
+    }
+
+    /// The deadline of a submission. While it may wait for slow disks, that is one timeout ahead.
+    pub(super) fn deadline_of(&self, submission: &Submission) -> u64 {
+        let deadline_ns = submission.deadline_ns;
+        let (Some(key), false) = (
+            submission.keys.first(),
+            matches!(submission.operation, Operation::Block(_)),
+        ) else {
+            return deadline_ns;
+        };
+        let (tag, acceptors) = (submission.caller.tag(), || self.acceptors(key));
+        let latest_ns = deadline_ns + self.ranking().request_grace_ns(tag, acceptors);
+        (self.now.mono_ns + self.config.timeout_ns(None)).clamp(deadline_ns, latest_ns)
+    }
+
+    /// Whether the deadline of a submission is still ahead.
+    pub(super) fn is_in_time(&self, submission: &Submission) -> bool {
+        self.deadline_of(submission) > self.now.mono_ns
     }
 
     pub(in crate::core) fn partition_of(&self, key: &[u8]) -> PartitionId {

@@ -22,6 +22,7 @@
 //! - [`submission`]: a request and its caller; [`queue`]: batches of requests by key;
 //! - [`routing`] and [`affinity`]: which node proposes; [`provisional`]: what if that node fails;
 //! - [`fast_path`]: skipping the prepare phase; [`contention`]: backoff among proposers;
+//! - [`slow_disks`]: rounds that would wait for a slow disk;
 //! - [`cleanup`]: promises and write intents of rounds that never ended.
 
 mod accept;
@@ -41,6 +42,7 @@ mod recent_keys;
 mod recover;
 mod round;
 mod routing;
+mod slow_disks;
 mod submission;
 mod table;
 

@@ -16,6 +16,7 @@ use super::submission::Queued;
 use super::table::{Entry, Table};
 use super::{Context, Operation, Output};
 use crate::api::{Now, RequestError};
+use crate::core::ability::RECHECK_NS;
 use crate::core::exchange::ReplicaReply;
 use crate::memory::Memory;
 
@@ -118,6 +119,10 @@ impl Proposer {
             self.with_round(id, |this, round| this.on_wakeup(cx, round));
         }
         while let Some(id) = self.table.deadlines.pop_due(cx.now.mono_ns) {
+            if self.is_in_grace(cx, id) {
+                self.table.deadlines.insert(cx.now.mono_ns + RECHECK_NS, id);
+                continue;
+            }
             self.give_up_forwarded(cx, id);
             self.with_round(id, |this, round| this.on_deadline(cx, round));
         }

@@ -202,7 +202,7 @@ impl Proposer {
 
     /// Continues a forwarded command that its proposer has not completed.
     pub(super) fn take_over(&mut self, cx: &mut Context<'_>, forwarded: Forwarded) {
-        let is_in_time = forwarded.submission.deadline_ns > cx.now.mono_ns;
+        let is_in_time = cx.is_in_time(&forwarded.submission);
         let provisional = &forwarded.provisional;
         if provisional.are_acked && provisional.attempts.is_empty() && is_in_time {
             return self.forward(cx, forwarded);

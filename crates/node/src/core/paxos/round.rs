@@ -190,7 +190,10 @@ impl Proposer {
             previous_origin: None,
         });
         cx.stats.votes += 1;
-        if !self.yield_to_rival(cx, &mut round) {
+        if round.should_be_given_back(cx) {
+            // That happens after a pause, because it may start the next round.
+            self.back_off(cx, &mut round);
+        } else if !self.yield_to_rival(cx, &mut round) {
             self.first_try(cx, &mut round);
         }
         self.put_back(round);
@@ -228,6 +231,7 @@ impl Proposer {
     /// A backoff is over, or the time that the round waits for slow nodes.
     pub(super) fn on_wakeup(&mut self, cx: &mut Context<'_>, round: &mut Round) {
         match round.phase {
+            Phase::Waiting if round.should_be_given_back(cx) => self.give_back_round(cx, round),
             Phase::Waiting => {
                 if !self.yield_to_rival(cx, round) {
                     self.prepare(cx, round);
@@ -340,7 +344,7 @@ impl Proposer {
     /// Frees the keys of a round, and starts rounds for the commands that wait for them.
     fn free_keys(&mut self, cx: &mut Context<'_>, keys: Vec<Bytes>) {
         for Start { keys, commands } in self.queue.leave(keys) {
-            let is_in_time = |queued: &Queued| queued.submission.deadline_ns > cx.now.mono_ns;
+            let is_in_time = |queued: &Queued| cx.is_in_time(&queued.submission);
             let (commands, late): (Vec<Queued>, Vec<Queued>) =
                 commands.into_iter().partition(is_in_time);
             let why = "too many commands are waiting for Paxos rounds on this key";

@@ -1,7 +1,7 @@
 //! Routing: which node proposes a command.
 //!
-//! All commands of a key go to its *distinguished proposer*, the first reachable replica in ring
-//! order. Keys that are used together are in one slot, so they have the same one. It runs one round
+//! All commands of a key go to its *distinguished proposer*, the first of the most
+//! [able](crate::core::ability) replicas in ring order. Keys that are used together are in one slot, so they have the same one. It runs one round
 //! on a key at a time, and batches the commands that arrive meanwhile ([`queue`]). A counter that
 //! is incremented through all nodes thus costs one round per batch, and one clock decides about
 //! expiry. This is only for speed: two nodes that both take the role are slow for a moment, but
@@ -9,12 +9,12 @@
 //!
 //! A node that cannot reach a replica which the failure detector calls alive leaves the key to the
 //! nodes that can, if there are any. It could not resolve a write that others are about to
-//! overwrite.
+//! overwrite. A node whose disk becomes slow [gives back](super::slow_disks) what it has not begun.
 //!
 //! Plain writes normally need no proposer. But if two race for a key, the one that reaches too few
 //! replicas first needs a round, and if a replica is silent then, its outcome may stay unknown. So
 //! plain writes go through the distinguished proposer after a recent race, or while a replica is
-//! unreachable. It coordinates them as its own, and the writes of one coordinator do not race.
+//! impaired. It coordinates them as its own, and the writes of one coordinator do not race.
 //!
 //! **Invariant**: a command goes to another node only if no earlier node has taken it: after a
 //! definite refusal, or if none of its provisional replies was acknowledged ([`provisional`]). If
@@ -34,6 +34,7 @@ use super::provisional::ProvisionalReplies;
 use super::table::Entry;
 use super::{Attempt, Caller, Completion, Context, Operation, Output, Proposer, Submission};
 use crate::api::{Now, RequestError, Tag};
+use crate::core::ability::Ability;
 use crate::core::exchange::{status_of, version_of};
 use crate::core::links::Links;
 use crate::core::write::unavailable;
@@ -49,6 +50,23 @@ const COMMAND_BYTES_MAX: usize = FRAME_BYTES_MAX - 1024;
 /// The most bytes that a frame needs for an argument, besides its content.
 const WORD_OVERHEAD_BYTES: usize = 6;
 
+/// The index of the proposer that a submission is sent to next.
+fn next_proposer(cx: &Context<'_>, it: &Forwarded) -> Option<usize> {
+    let (ranking, mut best) = (cx.ranking(), (Ability::Unreachable, None));
+    for (index, &node) in it.proposers.nodes().iter().enumerate() {
+        if it.tried.contains(index) {
+            continue;
+        }
+        match ranking.of(node, &it.proposers) {
+            Ability::Able => return Some(index),
+            _ if node == cx.view.me && !it.is_forced && ranking.is_outranked(&it.proposers) => {}
+            ability if ability < best.0 => best = (ability, Some(index)),
+            _ => {}
+        }
+    }
+    best.1
+}
+
 /// A submission that another node runs.
 pub(super) struct Forwarded {
     pub(super) submission: Submission,
@@ -56,7 +74,7 @@ pub(super) struct Forwarded {
     proposers: Replicas,
     /// The proposers that it was sent to, by index.
     tried: ReplicaSet,
-    /// No node reaches all live replicas, so the first one that serves takes it anyway.
+    /// The most able replicas have refused it, so any one that serves takes it.
     is_forced: bool,
     pub(super) target: NodeId,
 }
@@ -107,15 +125,16 @@ impl Proposer {
             self.run_in_round(cx, submission());
             return true;
         }
-        let is_missing = |node: &NodeId| !cx.is_usable(*node) || cx.disks.is_scarce(*node);
+        let (ranking, me) = (cx.ranking(), cx.view.me);
+        let is_missing = |node: &NodeId| ranking.is_impaired(*node);
         let first = replicas.nodes().iter().find(|node| !is_missing(node));
-        if first.is_none_or(|first| *first == cx.view.me) && cx.reaches_live(replicas) {
+        if first.is_none_or(|first| *first == me) && ranking.reaches_live(me, replicas) {
             return false;
         }
         if self.contention.is_contended(cx.now, key) {
             // As long as this node writes the key, others may write it too.
             self.contention.note_race(cx.now, key);
-        } else if !replicas.nodes().iter().any(is_missing) {
+        } else if !replicas.nodes().iter().any(is_missing) && !cx.abilities.lags(me) {
             return false;
         }
         self.route(cx, submission());
@@ -135,19 +154,10 @@ impl Proposer {
         self.forward(cx, forwarded);
     }
 
-    /// Gives it to the first reachable proposer that has not been tried.
+    /// Gives it to the most able proposer that has not been tried.
     pub(super) fn forward(&mut self, cx: &mut Context<'_>, mut it: Forwarded) {
-        let may_propose = cx.reaches_live(&it.proposers);
         loop {
-            let mut nodes = it.proposers.nodes().iter().enumerate();
-            let is_candidate = |(index, node): &(usize, &NodeId)| {
-                !it.tried.contains(*index)
-                    && cx.is_usable(**node)
-                    // A node without space could keep no hint for a record that it refuses itself.
-                    && (it.is_forced || !cx.disks.is_scarce(**node))
-                    && (may_propose || it.is_forced || **node != cx.view.me)
-            };
-            let Some((index, &node)) = nodes.find(is_candidate) else {
+            let Some(index) = next_proposer(cx, &it) else {
                 if !it.is_forced {
                     (it.is_forced, it.tried) = (true, ReplicaSet::EMPTY);
                     continue;
@@ -156,6 +166,7 @@ impl Proposer {
                 let error = unavailable(needs.shortfall(ReplicaSet::EMPTY));
                 return self.complete(cx, &it.submission, Err(error));
             };
+            let node = it.proposers.nodes()[index];
             if node == cx.view.me {
                 return self.run_here(cx, it.submission);
             }
@@ -163,7 +174,11 @@ impl Proposer {
             it.target = node;
             it.provisional = ProvisionalReplies::new(cx, &it.submission);
             *cx.pending_bytes += it.submission.operation.bytes();
-            let mut message = to_wire(cx.now, &it.submission);
+            let mut message = to_wire(&it.submission);
+            let left_ns = cx
+                .deadline_of(&it.submission)
+                .saturating_sub(cx.now.mono_ns);
+            message.timeout_ms = (left_ns / 1_000_000) as u32;
             message.is_forced = it.is_forced;
             message.acks_provisional = it.provisional.are_acked;
             message.clock = cx.clock.last().0;
@@ -248,7 +263,7 @@ impl Proposer {
             cx.stats.clock_skew_refusals += 1;
             return not_ready();
         }
-        if !message.is_forced && !cx.reaches_live(&cx.proposers(key)) {
+        if !message.is_forced && cx.ranking().is_outranked(&cx.proposers(key)) {
             return not_ready();
         }
         if cx.other_operations + self.len() >= cx.config.pending_max {
@@ -378,11 +393,9 @@ pub(in crate::core) fn forward_reply(
     }
 }
 
-/// The message that forwards a submission, without the id and the clock.
-fn to_wire(now: Now, submission: &Submission) -> Forward {
-    let left_ns = submission.deadline_ns.saturating_sub(now.mono_ns);
+/// The message that forwards a submission, without the id, the timeout and the clock.
+fn to_wire(submission: &Submission) -> Forward {
     let mut message = Forward {
-        timeout_ms: (left_ns / 1_000_000) as u32,
         keys: submission.keys.clone(),
         write_quorum: submission.write_quorum.into(),
         wants_provisional: true,
@@ -507,7 +520,11 @@ mod tests {
                 attempts: attempt.into_iter().collect(),
                 ..Submission::new(caller, vec![key], operation, 12_000_000)
             };
-            let arrived = from_wire(now, caller, to_wire(now, &submission)).unwrap();
+            let message = Forward {
+                timeout_ms: 7,
+                ..to_wire(&submission)
+            };
+            let arrived = from_wire(now, caller, message).unwrap();
             assert_eq!(format!("{arrived:?}"), format!("{submission:?}"));
         }
     }

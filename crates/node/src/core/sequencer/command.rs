@@ -6,6 +6,7 @@ use mds_commands::database::database_of;
 use mds_exec::{Maintenance, Program};
 use mds_types::{FeatureLevel, Record, Version};
 
+use super::run::TOO_MANY_FETCHES;
 use super::sizes::SizeRequest;
 use crate::api::{Now, RequestError, Stamp, Tag};
 use crate::core::exchange::encode;
@@ -208,11 +209,15 @@ pub(super) fn answer_to_wire(number: u64, answer: &Answer) -> ForwardReply {
             .map(|it| it.map_or(0, |at_ms| at_ms.unwrap_or(u64::MAX)))
             .collect(),
         record: record.map(encode),
+        is_catching_up: matches!(answer, Err(RequestError::Overloaded(TOO_MANY_FETCHES))),
         ..forward_reply(number, answer.as_ref().map(|it| (&it.reply, it.version)))
     }
 }
 
 pub(super) fn answer_from_wire(mut message: ForwardReply) -> Answer {
+    if message.is_catching_up {
+        return Err(RequestError::Overloaded(TOO_MANY_FETCHES));
+    }
     let record = message.record.take().map(Record::decode).transpose();
     let decode = |at_ms: &u64| (*at_ms > 0).then(|| Some(*at_ms).filter(|it| *it != u64::MAX));
     let found = message.found.iter().map(decode).collect();

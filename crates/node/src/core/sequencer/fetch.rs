@@ -180,6 +180,7 @@ impl Term {
         if fetch.purpose == Purpose::Listing {
             run.listing = Some(fetch.into_listing(round.needs));
         }
+        run.age_ns = cx.now.mono_ns.saturating_sub(self.running.1);
         (self.fastest, self.has_progressed) = (round.acked, true);
         self.dispatch(cx, run);
     }

@@ -20,6 +20,7 @@ use mds_types::{NodeId, Version, planted};
 use super::command::{Action, Answer, Command, Origin};
 use super::post::{Output, Scope, Search, Sent, ToForwarder, ToSequencer};
 use super::round::NS_PER_BYTE;
+use super::sessions::QUEUE_FULL;
 use crate::api::{RequestError, Tag};
 use crate::core::write::unavailable;
 
@@ -29,13 +30,18 @@ const MESSAGE_BYTES: usize = 1024 * 1024;
 /// A replica that has neither taken over nor refused after this long is passed over.
 const ASK_NS_MAX: u64 = 15_000_000_000;
 
+/// A node that has handed its database over is avoided for this long. Until the successor has taken
+/// over, it would name that node as the sequencer.
+const HANDOVER_NS: u64 = 1_000_000_000;
+
 /// A command that is not answered yet.
 struct Request {
     origin: Origin,
     command: Arc<Command>,
     bytes: usize,
     deadline_ns: u64,
-    /// Its client has chosen no timeout, so it waits as long as the sequencer makes progress.
+    /// Its client has chosen no timeout, so it waits as long as the sequencer makes progress,
+    /// and for slow disks.
     is_patient: bool,
     /// The copies of it that may have run.
     doubts: u32,
@@ -70,6 +76,8 @@ pub(super) struct Forwarder {
     tried: Vec<NodeId>,
     refusal: Option<RequestError>,
     is_forced: bool,
+    /// The node that has last handed the database over, and until when it is avoided.
+    resigned: Option<(NodeId, u64)>,
 }
 
 impl Forwarder {
@@ -122,6 +130,13 @@ impl Forwarder {
                 }
             }
             Route::Unknown | Route::Paused | Route::Asking(..) => {}
+        }
+    }
+
+    /// A term on `node` has ended, and has named this successor.
+    pub(super) fn note_handover(&mut self, cx: &Scope<'_>, node: NodeId, successor: NodeId) {
+        if successor != node {
+            self.resigned = Some((node, cx.now.mono_ns + HANDOVER_NS));
         }
     }
 
@@ -192,7 +207,14 @@ impl Forwarder {
             let in_order = nodes.iter().cycle().skip(start.unwrap_or(0));
             let in_order = in_order.take(nodes.len()).copied();
             let is_open = |node: &NodeId| cx.is_usable(*node) && !self.tried.contains(node);
-            let (open, avoided): (Vec<NodeId>, Vec<NodeId>) = in_order.partition(is_open);
+            let (mut open, mut avoided): (Vec<NodeId>, Vec<NodeId>) = in_order.partition(is_open);
+            if self.is_forced {
+                open.sort_by_key(|node| cx.ranking().of(*node, &candidates));
+            }
+            let resigned = self
+                .resigned
+                .filter(|(_, until_ns)| cx.now.mono_ns < *until_ns);
+            avoided.extend(resigned.map(|(node, _)| node));
             let Some(&node) = open.first() else {
                 if std::mem::replace(&mut self.is_forced, true) {
                     break;
@@ -244,7 +266,7 @@ impl Forwarder {
         match (message, self.route) {
             (ToForwarder::NotRun(numbers), _) => numbers.iter().for_each(|it| self.acquit(*it)),
             (ToForwarder::Overloaded(numbers), _) => {
-                let error = RequestError::Overloaded("too many commands wait for the sequencer");
+                let error = RequestError::Overloaded(QUEUE_FULL);
                 for number in numbers {
                     self.acquit(number);
                     if is_current {
@@ -269,9 +291,12 @@ impl Forwarder {
             (ToForwarder::Leading(ballot), Route::Asking(node, _)) => {
                 self.end_search(Route::Known(node, ballot));
                 (self.hint, self.next_to_send) = (Some(node), self.first);
+                self.resigned = None;
                 cx.wake_forwarder();
             }
-            (ToForwarder::Elsewhere(next), Route::Asking(node, _) | Route::Known(node, _)) => {
+            (ToForwarder::Elsewhere(next), Route::Asking(node, _)) => self.leave(cx, node, next),
+            (ToForwarder::Elsewhere(next), Route::Known(node, _)) => {
+                self.note_handover(cx, node, next);
                 self.leave(cx, node, next);
             }
             (ToForwarder::Refused(error), Route::Asking(node, _)) => {
@@ -294,15 +319,15 @@ impl Forwarder {
 
     /// Ends the commands whose time is over, and repeats what could not be done before.
     pub(super) fn tick(&mut self, cx: &mut Scope<'_>) {
-        let now_ns = cx.now.mono_ns;
-        let is_late = |request: &Request| request.deadline_ns <= now_ns;
+        let (now_ns, grace_ns) = (cx.now.mono_ns, cx.grace_ns());
+        let is_late = |it: &Request| it.deadline_ns + u64::from(it.is_patient) * grace_ns <= now_ns;
         if self.requests.iter().flatten().any(is_late) {
             let error = self.refusal.clone().unwrap_or_else(|| no_quorum(cx));
             self.fail(cx, &error, is_late);
         }
         match self.route {
             Route::Paused => self.route = Route::Unknown,
-            Route::Asking(node, since_ns) if now_ns >= since_ns + ASK_NS_MAX => {
+            Route::Asking(node, since_ns) if now_ns >= since_ns + ASK_NS_MAX + grace_ns => {
                 self.leave(cx, node, node);
             }
             _ => self.confirm(cx),

@@ -12,7 +12,8 @@
 //!   [`overlay`] and its store, [fetches](fetch) what these lack, and [replicates](replicate) the
 //!   effects in [rounds](round). Its [`sessions`] make a command that is sent again run only once,
 //!   and [`placement`] moves it to a better replica. It also keeps the [`count`] of the keys, for
-//!   which [`sizes`] waits.
+//!   which [`sizes`] waits, and watches its [`worker`] thread. On a full disk a term can be
+//!   [`read_only`].
 //! - The [`replica`] promises ballots and accepts batches. If it has lost its WAL, [`recovery`]
 //!   comes first.
 //!
@@ -36,6 +37,7 @@ mod forwarder;
 mod overlay;
 mod placement;
 mod post;
+mod read_only;
 mod recovery;
 mod replica;
 mod replicate;
@@ -47,6 +49,7 @@ mod sizes;
 mod takeover;
 mod term;
 mod wiring;
+mod worker;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -66,6 +69,7 @@ use forwarder::Forwarder;
 use post::{Post, Scope, ToForwarder, ToSequencer};
 use replica::Replica;
 use term::Term;
+use worker::RunWatch;
 
 /// This node asks for new epochs to close a gap this often, at most.
 const EPOCHS_WANTED_EVERY_NS: u64 = 20_000_000_000;
@@ -85,12 +89,16 @@ pub(super) struct Sequencers {
     sizes: VecDeque<(u64, sizes::SizeRequest)>,
     /// The epoch that closes this replica's gaps, and when it was chosen.
     wanted_epoch: (Epoch, Option<u64>),
+    /// The databases in which this replica had a gap at the last tick.
+    gaps: usize,
 }
 
 #[derive(Default)]
 struct Database {
     forwarder: Forwarder,
     term: Option<Box<Term>>,
+    /// The oldest run that an ended term has left on the worker thread.
+    abandoned: Option<RunWatch>,
     replica: Replica,
     recovery: recovery::Recovery,
 }
@@ -104,6 +112,7 @@ impl Default for Sequencers {
             scans: Vec::new(),
             sizes: VecDeque::new(),
             wanted_epoch: (Epoch(0), None),
+            gaps: 0,
         }
     }
 }
@@ -182,6 +191,25 @@ impl Sequencers {
         self.terms().filter(|term| term.is_established).count()
     }
 
+    /// The databases of which this replica has missed batches.
+    pub(super) fn gaps(&self) -> usize {
+        self.gaps
+    }
+
+    /// Samples the runs on worker threads, and returns the longest wait among them.
+    pub(super) fn sample_runs(&mut self, now_ns: u64) -> u64 {
+        let mut longest_ns = 0;
+        for database in &mut self.databases {
+            database.abandoned.take_if(|watch| !watch.is_alive());
+            let term = database.term.as_deref_mut().filter(|it| it.is_running());
+            let current = term.map(|term| &mut term.worker);
+            for watch in current.into_iter().chain(&mut database.abandoned) {
+                longest_ns = longest_ns.max(watch.sample(now_ns));
+            }
+        }
+        longest_ns
+    }
+
     fn terms(&self) -> impl Iterator<Item = &Term> {
         self.databases.iter().filter_map(|it| it.term.as_deref())
     }
@@ -192,9 +220,13 @@ impl Database {
     fn with_term(&mut self, cx: &mut Scope<'_>, event: impl FnOnce(&mut Term, &mut Scope<'_>)) {
         let Some(term) = &mut self.term else { return };
         event(term, cx);
-        if let Some(term) = self.term.take_if(|term| term.has_ended()) {
+        if let Some(mut term) = self.term.take_if(|term| term.has_ended()) {
+            if term.is_running() && self.abandoned.is_none() {
+                self.abandoned = Some(std::mem::take(&mut term.worker));
+            }
             let ballot = term.ballot;
             let successor = term.close(cx);
+            self.forwarder.note_handover(cx, cx.view.me, successor);
             self.replica.note_successor(ballot, successor);
         }
     }
@@ -232,6 +264,9 @@ impl Database {
     }
 
     fn advance(&mut self, cx: &mut Scope<'_>) {
+        if let Some(term) = &mut self.term {
+            term.adapt_to_disk(cx, &self.replica);
+        }
         let local = self.replica.local(cx);
         self.with_term(cx, |term, cx| term.advance(cx, &local));
     }
@@ -249,7 +284,8 @@ impl Database {
             false => self.recovery = recovery::Recovery::default(),
         }
         self.with_term(cx, Term::tick);
-        if self.replica.tick(cx) && self.forwarder.is_empty() {
+        let owes_batch = self.term.as_mut().is_some_and(|term| term.owes_batch(cx));
+        if (self.replica.tick(cx) || owes_batch) && self.forwarder.is_empty() {
             self.forwarder.submit_barrier(cx);
         }
     }

@@ -123,8 +123,6 @@ pub(super) struct Scope<'a> {
     pub post: &'a mut Post,
     pub ledger: Option<&'a Ledger>,
     pub pages: &'a PageCache,
-    /// The node is about to stop.
-    pub is_leaving: bool,
 }
 
 impl<'a> Deref for Scope<'a> {
@@ -168,6 +166,12 @@ impl Scope<'_> {
         let nodes = replicas.nodes().iter().enumerate();
         let usable = nodes.filter(|(_, it)| self.is_usable(**it) && !excluded.contains(it));
         usable.map(|(index, _)| index).collect()
+    }
+
+    /// How much longer than its timeout a step may take, because a replica's disk is slow.
+    pub(super) fn grace_ns(&self) -> u64 {
+        let acceptors = || self.acceptors(&prefix(self.database));
+        self.ranking().grace_ns(acceptors)
     }
 
     /// The node at the other end.

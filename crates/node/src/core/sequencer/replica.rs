@@ -8,6 +8,8 @@
 //! 3. A scan waits for the batch that is pending when it arrives, since that may be committed.
 //! 4. A replica asks for a new batch if its pending one stays undecided, or if it gains the
 //!    database in a ring change. It is not ready before it has accepted one under both rings.
+//! 5. The limits in this node's settings never refuse a batch that a takeover proposes again. No
+//!    other batch can be committed before that one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,6 +18,7 @@ use bytes::Bytes;
 use mds_commands::database::{database_of, prefix};
 use mds_protocol::sequence::{Acceptor, Batch, BatchId, Commits};
 use mds_storage::store::{PartitionState, SequenceRefusal};
+use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{
     Body, Collection, Epoch, FeatureLevel, Hlc, NodeId, Record, RingStage, RingUse,
     TopologyVersion, Version, planted,
@@ -122,12 +125,22 @@ impl Replica {
         }
     }
 
-    /// The epoch whose verification would close its gap, if that can happen now.
-    pub(super) fn closable_gap(&self, cx: &Scope<'_>) -> Option<Epoch> {
+    /// The acceptor, unless it is forgotten or the store is about to change its keys.
+    pub(super) fn current_acceptor(&self) -> Option<&Acceptor> {
+        (self.in_store.is_empty() && !self.is_forgotten()).then_some(&self.acceptor)
+    }
+
+    /// The epoch whose verification would close its gap, if it has one.
+    pub(super) fn gap(&self, cx: &Scope<'_>) -> Option<Epoch> {
         let entry = cx
             .ledger_entry()
             .filter(|it| it.state == PartitionState::Held)?;
-        let gap = self.acceptor.gap().filter(|gap| *gap > entry.settled)?;
+        self.acceptor.gap().filter(|gap| *gap > entry.settled)
+    }
+
+    /// That epoch, if it can be verified now.
+    pub(super) fn closable_gap(&self, cx: &Scope<'_>) -> Option<Epoch> {
+        let gap = self.gap(cx)?;
         let acceptors = cx.acceptors(&prefix(cx.database));
         let are_all_here = usize::from(cx.usable(&acceptors).len()) == acceptors.nodes().len();
         (are_all_here && cx.rings.stage() == RingStage::Stable).then_some(gap)
@@ -225,7 +238,7 @@ impl Replica {
                 SequenceStep::Prepare(ballot)
             }
             Step::Accept => {
-                let batch = self.admit(cx, request.payload)?;
+                let batch = self.admit(cx, ballot, request.payload)?;
                 ticket.bytes = batch.bytes().len();
                 self.note_accepting(&batch);
                 cx.output(Output::Accepting(batch.clone(), request.keys));
@@ -272,8 +285,13 @@ impl Replica {
         Ok(false)
     }
 
-    fn admit(&self, cx: &mut Scope<'_>, bytes: Bytes) -> Result<Arc<Batch>, Status> {
-        if cx.store.is_full() || !cx.config.memory.admits_from_reserve(bytes.len()) {
+    fn admit(
+        &self,
+        cx: &mut Scope<'_>,
+        ballot: Version,
+        bytes: Bytes,
+    ) -> Result<Arc<Batch>, Status> {
+        if cx.store.is_full() {
             return Err(Status::Overloaded);
         }
         // Its records stay in the memtable, and must not keep a link's whole buffer alive.
@@ -282,9 +300,13 @@ impl Replica {
             false => bytes,
         };
         let batch = Batch::decode(bytes).map_err(|_| Status::Malformed)?;
+        let is_new = batch.id().origin == ballot;
+        if is_new && !cx.config.memory.admits_from_reserve(batch.bytes().len()) {
+            return Err(Status::Overloaded);
+        }
         let is_valid = |it: &Record| {
             database_of(&it.key) == Some(cx.database)
-                && it.value().map_or(0, Bytes::len) <= cx.config.value_bytes_max
+                && it.value().map_or(0, Bytes::len) <= VALUE_BYTES_MAX
         };
         if !batch.writes().iter().all(is_valid) {
             return Err(Status::Malformed);

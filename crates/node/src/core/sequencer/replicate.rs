@@ -43,6 +43,11 @@ const WRITING_NS: u64 = 1_000_000_000;
 /// A run that has got no timestamp after this long ends the term.
 const STAMP_NS_MAX: u64 = 1_000_000_000;
 
+const NO_MARK: &str = "the clock's upper bound cannot be synced to disk";
+
+/// A replica that has missed the last batch is sent an empty one this often, at most.
+const CATCH_UP_EVERY_NS: u64 = 1_000_000_000;
+
 /// Committed batches that wait for slow replicas, at most. Beyond them these get hints.
 const LATE_MAX: usize = 1_024;
 
@@ -104,9 +109,9 @@ impl Term {
     pub(super) fn begin_run(&mut self, cx: &mut Scope<'_>, local: &Local) {
         let applied = local.applied.filter(|(ballot, _)| *ballot == self.ballot);
         let bytes_max = cx.config.memory.budget().recent_results;
-        let reads_store = self.overlay.trim(applied.map(|it| it.1), bytes_max);
+        let reads_store = self.is_read_only || self.overlay.trim(applied.map(|it| it.1), bytes_max);
         let (may_count, now_ns) = (
-            reads_store && cx.view.level >= FeatureLevel::FLUSH_MARKS,
+            reads_store && !self.is_read_only && cx.view.level >= FeatureLevel::FLUSH_MARKS,
             cx.now.mono_ns,
         );
         let count_ns = self.count.next_step_ns(now_ns).filter(|_| may_count);
@@ -135,6 +140,11 @@ impl Term {
         run.may_write = run
             .may_write
             .and(cx.check_space(&self.acceptors, || needs, false));
+        if self.is_read_only {
+            run.forbid_batch(RequestError::Overloaded(NO_MARK));
+        }
+        let majority = cx.rings.sequence_needs(&self.acceptors);
+        run.batch_bytes_max = cx.ranking().batch_bytes_max(&self.acceptors, majority);
         let mut dropped = Vec::new();
         for mut entry in self.queue.drain(..self.queue.len().min(RUN_COMMANDS_MAX)) {
             cx.release(std::mem::take(&mut entry.bytes));
@@ -197,6 +207,7 @@ impl Term {
             (self.ballot, self.top()),
             environment,
             (known, reads_store),
+            self.worker.progress(),
         )
     }
 
@@ -224,15 +235,13 @@ impl Term {
                     let epoch = planted!(BatchEpochFalls => epoch, else epoch.max(self.head.epoch));
                     run.set_stamp(stamp, epoch);
                 }
-                Ok(None) if cx.now.mono_ns < *since_ns + STAMP_NS_MAX => return,
-                Ok(None) => {
-                    let why = "the clock's upper bound cannot be synced to disk";
-                    return self.fail(RequestError::Overloaded(why));
-                }
+                Ok(None) if cx.now.mono_ns < *since_ns + STAMP_NS_MAX + cx.grace_ns() => return,
+                Ok(None) => return self.fail(RequestError::Overloaded(NO_MARK)),
                 Err(error) => return self.fail(error),
             }
         }
         if let Phase::Stamping(run, _) = std::mem::replace(&mut self.phase, Phase::Running) {
+            self.worker.restart();
             cx.post.runs.push(*run);
         }
     }
@@ -369,6 +378,11 @@ impl Term {
             cx.post.outputs.extend(commands.map(Output::Used));
         }
         answer(cx, results);
+        self.establish(cx);
+    }
+
+    /// The term serves from now on.
+    pub(super) fn establish(&mut self, cx: &mut Scope<'_>) {
         if !std::mem::replace(&mut self.is_established, true) {
             cx.stats.sequencer_takeovers += 1;
             tracing::debug!(database = cx.database, "this node is the sequencer now");
@@ -428,12 +442,27 @@ impl Term {
                 return;
             }
             if let Some(late) = self.late.pop_front() {
+                let all = ReplicaSet::all(self.acceptors.nodes().len() as u8);
+                self.behind.0 = all.without(late.0.acked);
                 late.leave_hints(cx, &self.acceptors);
             }
         }
         if self.successor.is_some() {
             cx.wake_term();
         }
+    }
+
+    /// Whether an empty batch is due, because a replica that has missed the last one is back. The
+    /// replica learns of its gap only from a batch, and then reports and closes it.
+    pub(super) fn owes_batch(&mut self, cx: &Scope<'_>) -> bool {
+        let ((behind, at_ns), nodes) = (&mut self.behind, self.acceptors.nodes());
+        let behind = behind.intersection(cx.usable(&self.acceptors));
+        let is_back = |index: usize| !cx.ranking().is_impaired(nodes[index]);
+        let is_due = cx.now.mono_ns >= *at_ns && self.late.is_empty() && behind.iter().any(is_back);
+        if is_due {
+            *at_ns = cx.now.mono_ns + CATCH_UP_EVERY_NS;
+        }
+        is_due
     }
 
     /// Tells all replicas that the last batch is committed.

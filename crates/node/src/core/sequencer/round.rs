@@ -27,6 +27,8 @@ pub(super) struct Round {
     /// Those that it does not need unless others are slow.
     spare: ReplicaSet,
     pub deadline_ns: u64,
+    /// The deadline without any time for slow disks.
+    timeout_at_ns: u64,
     retry_ns: Option<u64>,
 }
 
@@ -49,7 +51,8 @@ impl Round {
             false => ReplicaSet::EMPTY,
         };
         let mut round = Round {
-            deadline_ns: now_ns + cx.config.timeout_ns(None),
+            deadline_ns: 0,
+            timeout_at_ns: now_ns + cx.config.timeout_ns(None),
             request,
             needs,
             acked: ReplicaSet::EMPTY,
@@ -58,9 +61,20 @@ impl Round {
             spare,
             retry_ns: (!spare.is_empty()).then_some(now_ns + HEDGE_NS),
         };
-        round.deadline_ns += round.transfer_ns();
+        round.timeout_at_ns += round.transfer_ns();
+        round.deadline_ns = round.timeout_at_ns;
         round.send(cx, acceptors, usable.without(spare));
         round
+    }
+
+    /// Moves the deadline, as long as the round needs a slow replica. `needs`: what the cluster's
+    /// W requires besides a majority.
+    pub(super) fn allow_for_slow_disks(&mut self, cx: &Scope<'_>, needs: impl FnOnce() -> Needs) {
+        let grace_ns = cx.grace_ns();
+        if grace_ns > 0 && !(self.is_met() && needs().are_met_by(self.acked)) {
+            let wanted_ns = cx.now.mono_ns + cx.config.timeout_ns(None);
+            self.deadline_ns = wanted_ns.clamp(self.timeout_at_ns, self.timeout_at_ns + grace_ns);
+        }
     }
 
     /// The time that its size adds.

@@ -3,7 +3,8 @@
 //! A run owns all of its inputs, so the driver may do it on any thread. It tries the data thread
 //! first, with what is in memory, and moves to a worker thread when a command needs the disk or
 //! takes long. There a command reads each key when it first uses it, and never has to start again.
-//! Only a sequencer with a gap has to stop, and fetch keys from a majority.
+//! Only a sequencer with a gap has to stop, and fetch keys from a majority. If a command finds its
+//! keys one by one, it is first run on the store's unverified records, to learn all keys at once.
 //!
 //! **Invariants**
 //!
@@ -11,6 +12,7 @@
 //! 2. A command that exceeds a limit, or needs a record that no majority can read, is refused as a
 //!    whole. No other command fails with it.
 //! 3. A command whose client relies on versions has a version of its own.
+//! 4. An execution that has read an unverified record has no result.
 
 mod database;
 mod programs;
@@ -32,6 +34,7 @@ use super::command::{Action, Answer, Command, Done, answer_to_wire};
 use super::count::KeyCount;
 use super::overlay::Overlay;
 use super::post::Scope;
+use super::worker::Progress;
 use crate::api::RequestError;
 use crate::core::loading::is_loading;
 use crate::memory::Memory;
@@ -46,10 +49,15 @@ const RUN_BYTES: usize = 4 * 1024 * 1024;
 /// A run that has some answers ends instead of fetching more often than this.
 const FETCHES: u32 = 32;
 
-/// A single command is refused if it needs more fetches, one after the other.
-const FETCHES_MAX: u32 = 1_024;
+/// After so many fetches, a run guesses records from the store.
+const FETCHES_BEFORE_GUESSING: u32 = 2;
 
-const TOO_MANY_FETCHES: &str = "the command reads too many keys one after the other while the \
+/// A single command is refused if it needs more fetches, one after the other, or if it needs more
+/// than [`FETCHES`] and has held up the database for this long.
+const FETCHES_MAX: u32 = 1_024;
+const FETCHING_NS_MAX: u64 = 2_000_000_000;
+
+pub(super) const TOO_MANY_FETCHES: &str = "the command reads too many keys one after the other while the \
     sequencer is catching up; retry in a few seconds";
 
 /// Where a command came from.
@@ -105,7 +113,13 @@ enum Obstacle {
 /// Commands of a database, for [`Driver::sequence`](crate::core::Driver::sequence).
 pub struct Run {
     pub(super) database: u8,
-    pub(super) ballot: Version,
+    pub(super) progress: Progress,
+    /// The time from its beginning to its last fetch.
+    pub(super) age_ns: u64,
+    /// What a majority of the replicas has memory for.
+    pub(super) batch_bytes_max: usize,
+    /// It must not end in a batch.
+    is_read_only: bool,
     /// Why commands that write are refused.
     pub(super) may_write: Result<(), RequestError>,
     pub(super) wants_stamp: bool,
@@ -177,10 +191,14 @@ impl Run {
         (ballot, top): (Version, Hlc),
         environment: Environment,
         (known, reads_store): (Known, bool),
+        progress: Progress,
     ) -> Run {
         Run {
             database: cx.database,
-            ballot,
+            progress,
+            age_ns: 0,
+            batch_bytes_max: usize::MAX,
+            is_read_only: false,
             may_write: Ok(()),
             wants_stamp: false,
             is_batch_due: false,
@@ -210,6 +228,12 @@ impl Run {
 
     pub(super) fn push(&mut self, entry: Entry) {
         self.entries.push_back(entry);
+    }
+
+    /// The run makes no batch. Commands that write get this error, unless they have another.
+    pub(super) fn forbid_batch(&mut self, error: RequestError) {
+        self.may_write = self.may_write.clone().and(Err(error));
+        self.is_read_only = true;
     }
 
     /// Those of all its commands.
@@ -269,7 +293,8 @@ impl Run {
     /// Does the run on a thread that may block. Without a reader, all keys are fetched.
     pub fn run(self, reader: Option<&StoreReader>) -> RunDone {
         let mut run = Box::new(self);
-        let stop = match run.advance(reader, false) {
+        let progress = run.progress.clone();
+        let stop = match progress.switched(|| run.advance(reader, false)) {
             Obstacle::Stop(stop) => stop,
             Obstacle::NeedsWorker => Stop::Finished,
         };
@@ -277,9 +302,16 @@ impl Run {
     }
 
     fn advance(&mut self, reader: Option<&StoreReader>, is_brief: bool) -> Obstacle {
+        let guesses =
+            reader.filter(|_| !self.reads_store && self.fetches >= FETCHES_BEFORE_GUESSING);
+        if is_brief && guesses.is_some() {
+            return Obstacle::NeedsWorker;
+        }
         let reader = reader.filter(|_| self.reads_store);
         let known = std::mem::take(&mut self.known);
-        let source = Rc::new(Source::new(self.database, known, reader.cloned(), is_brief));
+        let worker = (!is_brief).then(|| self.progress.clone());
+        let stores = (reader.cloned(), guesses.cloned());
+        let source = Rc::new(Source::new(self.database, known, stores, worker));
         let obstacle = match self.run_all(&source) {
             Ok(()) | Err(Obstacle::Stop(Stop::Finished)) => self.conclude(&source).err(),
             Err(obstacle) => Some(obstacle),
@@ -338,6 +370,7 @@ impl Run {
 
     fn conclude(&mut self, source: &Source) -> Result<(), Obstacle> {
         self.delete_flushed(source)?;
+        self.is_batch_due &= !self.is_read_only;
         if self.is_batch_due && !self.is_flush {
             self.take_stamp()?;
         }
@@ -412,7 +445,7 @@ impl Run {
         if self.fetches > FETCHES && !self.results.is_empty() {
             return Err(Obstacle::Stop(Stop::Finished));
         }
-        if self.fetches > FETCHES_MAX {
+        if self.fetches > FETCHES_MAX || self.fetches > FETCHES && self.age_ns > FETCHING_NS_MAX {
             self.answer(Err(RequestError::Overloaded(TOO_MANY_FETCHES)), false);
             return Ok(());
         }
@@ -494,6 +527,8 @@ impl Run {
         }
         let is_full = value.is_some() && self.environment.growth != Growth::Allowed;
         let refusal = self.may_write.clone().err();
+        let is_too_large = value.as_ref().map_or(0, Bytes::len) > self.batch_bytes_max;
+        let refusal = refusal.or(is_too_large.then_some(RequestError::OutOfMemory));
         if let Some(error) = refusal.or(is_full.then_some(RequestError::DiskFull)) {
             self.answer(Err(error), false);
             return Ok(());

@@ -8,6 +8,7 @@
 //! 1. The answer of a command that has changed something is in the batch with that change.
 //! 2. A command that has changed nothing may run again. But if a later command of its connection
 //!    has changed something, its answer is in that batch too: it must not see that change.
+//!    The same holds for a command that was refused: it must not run after that change.
 //! 3. Where an answer is too large or too old to be kept, the outcome is reported as unknown.
 
 use std::collections::BTreeMap;
@@ -27,6 +28,8 @@ const LOGGED_BYTES_MAX: usize = 512 * 1024;
 
 /// The answers for a node that has been silent for this long are forgotten.
 const SILENCE_NS_MAX: u64 = 15_000_000_000;
+
+pub(super) const QUEUE_FULL: &str = "too many commands wait for the sequencer";
 
 /// One start of one forwarder's node.
 #[derive(Debug, Default)]
@@ -169,7 +172,8 @@ impl Sessions {
             // This node's own forwarder gets its answers before the next run.
             let is_remote = sender.from != ReplyTo::Me;
             let is_needed = is_remote || ran.has_changed || sender.number < session.logged_below;
-            if ran.command.is_none() || !is_needed {
+            let is_repeated = ran.command.is_none() && session.answers.contains_key(&sender.number);
+            if is_repeated || !is_needed {
                 continue;
             }
             let answer = answer_to_wire(sender.number, &ran.answer);
@@ -181,6 +185,19 @@ impl Sessions {
             session
                 .answers
                 .insert(sender.number, (kept, ran.has_changed));
+        }
+    }
+
+    /// Keeps the refusals of commands for which the queue had no room, in case they are lost with
+    /// their link.
+    pub(super) fn note_refused(&mut self, (node, from): (NodeId, ReplyTo), numbers: &[u64]) {
+        let Some(session) = self.0.get_mut(&node).filter(|_| from != ReplyTo::Me) else {
+            return;
+        };
+        let refusal = Err(RequestError::Overloaded(QUEUE_FULL));
+        for &number in numbers.iter().filter(|it| **it >= session.forgotten_below) {
+            let kept = || (answer_to_wire(number, &refusal), false);
+            session.answers.entry(number).or_insert_with(kept);
         }
     }
 

@@ -106,8 +106,7 @@ impl Term {
         if let Some(short) = needs.unmet_by(cx.usable(&acceptors)) {
             return Err(ToForwarder::Refused(unavailable(short)));
         }
-        let is_poor = cx.is_leaving || cx.disks.is_scarce(me) || !cx.reaches_live(&acceptors);
-        if is_poor && !search.is_forced {
+        if !search.is_forced && cx.ranking().is_outranked(&candidates) {
             return Err(ToForwarder::Elsewhere(me));
         }
         let now_ns = cx.now.mono_ns;
@@ -118,6 +117,7 @@ impl Term {
             phase: Phase::Starting(now_ns),
             started_ns: now_ns,
             is_established: false,
+            is_read_only: false,
             end: None,
             seekers: BTreeMap::new(),
             avoided: search.avoided,
@@ -128,6 +128,8 @@ impl Term {
             sessions: Sessions::default(),
             queue: VecDeque::new(),
             running: Default::default(),
+            worker: Default::default(),
+            behind: Default::default(),
             overlay: Overlay::default(),
             count: Default::default(),
             count_ns: None,
@@ -144,7 +146,7 @@ impl Term {
     /// Draws a ballot and asks for promises, if that is due.
     pub(super) fn prepare(&mut self, cx: &mut Scope<'_>, local: &Local) {
         let now_ns = cx.now.mono_ns;
-        let give_up_ns = self.started_ns + START_NS_MAX;
+        let give_up_ns = self.started_ns + START_NS_MAX + cx.grace_ns();
         let quiet_ns = local
             .legacy_ns
             .map_or(0, |at_ns| at_ns + first_batch::QUIET_NS);

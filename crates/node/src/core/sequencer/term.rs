@@ -22,9 +22,11 @@ use super::replica::Local;
 use super::replicate::{Late, Proposal};
 use super::round::{Round, only};
 use super::run::{Entry, Run, Sender};
-use super::sessions::Sessions;
+use super::sessions::{Sessions, Verdict};
 use super::takeover::Promises;
+use super::worker::RunWatch;
 use crate::api::RequestError;
+use crate::core::ability::DELAY_NS;
 use crate::core::exchange::status_of;
 use crate::core::rings::Replicas;
 use crate::core::write::unavailable;
@@ -33,6 +35,9 @@ use crate::wire::{SequenceReply, SequenceRequest, Status, Step};
 
 /// Forwarders hear that their commands make progress once these have waited this long.
 const WORKING_AFTER_NS: u64 = 100_000_000;
+
+const PANICKED: &str = "the command was not run: the database's worker thread has failed with an \
+    internal error; see the log of the sequencer's node";
 
 pub(super) enum Phase {
     /// It draws its ballot, not before this time.
@@ -65,6 +70,8 @@ pub(super) struct Term {
     pub started_ns: u64,
     /// A batch is committed under its ballot.
     pub is_established: bool,
+    /// See [`read_only`](super::read_only).
+    pub is_read_only: bool,
     pub end: Option<End>,
     /// The forwarders that wait for the takeover, with their attempts.
     pub seekers: BTreeMap<NodeId, (u64, ReplyTo)>,
@@ -80,6 +87,9 @@ pub(super) struct Term {
     pub queue: VecDeque<Entry>,
     /// The forwarders whose commands are in the current run, and since when.
     pub running: (Vec<Sender>, u64),
+    pub worker: RunWatch,
+    /// The replicas that have missed the last batch, and the earliest time to send them another.
+    pub behind: (ReplicaSet, u64),
     pub overlay: Overlay,
     pub count: KeyCount,
     /// When the next step of counting the store is due.
@@ -99,6 +109,20 @@ pub(super) struct Term {
 impl Term {
     pub(super) fn has_ended(&self) -> bool {
         self.end.is_some()
+    }
+
+    /// Whether the driver has its run.
+    pub(super) fn is_running(&self) -> bool {
+        matches!(self.phase, Phase::Running)
+    }
+
+    /// Whether its next step waits for this node's disk.
+    fn waits_for_disk(&self) -> bool {
+        match self.phase {
+            Phase::Starting(_) | Phase::Stamping(..) => true,
+            Phase::Running => self.worker.waited_ns() >= DELAY_NS,
+            _ => false,
+        }
     }
 
     pub(super) fn is_at_rest(&self) -> bool {
@@ -178,6 +202,7 @@ impl Term {
             });
         }
         if !refused.is_empty() {
+            self.sessions.note_refused((node, from), &refused);
             cx.tell_forwarder(from, attempt, ToForwarder::Overloaded(refused));
         }
         cx.wake_term();
@@ -274,6 +299,12 @@ impl Term {
     /// Takes the next step that needs no answer of a replica.
     pub(super) fn advance(&mut self, cx: &mut Scope<'_>, local: &Local) {
         self.count_ns = None;
+        if let Some(successor) = self.successor.filter(|_| self.waits_for_disk()) {
+            self.end.get_or_insert(End::Successor(successor));
+        }
+        if self.has_ended() {
+            return;
+        }
         let is_outdated = self.ring != cx.rings.version();
         match &mut self.phase {
             _ if !cx.is_serving => self.fail(RequestError::NotReady(NOT_SERVING.to_owned())),
@@ -307,10 +338,20 @@ impl Term {
     }
 
     pub(super) fn tick(&mut self, cx: &mut Scope<'_>) {
+        if self.is_running() && !self.worker.is_alive() {
+            return self.on_run_lost(cx);
+        }
+        let acceptors = self.acceptors;
+        if let Phase::Preparing(round, _)
+        | Phase::Fetching(round, ..)
+        | Phase::Proposing(round, _) = &mut self.phase
+        {
+            round.allow_for_slow_disks(cx, || cx.rings.result_needs(&acceptors, 0));
+        }
         let now_ns = cx.now.mono_ns;
         let is_working = std::mem::take(&mut self.has_progressed)
             || match &self.phase {
-                Phase::Running => true,
+                Phase::Running => !self.waits_for_disk(),
                 Phase::Proposing(round, _) => now_ns < self.running.1 + round.transfer_ns(),
                 _ => false,
             };
@@ -331,6 +372,27 @@ impl Term {
         cx.wake_term();
     }
 
+    /// The worker thread has panicked, and the overlay is lost with the run. The commands of the run
+    /// fail, because one of them would probably do the same to the next term.
+    fn on_run_lost(&mut self, cx: &mut Scope<'_>) {
+        tracing::error!(
+            database = cx.database,
+            "a worker thread has lost its commands"
+        );
+        let is_new = |it: &mut Sender| {
+            let verdict = self
+                .sessions
+                .judge(it.node, (it.boot, it.attempt, it.number));
+            matches!(verdict, Verdict::Run)
+        };
+        for sender in self.running.0.extract_if(.., is_new) {
+            let error = RequestError::BadRequest(PANICKED.to_owned());
+            let answers = ToForwarder::Answers(vec![(sender.number, Err(error))]);
+            cx.tell_forwarder(sender.from, sender.attempt, answers);
+        }
+        self.end = Some(End::Successor(cx.view.me));
+    }
+
     /// Tells all forwarders that the term has ended. Returns the node that they are sent to.
     pub(super) fn close(mut self, cx: &mut Scope<'_>) -> NodeId {
         let successor = match &self.end {
@@ -346,11 +408,11 @@ impl Term {
         while let Some(late) = self.late.pop_front() {
             late.leave_hints(cx, &self.acceptors);
         }
-        if let Phase::Fetching(_, run, _) | Phase::Stamping(run, _) | Phase::Announcing(run, _) =
-            std::mem::replace(&mut self.phase, Phase::Idle)
+        // A run has no side effects, even if it is still on a worker thread.
+        if let Phase::Running | Phase::Fetching(..) | Phase::Stamping(..) | Phase::Announcing(..) =
+            self.phase
         {
-            let senders = run.senders().collect();
-            refuse(cx, senders);
+            refuse(cx, std::mem::take(&mut self.running.0));
         }
         cx.release(self.queue.iter().map(|entry| entry.bytes).sum());
         refuse(cx, self.queue.iter().map(|entry| entry.sender).collect());

@@ -12,7 +12,7 @@ use super::post::{Letter, Output, Scope};
 use super::{Action, Command, Database, EPOCHS_WANTED_EVERY_NS, Origin, RunDone};
 use crate::api::{MachineTime, Now, Outcome, RequestError};
 use crate::core::requests::{OpKind, check_key};
-use crate::core::{CLOSED_BEHIND, Core, Direction, LinkId};
+use crate::core::{CLOSED_BEHIND, Core, Direction, LinkId, Replicas};
 use crate::store_io::{ReadAnswer, ReadQuery, ReplyTo, SequenceDone, Ticket};
 use crate::wire::Message;
 
@@ -43,7 +43,6 @@ impl Core {
         number: u8,
         call: impl FnOnce(&mut Database, &mut Scope<'_>) -> T,
     ) -> T {
-        let is_leaving = self.readiness.is_leaving || self.is_draining;
         let (proposer, sequencers, node) = self.consensus(now);
         let mut scope = Scope {
             node,
@@ -51,7 +50,6 @@ impl Core {
             post: &mut sequencers.post,
             ledger: sequencers.ledger.as_deref(),
             pages: &proposer.evaluator.pages,
-            is_leaving,
         };
         let result = call(&mut sequencers.databases[usize::from(number)], &mut scope);
         if !self.sequencers.post.outputs.is_empty() {
@@ -282,14 +280,12 @@ impl Core {
         self.pulse.stir();
         let now = self.time.judge(now);
         self.with_database(now, done.0.database, |it, cx| {
-            match it
-                .term
-                .as_ref()
-                .is_some_and(|term| term.ballot == done.0.ballot)
-            {
-                true => it.with_term(cx, |term, cx| term.on_run(cx, done)),
-                false => super::term::refuse(cx, done.0.senders().collect()),
-            }
+            // A term that has ended has told the forwarders that its run does not count.
+            it.with_term(cx, |term, cx| {
+                if term.worker.watches(&done.0.progress) {
+                    term.on_run(cx, done);
+                }
+            });
         });
     }
 
@@ -320,11 +316,13 @@ impl Core {
     }
 
     pub(in crate::core) fn tick_sequencers(&mut self, now: Now) {
-        let mut gap = None;
+        let (mut gap, mut gaps) = (None, 0);
         self.with_databases(now, |it, cx| {
             it.tick(cx);
             gap = gap.max(it.replica.closable_gap(cx));
+            gaps += usize::from(it.replica.gap(cx).is_some());
         });
+        self.sequencers.gaps = gaps;
         self.resume_scans(now);
         self.resume_sizes(now);
         // An early epoch would close the epoch of the hints that are on their way here.
@@ -406,6 +404,10 @@ impl Core {
     }
 
     fn resume_scans(&mut self, now: Now) {
+        if self.sequencers.scans.is_empty() {
+            return;
+        }
+        let grace_ns = self.ranking().grace_ns(Replicas::default);
         for mut scan in std::mem::take(&mut self.sequencers.scans) {
             let databases = &self.sequencers.databases;
             let is_undecided =
@@ -413,7 +415,7 @@ impl Core {
             scan.batches.retain(is_undecided);
             match (
                 scan.batches.is_empty(),
-                now.mono_ns >= scan.until_ns,
+                now.mono_ns >= scan.until_ns + grace_ns,
                 &scan.query,
             ) {
                 (false, false, _) => self.sequencers.scans.push(scan),

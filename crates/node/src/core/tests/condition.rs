@@ -130,8 +130,12 @@ fn a_mark_that_finds_no_room_is_tried_again_though_nobody_writes_any_more() {
     trio.pass_ms(3_000);
     trio.node(1).is_store_slow = true;
     trio.submit(1, put("k", "v"), RequestOptions::default());
-    trio.pass_ms(2_500);
-    assert_eq!(kinds(&mut trio, 1), ["mark_not_durable"]);
+    trio.pass_ms(3_500);
+    assert_eq!(kinds(&mut trio, 1), ["disk_slow"]);
+    assert!(condition(&mut trio, 1).is_ready());
+    trio.pass_ms(12_000);
+    assert_eq!(kinds(&mut trio, 1), ["disk_stalled"]);
+    assert!(!condition(&mut trio, 1).is_ready());
 }
 
 #[test]

@@ -25,7 +25,7 @@ impl Gauge for Rising {
 
 impl Trio {
     /// Gives these nodes a limit of 256 MiB, of which they use a part that rises by `step_mib`.
-    fn use_memory(&mut self, numbers: &[u64], used_mib: u64, step_mib: u64) {
+    pub(super) fn use_memory(&mut self, numbers: &[u64], used_mib: u64, step_mib: u64) {
         for number in numbers {
             let (used, step) = ((used_mib * MIB).into(), step_mib * MIB);
             let gauge = Arc::new(Rising { used, step });

@@ -31,6 +31,11 @@ pub(in super::super) struct TestNode {
     pub(in super::super) is_store_slow: bool,
     /// While there is this list, long runs wait in it.
     pub(in super::super) long_runs: Option<Vec<LongRun>>,
+    /// The same for the runs of sequencers.
+    pub(in super::super) runs: Option<Vec<Run>>,
+    /// How long the store takes for each group, and when it ends the current one.
+    pub(in super::super) group_ms: u64,
+    group_ends_ns: Option<u64>,
 }
 
 /// Three nodes and the wires between them.
@@ -42,6 +47,8 @@ pub(in super::super) struct Trio {
     pub(in super::super) lost: BTreeSet<(NodeId, NodeId)>,
     /// What the first says to the second on the link that it has dialled waits.
     pub(in super::super) delayed: BTreeSet<(NodeId, NodeId)>,
+    /// What the second answers on the link that the first has dialled waits.
+    pub(in super::super) unanswered: BTreeSet<(NodeId, NodeId)>,
     /// Nodes that take nothing in: stopped processes.
     pub(in super::super) frozen: BTreeSet<NodeId>,
     pub(in super::super) now: MachineTime,
@@ -104,16 +111,23 @@ pub(in super::super) fn view_of(me: NodeId) -> Arc<ClusterView> {
 }
 
 impl TestNode {
-    /// Has the store do what waits for it; if nothing does, what is due by itself.
-    fn work(&mut self, now: MachineTime) {
-        if self.is_store_slow {
-            return;
+    /// Has the store do what waits for it; if nothing does, what is due by itself. False if it is
+    /// not done yet.
+    fn work(&mut self, now: MachineTime) -> bool {
+        if !self.queue.is_empty() {
+            let ends_ns = now.mono_ns + self.group_ms * 1_000_000;
+            self.group_ends_ns.get_or_insert(ends_ns);
         }
+        if self.is_store_slow || self.group_ends_ns > Some(now.mono_ns) {
+            return false;
+        }
+        self.group_ends_ns = None;
         let mut begun = self.io.begin(self.queue.next_group(self.core.now(now)));
         let answers = begun.take_answers();
         for done in answers.into_iter().chain(self.io.finish(begun)) {
             self.core.on_store_done(now, done);
         }
+        true
     }
 }
 
@@ -122,6 +136,7 @@ struct Outputs<'a> {
     reader: StoreReader,
     queue: &'a mut StoreQueue,
     long_runs: &'a mut Option<Vec<LongRun>>,
+    runs: &'a mut Option<Vec<Run>>,
     answers: &'a mut BTreeMap<u64, Result<Outcome, RequestError>>,
     heard: &'a mut Vec<String>,
     is_any: bool,
@@ -153,6 +168,9 @@ impl Driver for Outputs<'_> {
 
     fn sequence(&mut self, core: &mut Core, now: MachineTime, run: Run) {
         self.is_any = true;
+        if let Some(waiting) = self.runs {
+            return waiting.push(run);
+        }
         let done = run.run_briefly(&self.reader);
         core.on_run(now, done.unwrap_or_else(|run| run.run(Some(&self.reader))));
     }
@@ -192,6 +210,7 @@ impl Trio {
             wires: BTreeMap::new(),
             lost: BTreeSet::new(),
             delayed: BTreeSet::new(),
+            unanswered: BTreeSet::new(),
             frozen: BTreeSet::new(),
             now,
             ahead_us: BTreeMap::new(),
@@ -226,6 +245,9 @@ impl Trio {
                     engine,
                     is_store_slow: false,
                     long_runs: None,
+                    runs: None,
+                    group_ms: 0,
+                    group_ends_ns: None,
                 },
             );
         }
@@ -270,7 +292,7 @@ impl Trio {
         self.nodes.get_mut(&id(number)).unwrap()
     }
 
-    fn connect(&mut self, from: NodeId, to: NodeId) {
+    pub(in super::super) fn connect(&mut self, from: NodeId, to: NodeId) {
         let core = |trio: &mut Trio, node, peer, direction| {
             let now = trio.now_at(node);
             trio.nodes
@@ -339,6 +361,7 @@ impl Trio {
             reader: node.io.store().reader(),
             queue: &mut node.queue,
             long_runs: &mut node.long_runs,
+            runs: &mut node.runs,
             answers: &mut self.answers,
             heard,
             is_any: false,
@@ -348,8 +371,7 @@ impl Trio {
         if node.io.store().wants_flush() {
             node.io.store().flusher().work().unwrap();
         }
-        while !node.is_store_slow && !node.queue.is_empty() {
-            node.work(now);
+        while !node.queue.is_empty() && node.work(now) {
             moved = true;
         }
         moved
@@ -362,7 +384,10 @@ impl Trio {
             for (source, out, target, into) in
                 [(from, dialled, to, accepted), (to, accepted, from, dialled)]
             {
-                let is_delayed = source == from && self.delayed.contains(&(from, to));
+                let is_delayed = match source == from {
+                    true => self.delayed.contains(&(from, to)),
+                    false => self.unanswered.contains(&(from, to)),
+                };
                 if is_delayed || self.frozen.contains(&source) || self.frozen.contains(&target) {
                     continue;
                 }

@@ -105,7 +105,7 @@ impl Evaluator {
         let found = preparing.quorums.iter().map(|it| it.found().cloned());
         self.long_runs.push(LongRun {
             id: round.id,
-            deadline_ns: first.submission.deadline_ns,
+            deadline_ns: cx.deadline_of(&first.submission),
             keys: round.keys.clone(),
             found: found.collect(),
             commands: round.batch().iter().take(LONG_BATCH_MAX).cloned().collect(),

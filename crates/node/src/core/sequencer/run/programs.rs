@@ -3,7 +3,6 @@
 
 use std::rc::Rc;
 
-use bytes::Bytes;
 use mds_commands::Reply;
 use mds_exec::{Allowance, DATABASE_TIME_MAX, Effects, Execution, Program};
 use mds_types::{Body, Collection, Record, Version};
@@ -59,7 +58,8 @@ impl Run {
         // A page that the store has wrong is fetched. It is damaged if a majority agrees.
         let pages = effects.pages_wanted.iter();
         let pages = pages.filter(|page| !source.is_certain(page));
-        let missing: Vec<Bytes> = effects.missing.iter().chain(pages).cloned().collect();
+        let mut missing = source.take_guessed();
+        missing.extend(effects.missing.iter().chain(pages).cloned());
         let invalid = missing.iter().find_map(|key| check_key(key).err());
         if !missing.is_empty() && !effects.is_out_of_memory && invalid.is_none() {
             return self.on_missing(source, missing);
@@ -214,6 +214,9 @@ impl Run {
         }
         if replies.iter().any(|(_, has_changed)| *has_changed) {
             self.may_write.clone()?;
+        }
+        if written > self.batch_bytes_max {
+            return Err(RequestError::OutOfMemory);
         }
         match written + answered <= LARGE_BYTES || self.memory.admits(COPIES * written + answered) {
             true => Ok(written + answered),

@@ -12,7 +12,7 @@ use mds_storage::store::{Lookup, StoreReader};
 use mds_types::{Body, Hlc, Record, Version};
 
 use super::super::count::{KeyCount, Step};
-use super::Overlay;
+use super::{Overlay, Progress};
 
 /// The records and bytes that one step of a count reads from the store, at most.
 pub(super) const COUNT_STEP_RECORDS: usize = 1_024;
@@ -53,6 +53,11 @@ pub(super) struct Source {
     known: RefCell<Known>,
     /// None if the store has a gap.
     store: Option<StoreReader>,
+    /// The store with a gap, if programs may guess records from it, and the keys of their guesses.
+    unverified: Option<StoreReader>,
+    guessed: RefCell<Vec<Bytes>>,
+    /// None on the data thread.
+    worker: Option<Progress>,
     /// The thread must not wait for the disk.
     pub is_brief: bool,
     bytes_read: Cell<usize>,
@@ -62,14 +67,17 @@ impl Source {
     pub(super) fn new(
         database: u8,
         known: Known,
-        store: Option<StoreReader>,
-        is_brief: bool,
+        (store, unverified): (Option<StoreReader>, Option<StoreReader>),
+        worker: Option<Progress>,
     ) -> Source {
         Source {
             database,
             known: RefCell::new(known),
             store,
-            is_brief,
+            unverified,
+            guessed: RefCell::default(),
+            is_brief: worker.is_none(),
+            worker,
             bytes_read: Cell::new(0),
         }
     }
@@ -121,8 +129,8 @@ impl Source {
             prefix(self.database),
         );
         let partition = store.partition_of(&prefix);
-        let page = store.scan_page(partition, Some(after), COUNT_STEP_RECORDS, COUNT_STEP_BYTES);
-        let (stored, has_more) = page.ok()?;
+        let scan = || store.scan_page(partition, Some(after), COUNT_STEP_RECORDS, COUNT_STEP_BYTES);
+        let (stored, has_more) = self.worker.as_ref()?.switched(scan).ok()?;
         let last = stored.last().filter(|_| has_more).map(|it| &it.key);
         let end = last.filter(|key| key.starts_with(&prefix) || key[..] < prefix[..]);
         let is_within = |record: &&Record| end.is_none_or(|end| record.key <= end);
@@ -150,13 +158,27 @@ impl Source {
 
     fn read(&self, key: &[u8]) -> Option<Option<Record>> {
         let store = self.store.as_ref()?;
-        if !self.is_brief {
-            return store.get(key).ok();
+        if let Some(worker) = &self.worker {
+            return worker.switched(|| store.get(key)).ok();
         }
         match store.get_in_memory(key) {
             Lookup::Found(record) => Some(Some(record)),
             Lookup::Ask => None,
         }
+    }
+
+    /// What the store with a gap has at a key. The key has to be fetched all the same.
+    fn guess(&self, key: Bytes) -> Option<Option<Record>> {
+        let (store, worker) = (self.unverified.as_ref()?, self.worker.as_ref()?);
+        let record = worker.switched(|| store.get(&key)).ok()?;
+        let flushed = self.known.borrow().flushed;
+        self.guessed.borrow_mut().push(key);
+        Some(record.filter(|it| !is_flushed(it, flushed)))
+    }
+
+    /// The keys whose records were guessed since the last call.
+    pub(super) fn take_guessed(&self) -> Vec<Bytes> {
+        self.guessed.take()
     }
 
     /// Whether the record of a key is from this run, an earlier batch or a majority.
@@ -213,7 +235,8 @@ impl Source {
 
 impl mds_commands::Source for Source {
     fn find(&self, key: &Bytes) -> Option<Option<Found>> {
-        let record = self.get(&key_in(self.database, key))?;
+        let key = key_in(self.database, key);
+        let record = self.get(&key).or_else(|| self.guess(key))?;
         Some(record.map(|record| Found {
             body: record.body,
             expires_at_ms: record.expires_at_ms,

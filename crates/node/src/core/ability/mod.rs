@@ -1,0 +1,292 @@
+//! Ability: how well each node can fill a role.
+//!
+//! A node that answers pings may still be unable to work. So each node measures how long its own
+//! [`work`] waits for the disk, and reports its [`State`] in its pongs, at once when it changes.
+//! [`Ranking`] combines these reports with the links and the disk levels into one [`Ability`].
+//! The proposer, the sequencer, the collector, the evictor and reads all choose replicas by it, and
+//! the node's [condition](super::condition) shows the same measurement to health checks.
+//!
+//! If slow disks cannot be avoided, requests [wait](Ranking::grace_ns) beyond their timeout.
+//!
+//! **Invariants**
+//!
+//! 1. Safety never depends on ability. Two nodes that disagree only lose time.
+//! 2. A node leaves a role only to a node that is strictly more able. A single node, and nodes that
+//!    are all equally slow, therefore keep their roles.
+//! 3. A node that reports nothing, such as one of an older version, counts as able.
+
+mod wiring;
+mod work;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mds_cluster::ClusterView;
+use mds_protocol::quorum::{Needs, ReplicaSet};
+use mds_types::NodeId;
+
+pub(super) use work::{DELAY_NS, Wait};
+
+use super::links::Links;
+use super::rings::Replicas;
+use super::space::Disks;
+use crate::api::{FRONT_RESP, Tag};
+use crate::wire::Pong;
+
+/// A request waits for slow disks this much longer than its timeout, at most.
+const GRACE_NS: u64 = 60_000_000_000;
+
+/// A request that waits beyond its timeout is checked again after this long.
+pub(super) const RECHECK_NS: u64 = 100_000_000;
+
+/// How well a node can fill a role for a set of replicas, from the best to the worst.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Ability {
+    Able,
+    /// It cannot reach a replica that is alive, so one of the two misses writes.
+    CutOff,
+    /// Its work waits for its disk.
+    Slow,
+    /// It has used half of its disk reserve, and leaves values to the other replicas.
+    LowDisk,
+    /// It is not ready: for example it is stopping, its clock is wrong, or its disk has stalled.
+    Unready,
+    Unreachable,
+}
+
+/// What a node finds out about itself.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+enum State {
+    #[default]
+    Normal,
+    /// Some work has just waited for the disk.
+    Delayed,
+    /// That has gone on for seconds.
+    Slow,
+    Unready,
+}
+
+/// The states by their numbers in a pong.
+const STATES: [State; 4] = [State::Normal, State::Delayed, State::Slow, State::Unready];
+
+/// What a node has last reported.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+struct Report {
+    state: State,
+    /// The members that it cannot reach.
+    unreachable: Vec<NodeId>,
+    /// The largest batch that it has memory for, if it has a limit.
+    batch_bytes_max: Option<u64>,
+}
+
+impl Report {
+    /// A state that only a newer version knows counts as unready.
+    fn of(pong: &Pong) -> Report {
+        Report {
+            state: *STATES.get(pong.state as usize).unwrap_or(&State::Unready),
+            unreachable: pong.unreachable.iter().copied().map(NodeId).collect(),
+            batch_bytes_max: pong.batch_bytes_max,
+        }
+    }
+
+    fn is_lagging(&self) -> bool {
+        self.state > State::Normal
+    }
+}
+
+/// The reports of all members, and the measurements behind this node's own.
+#[derive(Debug, Default)]
+pub(super) struct Abilities {
+    reports: BTreeMap<NodeId, Report>,
+    /// Whether any state is not normal. It spares requests the lookups.
+    is_any_lagging: bool,
+    pub(super) work: work::WorkMeter,
+    /// The requests in flight whose Redis clients have chosen a timeout.
+    own_timeouts: BTreeSet<u64>,
+}
+
+impl Abilities {
+    fn set(&mut self, node: NodeId, report: Report) {
+        self.reports.insert(node, report);
+        self.is_any_lagging = self.reports.values().any(Report::is_lagging);
+    }
+
+    pub(super) fn is_any_lagging(&self) -> bool {
+        self.is_any_lagging
+    }
+
+    /// Whether a node has reported that it is slow or not ready.
+    pub(super) fn lags(&self, node: NodeId) -> bool {
+        self.is_any_lagging && self.reports.get(&node).is_some_and(Report::is_lagging)
+    }
+
+    pub(super) fn hear(&mut self, node: NodeId, pong: &Pong) {
+        self.set(node, Report::of(pong));
+    }
+
+    /// Keeps the reports of these nodes only.
+    pub(super) fn retain(&mut self, is_kept: impl Fn(&NodeId) -> bool) {
+        self.reports.retain(|node, _| is_kept(node));
+        self.is_any_lagging = self.reports.values().any(Report::is_lagging);
+    }
+
+    /// A client has chosen the timeout of this request, so it gets no grace.
+    pub(super) fn note_own_timeout(&mut self, tag: Tag) {
+        if tag.front == FRONT_RESP {
+            self.own_timeouts.insert(tag.id);
+        }
+    }
+
+    /// These requests have ended.
+    pub(super) fn note_answers(&mut self, tags: impl Iterator<Item = Tag>) {
+        if !self.own_timeouts.is_empty() {
+            for tag in tags.filter(|tag| tag.front == FRONT_RESP) {
+                self.own_timeouts.remove(&tag.id);
+            }
+        }
+    }
+}
+
+/// The abilities of all nodes, as this node sees them.
+#[derive(Clone, Copy)]
+pub(super) struct Ranking<'a> {
+    pub view: &'a ClusterView,
+    pub links: &'a Links,
+    pub disks: &'a Disks,
+    pub abilities: &'a Abilities,
+    /// Whether this node serves as a replica.
+    pub is_serving: bool,
+}
+
+impl Ranking<'_> {
+    fn report(&self, node: NodeId) -> Option<&Report> {
+        self.abilities.reports.get(&node)
+    }
+
+    fn is_usable(&self, node: NodeId) -> bool {
+        match node == self.view.me {
+            true => self.is_serving,
+            false => self.links.is_usable(node),
+        }
+    }
+
+    /// What impairs a node whichever replicas it works with. It is slow from `slow_from` on.
+    fn impairment(&self, node: NodeId, slow_from: State) -> Option<Ability> {
+        match self.report(node).map_or(State::Normal, |it| it.state) {
+            _ if !self.is_usable(node) => Some(Ability::Unreachable),
+            State::Unready => Some(Ability::Unready),
+            _ if self.disks.is_scarce(node) => Some(Ability::LowDisk),
+            state => (state >= slow_from).then_some(Ability::Slow),
+        }
+    }
+
+    fn judge(&self, node: NodeId, replicas: &Replicas, slow_from: State) -> Ability {
+        let by_links = || match self.reaches_live(node, replicas) {
+            true => Ability::Able,
+            false => Ability::CutOff,
+        };
+        self.impairment(node, slow_from).unwrap_or_else(by_links)
+    }
+
+    /// The ability of a node to work with these replicas.
+    pub(super) fn of(&self, node: NodeId, replicas: &Replicas) -> Ability {
+        self.judge(node, replicas, State::Delayed)
+    }
+
+    /// Whether a node is worse than [`Ability::CutOff`], so that a quorum should not rely on it.
+    pub(super) fn is_impaired(&self, node: NodeId) -> bool {
+        self.impairment(node, State::Delayed).is_some()
+    }
+
+    /// Whether a node reaches every one of these replicas that the failure detector calls alive.
+    pub(super) fn reaches_live(&self, node: NodeId, replicas: &Replicas) -> bool {
+        let is_cut = |other: &NodeId| match node == self.view.me {
+            true => !self.is_usable(*other),
+            false => (self.report(node)).is_some_and(|it| it.unreachable.contains(other)),
+        };
+        let mut others = replicas.nodes().iter();
+        !others.any(|other| is_cut(other) && self.view.is_alive(*other))
+    }
+
+    /// Whether one of these replicas is more able than this node.
+    pub(super) fn is_outranked(&self, replicas: &Replicas) -> bool {
+        let own = self.of(self.view.me, replicas);
+        let mut nodes = replicas.nodes().iter();
+        own > Ability::Able && nodes.any(|node| self.of(*node, replicas) < own)
+    }
+
+    /// Whether this node lags, and one of these replicas should do the work instead.
+    pub(super) fn should_step_aside(&self, replicas: impl FnOnce() -> Replicas) -> bool {
+        self.abilities.lags(self.view.me) && self.is_outranked(&replicas())
+    }
+
+    /// The first of the most able replicas, for a role in the background. Moving such a role costs
+    /// a scan, so a short delay of a disk does not count.
+    pub(super) fn background_node(&self, replicas: &Replicas) -> Option<NodeId> {
+        let mut best = (Ability::Unreachable, None);
+        for &node in replicas.nodes() {
+            match self.judge(node, replicas, State::Slow) {
+                Ability::Able => return Some(node),
+                ability if ability < best.0 => best = (ability, Some(node)),
+                _ => {}
+            }
+        }
+        best.1
+    }
+
+    /// Whether a node can be asked, and completes its work slowly.
+    fn is_slow(&self, node: NodeId) -> bool {
+        let state = self.report(node).map(|it| it.state);
+        matches!(state, Some(State::Delayed | State::Slow))
+            && (node == self.view.me || self.links.is_usable(node))
+    }
+
+    /// The impaired replicas, if the others meet these needs without them.
+    pub(super) fn dispensable(&self, replicas: &Replicas, needs: Needs) -> ReplicaSet {
+        let all = ReplicaSet::all(replicas.nodes().len() as u8);
+        let is_impaired = |index: &usize| self.is_impaired(replicas.nodes()[*index]);
+        let impaired: ReplicaSet = all.iter().filter(is_impaired).collect();
+        match needs.are_met_by(all.without(impaired)) {
+            true => impaired,
+            false => ReplicaSet::EMPTY,
+        }
+    }
+
+    /// How much longer than its timeout work on these replicas may take. A stalled disk is not
+    /// waited for.
+    pub(super) fn grace_ns(&self, replicas: impl FnOnce() -> Replicas) -> u64 {
+        let is_any_slow = self.abilities.is_any_lagging
+            && (self.is_slow(self.view.me)
+                || replicas().nodes().iter().any(|node| self.is_slow(*node)));
+        u64::from(is_any_slow) * GRACE_NS
+    }
+
+    /// As [`Ranking::grace_ns`], for a request that may be a client's. Redis clients do not retry.
+    /// HTTP clients do, so they keep their timeout, as does a client that has chosen its own.
+    pub(super) fn request_grace_ns(
+        &self,
+        tag: Option<Tag>,
+        replicas: impl FnOnce() -> Replicas,
+    ) -> u64 {
+        let own_timeouts = &self.abilities.own_timeouts;
+        match tag.is_none_or(|tag| tag.front == FRONT_RESP && !own_timeouts.contains(&tag.id)) {
+            true => self.grace_ns(replicas),
+            false => 0,
+        }
+    }
+
+    /// The largest batch that enough of these replicas have memory for. This node checks its own
+    /// memory when it makes the batch.
+    pub(super) fn batch_bytes_max(&self, replicas: &Replicas, needs: Needs) -> usize {
+        let room = |node: &NodeId| match self.is_usable(*node) {
+            true => (self.report(*node).and_then(|it| it.batch_bytes_max)).unwrap_or(u64::MAX),
+            false => 0,
+        };
+        let is_taken = |bytes: &u64| {
+            let nodes = replicas.nodes().iter().enumerate();
+            let takers = nodes.filter(|(_, node)| room(node) >= *bytes);
+            needs.are_met_by(takers.map(|(index, _)| index).collect())
+        };
+        let largest = replicas.nodes().iter().map(room).filter(is_taken).max();
+        usize::try_from(largest.unwrap_or(0)).unwrap_or(usize::MAX)
+    }
+}
