@@ -88,7 +88,7 @@ fn open_raft(disk: &Arc<dyn Disk>, incarnation: IncarnationId) -> Result<String,
 /// Opens a directory in the order of a node, and reads everything. `sound` names what to look for.
 fn start(data: &Path, sound: Option<&Found>) -> Result<Found, Refusal> {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(data.to_owned()));
-    let directory = DataDir::open_or_create(disk.clone(), "fjall", IncarnationId(1 << 64 | 1));
+    let directory = DataDir::open_or_create(disk.clone(), "fjall", IncarnationId(1));
     let directory = directory.map_err(exit)?;
     let identity = directory.identity();
     directory.check_place(&Place::default()).map_err(exit)?;
@@ -227,7 +227,7 @@ enum Damage {
 impl Damage {
     /// What can happen to a file with so many bytes in use, from its last byte towards its first.
     fn all(bytes: u64) -> Vec<Damage> {
-        let places = std::env::var("MDS_DAMAGED_PLACES").map_or(2, |it| it.parse().unwrap());
+        let places: u64 = std::env::var("MDS_DAMAGED_PLACES").map_or(2, |it| it.parse().unwrap());
         let places = places.min(bytes);
         let offsets = (1..=places).map(|place| bytes * place / places - 1);
         let kinds = [Damage::FlippedBit, Damage::BadSector, Damage::Truncated];
@@ -246,7 +246,7 @@ impl Damage {
             Damage::FlippedBit(at) => {
                 let mut byte = [0];
                 file.read_exact_at(&mut byte, at).unwrap();
-                file.write_all_at(&[byte[0] ^ 1 << (at % 8)], at).unwrap();
+                file.write_all_at(&[byte[0] ^ (1 << (at % 8))], at).unwrap();
             }
             Damage::BadSector(at) => disk.set_bad_sector(Some((&file, at))),
             Damage::Truncated(length) => file.set_len(length).unwrap(),
