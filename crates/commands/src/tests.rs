@@ -1,5 +1,6 @@
 //! Commands against a small model of each type, and what holds for all of them.
 
+mod drained;
 mod newer;
 mod write_cost;
 

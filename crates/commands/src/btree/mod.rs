@@ -11,8 +11,8 @@
 //! ```
 //!
 //! Changes are kept in a [`buffer`] with the link to their page, so most of them write only the
-//! collection's own record. [`seek`] searches through buffers, [`cut`] removes ranges, and [`pack`]
-//! decides what is flushed to pages.
+//! collection's own record. [`seek`] searches through buffers, [`cut`] removes ranges, [`pack`]
+//! decides what is flushed to pages, and [`reclaim`] frees the space of removed entries.
 //!
 //! **Invariants**
 //!
@@ -28,6 +28,7 @@ mod orphans;
 mod pack;
 pub(crate) mod pages;
 mod reader;
+mod reclaim;
 mod seek;
 #[cfg(test)]
 mod tests;
@@ -123,6 +124,8 @@ struct Pages {
     reader: PageReader,
     /// Pages that were unlinked.
     dropped: Vec<Dropped>,
+    /// The bytes that removals and shorter replacements have taken away since the tree was packed.
+    shrunk_bytes: usize,
 }
 
 impl Pages {
@@ -452,7 +455,7 @@ impl<E: Entry> Tree<E> {
             pages: Pages {
                 location: Some(location),
                 reader,
-                dropped: Vec::new(),
+                ..Pages::default()
             },
         })
     }
@@ -594,6 +597,11 @@ impl<E: Entry> Tree<E> {
     }
 
     fn change(&mut self, place: usize, change: &Change<E>) {
+        self.pages.shrunk_bytes += match change {
+            Change::Insert(_) => 0,
+            Change::Remove { bytes } => *bytes,
+            Change::Replace { bytes, entry } => bytes.saturating_sub(entry.bytes()),
+        };
         self.root.change(place, change);
         if self.root.is_too_wide() {
             let link = Link::of(Bytes::new(), std::mem::take(&mut self.root));

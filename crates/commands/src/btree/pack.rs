@@ -8,11 +8,14 @@
 use bytes::{Bytes, BytesMut};
 
 use super::{Entry, Link, Node, Pages, Profile, Tree};
-use crate::btree::pages::PageWriter;
+use crate::btree::pages::{Dropped, PageWriter};
 
 /// An inner node takes at least this many links of any length. Otherwise a tree could grow without
 /// bound.
 const LINKS_MIN: usize = 4;
+
+/// An inner node with at most this many links reads its sibling, to see whether they can merge.
+const SPARSE_LINKS_MAX: usize = 2;
 
 /// A queue of up to this many leaves has narrow inner nodes, which keep its root short. A longer
 /// one has wide nodes, because trimming it reads all inner nodes that it cuts off.
@@ -100,9 +103,8 @@ impl<E: Entry> Tree<E> {
     /// Prepares the tree for storage in pages.
     pub(crate) fn pack_in_pages(&mut self, writer: &mut PageWriter<'_>) {
         let shape = Shape::of::<E>(writer, self.bytes());
-        let mut location = writer.location_of(self.pages.location.take());
-        writer.free_all(&mut location, &std::mem::take(&mut self.pages.dropped));
-        self.pages.location = Some(location);
+        self.reclaim(writer);
+        self.pages.location = Some(writer.location_of(self.pages.location.take()));
         let mut links = match std::mem::take(&mut self.root) {
             Node::Inner(links) => links,
             leaf => vec![Link::of(Bytes::new(), leaf)],
@@ -114,7 +116,7 @@ impl<E: Entry> Tree<E> {
         while let [link] = &mut links[..]
             && matches!(link.node(&self.pages), Node::Inner(_))
         {
-            self.pages.free(link, writer);
+            self.pages.free(link);
             match link.node.take().map(|node| *node) {
                 Some(Node::Inner(below)) => links = below,
                 _ => break,
@@ -129,10 +131,13 @@ impl<E: Entry> Tree<E> {
             if parts.len() == 1 {
                 let root = parts.pop().and_then(|mut root| root.node.take());
                 self.root = root.map_or_else(Node::default, |root| *root);
-                return;
+                break;
             }
             self.pages.store(&mut parts, writer);
             links = parts;
+        }
+        if let Some(location) = &mut self.pages.location {
+            writer.free_all(location, &std::mem::take(&mut self.pages.dropped));
         }
     }
 }
@@ -157,18 +162,20 @@ impl Pages {
             if link.is_changed
                 && let Some(Node::Inner(below)) = link.node.get_mut().map(|node| &mut **node)
             {
+                self.flush_removals(below, writer, edges.0 || edges.1);
                 self.settle(below, writer, (shape, shape.buffer), edges);
             }
         }
         let mut joined: Vec<Link<E>> = Vec::with_capacity(count);
         for link in links.drain(..) {
             if link.entries == 0 {
-                self.free(&link, writer);
+                self.free(&link);
                 continue;
             }
             match joined.last_mut() {
-                Some(last) if last.may_join(&link, shape) => {
-                    self.free(&link, writer);
+                Some(last) if last.may_join(self, &link, shape) => {
+                    link.node(self);
+                    self.free(&link);
                     last.join(self, link);
                 }
                 _ => joined.push(link),
@@ -204,9 +211,11 @@ impl Pages {
         }
     }
 
-    fn free<E>(&self, link: &Link<E>, writer: &mut PageWriter<'_>) {
-        if let Some((location, page)) = self.location.as_ref().zip(link.page) {
-            writer.free(location, page);
+    /// Unlinks the page of a child that was read.
+    fn free<E>(&mut self, link: &Link<E>) {
+        if let Some((location, number)) = self.location.as_ref().zip(link.page) {
+            let bytes = self.reader.length_of(&location.name_of(number));
+            self.dropped.push(Dropped { number, bytes });
         }
     }
 
@@ -227,7 +236,7 @@ impl Pages {
 
 impl<E: Entry> Link<E> {
     /// Whether this child and the next should be merged.
-    fn may_join(&self, next: &Link<E>, shape: Shape) -> bool {
+    fn may_join(&self, pages: &Pages, next: &Link<E>, shape: Shape) -> bool {
         if !self.is_changed && !next.is_changed {
             return false;
         }
@@ -236,6 +245,13 @@ impl<E: Entry> Link<E> {
             // Siblings are either all leaves or all inner nodes.
             (Some(node), None) | (None, Some(node)) if matches!(**node, Node::Leaf(_)) => {
                 (node, self.bytes + next.bytes)
+            }
+            // Scattered removals thin out all inner nodes, and siblings rarely change together.
+            (Some(node), None) | (None, Some(node))
+                if E::IS_SCATTERED && node.width() <= SPARSE_LINKS_MAX =>
+            {
+                let (one, other) = (self.node(pages), next.node(pages));
+                (node, one.own_bytes() + other.own_bytes())
             }
             _ => return false,
         };

@@ -176,6 +176,12 @@ impl PageReader {
         Some(page.1)
     }
 
+    /// The length of a page that was read; zero for any other.
+    pub(crate) fn length_of(&self, name: &PageName) -> usize {
+        let pages = self.0.borrow();
+        pages.opened.get(name).map_or(0, |(_, page)| page.len())
+    }
+
     /// Whether so many pages are missing that a scan should stop and wait for them.
     pub(crate) fn waits(&self) -> bool {
         let pages = self.0.borrow();

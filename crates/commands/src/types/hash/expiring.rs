@@ -274,8 +274,7 @@ impl Expiring {
     pub(super) fn purge(&mut self, by_ms: u64, most: usize, copied_max: usize) -> usize {
         let (expired, all) = (self.expired_by(by_ms), self.len());
         if expired > most && all - expired <= expired.min(copied_max) {
-            // It is less work to copy the others. The old trees become garbage as a whole, whereas
-            // removals from the index wait in its buffers and free few pages.
+            // It is less work to copy the others. The old trees become garbage as a whole.
             let others = self.batch(expired..all);
             if others.len() == all - expired {
                 *self = Expiring::of(Tree::of(others));
