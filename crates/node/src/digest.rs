@@ -5,6 +5,8 @@ use mds_storage::store::{StoreError, StoreReader};
 use mds_types::PartitionId;
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::store_io::Flushes;
+
 /// The content of one partition of one replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PartitionDigest {
@@ -12,7 +14,7 @@ pub struct PartitionDigest {
     pub partition: PartitionId,
     /// Records, tombstones included.
     pub records: u64,
-    /// Tombstones among them.
+    /// Tombstones among them, and keys that a flush has deleted.
     pub tombstones: u64,
     /// xxh3-128 over the binary forms of all records in key order.
     pub hash: u128,
@@ -38,6 +40,7 @@ pub fn digest(reader: &StoreReader, partition: PartitionId) -> Result<PartitionD
     };
     let mut after: Option<Bytes> = None;
     let mut bytes = Vec::new();
+    let flushes = Flushes::in_partition(reader, partition);
     loop {
         let (records, more) =
             reader.scan_page(partition, after.as_deref(), CHUNK_RECORDS, CHUNK_BYTES)?;
@@ -47,7 +50,7 @@ pub fn digest(reader: &StoreReader, partition: PartitionId) -> Result<PartitionD
             hash.update(&(bytes.len() as u64).to_le_bytes());
             hash.update(&bytes);
             digest.records += 1;
-            digest.tombstones += u64::from(record.value().is_none());
+            digest.tombstones += u64::from(record.value().is_none() || flushes.hide(record));
         }
         match records.last() {
             Some(last) if more => after = Some(last.key.clone()),

@@ -16,6 +16,7 @@ use mds_storage::store::{StoreError, StoreReader};
 use mds_types::{PartitionId, Record};
 
 use crate::activity::KeyName;
+use crate::store_io::Flushes;
 
 /// An inventory keeps this many of the biggest keys of each database.
 pub const BIG_KEYS_MAX: usize = 100;
@@ -30,7 +31,7 @@ pub struct Totals {
     pub keys: u64,
     /// Their records, and the pages of long collections.
     pub bytes: u64,
-    /// Tombstones and expired records, which wait for garbage collection.
+    /// Tombstones, and expired and flushed records, which wait for garbage collection.
     pub tombstones: u64,
     /// The size of these.
     pub tombstone_bytes: u64,
@@ -76,9 +77,10 @@ impl Inventory {
         loop {
             let (records, has_more) =
                 reader.scan_page(partition, after.as_deref(), PAGE_RECORDS, PAGE_BYTES)?;
+            let flushes = Flushes::in_partition(reader, partition);
             for record in &records {
                 let of_database = totals.entry(database_of(&record.key)).or_default();
-                self.add(partition, record, wall_ms, of_database);
+                self.add(partition, record, (wall_ms, &flushes), of_database);
             }
             on_page(records.len());
             pace.step();
@@ -91,8 +93,15 @@ impl Inventory {
         Ok(())
     }
 
-    fn add(&mut self, partition: PartitionId, record: &Record, wall_ms: u64, totals: &mut Totals) {
-        let Some(value) = record.visible_value(wall_ms) else {
+    fn add(
+        &mut self,
+        partition: PartitionId,
+        record: &Record,
+        (wall_ms, flushes): (u64, &Flushes),
+        totals: &mut Totals,
+    ) {
+        let value = record.visible_value(wall_ms);
+        let Some(value) = value.filter(|_| !flushes.hide(record)) else {
             totals.tombstones += 1;
             totals.tombstone_bytes += record.encoded_len() as u64;
             return;
