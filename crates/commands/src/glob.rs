@@ -4,6 +4,9 @@
 //! A pattern comes from outside, so its cost is bounded: only the last `*` is ever tried again,
 //! which makes a match take at most pattern times text steps, never exponentially many.
 
+/// The longest prefix that is taken from a pattern, which may be longer than any key.
+const PREFIX_BYTES_MAX: usize = 1024;
+
 /// Whether `text` matches all of `pattern`.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut at, mut pos) = (0, 0);
@@ -31,6 +34,21 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
         }
     }
     pattern[at..].iter().all(|&byte| byte == b'*')
+}
+
+/// The bytes with which every match of a pattern begins, up to [`PREFIX_BYTES_MAX`].
+pub fn literal_prefix(mut pattern: &[u8]) -> Vec<u8> {
+    let mut prefix = Vec::new();
+    while prefix.len() < PREFIX_BYTES_MAX {
+        pattern = match pattern {
+            [] | [b'*' | b'?' | b'[', ..] => break,
+            [b'\\', literal, rest @ ..] | [literal, rest @ ..] => {
+                prefix.push(*literal);
+                rest
+            }
+        };
+    }
+    prefix
 }
 
 /// Matches one byte against the head of a pattern that is no star; returns the pattern bytes used.
@@ -82,6 +100,21 @@ fn match_class(pattern: &[u8], byte: u8) -> (bool, usize) {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn a_prefix_ends_at_the_first_wildcard() {
+        assert_eq!(literal_prefix(br"job\*:?*"), b"job*:");
+        assert_eq!(literal_prefix(b"a[bc]"), b"a");
+        assert_eq!(literal_prefix(&[b'a'; 70_000]).len(), PREFIX_BYTES_MAX);
+    }
+
+    proptest! {
+        #[test]
+        fn every_match_has_the_prefix(pattern in r"[a*?\[\]\\]{0,4}", text in r"[a*\\]{0,3}") {
+            let (pattern, text) = (pattern.as_bytes(), text.as_bytes());
+            prop_assert!(!matches(pattern, text) || text.starts_with(&literal_prefix(pattern)));
+        }
+    }
 
     #[test]
     fn patterns_mean_what_they_mean_in_redis() {

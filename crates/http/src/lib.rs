@@ -178,6 +178,7 @@ impl App {
             | Op::Update { .. }
             | Op::Await { .. }
             | Op::Scan { .. }
+            | Op::Keys(_)
             | Op::Count { .. }
             | Op::Flush { .. }
             | Op::Size { .. }

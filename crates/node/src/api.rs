@@ -16,6 +16,7 @@ use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{Census, Collection, DecodeError, Epoch, NodeId, PartitionId, Record, Version};
 
 use crate::cut::{CutOp, CutOutcome};
+use crate::listing::{CursorName, KeyListing};
 use crate::wire::{Publish, TracedRequest};
 
 /// What the machine's clocks show. The wall clock may be wrong by any amount, so only the core
@@ -117,6 +118,8 @@ pub enum Op {
         /// Records at most; the page may hold fewer and still not be the last.
         limit: u32,
     },
+    /// As `Scan`, for the keys alone.
+    Keys(Box<KeyListing>),
     /// How many live records a partition holds, as its nearest replica counts.
     Count {
         /// The partition.
@@ -160,6 +163,9 @@ pub enum Survey {
         /// Not empty. Only the front-ends interpret it.
         question: Bytes,
     },
+    /// The key of a cursor, if any node remembers it. The outcome is an empty [`Outcome::Page`]
+    /// whose `next` is that key.
+    Cursor(CursorName),
     /// What has become of single requests, whoever coordinated them. Nodes note some of the next
     /// seconds' when they are asked.
     Requests {
@@ -273,7 +279,7 @@ pub enum Outcome {
         /// For each key that it names, in order: whether that exists, and when it expires.
         found: Vec<Option<Option<u64>>>,
     },
-    /// Answer to `Scan`.
+    /// Answer to `Scan` and `Keys`.
     Page {
         /// Live records in key order.
         records: Vec<Record>,
@@ -297,7 +303,7 @@ pub enum Outcome {
 pub enum Holding {
     /// It could not be asked, or has not answered.
     Unknown,
-    /// It has never heard of the key, or has forgotten that it was deleted.
+    /// It has never heard of the key, has forgotten that it was deleted, or has flushed it.
     Nothing,
     /// A value, or a tombstone.
     Record(Record),

@@ -13,6 +13,7 @@
 //! - [`front`]: what a protocol for clients has to offer;
 //! - [`activity`]: hot keys, slow commands and clients;
 //! - [`inventory`]: keys and bytes by database, and the biggest keys;
+//! - [`listing`]: requests for keys without values, and cursors;
 //! - [`memory`]: the memory limit, and what follows from it;
 //! - [`digest`]: what a replica holds, in a few numbers;
 //! - [`epoch_set`]: what a replica has of one epoch of a partition, to compare by eye;
@@ -27,6 +28,7 @@ pub mod epoch_set;
 pub mod front;
 pub mod handshake;
 pub mod inventory;
+pub mod listing;
 pub mod memory;
 pub mod shell;
 pub mod store_io;

@@ -61,6 +61,7 @@ impl RespFront {
             Op::Update { keys, .. } => (&keys[..], true),
             Op::Await { .. }
             | Op::Scan { .. }
+            | Op::Keys(_)
             | Op::Count { .. }
             | Op::Flush { .. }
             | Op::Size { .. }

@@ -1,32 +1,16 @@
 //! The cursors of `SCAN`: one number that says where a walk over all keys stands.
 //!
-//! A cursor has to mean the same on every node and after any time, and nobody may have to keep
-//! anything for it. So it holds the partition, and a hash of the last key that was returned:
+//! A cursor has to mean the same on every node and after any time. It holds the partition, and a
+//! hash of the last key that was read:
 //!
 //! ```text
 //! cursor = (partition + 1) << bits | hash of the key (so many bits; 0: the partition's beginning)
 //! ```
 //!
-//! Clients in JavaScript keep it as a floating-point number, which is exact below 2^53. So where
-//! there are more than 256 partitions the hash has fewer than its 44 bits.
-//!
-//! The key itself cannot be computed from the hash. Usually this node made the cursor a moment ago
-//! and remembers the key; if it does not, the partition is read from its beginning until a key with
-//! this hash comes by, and if none does (it was deleted), the partition is returned anew. `SCAN`
-//! allows duplicates, but no gaps.
+//! [`mds_node::listing`] says how many bits the hash has, and how its key is found again.
 
-use std::collections::{BTreeMap, VecDeque};
-
-use bytes::Bytes;
+use mds_node::listing::hash_bits;
 use mds_types::PartitionId;
-use xxhash_rust::xxh3::xxh3_64;
-
-/// Bits of the key's hash, at most.
-const HASH_BITS_MAX: u32 = 44;
-/// A cursor is below two to the power of this.
-const CURSOR_BITS: u32 = 53;
-/// Cursors whose key is remembered; of more, the oldest are forgotten, which costs a search.
-pub const CURSORS_MAX: usize = 4096;
 
 /// Where a walk stands, as far as the cursor itself says.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,17 +19,6 @@ pub(super) struct Position {
     pub(super) partition: PartitionId,
     /// Hash of the last key returned from it; none at its beginning.
     pub(super) key_hash: Option<u64>,
-}
-
-/// Bits that are left for the hash beside the number of a partition, which is counted from one.
-fn hash_bits(partition_count: u16) -> u32 {
-    let partition_bits = u32::from(partition_count).next_power_of_two().ilog2() + 1;
-    HASH_BITS_MAX.min(CURSOR_BITS - partition_bits)
-}
-
-/// The hash by which a cursor names a key in a cluster with so many partitions; never zero.
-pub(super) fn key_hash(key: &[u8], partition_count: u16) -> u64 {
-    (xxh3_64(key) & ((1 << hash_bits(partition_count)) - 1)).max(1)
 }
 
 impl Position {
@@ -71,38 +44,10 @@ impl Position {
     }
 }
 
-/// The keys of recent cursors.
-#[derive(Debug, Default)]
-pub(super) struct Cursors {
-    keys: BTreeMap<u64, Bytes>,
-    by_age: VecDeque<u64>,
-}
-
-impl Cursors {
-    pub(super) fn remember(&mut self, cursor: u64, key: Bytes) {
-        if self.keys.insert(cursor, key).is_none() {
-            self.by_age.push_back(cursor);
-        }
-        if self.by_age.len() > CURSORS_MAX
-            && let Some(oldest) = self.by_age.pop_front()
-        {
-            self.keys.remove(&oldest);
-        }
-    }
-
-    pub(super) fn key(&self, cursor: u64) -> Option<&Bytes> {
-        self.keys.get(&cursor)
-    }
-
-    #[cfg(test)]
-    pub(super) fn forget_all(&mut self) {
-        *self = Cursors::default();
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use mds_node::listing::key_hash;
     use proptest::prelude::*;
 
     proptest! {
@@ -115,7 +60,7 @@ mod tests {
             let partition_count = 1u16 << bits;
             let position = Position {
                 partition: PartitionId(partition % partition_count),
-                key_hash: key.map(|key| key_hash(key.as_bytes(), partition_count)),
+                key_hash: key.map(|key| key_hash(key.as_bytes(), hash_bits(partition_count))),
             };
             let cursor = position.encode(partition_count);
             prop_assert_ne!(cursor, 0);
@@ -143,16 +88,5 @@ mod tests {
             );
         }
         assert_eq!(hash_bits(1 << 14), 38);
-    }
-
-    #[test]
-    fn the_table_is_bounded() {
-        let mut cursors = Cursors::default();
-        for cursor in 0..2 * CURSORS_MAX as u64 {
-            cursors.remember(cursor, Bytes::new());
-            cursors.remember(cursor, Bytes::new());
-        }
-        assert_eq!(cursors.keys.len(), CURSORS_MAX);
-        assert!(cursors.key(0).is_none());
     }
 }

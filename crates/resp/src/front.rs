@@ -178,12 +178,6 @@ impl RespFront {
         self.pending.len()
     }
 
-    /// As if this node had been restarted, or the next call went to another.
-    #[cfg(test)]
-    pub(super) fn forget_cursors(&mut self) {
-        self.shared.cursors.forget_all();
-    }
-
     fn conn_of(&self, id: u64) -> Option<&Conn> {
         self.conns.get(*self.by_id.get(&id)?)
     }

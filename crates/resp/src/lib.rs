@@ -81,7 +81,6 @@ mod usage;
 pub use command_log::SLOW_MAX;
 pub use commands::REDIS_VERSION;
 pub use conn::{OUTPUT_BYTES_PAUSE, OUTPUT_BYTES_PAUSE_CROWDED, PIPELINE_MAX};
-pub use cursors::CURSORS_MAX;
 pub use failover::SentinelSettings;
 pub use front::RespFront;
 pub use jobs::{

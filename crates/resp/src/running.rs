@@ -257,7 +257,6 @@ impl RespFront {
         };
         let JobReply {
             mut answer,
-            cursor,
             watched,
         } = running.job.finish();
         if let Some(script) = queued {
@@ -265,9 +264,6 @@ impl RespFront {
         }
         for (key, was) in watched {
             commands::begin_watch(conn, running.space, key, was);
-        }
-        if let Some((cursor, after)) = cursor {
-            self.shared.cursors.remember(cursor, after);
         }
         let shared = &mut self.shared;
         answer_later(conn, shared, now, running.slot, (&keys, waits), answer);

@@ -5,10 +5,9 @@
 //! keys as their client does, and what they ask is translated on its way to the core and back.
 
 use bytes::Bytes;
-use mds_commands::database::{
-    LIBRARIES, PREFIX_BYTES, before_keys, client_key, database_of, key_in, prefix,
-};
-use mds_node::api::{Op, Outcome};
+use mds_commands::database::{LIBRARIES, PREFIX_BYTES, client_key, database_of, key_in, prefix};
+use mds_node::api::{Op, Outcome, Survey};
+use mds_node::listing::CursorName;
 use mds_types::Record;
 use mds_types::slot::partition_of;
 
@@ -80,16 +79,23 @@ impl Space {
                 seen,
                 timeout_ms,
             },
-            Op::Scan { after, limit, .. } => Op::Scan {
+            Op::Keys(mut listing) => {
+                listing.partition = partition_of(&prefix(number), partition_count);
+                listing.database = Some(number);
+                listing.prefix = inner(&listing.prefix);
+                listing.after = listing.after.as_ref().map(inner);
+                Op::Keys(listing)
+            }
+            Op::Survey(Survey::Cursor(name)) => Op::Survey(Survey::Cursor(CursorName {
                 partition: partition_of(&prefix(number), partition_count),
-                after: Some(after.map_or_else(|| before_keys(number), |after| inner(&after))),
-                limit,
-            },
+                database: Some(number),
+                ..name
+            })),
             Op::Count { .. } => Op::Count {
                 partition: partition_of(&prefix(number), partition_count),
                 prefix: Bytes::copy_from_slice(&prefix(number)),
             },
-            Op::Flush { .. } | Op::Size { .. } | Op::Survey(_) | Op::Cut(_) => op,
+            Op::Scan { .. } | Op::Flush { .. } | Op::Size { .. } | Op::Survey(_) | Op::Cut(_) => op,
         }
     }
 

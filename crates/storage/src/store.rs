@@ -40,6 +40,7 @@ mod damage;
 mod flush;
 mod index_loss;
 mod judge;
+mod listing;
 mod manifest;
 mod many;
 mod options;
@@ -52,6 +53,7 @@ mod scan;
 mod scrub;
 mod sequence;
 mod shared;
+mod skips;
 mod watermarks;
 mod wipe;
 
@@ -86,6 +88,7 @@ pub use self::acceptor::promises::PROMISES_MAX;
 pub use self::acceptor::{Held, Prepare, PrepareReply, Undecided};
 pub use self::collect::{Collected, Dead};
 pub use self::flush::Flusher;
+pub use self::listing::{KeyPage, KeySpan};
 pub use self::many::{KeyQuery, KeyState};
 pub use self::options::{
     BUCKET_COUNT, CACHE_BYTES_MAX, FROZEN_TABLES_MAX, FsyncPolicy, INDEX_BYTES_MAX,

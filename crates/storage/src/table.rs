@@ -24,10 +24,11 @@ use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_types::{DecodeError, Epoch, Kind, PartitionId, Record, Version};
+use mds_types::{Collection, DecodeError, Epoch, Kind, PartitionId, Record, Version};
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+pub(crate) use self::order::PartitionKeys;
 use self::slots::Slots;
 use crate::epoch_index::Leaves;
 use crate::ledger::{NeededRows, PartitionLedger};
@@ -54,6 +55,8 @@ pub(crate) struct Entry {
     pub(crate) kind: Kind,
     /// Whether it has an expiry or is a collection.
     pub(crate) is_collectable: bool,
+    /// Whether it is a [live key](is_live_key).
+    pub(crate) is_live_key: bool,
     key_at: u8,
     key_len: u16,
 }
@@ -190,6 +193,8 @@ pub(crate) struct Table {
     superseded_bytes: u64,
     /// Of the partitions that were scanned.
     orders: Mutex<HashMap<PartitionId, Arc<order::KeyOrder>>>,
+    /// Of the partitions whose live keys were listed.
+    live_orders: Mutex<HashMap<PartitionId, order::LiveOrder>>,
 }
 
 impl Table {
@@ -210,6 +215,7 @@ impl Table {
             has_removals: false,
             superseded_bytes: 0,
             orders: Mutex::default(),
+            live_orders: Mutex::default(),
         }
     }
 
@@ -391,8 +397,14 @@ impl Table {
             gone,
             kind: record.kind(),
             is_collectable: is_collectable(record),
+            is_live_key: !gone && is_live_key(record),
         };
         if let Some(index) = known {
+            if self.entries[index as usize].is_live_key != entry.is_live_key
+                && let Some(order) = self.live_orders.get_mut().get_mut(&partition)
+            {
+                order.note_toggled(index);
+            }
             let old = std::mem::replace(&mut self.entries[index as usize], entry);
             if !old.gone && (gone || old.epoch != record.epoch) {
                 self.keep_aside(old.written());
@@ -526,6 +538,11 @@ impl Table {
         let rows = current.map(Entry::written).chain(aside.cloned());
         may_be_here.then_some(rows).into_iter().flatten()
     }
+}
+
+/// Whether a record is neither a tombstone nor a page of a collection. It may have expired.
+pub(crate) fn is_live_key(record: &Record) -> bool {
+    record.kind() == Kind::Value && record.collection() != Some(Collection::Page)
 }
 
 /// Whether garbage collection has to learn that this record is replaced.

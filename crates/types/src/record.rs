@@ -248,6 +248,17 @@ impl Record {
         self.visible_value(now_ms).is_some() && self.collection() != Some(Collection::Page)
     }
 
+    /// The record with an empty value, and with a key that shares no memory with the value.
+    pub fn header(&self) -> Record {
+        let body = match self.body {
+            Body::Value(_) => Body::Value(Bytes::new()),
+            Body::Collection(collection, _) => Body::Collection(collection, Bytes::new()),
+            Body::Tombstone => Body::Tombstone,
+        };
+        let key = Bytes::copy_from_slice(&self.key);
+        Record { key, body, ..*self }
+    }
+
     /// The digest that breaks ties and feeds the Merkle trees.
     pub fn digest(&self) -> Digest {
         let value: &[u8] = self.value().map_or(&[], |value| value);

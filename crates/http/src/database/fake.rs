@@ -344,6 +344,11 @@ impl State {
                     next,
                 }
             }
+            // The HTTP API lists records with the lengths of their values.
+            Op::Keys(_) | Op::Survey(Survey::Cursor(_)) => Outcome::Page {
+                records: Vec::new(),
+                next: None,
+            },
             Op::Cut(_) => Outcome::Cut(Box::new(mds_node::cut::CutOutcome::Released)),
             Op::Survey(Survey::Replicas { .. }) => Outcome::Replicas(self.holdings.clone()),
             Op::Survey(Survey::Members { known }) => {

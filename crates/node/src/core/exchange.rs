@@ -20,8 +20,8 @@ use crate::api::Now;
 use crate::store_io::{Flushes, ReplyTo};
 use crate::wire::{
     Accept, AcceptedRecord, BATCHED_RECORD_BYTES_MAX, Ballot, BallotAction, Descent, Entry,
-    Fingerprint, Get, GetReply, Message, Promise, PromisedKey, Purpose, Put, PutReply, Scan,
-    ScanReply, Status, Trace, TraceReply,
+    Fingerprint, Get, GetReply, KeySelection, Message, Promise, PromisedKey, Purpose, Put,
+    PutReply, Scan, ScanReply, Status, Trace, TraceReply,
 };
 
 /// A request to a replica, from a peer or from this node's own coordinator.
@@ -53,6 +53,8 @@ pub(crate) enum ReplicaRequest {
         partition: PartitionId,
         after: Option<Bytes>,
         limit: u32,
+        /// Only the headers of these keys.
+        selection: Option<Box<KeySelection>>,
     },
     Count {
         partition: PartitionId,
@@ -111,7 +113,12 @@ impl ReplicaRequest {
     }
 
     /// A page of a partition, or its count if the limit is zero.
-    pub(super) fn scan(partition: PartitionId, after: Option<Bytes>, limit: u32) -> ReplicaRequest {
+    pub(super) fn scan(
+        partition: PartitionId,
+        after: Option<Bytes>,
+        limit: u32,
+        selection: Option<Box<KeySelection>>,
+    ) -> ReplicaRequest {
         match limit {
             0 => ReplicaRequest::Count {
                 partition,
@@ -121,6 +128,7 @@ impl ReplicaRequest {
                 partition,
                 after,
                 limit,
+                selection,
             },
         }
     }
@@ -133,7 +141,7 @@ impl ReplicaRequest {
         timeout_ms: u32,
         is_traced: bool,
     ) -> Message {
-        let scan = |partition: &PartitionId, after: Option<&Bytes>, limit| {
+        let scan = |partition: &PartitionId, after: Option<&Bytes>, limit, selection| {
             Message::Scan(Scan {
                 id,
                 topology,
@@ -141,6 +149,7 @@ impl ReplicaRequest {
                 partition: u32::from(partition.0),
                 after: after.cloned(),
                 limit,
+                selection,
             })
         };
         match self {
@@ -163,8 +172,9 @@ impl ReplicaRequest {
                 partition,
                 after,
                 limit,
-            } => scan(partition, after.as_ref(), *limit),
-            ReplicaRequest::Count { partition, prefix } => scan(partition, Some(prefix), 0),
+                selection,
+            } => scan(partition, after.as_ref(), *limit, selection.clone()),
+            ReplicaRequest::Count { partition, prefix } => scan(partition, Some(prefix), 0, None),
             ReplicaRequest::Ballot {
                 keys,
                 ballot,
@@ -228,13 +238,21 @@ pub(crate) enum ReplicaReply {
 /// A replica's page of a partition.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct ReplicaPage {
-    /// In the order of keys, tombstones included.
+    /// In the order of keys, tombstones included unless live keys were selected.
     pub(super) records: Vec<Record>,
-    /// Whether keys may follow after the last one.
-    pub(super) more: bool,
+    /// The key up to which it is complete, if keys may follow.
+    pub(super) end: Option<Bytes>,
     /// The replica's watermark of the partition, from before it read the page.
     pub(super) settled: Epoch,
     pub(super) flushes: Flushes,
+}
+
+impl ReplicaPage {
+    /// The end of a page that says only whether keys may follow after its last record.
+    pub(super) fn end_of(records: &[Record], has_more: bool) -> Option<Bytes> {
+        let last = records.last().filter(|_| has_more);
+        last.map(|record| record.key.clone())
+    }
 }
 
 /// The binary form of a record, made at most once for all the replicas it goes to.
@@ -357,7 +375,8 @@ impl Core {
                     let reply = ReplicaReply::Page(Status::Malformed, ReplicaPage::default());
                     return self.answer(reply_to, scan.id, reply);
                 };
-                let request = ReplicaRequest::scan(partition, scan.after, scan.limit);
+                let request =
+                    ReplicaRequest::scan(partition, scan.after, scan.limit, scan.selection);
                 let version = TopologyVersion(scan.topology);
                 self.serve(now, reply_to, scan.id, version, request);
             }
@@ -424,6 +443,7 @@ impl Core {
                 let reply = TraceReply { id, requests };
                 self.links.reply(link, &Message::TraceReply(reply));
             }
+            Message::FindCursor(question) => self.answer_find_cursor(link, &question),
             Message::Describe(question) => self.inquiries.push(Inquiry::new(link, question)),
             Message::Ping(ping) => self.send_pong(now, link, ping.id),
             // Of anti-entropy; or a reply, which belongs on the link that we dialled and answers
@@ -493,6 +513,9 @@ impl Core {
                     peer,
                     SurveyAnswer::Requests(reply.requests),
                 );
+            }
+            Message::CursorKey(reply) => {
+                return self.on_survey_answer(reply.id, peer, SurveyAnswer::Cursor(reply.key));
             }
             Message::Description(said) => {
                 return self.on_survey_answer(said.id, peer, SurveyAnswer::Description(said));
@@ -577,8 +600,8 @@ impl Core {
                     (reply.id, ReplicaReply::Count(status, census))
                 } else {
                     let page = ReplicaPage {
+                        end: (reply.end).or_else(|| ReplicaPage::end_of(&records, reply.more)),
                         records,
-                        more: reply.more,
                         flushes: Flushes::from_wire(reply.flushes),
                         settled: Epoch(reply.settled),
                     };
@@ -713,7 +736,8 @@ fn to_wire(id: u64, reply: ReplicaReply) -> Message {
             id,
             status: status as i32,
             records: page.records.iter().map(encode).collect(),
-            more: page.more,
+            more: page.end.is_some(),
+            end: (page.end).filter(|end| page.records.last().is_none_or(|last| last.key != end)),
             flushes: page.flushes.to_wire(),
             settled: page.settled.0,
             ..ScanReply::default()

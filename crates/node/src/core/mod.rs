@@ -54,6 +54,7 @@ mod batched;
 mod condition;
 mod config;
 mod consensus;
+mod cursors;
 mod cut;
 mod deferred_reads;
 mod driver;
@@ -61,6 +62,7 @@ mod exchange;
 mod hinting;
 mod keyspace;
 mod links;
+mod listing;
 mod loading;
 mod outbox;
 mod paxos;
@@ -179,6 +181,7 @@ pub struct Core {
     proposer: Proposer,
     sequencers: Sequencers,
     cuts: cut::Cuts,
+    cursors: cursors::Cursors,
     hinting: Hinting,
     sync: AntiEntropy,
     store: Outbox,
@@ -229,6 +232,7 @@ impl Core {
             proposer: Proposer::new(&memory),
             sequencers: Sequencers::default(),
             cuts: cut::Cuts::default(),
+            cursors: cursors::Cursors::default(),
             hinting: Hinting::default(),
             sync: AntiEntropy::default(),
             is_store_open: false,

@@ -23,9 +23,9 @@ use mds_types::{Census, FeatureLevel, Hlc, PartitionId, Record, RingUse, Topolog
 use super::Core;
 use super::exchange::{Promises, Reading, Rejection, ReplicaPage, ReplicaReply, ReplicaRequest};
 use crate::api::Now;
-use crate::store_io::{MergeResult, ReadAnswer, ReadQuery, ReplyTo, Ticket};
+use crate::store_io::{KeysQuery, MergeResult, ReadAnswer, ReadQuery, ReplyTo, Ticket};
 use crate::sync_io::SyncAnswer;
-use crate::wire::{BallotAction, Purpose, Status};
+use crate::wire::{BallotAction, KeySelection, Purpose, Status};
 
 /// Records of one page of a scan, at most.
 pub(crate) const PAGE_RECORDS_MAX: u32 = 4096;
@@ -162,6 +162,25 @@ impl Core {
                 partition,
                 after,
                 limit,
+                selection: Some(selection),
+            } => {
+                let from = after
+                    .clone()
+                    .unwrap_or_default()
+                    .max(selection.prefix.clone());
+                let query = ReadQuery::Keys(Box::new(KeysQuery {
+                    partition,
+                    after,
+                    limit: limit.min(PAGE_RECORDS_MAX),
+                    selection: *selection,
+                }));
+                self.scan_committed(now, (partition, &from), (ticket, query));
+            }
+            ReplicaRequest::Page {
+                partition,
+                after,
+                limit,
+                selection: None,
             } => {
                 let from = after.clone().unwrap_or_default();
                 let query = ReadQuery::Page {
@@ -225,6 +244,10 @@ impl Core {
                 }
                 partition
             }
+            ReplicaRequest::Page {
+                selection: Some(selection),
+                ..
+            } if !is_within_limits(selection) => return Err(Status::Malformed),
             ReplicaRequest::Page { partition, .. } | ReplicaRequest::Count { partition, .. } => {
                 if partition.0 >= self.rings.partition_count() {
                     return Err(Status::Malformed);
@@ -449,10 +472,19 @@ impl Core {
                 }),
             ) => {
                 let page = ReplicaPage {
+                    end: ReplicaPage::end_of(&records, more),
                     records,
-                    more,
                     settled,
                     flushes,
+                };
+                ReplicaReply::Page(Status::Ok, page)
+            }
+            (_, Some(ReadAnswer::Keys(keys))) => {
+                let page = ReplicaPage {
+                    records: keys.page.headers,
+                    end: keys.page.end,
+                    settled: keys.settled,
+                    flushes: keys.flushes,
                 };
                 ReplicaReply::Page(Status::Ok, page)
             }
@@ -461,7 +493,7 @@ impl Core {
                 let status = planted!(FailureIsNotFound => Status::Ok, else Status::StorageFailed);
                 ReplicaReply::Get(status, Reading::default())
             }
-            (ReadQuery::Page { .. }, None) => {
+            (ReadQuery::Page { .. } | ReadQuery::Keys(_), None) => {
                 ReplicaReply::Page(Status::StorageFailed, ReplicaPage::default())
             }
             (ReadQuery::Count { .. }, None) => {
@@ -483,6 +515,12 @@ impl Core {
 /// Whether replicas take it for a key.
 pub(super) fn is_key(key: &[u8]) -> bool {
     (1..=KEY_BYTES_MAX).contains(&key.len())
+}
+
+fn is_within_limits(selection: &KeySelection) -> bool {
+    selection.prefix.len() <= KEY_BYTES_MAX
+        && selection.named.len() <= PAGE_RECORDS_MAX as usize
+        && selection.named.iter().all(|key| is_key(key))
 }
 
 fn purpose_of(purpose: Purpose) -> mds_storage::store::Purpose {

@@ -43,7 +43,9 @@ impl OpKind {
             Op::Put { .. } => Some(OpKind::Put),
             Op::Delete { .. } => Some(OpKind::Delete),
             Op::Update { .. } | Op::Await { .. } | Op::Flush { .. } => Some(OpKind::Update),
-            Op::Scan { .. } | Op::Count { .. } | Op::Size { .. } => Some(OpKind::Scan),
+            Op::Scan { .. } | Op::Keys(_) | Op::Count { .. } | Op::Size { .. } => {
+                Some(OpKind::Scan)
+            }
             Op::Survey(_) | Op::Cut(_) => None,
         }
     }
@@ -221,6 +223,9 @@ impl Core {
                 )
                 .err()
             }
+            Op::Keys(listing) => self
+                .begin_listing(now, listing, &request.options, tag, deadline_ns)
+                .err(),
             Op::Count { partition, prefix } => {
                 let prefix = prefix.clone();
                 self.begin_count(now, *partition, prefix, tag, deadline_ns)

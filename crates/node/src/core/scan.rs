@@ -7,6 +7,8 @@
 //! replica's watermark is information: it dismisses what only a minority still shows. On a tie, the
 //! remaining replicas are asked too.
 //!
+//! A [listing](super::listing) of keys may need two such rounds.
+//!
 //! Counting asks one replica only and is an estimate by nature.
 
 use std::collections::BTreeMap;
@@ -18,6 +20,7 @@ use mds_protocol::quorum::{
 use mds_types::{Census, ClusterConfig, NodeId, PartitionId, Record, TopologyVersion};
 
 use super::exchange::{ReplicaPage, ReplicaRequest};
+use super::listing::Listing;
 use super::loading::{before_any_expiry, is_loading};
 use super::read::has_expiry;
 use super::replica::PAGE_RECORDS_MAX;
@@ -25,16 +28,42 @@ use super::requests::OpKind;
 use super::write::unavailable;
 use super::{Core, Pending, Replicas};
 use crate::api::{Now, Outcome, RequestError, RequestOptions, Tag};
+use crate::listing::{Goal, KeyListing};
 use crate::store_io::Flushes;
 use crate::wire::Status;
 
-/// A scan or count in flight.
-pub(super) struct ScanOp {
+/// What a scan asks for.
+enum Subject {
+    Records { after: Option<Bytes>, limit: u32 },
+    Keys(Box<Listing>),
+    Count { prefix: Bytes },
+}
+
+/// A client's scan, listing or count.
+pub(super) struct Question {
     pub(super) tag: Tag,
     partition: PartitionId,
-    after: Option<Bytes>,
-    /// Zero counts.
-    limit: u32,
+    subject: Subject,
+    read_quorum: Option<u8>,
+    is_for_load: bool,
+    started_ns: u64,
+    pub(super) deadline_ns: u64,
+}
+
+impl Question {
+    fn request(&self) -> ReplicaRequest {
+        let scan = |after, limit| ReplicaRequest::scan(self.partition, after, limit, None);
+        match &self.subject {
+            Subject::Records { after, limit } => scan(after.clone(), *limit),
+            Subject::Keys(listing) => listing.request(),
+            Subject::Count { prefix } => scan(Some(prefix.clone()), 0),
+        }
+    }
+}
+
+/// One round of a [`Question`].
+pub(super) struct ScanOp {
+    pub(super) question: Question,
     pub(super) replicas: Replicas,
     /// Counts answers only; the records are in `pages`.
     quorum: ReadQuorum,
@@ -44,9 +73,40 @@ pub(super) struct ScanOp {
     /// With the index of each one's replica.
     pages: Vec<(usize, ReplicaPage)>,
     count: Census,
-    is_for_load: bool,
-    started_ns: u64,
-    pub(super) deadline_ns: u64,
+}
+
+impl ScanOp {
+    /// A count does not say whether any of its keys has an expiry.
+    fn depends_on_time(&self) -> bool {
+        let mut records = self.pages.iter().flat_map(|(_, page)| &page.records);
+        matches!(self.question.subject, Subject::Count { .. }) || records.any(has_expiry)
+    }
+
+    /// What the pages of a quorum come to. `None` if a listing needs its second round.
+    ///
+    /// # Errors
+    /// If a key depends on replicas that have not answered.
+    fn conclude(&mut self, now: Now) -> Result<Option<Outcome>, Shortfall> {
+        let (pages, rule) = (&self.pages, self.quorum.absence_rule());
+        let now = match self.question.is_for_load {
+            true => before_any_expiry(now),
+            false => now,
+        };
+        match &mut self.question.subject {
+            Subject::Count { .. } => Ok(Some(Outcome::Count(self.count))),
+            Subject::Records { limit, .. } => {
+                merge_pages(pages, rule, *limit as usize, now).map(Some)
+            }
+            Subject::Keys(listing) => listing.take(pages, rule, now.wall_ms()),
+        }
+    }
+}
+
+fn check_limit(limit: u32) -> Result<(), RequestError> {
+    match limit {
+        0 => Err(RequestError::BadRequest("limit must be at least 1".into())),
+        _ => Ok(()),
+    }
 }
 
 impl Core {
@@ -65,18 +125,27 @@ impl Core {
         deadline_ns: u64,
     ) -> Result<(), RequestError> {
         self.coordinating()?;
-        let config = self.rings.config();
-        let needed = options.read_quorum.unwrap_or(config.read_quorum);
-        check_quorum("r", needed, config.replicas)
-            .map_err(|error| RequestError::BadRequest(error.to_string()))?;
-        if limit == 0 {
-            return Err(RequestError::BadRequest(
-                "limit must be at least 1".to_owned(),
-            ));
-        }
+        check_limit(limit)?;
         let limit = limit.min(PAGE_RECORDS_MAX);
-        let asked = (options.read_quorum, options.load.is_some());
-        self.begin_pages(now, partition, after, limit, asked, tag, deadline_ns)
+        let subject = Subject::Records { after, limit };
+        self.begin_question(now, (partition, subject), options, tag, deadline_ns)
+    }
+
+    pub(super) fn begin_listing(
+        &mut self,
+        now: Now,
+        asked: &KeyListing,
+        options: &RequestOptions,
+        tag: Tag,
+        deadline_ns: u64,
+    ) -> Result<(), RequestError> {
+        self.coordinating()?;
+        if let Goal::Page { limit, .. } = asked.goal {
+            check_limit(limit)?;
+        }
+        let listing = Listing::new(asked.clone(), self.rings.partition_count(), self.view.level);
+        let subject = Subject::Keys(Box::new(listing));
+        self.begin_question(now, (asked.partition, subject), options, tag, deadline_ns)
     }
 
     pub(super) fn begin_count(
@@ -88,29 +157,48 @@ impl Core {
         deadline_ns: u64,
     ) -> Result<(), RequestError> {
         self.coordinating()?;
-        let after = Some(prefix);
-        self.begin_pages(now, partition, after, 0, (Some(1), false), tag, deadline_ns)
+        let options = RequestOptions {
+            read_quorum: Some(1),
+            ..RequestOptions::default()
+        };
+        let subject = Subject::Count { prefix };
+        self.begin_question(now, (partition, subject), &options, tag, deadline_ns)
     }
 
-    #[expect(clippy::too_many_arguments, reason = "the operation's fields")]
-    fn begin_pages(
+    fn begin_question(
         &mut self,
         now: Now,
-        partition: PartitionId,
-        after: Option<Bytes>,
-        limit: u32,
-        (read_quorum, is_for_load): (Option<u8>, bool),
+        (partition, subject): (PartitionId, Subject),
+        options: &RequestOptions,
         tag: Tag,
         deadline_ns: u64,
     ) -> Result<(), RequestError> {
+        let config = self.rings.config();
+        let needed = options.read_quorum.unwrap_or(config.read_quorum);
+        check_quorum("r", needed, config.replicas)
+            .map_err(|error| RequestError::BadRequest(error.to_string()))?;
         if partition.0 >= self.rings.partition_count() {
             let count = self.rings.partition_count();
             let error =
                 format!("partition {partition} does not exist: the cluster has {count} partitions");
             return Err(RequestError::BadRequest(error));
         }
+        let question = Question {
+            tag,
+            partition,
+            subject,
+            read_quorum: options.read_quorum,
+            is_for_load: options.load.is_some(),
+            started_ns: now.mono_ns,
+            deadline_ns,
+        };
+        self.begin_round(now, question)
+    }
+
+    fn begin_round(&mut self, now: Now, question: Question) -> Result<(), RequestError> {
+        let (read_quorum, deadline_ns) = (question.read_quorum, question.deadline_ns);
         let reads = self.rings.stage().reads();
-        let replicas = self.rings.replicas(partition, reads);
+        let replicas = self.rings.replicas(question.partition, reads);
         let r = |config: &ClusterConfig| {
             let r = read_quorum.unwrap_or(config.read_quorum);
             r.min(config.replicas)
@@ -121,19 +209,13 @@ impl Core {
             .at_time(now.wall_ms());
         self.admit_quorum(&replicas, replicas.of(reads), &mut quorum)?;
         let op = ScanOp {
-            tag,
-            partition,
-            after,
-            limit,
+            question,
             replicas,
             quorum,
             asked: ReplicaSet::EMPTY,
             ring: self.rings.version(),
             pages: Vec::new(),
             count: Census::default(),
-            is_for_load,
-            started_ns: now.mono_ns,
-            deadline_ns,
         };
         let id = self.pending.insert(Pending::Scan(op));
         self.deadlines.insert(deadline_ns, id);
@@ -207,30 +289,13 @@ impl Core {
             };
             let among = match op.quorum.outcome() {
                 Quorum::Met => {
-                    // A count does not say whether any of its keys has an expiry.
-                    let mut records = op.pages.iter().flat_map(|(_, page)| &page.records);
-                    if (op.limit == 0 || records.any(has_expiry))
+                    if op.depends_on_time()
                         && let Err(error) = self.time.check_for_expiry(now, now, &self.links)
                     {
                         return self.end_scan(now, id, Err(error));
                     }
-                    let (pages, rule) = (&op.pages, op.quorum.absence_rule());
-                    let outcome = match op.limit as usize {
-                        0 => Ok(Outcome::Count(op.count)),
-                        limit if op.is_for_load => {
-                            merge_pages(pages, rule, limit, before_any_expiry(now))
-                        }
-                        limit => merge_pages(pages, rule, limit, now),
-                    };
-                    match outcome {
-                        Ok(mut outcome) => {
-                            if let (Outcome::Page { records, .. }, false) =
-                                (&mut outcome, op.is_for_load)
-                            {
-                                records.retain(|record| !is_loading(&self.view, &record.key));
-                            }
-                            return self.end_scan(now, id, Ok(outcome));
-                        }
+                    match op.conclude(now) {
+                        Ok(outcome) => return self.end_round(now, id, outcome),
                         Err(short) if op.quorum.arbiters().is_empty() => {
                             return self.end_scan(now, id, Err(unavailable(short)));
                         }
@@ -257,8 +322,7 @@ impl Core {
         };
         op.asked = op.asked.union(ReplicaSet::from_iter([index]));
         let node = op.replicas.nodes()[index];
-        let request = ReplicaRequest::scan(op.partition, op.after.clone(), op.limit);
-        let deadline_ns = op.deadline_ns;
+        let (request, deadline_ns) = (op.question.request(), op.question.deadline_ns);
         if !self.ask(now, node, id, request, deadline_ns)
             && let Some(Pending::Scan(op)) = self.pending.get_mut(id)
         {
@@ -281,15 +345,87 @@ impl Core {
         }
     }
 
+    /// Answers the client. Without an outcome, it begins the second round of a listing.
+    fn end_round(&mut self, now: Now, id: u64, outcome: Option<Outcome>) {
+        let Some(Pending::Scan(ScanOp { question, .. })) = self.pending.remove(id) else {
+            return;
+        };
+        let (tag, started_ns) = (question.tag, question.started_ns);
+        let Some(mut outcome) = outcome else {
+            if let Err(error) = self.begin_round(now, question) {
+                self.finish_kind(now, started_ns, OpKind::Scan, tag, Err(error));
+            }
+            return;
+        };
+        if let Subject::Keys(listing) = &question.subject
+            && let Some((name, key)) = listing.cursor()
+        {
+            self.cursors.issue(name, key);
+        }
+        if let (Outcome::Page { records, .. }, false) = (&mut outcome, question.is_for_load) {
+            records.retain(|record| !is_loading(&self.view, &record.key));
+        }
+        self.finish_kind(now, started_ns, OpKind::Scan, tag, Ok(outcome));
+    }
+
     pub(super) fn end_scan(&mut self, now: Now, id: u64, result: Result<Outcome, RequestError>) {
-        if let Some(Pending::Scan(op)) = self.pending.remove(id) {
-            self.finish_kind(now, op.started_ns, OpKind::Scan, op.tag, result);
+        if let Some(Pending::Scan(ScanOp { question, .. })) = self.pending.remove(id) {
+            self.finish_kind(now, question.started_ns, OpKind::Scan, question.tag, result);
         }
     }
 }
 
-/// Merges the replicas' pages of one stretch: the newest record per key that is not dismissed, up
-/// to the first key beyond which some replica has not said what it has.
+/// The replicas' pages, up to the first key beyond which one has not said what it has.
+pub(super) struct AlignedPages<'a> {
+    pages: &'a [(usize, ReplicaPage)],
+    rule: AbsenceRule,
+    /// The records of each key, with the index of their replica.
+    pub(super) held: BTreeMap<&'a Bytes, Vec<(usize, &'a Record)>>,
+    pub(super) end: Option<Bytes>,
+    pub(super) flushes: Flushes,
+}
+
+impl<'a> AlignedPages<'a> {
+    pub(super) fn of(pages: &'a [(usize, ReplicaPage)], rule: AbsenceRule) -> AlignedPages<'a> {
+        let end = pages.iter().filter_map(|(_, page)| page.end.clone()).min();
+        let mut flushes = Flushes::default();
+        let mut held: BTreeMap<&Bytes, Vec<(usize, &Record)>> = BTreeMap::new();
+        for (replica, page) in pages {
+            flushes.merge(&page.flushes);
+            for record in &page.records {
+                if end.as_ref().is_none_or(|end| record.key <= *end) {
+                    let of_key = held.entry(&record.key).or_default();
+                    of_key.push((*replica, record));
+                }
+            }
+        }
+        AlignedPages {
+            pages,
+            rule,
+            held,
+            end,
+            flushes,
+        }
+    }
+
+    /// The newest of one key's records that is not dismissed.
+    ///
+    /// # Errors
+    /// If that depends on replicas that have not answered.
+    pub(super) fn newest(
+        &self,
+        held: &[(usize, &'a Record)],
+    ) -> Result<Option<&'a Record>, Shortfall> {
+        let answers = self.pages.iter().map(|(replica, page)| Answer {
+            replica: *replica,
+            record: held.iter().find(|it| it.0 == *replica).map(|it| it.1),
+            settled: page.settled,
+        });
+        self.rule.newest(answers)
+    }
+}
+
+/// Merges the replicas' pages of one stretch: the newest record per key that is not dismissed.
 ///
 /// # Errors
 /// If a key depends on replicas that have not answered.
@@ -299,39 +435,18 @@ fn merge_pages(
     limit: usize,
     now: Now,
 ) -> Result<Outcome, Shortfall> {
-    let ends = pages
-        .iter()
-        .filter(|(_, page)| page.more)
-        .filter_map(|(_, page)| page.records.last());
-    let end = ends.map(|record| record.key.clone()).min();
-    let mut flushes = Flushes::default();
-    let mut held: BTreeMap<&Bytes, Vec<(usize, &Record)>> = BTreeMap::new();
-    for (replica, page) in pages {
-        flushes.merge(&page.flushes);
-        for record in &page.records {
-            if end.as_ref().is_none_or(|end| record.key <= *end) {
-                let of_key = held.entry(&record.key).or_default();
-                of_key.push((*replica, record));
-            }
-        }
-    }
-    let newest = held.values().filter_map(|held| {
-        let answers = pages.iter().map(|(replica, page)| Answer {
-            replica: *replica,
-            record: held.iter().find(|it| it.0 == *replica).map(|it| it.1),
-            settled: page.settled,
-        });
-        rule.newest(answers).map(|it| it.cloned()).transpose()
-    });
+    let pages = AlignedPages::of(pages, rule);
+    let newest = pages.held.values().map(|held| pages.newest(held));
+    let newest = newest.filter_map(|it| it.map(|record| record.cloned()).transpose());
     let mut records: Vec<Record> = newest.take(limit + 1).collect::<Result<_, _>>()?;
     let is_cut = records.len() > limit;
     records.truncate(limit);
     let next = if is_cut {
         records.last().map(|record| record.key.clone())
     } else {
-        end
+        pages.end.clone()
     };
-    records.retain(|record| record.is_visible_key(now.wall_ms()) && !flushes.hide(record));
+    records.retain(|record| record.is_visible_key(now.wall_ms()) && !pages.flushes.hide(record));
     Ok(Outcome::Page { records, next })
 }
 
@@ -360,7 +475,7 @@ mod tests {
     fn shown(pages: &[(&[Record], u64)]) -> Vec<(Bytes, u64)> {
         let page = |(records, settled): &(&[Record], u64)| ReplicaPage {
             records: records.to_vec(),
-            more: false,
+            end: None,
             flushes: Flushes::default(),
             settled: Epoch(*settled),
         };

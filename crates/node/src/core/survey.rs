@@ -1,5 +1,5 @@
 //! Inspection requests, which need no quorum: what each replica has of a key, the status of the
-//! other nodes, their reports, and their traced requests.
+//! other nodes, their reports, their traced requests, and the key of a cursor.
 //!
 //! The node asks each peer once, and answers when all have replied, have failed or have run out of
 //! time. A survey causes no read repair, Paxos round or hint, and is not counted as a request:
@@ -8,14 +8,18 @@
 //! A node's status and reports come from its front-end, which gets the question as an [`Inquiry`].
 
 use bytes::Bytes;
-use mds_types::{FeatureLevel, NodeId};
+use mds_protocol::sequence::is_flushed;
+use mds_types::{FeatureLevel, NodeId, PartitionId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::exchange::{Reading, ReplicaRequest};
 use super::requests::check_key;
 use super::{Core, LinkId, Pending};
 use crate::api::{Described, Holding, Now, Outcome, RequestError, Survey, Tag};
-use crate::wire::{Describe, Description, Message, Status, Trace, TracedRequest};
+use crate::listing::CursorName;
+use crate::wire::{
+    CursorKey, Describe, Description, FindCursor, Message, Status, Trace, TracedRequest,
+};
 
 /// A peer's question for this node's status, or for a report.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -52,6 +56,7 @@ pub(super) enum SurveyAnswer {
     Holding(Status, Reading),
     Description(Description),
     Requests(Vec<TracedRequest>),
+    Cursor(Option<Bytes>),
     /// The node cannot answer.
     Lost,
 }
@@ -61,8 +66,10 @@ impl SurveyOp {
         match (&mut self.outcome, answer) {
             (Outcome::Replicas(holdings), SurveyAnswer::Holding(status, reading)) => {
                 let holding = match (status, reading.record) {
-                    (Status::Ok, Some(record)) => Holding::Record(record),
-                    (Status::Ok, None) => Holding::Nothing,
+                    (Status::Ok, Some(record)) if !is_flushed(&record, reading.flushed) => {
+                        Holding::Record(record)
+                    }
+                    (Status::Ok, _) => Holding::Nothing,
                     _ => Holding::Unknown,
                 };
                 replace(holdings, from, holding);
@@ -75,7 +82,11 @@ impl SurveyOp {
             (Outcome::Requests(all), SurveyAnswer::Requests(requests)) => {
                 replace(all, from, requests);
             }
-            (_, SurveyAnswer::Lost) => {}
+            (Outcome::Page { next, .. }, SurveyAnswer::Cursor(Some(key))) => {
+                *next = Some(key);
+                self.awaited.clear();
+            }
+            (_, SurveyAnswer::Cursor(None) | SurveyAnswer::Lost) => {}
             _ => return,
         }
         self.awaited.retain(|node| *node != from);
@@ -110,6 +121,7 @@ impl Core {
         let others = self.view.members.keys().copied().filter(|node| *node != me);
         let level = match survey {
             Survey::Reports { .. } => FeatureLevel::ACTIVITY_REPORTS,
+            Survey::Cursor(_) => FeatureLevel::KEY_LISTINGS,
             _ => FeatureLevel::SURVEYS,
         };
         let is_understood = self.view.level >= level;
@@ -132,6 +144,13 @@ impl Core {
                     false => Described::Away(self.links.away_since_ms(node, now)),
                 };
                 Outcome::Members(others.map(|node| (node, unanswered(node))).collect())
+            }
+            Survey::Cursor(name) => {
+                let (records, next) = (Vec::new(), self.cursors.resume(*name));
+                if next.is_some() {
+                    asked.clear();
+                }
+                Outcome::Page { records, next }
             }
             Survey::Requests { since } => {
                 let mut all = vec![(me, self.take_traces(now, known_of(since, me)))];
@@ -157,6 +176,15 @@ impl Core {
                     self.ask_front(node, id, known_of(known, node), Bytes::new())
                 }
                 Survey::Reports { question } => self.ask_front(node, id, 0, question.clone()),
+                Survey::Cursor(name) => {
+                    let question = Message::FindCursor(FindCursor {
+                        id,
+                        partition: u32::from(name.partition.0),
+                        database: name.database.map(u32::from),
+                        hash: name.hash,
+                    });
+                    self.links.send(node, &question).is_ok()
+                }
                 Survey::Requests { since } => {
                     let since = known_of(since, node);
                     let question = Message::Trace(Trace { id, since });
@@ -181,6 +209,21 @@ impl Core {
             question,
         };
         self.links.send(node, &Message::Describe(describe)).is_ok()
+    }
+
+    /// Tells a peer the key of a cursor, if this node has issued it.
+    pub(super) fn answer_find_cursor(&mut self, link: LinkId, question: &FindCursor) {
+        let database = question.database.map(u8::try_from).transpose();
+        let key = match (u16::try_from(question.partition), database) {
+            (Ok(partition), Ok(database)) => self.cursors.resume(CursorName {
+                partition: PartitionId(partition),
+                database,
+                hash: question.hash,
+            }),
+            _ => None,
+        };
+        let id = question.id;
+        (self.links).reply(link, &Message::CursorKey(CursorKey { id, key }));
     }
 
     pub(super) fn on_survey_answer(&mut self, id: u64, from: NodeId, answer: SurveyAnswer) {

@@ -13,6 +13,7 @@ mod flushes;
 mod gc;
 mod homes;
 mod large_values;
+mod listings;
 mod loading;
 mod memory;
 mod notices;

@@ -119,6 +119,7 @@ fn counter(op: &Op) -> Option<usize> {
         | Op::Update { .. }
         | Op::Await { .. }
         | Op::Scan { .. }
+        | Op::Keys(_)
         | Op::Count { .. }
         | Op::Flush { .. }
         | Op::Size { .. }

@@ -212,6 +212,7 @@ impl Core {
             | Op::Update { .. }
             | Op::Await { .. }
             | Op::Scan { .. }
+            | Op::Keys(_)
             | Op::Count { .. }
             | Op::Flush { .. }
             | Op::Size { .. }
@@ -476,6 +477,7 @@ impl Core {
             Op::Update { .. }
             | Op::Await { .. }
             | Op::Scan { .. }
+            | Op::Keys(_)
             | Op::Count { .. }
             | Op::Flush { .. }
             | Op::Size { .. }

@@ -63,6 +63,7 @@ impl AnswerQueue {
         let records = match &answer {
             Some(ReadAnswer::Record { record, .. }) => record.as_slice(),
             Some(ReadAnswer::Page { records, .. }) => records,
+            Some(ReadAnswer::Keys(keys)) => &keys.page.headers,
             _ => &[],
         };
         let mut answers = self.answers.lock();
@@ -159,6 +160,7 @@ impl ReadThreads {
             }
             ReadQuery::Page { .. }
             | ReadQuery::Cache(_)
+            | ReadQuery::Keys(_)
             | ReadQuery::Garbage(GarbageQuery::Orphans { .. }) => self.scans.next.push(question),
             ReadQuery::Sync(_) => self.walks.next.push(question),
             ReadQuery::Pin(_) => self.pins.next.push(question),

@@ -9,6 +9,7 @@ use mds_types::{Census, Epoch, Hlc, PartitionId, Record, planted};
 
 use super::caches::{self, CachePage, CacheQuery};
 use super::garbage::{self, GarbageAnswer, GarbageQuery};
+use super::keys::{self, KeysAnswer, KeysQuery};
 use super::pins::{self, PinAnswer, PinQuery};
 use super::{Flushes, Ticket};
 use crate::sync_io::{self, SyncAnswer, SyncQuery};
@@ -54,6 +55,8 @@ pub enum ReadQuery {
     },
     /// Keys of a database, for eviction.
     Cache(CacheQuery),
+    /// Keys without their values.
+    Keys(Box<KeysQuery>),
     /// Something that anti-entropy wants to know.
     Sync(SyncQuery),
     /// Something that garbage collection wants to know.
@@ -113,6 +116,8 @@ pub enum ReadAnswer {
         /// The flushes of its databases. The page includes the records that they hide.
         flushes: Flushes,
     },
+    /// To `Keys`.
+    Keys(KeysAnswer),
     /// To `Count`.
     Count(Census),
     /// To `Pin`.
@@ -198,6 +203,7 @@ pub fn read(
         ReadQuery::Sync(query) => Ok(ReadAnswer::Sync(sync_io::answer(reader, query, pace)?)),
         ReadQuery::Garbage(query) => Ok(ReadAnswer::Garbage(garbage::answer(reader, query)?)),
         ReadQuery::Cache(query) => Ok(ReadAnswer::Cache(caches::answer(reader, query)?)),
+        ReadQuery::Keys(query) => Ok(ReadAnswer::Keys(keys::answer(reader, query)?)),
         ReadQuery::Pin(query) => Ok(ReadAnswer::Pin(pins::answer(query)?)),
         ReadQuery::Page {
             partition,

@@ -169,6 +169,29 @@ pub struct Scan {
     /// Records at most. Zero asks for the count of the whole partition instead.
     #[prost(uint32, tag = "6")]
     pub limit: u32,
+    /// Asks for headers instead of records. From feature level 13 on.
+    #[prost(message, optional, boxed, tag = "7")]
+    pub selection: Option<Box<KeySelection>>,
+}
+
+/// The keys of which a [`Scan`] wants the headers: by default the live ones.
+#[derive(Clone, PartialEq, Eq, ::prost::Message)]
+pub struct KeySelection {
+    /// Only keys that begin with these bytes.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: Bytes,
+    /// Only keys of this database. Absent: only those of the Cluster port.
+    #[prost(uint32, optional, tag = "2")]
+    pub database: Option<u32>,
+    /// If there are any: exactly these keys, tombstones included.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub named: Vec<Bytes>,
+    /// Unless it is zero: no keys, and the page ends at the key with this hash at the latest.
+    #[prost(fixed64, tag = "4")]
+    pub cursor_hash: u64,
+    /// The bits of that hash.
+    #[prost(uint32, tag = "5")]
+    pub hash_bits: u32,
 }
 
 /// Answer to [`Scan`].
@@ -201,6 +224,37 @@ pub struct ScanReply {
     /// For each database in the partition, by its number: the timestamp of its last flush.
     #[prost(uint64, repeated, tag = "9")]
     pub flushes: Vec<u64>,
+    /// The key after which more may follow, if that is not the key of the last record.
+    #[prost(bytes = "bytes", optional, tag = "10")]
+    pub end: Option<Bytes>,
+}
+
+/// Asks for the key of a `SCAN` cursor that the receiver may have issued. From feature level 13 on.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct FindCursor {
+    /// The asker's number.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// The key's partition.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// The key's database. Absent for a key of the Cluster port.
+    #[prost(uint32, optional, tag = "3")]
+    pub database: Option<u32>,
+    /// The key's hash.
+    #[prost(fixed64, tag = "4")]
+    pub hash: u64,
+}
+
+/// Answer to [`FindCursor`].
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CursorKey {
+    /// The asker's number.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// The stored key. Absent if this node does not know the cursor.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub key: Option<Bytes>,
 }
 
 /// Are you there? Answered by the core itself, without the store: it tells a slow disk from a dead

@@ -42,8 +42,9 @@ use xxhash_rust::xxh3::xxh3_64;
 pub use batch::{BATCHED_RECORD_BYTES_MAX, Batch, BatchWriter, Entry, Fingerprint};
 pub use cut::{CutReply, CutRequest, CutStep, PinnedAcceptor};
 pub use data::{
-    Changes, Describe, Description, Get, GetReply, KeysRead, Listeners, News, Pause, Ping, Pong,
-    Publish, Purpose, Put, PutReply, Scan, ScanReply, Status, Telling,
+    Changes, CursorKey, Describe, Description, FindCursor, Get, GetReply, KeySelection, KeysRead,
+    Listeners, News, Pause, Ping, Pong, Publish, Purpose, Put, PutReply, Scan, ScanReply, Status,
+    Telling,
 };
 pub use full_repair::{RepairReport, RepairReports, Versions, VersionsReply};
 pub use paxos::{
@@ -187,6 +188,8 @@ messages! {
     57 => LargeTransfer,
     70 => CutRequest,
     71 => CutReply,
+    90 => FindCursor,
+    91 => CursorKey,
 }
 
 /// Bytes of a message's frame.

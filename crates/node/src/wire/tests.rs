@@ -79,6 +79,7 @@ fn any_message() -> impl Strategy<Value = Message> {
                 settled: id / 2,
                 expiring: id / 3,
                 left_ms: id / 5,
+                end: None,
             })),
         any::<u64>().prop_map(|id| Message::Ping(Ping { id })),
     ]
@@ -239,8 +240,10 @@ fn one_of_each() -> Vec<Message> {
             partition: 4,
             after: Some(bytes("a")),
             limit: 5,
+            selection: None,
         }),
         Message::ScanReply(ScanReply {
+            end: None,
             flushes: Vec::new(),
             id: 1,
             status: Status::NotServing as i32,
@@ -622,6 +625,36 @@ fn one_of_each_of_sequencer() -> Vec<Message> {
     ]
 }
 
+fn one_of_each_of_listings() -> Vec<Message> {
+    let selection = KeySelection {
+        prefix: "p".into(),
+        database: Some(0),
+        named: vec!["k".into()],
+        cursor_hash: 2,
+        hash_bits: 3,
+    };
+    vec![
+        Message::Scan(Scan {
+            selection: Some(Box::new(selection)),
+            ..Scan::default()
+        }),
+        Message::ScanReply(ScanReply {
+            end: Some("k".into()),
+            ..ScanReply::default()
+        }),
+        Message::FindCursor(FindCursor {
+            id: 1,
+            partition: 2,
+            database: Some(3),
+            hash: 4,
+        }),
+        Message::CursorKey(CursorKey {
+            id: 1,
+            key: Some("k".into()),
+        }),
+    ]
+}
+
 fn one_of_each_of_cuts() -> Vec<Message> {
     let bytes = |text: &'static str| Bytes::from_static(text.as_bytes());
     vec![
@@ -714,6 +747,7 @@ fn an_answer_to_a_client_survives_the_way_and_garbage_is_refused() {
 #[test]
 fn every_message_keeps_its_bytes() {
     let messages = one_of_each().into_iter().chain(one_of_each_of_sequencer());
+    let messages = messages.chain(one_of_each_of_listings());
     let messages = messages.chain(one_of_each_of_cuts());
     let payloads = messages.chain(one_of_each_of_batches()).map(|message| {
         let mut stream = BytesMut::new();
@@ -727,7 +761,7 @@ fn every_message_keeps_its_bytes() {
 }
 
 /// Kind and body of each message in [`one_of_each`] and the functions after it.
-const PAYLOADS: [&str; 54] = [
+const PAYLOADS: [&str; 58] = [
     "0108011002180320022a0172",
     "02080110011802",
     "0308011002180322016b",
@@ -780,6 +814,10 @@ const PAYLOADS: [&str; 54] = [
     "370801100218032204080810092a0161320162380142016b4801520172580b",
     "380a01621001",
     "390801",
+    "053a130a017010001a016b2102000000000000002803",
+    "0652016b",
+    "5a080110021803210400000000000000",
+    "5b080112016b",
     "4608011002180320042a0105300638074201614a016b",
     "4708011002180320012a010530013a0808011201611a016c4201724a01655006",
     "25090100000000000000120165",

@@ -9,7 +9,7 @@ use mds_types::{FeatureLevel, PartitionId};
 
 use super::{Action, Call, Planned, SYNTAX_ERROR, Then, acl, gather, gather_writes, keyed, read};
 use crate::cursors::Position;
-use crate::jobs::{GatherKind, Job, RandomKey, Scan, ScanFrom, Walk, WalkKind};
+use crate::jobs::{GatherKind, Job, RandomKey, Scan, Walk, WalkKind};
 
 /// Records that a `SCAN` without `COUNT` reads.
 const SCAN_COUNT: usize = 10;
@@ -137,12 +137,7 @@ pub(super) fn scan(call: &mut Call<'_>) -> Planned {
 
     let partition_count = call.partitions_seen()?;
     let position = Position::decode(cursor, partition_count).ok_or(INVALID_CURSOR)?;
-    let from = match (position.key_hash, call.shared.cursors.key(cursor)) {
-        (None, _) => ScanFrom::Key(None),
-        (Some(_), Some(key)) => ScanFrom::Key(Some(key.clone())),
-        (Some(hash), None) => ScanFrom::Hash(hash),
-    };
-    let mut scan = Scan::new(position.partition, partition_count, from, count);
+    let mut scan = Scan::new(position, partition_count, count);
     if let Some(pattern) = pattern {
         scan.set_pattern(pattern);
     }

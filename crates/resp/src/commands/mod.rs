@@ -64,7 +64,6 @@ use super::census::Keyspaces;
 use super::clients::ClientCounts;
 use super::codec::Command;
 use super::conn::{Conn, OUTPUT_BYTES_PAUSE, OUTPUT_BYTES_PAUSE_CROWDED};
-use super::cursors::Cursors;
 use super::failover::Failover;
 use super::hazards::Access;
 use super::invalidations::Trackers;
@@ -105,7 +104,6 @@ type Planned = Result<Action, Cow<'static, str>>;
 /// What all connections share.
 #[derive(Debug)]
 pub(super) struct Shared {
-    pub(super) cursors: Cursors,
     pub(super) scripts: KnownScripts,
     pub(super) subscriptions: Subscriptions,
     /// Who listens at other nodes.
@@ -193,7 +191,6 @@ impl Shared {
 
     pub(super) fn new(seed: u64, settings: ClientSettings) -> Shared {
         Shared {
-            cursors: Cursors::default(),
             scripts: KnownScripts::default(),
             subscriptions: Subscriptions::default(),
             audiences: BTreeMap::new(),

@@ -35,7 +35,7 @@ pub use gather::GATHER_IN_FLIGHT_MAX;
 pub(super) use gather::{Gather, GatherKind};
 pub(super) use libraries::{Call as FunctionCall, OnLibraries, Task as LibraryTask};
 pub use scan::SCAN_PAGES_MAX;
-pub(super) use scan::{RandomKey, Scan, ScanFrom};
+pub(super) use scan::{RandomKey, Scan};
 pub use snapshot::COMBINED_BYTES_MAX;
 pub(super) use snapshot::Snapshot;
 pub use walk::{KEYS_MAX, WALK_IN_FLIGHT_MAX};
@@ -68,8 +68,6 @@ pub(super) enum Job {
 pub(super) struct JobReply {
     /// For the client.
     pub(super) answer: Answer,
-    /// A cursor and the key it stands for, to be remembered.
-    pub(super) cursor: Option<(u64, Bytes)>,
     /// What the client watches from now on.
     pub(super) watched: Vec<(Bytes, Watched)>,
 }
@@ -203,7 +201,7 @@ impl Job {
             Job::Libraries(libraries) => reply_only(libraries.finish()),
             Job::Asking(asking) => reply_only(asking.finish()),
             Job::Walk(walk) => reply_only(Answer::Reply(walk.finish())),
-            Job::Scan(scan) => scan.finish(),
+            Job::Scan(scan) => reply_only(Answer::Reply(scan.finish())),
             Job::RandomKey(random) => reply_only(Answer::Reply(random.finish())),
             Job::Census(census) => reply_only(Answer::Reply(census.finish())),
         }
@@ -213,7 +211,6 @@ impl Job {
 fn reply_only(answer: Answer) -> JobReply {
     JobReply {
         answer,
-        cursor: None,
         watched: Vec::new(),
     }
 }

@@ -1,27 +1,30 @@
 //! `SCAN` and `RANDOMKEY`: a few pages, one after the other.
 
 use bytes::Bytes;
-use mds_node::api::{Op, Outcome, RequestError};
+use mds_commands::{Reply, glob, type_name};
+use mds_node::api::{Op, Outcome, RequestError, Survey};
+use mds_node::listing::{CursorName, Goal, hash_bits, key_hash};
 use mds_types::{PartitionId, Record};
 
-use super::walk::PAGE_RECORDS;
-use super::{JobReply, failed, reply_only, unexpected};
-use crate::answer::Answer;
-use crate::cursors::{Position, key_hash};
-use mds_commands::{Reply, glob, type_name};
+use super::walk::{PAGE_RECORDS, WHOLE_PAGE, keys_op};
+use super::{failed, unexpected};
+use crate::cursors::Position;
 
 /// Pages that one `SCAN` reads at most: in an empty cluster it still returns soon, with a cursor.
 pub const SCAN_PAGES_MAX: u32 = 64;
 /// Records that one `SCAN` reads at most, whatever `COUNT` says.
 const SCAN_RECORDS_MAX: usize = 10_000;
 
-/// Where a `SCAN` begins.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum ScanFrom {
-    /// After this key, or at the partition's beginning.
-    Key(Option<Bytes>),
-    /// After the key with this hash, which has to be found first.
-    Hash(u64),
+/// What a `SCAN` does next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stage {
+    /// It asks the nodes for the key with this hash.
+    Recall(u64),
+    /// No node remembers that key, so the replicas search for it. If it is gone and so is its
+    /// tombstone, the partition begins anew: `SCAN` allows duplicates, but no gaps.
+    Search(u64),
+    /// It reads keys.
+    List,
 }
 
 /// One call of `SCAN`.
@@ -29,35 +32,29 @@ pub(crate) enum ScanFrom {
 pub(crate) struct Scan {
     partition: u16,
     partition_count: u16,
-    from: ScanFrom,
-    /// Where the next page begins while the key with the hash is searched.
-    searched: Option<Bytes>,
+    stage: Stage,
+    /// Where the next page, or the next step of the search, begins.
+    after: Option<Bytes>,
     pattern: Option<Bytes>,
     /// The name of the type that keys have to have.
     type_name: Option<Bytes>,
     count: usize,
     seen: usize,
     pages: u32,
-    /// The smallest page to ask for. It grows while pages hold tombstones, expired keys or pages of
-    /// collections, so that a small `COUNT` does not take many calls to get past them.
+    /// The smallest page to ask for. It grows while pages are short, as among expired keys, so that
+    /// a small `COUNT` does not take many calls to get past them.
     limit_min: u32,
     keys: Vec<Reply>,
-    over: bool,
     error: Option<Reply>,
 }
 
 impl Scan {
-    pub(crate) fn new(
-        partition: PartitionId,
-        partition_count: u16,
-        from: ScanFrom,
-        count: usize,
-    ) -> Scan {
+    pub(crate) fn new(from: Position, partition_count: u16, count: usize) -> Scan {
         Scan {
-            partition: partition.0,
+            partition: from.partition.0,
             partition_count,
-            from,
-            searched: None,
+            stage: from.key_hash.map_or(Stage::List, Stage::Recall),
+            after: None,
             pattern: None,
             type_name: None,
             count: count.clamp(1, SCAN_RECORDS_MAX),
@@ -65,7 +62,6 @@ impl Scan {
             pages: 0,
             limit_min: 1,
             keys: Vec::new(),
-            over: false,
             error: None,
         }
     }
@@ -80,68 +76,64 @@ impl Scan {
         self.type_name = Some(Bytes::copy_from_slice(name));
     }
 
-    /// Keys that this call has still to look at.
-    fn missing(&self) -> usize {
-        self.count.saturating_sub(self.seen).max(1)
+    /// The keys that the next page should have.
+    fn limit(&self) -> u32 {
+        // At most `SCAN_RECORDS_MAX`, which fits.
+        let missing = self.count.saturating_sub(self.seen) as u32;
+        missing.clamp(self.limit_min, PAGE_RECORDS)
     }
 
-    pub(super) fn next_page(&mut self) -> Op {
-        let (after, limit) = match &self.from {
-            ScanFrom::Key(after) => {
-                // At most `SCAN_RECORDS_MAX`, which fits.
-                let limit = (self.missing() as u32).max(self.limit_min);
-                (after.clone(), limit.min(PAGE_RECORDS))
+    fn is_over(&self) -> bool {
+        self.partition >= self.partition_count
+    }
+
+    fn hash_of(&self, key: &[u8]) -> u64 {
+        key_hash(key, hash_bits(self.partition_count))
+    }
+
+    pub(super) fn next_page(&self) -> Op {
+        let partition = PartitionId(self.partition);
+        let goal = match self.stage {
+            Stage::Recall(hash) => {
+                return Op::Survey(Survey::Cursor(CursorName {
+                    partition,
+                    database: None,
+                    hash,
+                }));
             }
-            ScanFrom::Hash(_) => (self.searched.clone(), PAGE_RECORDS),
+            Stage::Search(hash) => Goal::Cursor(hash),
+            Stage::List => Goal::Page {
+                limit: self.limit(),
+                is_cursor: true,
+            },
         };
-        Op::Scan {
-            partition: PartitionId(self.partition),
-            after,
-            limit,
-        }
+        keys_op(partition, self.pattern.as_ref(), self.after.clone(), goal)
     }
 
     pub(super) fn on_done(&mut self, result: Result<Outcome, RequestError>) -> Option<Op> {
         match result {
-            Ok(Outcome::Page { records, next }) => match self.from {
-                ScanFrom::Hash(hash) => self.search(hash, &records, next),
-                ScanFrom::Key(_) => {
-                    self.take_page(records, next);
-                    self.pages += 1;
+            Ok(Outcome::Page { records, next }) => {
+                match (self.stage, &next) {
+                    (Stage::Recall(hash), None) => self.stage = Stage::Search(hash),
+                    (Stage::Search(hash), Some(key)) if self.hash_of(key) != hash => {}
+                    (Stage::Recall(_) | Stage::Search(_), _) => self.stage = Stage::List,
+                    (Stage::List, _) => self.take_page(records, next.is_none()),
                 }
-            },
+                self.after = next;
+            }
             Ok(_) => self.error = Some(failed(&unexpected())),
             Err(error) => self.error = Some(failed(&error)),
         }
         let enough = self.seen >= self.count || self.pages >= SCAN_PAGES_MAX;
-        (self.error.is_none() && !self.over && !enough).then(|| self.next_page())
+        (self.error.is_none() && !self.is_over() && !enough).then(|| self.next_page())
     }
 
-    fn hash_of(&self, key: &[u8]) -> u64 {
-        key_hash(key, self.partition_count)
-    }
-
-    /// Looks for the key of a forgotten cursor. If it is gone, the partition begins anew.
-    fn search(&mut self, hash: u64, records: &[Record], next: Option<Bytes>) {
-        let found = records
-            .iter()
-            .find(|record| self.hash_of(&record.key) == hash);
-        match (found, next) {
-            (Some(record), _) => self.from = ScanFrom::Key(Some(record.key.clone())),
-            (None, Some(next)) => self.searched = Some(next),
-            (None, None) => self.from = ScanFrom::Key(None),
+    fn take_page(&mut self, records: Vec<Record>, is_last: bool) {
+        if !is_last && records.len() < self.limit() as usize {
+            self.limit_min = (self.limit() * 2).min(PAGE_RECORDS);
         }
-    }
-
-    fn take_page(&mut self, mut records: Vec<Record>, mut next: Option<Bytes>) {
-        let missing = self.missing();
-        if records.len() > missing || records.len() == missing && next.is_some() {
-            // The cursor names a live key: a node that never saw it can find no other.
-            records.truncate(missing);
-            next = records.last().map(|record| record.key.clone());
-        } else if next.is_some() {
-            self.limit_min = (self.limit_min.max(missing as u32) * 2).min(PAGE_RECORDS);
-        }
+        self.partition += u16::from(is_last);
+        self.pages += 1;
         self.seen += records.len();
         let pattern = self.pattern.as_deref();
         let is_of_type = |record: &Record| {
@@ -153,46 +145,20 @@ impl Scan {
         let wanted = records
             .into_iter()
             .filter(|one| matches(one) && is_of_type(one));
-        // Copies, because a key shares its memory with its value.
-        let copy = |record: Record| Reply::Bulk(Bytes::copy_from_slice(&record.key));
-        let keys: Vec<Reply> = wanted.map(copy).collect();
-        self.keys.extend(keys);
-        match next {
-            Some(key) => self.from = ScanFrom::Key(Some(key)),
-            None => {
-                self.partition += 1;
-                self.from = ScanFrom::Key(None);
-                self.over = self.partition >= self.partition_count;
-            }
-        }
+        self.keys.extend(wanted.map(|one| Reply::Bulk(one.key)));
     }
 
-    pub(super) fn finish(self) -> JobReply {
-        if let Some(error) = self.error {
-            return reply_only(Answer::Reply(error));
-        }
-        let mut cursor = (0, None);
-        if !self.over {
-            let (key_hash, after) = match self.from {
-                ScanFrom::Key(Some(key)) => (Some(key_hash(&key, self.partition_count)), Some(key)),
-                ScanFrom::Key(None) => (None, None),
-                ScanFrom::Hash(hash) => (Some(hash), None),
-            };
-            let position = Position {
-                partition: PartitionId(self.partition),
-                key_hash,
-            };
-            cursor = (position.encode(self.partition_count), after);
-        }
-        let (number, after) = cursor;
-        JobReply {
-            answer: Answer::Reply(Reply::Array(vec![
-                Reply::string(number.to_string()),
-                Reply::Array(self.keys),
-            ])),
-            cursor: after.map(|after| (number, after)),
-            watched: Vec::new(),
-        }
+    pub(super) fn finish(self) -> Reply {
+        let position = Position {
+            partition: PartitionId(self.partition),
+            key_hash: self.after.as_ref().map(|key| self.hash_of(key)),
+        };
+        let cursor = match self.is_over() {
+            true => 0,
+            false => position.encode(self.partition_count),
+        };
+        let page = vec![Reply::string(cursor.to_string()), Reply::Array(self.keys)];
+        self.error.unwrap_or(Reply::Array(page))
     }
 }
 
@@ -223,11 +189,12 @@ impl RandomKey {
     }
 
     pub(super) fn next_page(&self) -> Op {
-        Op::Scan {
-            partition: PartitionId(self.partition),
-            after: self.after.clone(),
-            limit: PAGE_RECORDS,
-        }
+        keys_op(
+            PartitionId(self.partition),
+            None,
+            self.after.clone(),
+            WHOLE_PAGE,
+        )
     }
 
     pub(super) fn on_done(&mut self, result: Result<Outcome, RequestError>) -> Option<Op> {

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use mds_node::api::{Op, Outcome, RequestError};
+use mds_node::listing::{Goal, KeyListing};
 use mds_types::random::SplitMix64;
 use mds_types::slot::slot_of;
 use mds_types::{PartitionId, Record};
@@ -18,6 +19,27 @@ pub const WALK_IN_FLIGHT_MAX: u32 = 8;
 pub const KEYS_MAX: usize = 1_000_000;
 /// Records asked for at once.
 pub(super) const PAGE_RECORDS: u32 = 512;
+/// So many keys, of which the last does not become a cursor.
+pub(super) const WHOLE_PAGE: Goal = Goal::Page {
+    limit: PAGE_RECORDS,
+    is_cursor: false,
+};
+
+/// A request for those of a client's keys that begin as a pattern does.
+pub(super) fn keys_op(
+    partition: PartitionId,
+    pattern: Option<&Bytes>,
+    after: Option<Bytes>,
+    goal: Goal,
+) -> Op {
+    Op::Keys(Box::new(KeyListing {
+        partition,
+        database: None,
+        prefix: pattern.map_or_else(Bytes::new, |it| glob::literal_prefix(it).into()),
+        after,
+        goal,
+    }))
+}
 
 /// What is done on the way.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -111,18 +133,22 @@ impl Walk {
     fn question(&mut self, lane: u32) -> Op {
         let lane = &mut self.lanes[lane as usize];
         let database = lane.partition.0 as u8;
-        match self.kind {
+        match &self.kind {
             WalkKind::Size => Op::Count {
                 partition: lane.partition,
                 prefix: Bytes::new(),
             },
             WalkKind::SequencedSize => Op::Size { database },
             WalkKind::SequencedFlush => Op::Flush { database },
-            _ => Op::Scan {
+            WalkKind::DeleteDatabases => Op::Scan {
                 partition: lane.partition,
                 after: lane.next.take(),
                 limit: PAGE_RECORDS,
             },
+            WalkKind::Keys(pattern) => {
+                keys_op(lane.partition, Some(pattern), lane.next.take(), WHOLE_PAGE)
+            }
+            _ => keys_op(lane.partition, None, lane.next.take(), WHOLE_PAGE),
         }
     }
 
@@ -179,7 +205,7 @@ impl Walk {
                 WalkKind::Size | WalkKind::SequencedSize | WalkKind::SequencedFlush => {}
                 WalkKind::Keys(pattern) => {
                     if glob::matches(pattern, &record.key) {
-                        self.collect(&record.key);
+                        self.collect(record.key);
                     }
                 }
                 WalkKind::Sample(most, seed) => {
@@ -204,7 +230,7 @@ impl Walk {
                 }
                 WalkKind::KeysInSlot(slot, most) => {
                     if slot_of(&record.key) == *slot && self.keys.len() < *most {
-                        self.collect(&record.key);
+                        self.collect(record.key);
                     }
                 }
             }
@@ -215,10 +241,9 @@ impl Walk {
         }
     }
 
-    /// Keeps a copy of a key, which shares its memory with its value.
-    fn collect(&mut self, key: &[u8]) {
+    fn collect(&mut self, key: Bytes) {
         self.bytes += key.len() + size_of::<Bytes>() + size_of::<Reply>();
-        self.keys.push(Bytes::copy_from_slice(key));
+        self.keys.push(key);
     }
 
     /// The keys that it has collected, or its error.

@@ -13,8 +13,9 @@ use mds_cluster::{ClusterView, MemberStage, MemberView, PeerView, Standing};
 use mds_commands::database::{client_key, database_of, key_in};
 use mds_commands::{Found, Published, Reply, WorkingSet};
 use mds_exec::Program;
-use mds_node::api::{Events, Now, Op, Outcome, Request, RequestError, Submit, Tag};
+use mds_node::api::{Events, Now, Op, Outcome, Request, RequestError, Submit, Survey, Tag};
 use mds_node::front::{Errand, ErrandDone, ErrandError, KeyChange};
+use mds_node::listing::{Goal, KeyListing, hash_bits, key_hash};
 use mds_node::wire::Publish;
 use mds_protocol::Placement;
 use mds_types::slot::partition_of;
@@ -342,6 +343,12 @@ impl FakeCore {
                     next: last.filter(|_| more),
                 })
             }
+            Op::Keys(listing) => Ok(self.list(&listing, now_ms)),
+            // No node remembers a cursor, as after a restart.
+            Op::Survey(Survey::Cursor(_)) => Ok(Outcome::Page {
+                records: Vec::new(),
+                next: None,
+            }),
             Op::Count { partition, prefix } => {
                 let live = self.records.values().filter(|record| {
                     partition_of(&record.key, PARTITIONS) == partition
@@ -365,7 +372,37 @@ impl FakeCore {
                 let reply = Reply::length(its.filter(|it| it.is_visible_key(now_ms)).count());
                 Ok(Outcome::Updated { reply, version })
             }
-            Op::Survey(_) | Op::Cut(_) => panic!("this front-end surveys nothing"),
+            Op::Survey(_) | Op::Cut(_) => panic!("this front-end surveys nothing else"),
+        }
+    }
+
+    /// A page reads up to its limit of records, tombstones included. A search reads 50.
+    fn list(&self, listing: &KeyListing, now_ms: u64) -> Outcome {
+        let is_listed = |record: &&Record| {
+            partition_of(&record.key, PARTITIONS) == listing.partition
+                && database_of(&record.key) == listing.database
+                && record.key.starts_with(&listing.prefix)
+                && listing.after.as_ref().is_none_or(|it| record.key > *it)
+        };
+        let all: Vec<&Record> = self.records.values().filter(is_listed).collect();
+        let bits = hash_bits(listing.database.map_or(PARTITIONS, |_| 1));
+        let (shown, last) = match listing.goal {
+            Goal::Page { limit, .. } => {
+                let limit = limit as usize;
+                (limit, all.get(limit).and(all.get(limit - 1)))
+            }
+            Goal::Cursor(hash) => {
+                let is_it = |it: &&&Record| key_hash(&client_key(&it.key), bits) == hash;
+                (0, all.iter().take(50).find(is_it).or(all.get(49)))
+            }
+        };
+        let shown = all
+            .iter()
+            .take(shown)
+            .filter(|it| it.is_visible_key(now_ms));
+        Outcome::Page {
+            records: shown.map(|record| record.header()).collect(),
+            next: last.map(|record| record.key.clone()),
         }
     }
 

@@ -66,18 +66,16 @@ fn deleted_keys_add_hardly_any_calls() {
     }
     let mut calls = 1;
     let found = scan_all(&mut client, "count 10", |_| calls += 1);
-    assert_eq!((found.len(), calls), (25, 3));
+    assert!(found.len() == 25 && calls <= 3, "{calls} calls");
 }
 
 #[test]
-fn a_scan_through_changing_nodes_gets_past_tombstones() {
+fn a_scan_of_one_key_at_a_time_gets_past_tombstones() {
     let mut client = filled(300);
     for index in (0..300).filter(|index| index % 3 > 0) {
         client.text(&format!("del key{index}"));
     }
-    let found = scan_all(&mut client, "count 1", |client| {
-        client.front.forget_cursors()
-    });
+    let found = scan_all(&mut client, "count 1", |_| {});
     assert_eq!(found.len(), 100);
 }
 
@@ -90,12 +88,21 @@ fn match_and_type_filter() {
 }
 
 #[test]
-fn a_node_that_never_saw_the_cursor_goes_on_in_the_same_place() {
-    let mut client = filled(300);
-    let found = scan_all(&mut client, "count 7", |client| {
-        client.front.forget_cursors()
+fn a_scan_goes_on_in_the_same_place_after_the_key_of_its_cursor_was_deleted() {
+    let mut client = Client::new();
+    client.front.close(CONN);
+    client.front.open_single(CONN, "192.0.2.1:5556".to_owned());
+    for index in 0..300 {
+        client.text(&format!("set key{index:03} v"));
+    }
+    let mut last_keys = (9..).step_by(10);
+    let found = scan_all(&mut client, "count 10", |client| {
+        client.text(&format!("del key{:03}", last_keys.next().unwrap()));
     });
     assert_eq!(found.len(), 300);
+    let mut calls = 1;
+    let found = scan_all(&mut client, "match key29* count 10", |_| calls += 1);
+    assert_eq!((found.len(), calls), (10, 1));
 }
 
 #[test]
@@ -113,34 +120,28 @@ fn keys_and_dbsize_and_random_key_agree() {
 /// The databases' keys lie among others, in partitions that several of them may share.
 #[test]
 fn a_database_is_walked_among_the_keys_of_others() {
-    for forget in [false, true] {
-        let mut client = filled(300);
-        client.front.close(CONN);
-        client.front.open_single(CONN, "192.0.2.1:5556".to_owned());
-        for database in 0..16 {
-            client.text(&format!("select {database}"));
-            for index in 0..40 + database {
-                client.text(&format!("set key{index} v"));
-            }
+    let mut client = filled(300);
+    client.front.close(CONN);
+    client.front.open_single(CONN, "192.0.2.1:5556".to_owned());
+    for database in 0..16 {
+        client.text(&format!("select {database}"));
+        for index in 0..40 + database {
+            client.text(&format!("set key{index} v"));
         }
-        for database in 0..16 {
-            client.text(&format!("select {database}"));
-            let count = 40 + database;
-            assert_eq!(client.text("dbsize"), format!(":{count}\r\n"));
-            let found = scan_all(&mut client, "count 7", |client| {
-                if forget {
-                    client.front.forget_cursors();
-                }
-            });
-            assert_eq!(found.len(), count, "in database {database}");
-            assert_eq!(found.iter().collect::<BTreeSet<_>>().len(), count);
-        }
-        client.text("flushall");
-        assert_eq!(client.text("dbsize"), ":0\r\n");
-        client.front.close(CONN);
-        client.front.open(CONN, "192.0.2.1:5557".to_owned());
-        assert_eq!(scan_all(&mut client, "", |_| {}).len(), 300);
     }
+    for database in 0..16 {
+        client.text(&format!("select {database}"));
+        let count = 40 + database;
+        assert_eq!(client.text("dbsize"), format!(":{count}\r\n"));
+        let found = scan_all(&mut client, "count 7", |_| {});
+        assert_eq!(found.len(), count, "in database {database}");
+        assert_eq!(found.iter().collect::<BTreeSet<_>>().len(), count);
+    }
+    client.text("flushall");
+    assert_eq!(client.text("dbsize"), ":0\r\n");
+    client.front.close(CONN);
+    client.front.open(CONN, "192.0.2.1:5557".to_owned());
+    assert_eq!(scan_all(&mut client, "", |_| {}).len(), 300);
 }
 
 proptest! {
@@ -150,16 +151,12 @@ proptest! {
     fn keys_that_stay_are_found_however_others_come_and_go(
         deleted in prop::collection::btree_set(0usize..120, 0..100),
         count in 1usize..20,
-        forget: bool,
     ) {
         let mut client = filled(120);
         let mut doomed = deleted.iter();
         let found: BTreeSet<String> = scan_all(&mut client, &format!("count {count}"), |client| {
             for index in doomed.by_ref().take(3) {
                 client.text(&format!("del key{index}"));
-            }
-            if forget {
-                client.front.forget_cursors();
             }
         })
         .into_iter()

@@ -156,6 +156,7 @@ impl MapStore {
             // Nobody asks.
             ReadQuery::Page { .. }
             | ReadQuery::Cache(_)
+            | ReadQuery::Keys(_)
             | ReadQuery::Count { .. }
             | ReadQuery::Sync(_)
             | ReadQuery::Fetch { .. }

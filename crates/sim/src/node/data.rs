@@ -102,6 +102,7 @@ impl Process {
             Op::Update { .. }
             | Op::Await { .. }
             | Op::Scan { .. }
+            | Op::Keys(_)
             | Op::Count { .. }
             | Op::Flush { .. }
             | Op::Size { .. }

@@ -31,6 +31,7 @@ impl Tape {
             },
             Op::Await { .. }
             | Op::Scan { .. }
+            | Op::Keys(_)
             | Op::Count { .. }
             | Op::Flush { .. }
             | Op::Size { .. }

@@ -314,6 +314,25 @@ impl Engine for FjallEngine {
         self.call(|open| snapshot::visit(&open.db.snapshot(), &open.records, (from, to), visitor))
     }
 
+    fn visit_keys(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visitor: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<(), EngineError> {
+        self.call(|open| {
+            if from < to {
+                let instant = open.db.snapshot();
+                for pair in instant.range(&open.records, from..to) {
+                    if !visitor(&pair.key()?) {
+                        break;
+                    }
+                }
+            }
+            Ok(())
+        })
+    }
+
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, EngineError> {
         Ok(Box::new(FjallSnapshot::take(&self.open, &self.health)?))
     }

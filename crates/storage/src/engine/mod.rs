@@ -206,6 +206,17 @@ pub trait Engine: Send + Sync + 'static {
         visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
     ) -> Result<bool, EngineError>;
 
+    /// As [`Engine::visit`], for the keys alone. An engine that stores large values apart does not
+    /// read them.
+    fn visit_keys(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visitor: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<(), EngineError> {
+        self.visit(from, to, &mut |key, _| visitor(key)).map(drop)
+    }
+
     /// The first pairs with `from <= key < to`, in order and of one snapshot: up to `limit`, and no
     /// further than the pair with which their keys and values come to `bytes_max` bytes. So unless
     /// `limit` is 0 or the range is empty there is one pair at least, and never more than

@@ -244,6 +244,15 @@ impl Engine for ReopeningEngine {
         self.call(|engine| engine.visit(from, to, visitor))
     }
 
+    fn visit_keys(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visitor: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<(), EngineError> {
+        self.call(|engine| engine.visit_keys(from, to, visitor))
+    }
+
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, EngineError> {
         self.call(|engine| engine.snapshot())
     }

@@ -230,6 +230,7 @@ impl Flusher {
 
         // The engine shows the records: the table may go, and leaves them to the cache.
         shared.cache.take_in(table, |row| self.step_at(row));
+        shared.skips.lock().on_flushed(table);
         {
             let mut tables = shared.tables.write();
             for ((epoch, partition), hashes) in &hashes {

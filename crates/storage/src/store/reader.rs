@@ -54,7 +54,7 @@ impl StoreReader {
         self.get_or(key, || self.shared.get_from_engine(key))
     }
 
-    fn get_or(
+    pub(super) fn get_or(
         &self,
         key: &[u8],
         beneath: impl FnOnce() -> Result<Option<Record>, StoreError>,

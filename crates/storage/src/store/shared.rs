@@ -10,6 +10,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::chores::Chores;
 use super::flush::Flushing;
+use super::skips::SkipCache;
 use super::{Merged, StoreError, StoreOptions, Tables};
 use crate::cache::{RecordCache, Ticket};
 use crate::disk::Disk;
@@ -31,6 +32,8 @@ pub(super) struct Shared {
     pub(super) tables: RwLock<Tables>,
     /// What the engine holds, beneath the tables.
     pub(super) cache: RecordCache,
+    /// What listings need not read of the engine.
+    pub(super) skips: Mutex<SkipCache>,
     pub(super) runs: Runs,
     pub(super) ledger: LedgerFile,
     /// Held by the one that flushes.
@@ -147,6 +150,7 @@ impl Shared {
         let cache = RecordCache::new(options.cache_bytes_max, options.secret);
         Shared {
             cache,
+            skips: Mutex::new(SkipCache::beside_cache_of(options.cache_bytes_max)),
             disk,
             engine,
             options,

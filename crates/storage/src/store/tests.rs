@@ -12,6 +12,7 @@ mod epochs;
 mod faults;
 mod hashes;
 mod index_loss;
+mod listing;
 mod memory;
 mod model;
 mod order;

@@ -184,6 +184,7 @@ impl Flusher {
             let dropped = shared.noting_damage(None, shared.engine.drop_ranges(&ranges));
             dropped.map_err(|error| shared.poison_unless_short(error))?;
             shared.cache.forget_partitions(&wanted);
+            shared.skips.lock().clear();
         }
         shared.chores.lock().are_empty(emptied);
         Ok(true)

@@ -92,7 +92,9 @@ impl Core {
                 (op.caller.tag(), op.replicas, op.deadline_ns)
             }
             Some(Pending::Read(op)) => (Some(op.tag), op.replicas, op.deadline_ns),
-            Some(Pending::Scan(op)) => (Some(op.tag), op.replicas, op.deadline_ns),
+            Some(Pending::Scan(op)) => {
+                (Some(op.question.tag), op.replicas, op.question.deadline_ns)
+            }
             _ => return false,
         };
         now.mono_ns < deadline_ns + self.ranking().request_grace_ns(tag, || replicas)

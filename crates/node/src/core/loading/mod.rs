@@ -80,6 +80,9 @@ pub(super) fn refusal(view: &ClusterView, request: &Request) -> Option<RequestEr
             };
             load.includes(database).then_some(database)?
         }
+        Op::Keys(listing) => load
+            .includes(listing.database)
+            .then_some(listing.database)?,
         Op::Flush { database } => of_key(&prefix(*database))?,
         Op::Count { .. } | Op::Size { .. } | Op::Survey(_) | Op::Cut(_) => return None,
     };

@@ -419,7 +419,7 @@ impl Core {
                 &scan.query,
             ) {
                 (false, false, _) => self.sequencers.scans.push(scan),
-                (false, true, ReadQuery::Page { .. }) => {
+                (false, true, ReadQuery::Page { .. } | ReadQuery::Keys(_)) => {
                     self.on_read_answer(now, scan.ticket, &scan.query, None);
                 }
                 // A count is that of one replica, and promises no more.

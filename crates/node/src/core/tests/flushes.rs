@@ -2,9 +2,12 @@
 //! count what clients must not see.
 
 use mds_commands::database::database_of;
+use mds_storage::pace::Unpaced;
 
 use super::sequencer::{STEPS_MAX, ask, command, key, replicas, sequenced, text_of, wait};
 use super::*;
+use crate::api::{Holding, Survey};
+use crate::inventory::Inventory;
 
 const FLUSH: Op = Op::Flush { database: 0 };
 const SIZE: Op = Op::Size { database: 0 };
@@ -62,7 +65,8 @@ fn keys_shown_by_a_replica_that_missed_the_flush() -> usize {
     trio.pass_ms(10);
     trio.kill(first);
     trio.revive(third);
-    scanned(&mut trio, third) + usize::from(ask(&mut trio, third, read("k")) != "Nil")
+    let listed = super::listings::all_keys(&mut trio, &[third], "", 100).len();
+    listed + scanned(&mut trio, third) + usize::from(ask(&mut trio, third, read("k")) != "Nil")
 }
 
 fn keys_shown_while_the_flush_is_pending() -> usize {
@@ -76,6 +80,33 @@ fn keys_shown_while_the_flush_is_pending() -> usize {
 fn no_read_finds_a_flushed_key() {
     assert_eq!(keys_shown_by_a_replica_that_missed_the_flush(), 0);
     assert_eq!(keys_shown_while_the_flush_is_pending(), 0);
+}
+
+#[test]
+fn no_diagnostic_shows_or_counts_a_flushed_key() {
+    let (mut trio, [first, ..]) = sequenced();
+    fill(&mut trio, first, 0..2_000);
+    assert_eq!(ask(&mut trio, first, FLUSH), "Ok");
+    trio.pass_ms(10);
+    assert!(
+        stored(&mut trio)[first as usize - 1] > 0,
+        "all are collected"
+    );
+    let reader = trio.node(first).io.store().reader();
+    let partition = reader.partition_of(&key("k"));
+    let mut inventory = Inventory::default();
+    (inventory.read(&reader, partition, 0, &Unpaced, drop)).unwrap();
+    let totals = inventory.partitions[&partition][&Some(0)];
+    assert_eq!((totals.keys, totals.bytes), (0, 0));
+    assert!(inventory.big_keys.is_empty());
+    let digest = crate::digest::digest(&reader, partition).unwrap();
+    assert_eq!(digest.records, digest.tombstones);
+    let survey = Op::Survey(Survey::Replicas { key: key("k999") });
+    let tag = trio.submit(first, survey, RequestOptions::default());
+    let Ok(Outcome::Replicas(holdings)) = wait(&mut trio, tag) else {
+        panic!("no survey");
+    };
+    assert!(holdings.contains(&(id(first), Holding::Nothing)));
 }
 
 #[cfg(feature = "mutations")]

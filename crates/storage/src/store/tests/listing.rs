@@ -1,0 +1,224 @@
+//! Listings of keys against a map, and what they read of the engine.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use mds_types::random::SplitMix64;
+
+use super::*;
+use crate::engine::{Engine, EngineError, KeyRange, RunItem, Snapshot};
+
+const ONLY: PartitionId = PartitionId(0);
+const LARGE_BYTES: usize = 40_000;
+
+/// An engine that counts the records that are visited, and can flush a table after a visit.
+#[derive(Default)]
+struct Counting {
+    engine: MemoryEngine,
+    visited: AtomicUsize,
+    overtaker: parking_lot::Mutex<Option<Flusher>>,
+}
+
+impl Engine for Counting {
+    fn name(&self) -> &'static str {
+        self.engine.name()
+    }
+
+    fn ingest(&self, run: &mut dyn Iterator<Item = RunItem>) -> Result<(), EngineError> {
+        self.engine.ingest(run)
+    }
+
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.engine.get(key)
+    }
+
+    fn visit(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
+    ) -> Result<bool, EngineError> {
+        let has_more = self.engine.visit(from, to, &mut |key, value| {
+            self.visited.fetch_add(1, Ordering::Relaxed);
+            visitor(key, value)
+        });
+        let overtaker = self.overtaker.lock().take();
+        while overtaker.as_ref().is_some_and(|it| it.work().unwrap()) {}
+        has_more
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn Snapshot>, EngineError> {
+        self.engine.snapshot()
+    }
+
+    fn drop_ranges(&self, ranges: &[KeyRange]) -> Result<(), EngineError> {
+        self.engine.drop_ranges(ranges)
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        self.engine.disk_bytes()
+    }
+
+    fn close(&self) -> Result<(), EngineError> {
+        self.engine.close()
+    }
+}
+
+/// A store of one partition, and the newest record of each key.
+struct Listed {
+    store: Store,
+    engine: Arc<Counting>,
+    model: BTreeMap<Bytes, Record>,
+    hlc: u64,
+}
+
+impl Listed {
+    fn new(cache_bytes_max: usize) -> Listed {
+        let options = StoreOptions {
+            partition_count: 1,
+            fsync: FsyncPolicy::Os,
+            cache_bytes_max,
+            ..Bench::new().options
+        };
+        let engine = Arc::new(Counting::default());
+        Listed {
+            store: Store::open(Arc::new(FaultyDisk::new(1)), engine.clone(), options).unwrap(),
+            engine,
+            model: BTreeMap::new(),
+            hlc: 0,
+        }
+    }
+
+    fn write(&mut self, keys: impl IntoIterator<Item = String>, body: &Body) {
+        self.hlc += 1;
+        let with_body = |key: String| Record {
+            body: body.clone(),
+            epoch: Epoch(0),
+            ..record(&key, self.hlc, "")
+        };
+        let records: Vec<Record> = keys.into_iter().map(with_body).collect();
+        self.store.merge(&records).unwrap();
+        (self.model).extend(records.iter().map(|it| (it.key.clone(), it.header())));
+    }
+
+    fn flush(&mut self) {
+        while self.store.flusher().work().unwrap() {}
+        self.store.freeze().unwrap();
+        while self.store.flusher().work().unwrap() {}
+    }
+
+    /// Lists a prefix in pages, compares it with the model, and returns the records read.
+    fn check(&self, prefix: &str, limit: usize) -> usize {
+        let (prefix, mut listed, mut end) = (prefix.as_bytes(), Vec::new(), None);
+        loop {
+            let span = KeySpan {
+                partition: ONLY,
+                prefix,
+                after: end.as_deref(),
+            };
+            let page = (self.store.reader()).key_page(span, (limit, usize::MAX), &|_| true);
+            let page = page.unwrap();
+            assert!(page.headers.len() <= limit && (page.end.is_none() || page.end > end));
+            listed.extend(page.headers);
+            end = page.end;
+            if end.is_none() {
+                break;
+            }
+        }
+        let is_listed = |it: &&Record| it.key.starts_with(prefix) && it.is_visible_key(0);
+        assert!(listed.iter().eq(self.model.values().filter(is_listed)));
+        self.engine.visited.swap(0, Ordering::Relaxed)
+    }
+}
+
+fn named(prefix: &str, numbers: impl Iterator<Item = u64>) -> Vec<String> {
+    numbers.map(|it| format!("{prefix}{it:05}")).collect()
+}
+
+fn value(bytes: usize) -> Body {
+    Body::Value(vec![0; bytes].into())
+}
+
+#[test]
+fn listings_agree_with_a_map_while_keys_come_and_go_and_tables_are_flushed() {
+    let page = Body::Collection(Collection::Page, vec![0; 4_000].into());
+    for seed in 0..12 {
+        let mut random = SplitMix64::new(seed);
+        // The small cache has room for three skips.
+        let mut listed = Listed::new([8_000, 1 << 20][seed as usize % 2]);
+        for _ in 0..120 {
+            let (body, count) = match random.below(6) {
+                0 => (value(LARGE_BYTES), 1),
+                1 => (page.clone(), 12),
+                2 | 3 => (value(1), 1 + random.below(8)),
+                _ => (Body::Tombstone, random.below(500)),
+            };
+            let first = random.below(1_000);
+            listed.write(named("", first..first + count), &body);
+            match random.below(5) {
+                0 => listed.flush(),
+                1 => {
+                    while listed.store.flusher().work().unwrap() {}
+                    listed.store.freeze().unwrap();
+                    *listed.engine.overtaker.lock() = Some(listed.store.flusher());
+                }
+                _ => {}
+            }
+            let prefix = ["", "", "00", "003", "0035"][random.below(5) as usize];
+            listed.check(prefix, 1 + random.below(40) as usize);
+            let key = Bytes::from(format!("{first:05}"));
+            let header = listed.store.reader().header(&key).unwrap();
+            assert_eq!(header.as_ref(), listed.model.get(&key));
+        }
+    }
+}
+
+#[test]
+fn a_listing_reads_only_its_prefix_and_each_tombstone_once() {
+    let mut listed = Listed::new(1 << 20);
+    listed.write(named("job:", 0..30_000), &Body::Tombstone);
+    listed.write(named("live:", 0..100), &value(1));
+    listed.flush();
+    assert_eq!(listed.check("live:", 512), 100);
+    assert_eq!(listed.check("", 512), 30_100);
+    assert_eq!(listed.check("", 512), 100);
+    // A job comes back, and others end.
+    listed.write(named("job:", 777..778), &value(1));
+    listed.write(named("job:", 30_000..31_000), &Body::Tombstone);
+    listed.flush();
+    assert_eq!(listed.check("", 512), 1_101);
+    assert_eq!(listed.check("", 10), 101);
+}
+
+#[test]
+fn a_listing_reads_no_large_value_that_was_flushed_or_listed_before() {
+    let mut listed = Listed::new(1 << 20);
+    listed.write(named("", 0..20), &value(LARGE_BYTES));
+    listed.flush();
+    assert_eq!(listed.check("", 7), 0);
+    listed.store.shared.skips.lock().clear();
+    assert_eq!([listed.check("", 7), listed.check("", 7)], [20, 0]);
+}
+
+#[test]
+fn a_search_finds_a_deleted_key_in_steps() {
+    let mut listed = Listed::new(0);
+    listed.write(named("", (0..80_000).step_by(2)), &Body::Tombstone);
+    listed.flush();
+    listed.write(named("", (1..70_000).step_by(2)), &Body::Tombstone);
+    for (wanted, is_there) in [("79998", true), ("69999", true), ("79999", false)] {
+        let (is_it, mut end) = (|key: &[u8]| key == wanted.as_bytes(), None::<Bytes>);
+        loop {
+            let span = KeySpan {
+                partition: ONLY,
+                prefix: b"",
+                after: end.as_deref(),
+            };
+            end = listed.store.reader().find_key(span, &is_it).unwrap();
+            if end.as_deref().is_none_or(is_it) {
+                break;
+            }
+        }
+        assert_eq!(end.is_some(), is_there, "{wanted}");
+    }
+}
