@@ -6,7 +6,8 @@
 //!
 //! A check takes some milliseconds and megabytes, by design. So whoever has logged in once at a
 //! node is remembered there by a quick hash that only this process can make, as long as the user
-//! has that password.
+//! has that password. A wrong password is remembered in the same way, because clients repeat an old
+//! one without end.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -27,7 +28,7 @@ const MEMORY_KIB_MAX: u32 = 64 * 1024;
 const ROUNDS_MAX: u32 = 10;
 const LANES_MAX: u32 = 4;
 
-/// Successful logins that are remembered, at most; then all are forgotten.
+/// Right passwords that are remembered, at most, and wrong ones; then those are all forgotten.
 const KNOWN_MAX: usize = 16 * 1024;
 
 /// What is kept of a password: text of the form `$argon2id$v=19$m=..,t=..,p=..$SALT$HASH`.
@@ -108,11 +109,38 @@ impl Secret {
     }
 }
 
-/// Remembers which passwords were right.
+/// Remembers which passwords were right, and which were wrong.
 pub struct Keeper {
     /// Drawn at the start: without it nobody can tell what is remembered.
     secret: [u8; 32],
-    known: Mutex<HashSet<[u8; 32]>>,
+    known: Marks,
+    /// These are apart, so that no number of them makes a right one forgotten.
+    wrong: Marks,
+}
+
+/// Quick hashes of logins.
+#[derive(Default)]
+struct Marks(Mutex<HashSet<[u8; 32]>>);
+
+impl Marks {
+    fn contains(&self, mark: &[u8; 32]) -> bool {
+        let marks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        marks.contains(mark)
+    }
+
+    fn insert(&self, mark: [u8; 32]) {
+        let mut marks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if marks.len() >= KNOWN_MAX {
+            marks.clear();
+        }
+        marks.insert(mark);
+    }
+}
+
+/// The secrets that a login is checked against.
+fn secrets_of(user: Option<&User>) -> impl Iterator<Item = &Secret> {
+    let user = user.filter(|user| user.is_on);
+    user.into_iter().flat_map(|user| &user.passwords)
 }
 
 impl fmt::Debug for Keeper {
@@ -126,55 +154,57 @@ impl Keeper {
     pub fn new(secret: [u8; 32]) -> Keeper {
         Keeper {
             secret,
-            known: Mutex::default(),
+            known: Marks::default(),
+            wrong: Marks::default(),
         }
     }
 
-    /// Whether this is a password of the user, as far as that can be told quickly.
-    pub fn knows(&self, user: &User, password: &[u8]) -> Option<bool> {
-        if !user.is_on {
-            return Some(false);
-        }
-        if user.is_without_password {
+    /// The result of [`Keeper::check`], if that can be told quickly.
+    pub fn knows(&self, name: &[u8], user: Option<&User>, password: &[u8]) -> Option<bool> {
+        let is_open = user.is_some_and(|user| user.is_on && user.is_without_password);
+        let is_known = |secret| self.known.contains(&self.right_mark(secret, password));
+        if is_open || secrets_of(user).any(is_known) {
             return Some(true);
         }
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut secrets = user.passwords.iter();
-        let is_known = secrets.any(|secret| known.contains(&self.mark(secret, password)));
-        is_known.then_some(true)
+        let is_wrong = self.wrong.contains(&self.wrong_mark(name, user, password));
+        is_wrong.then_some(false)
     }
 
-    /// Whether this is a password of the user; of nobody, if there is none of that name. Takes as
-    /// long for both, so that nobody learns names by it.
-    pub fn check(&self, user: Option<&User>, password: &[u8]) -> bool {
-        if let Some(known) = user.and_then(|user| self.knows(user, password))
-            && known
-        {
-            return true;
+    /// Whether this is a password of the user with this name, if there is one. A refusal takes as
+    /// long without a user, so its time does not reveal which names exist.
+    pub fn check(&self, name: &[u8], user: Option<&User>, password: &[u8]) -> bool {
+        if let Some(is_right) = self.knows(name, user, password) {
+            return is_right;
         }
         let hex = sha256_hex(password);
-        let secrets = user.filter(|user| user.is_on).map(|user| &user.passwords);
-        let Some(secrets) = secrets.filter(|secrets| !secrets.is_empty()) else {
+        if secrets_of(user).next().is_none() {
             let _ = Secret::new(&hex, [0; 16]);
-            return false;
-        };
-        let Some(secret) = secrets.iter().find(|secret| secret.is_of(&hex)) else {
-            return false;
-        };
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.len() >= KNOWN_MAX {
-            known.clear();
         }
-        known.insert(self.mark(secret, password));
-        true
+        let secret = secrets_of(user).find(|secret| secret.is_of(&hex));
+        match secret {
+            Some(secret) => self.known.insert(self.right_mark(secret, password)),
+            None => self.wrong.insert(self.wrong_mark(name, user, password)),
+        }
+        secret.is_some()
     }
 
-    fn mark(&self, secret: &Secret, password: &[u8]) -> [u8; 32] {
+    fn right_mark(&self, secret: &Secret, password: &[u8]) -> [u8; 32] {
+        self.mark([secret.0.as_bytes(), password])
+    }
+
+    /// It covers all secrets, so it no longer matches once the user gets another password.
+    fn wrong_mark(&self, name: &[u8], user: Option<&User>, password: &[u8]) -> [u8; 32] {
+        let secrets = secrets_of(user).map(|secret| secret.0.as_bytes());
+        self.mark([name, password].into_iter().chain(secrets))
+    }
+
+    fn mark<'a>(&self, parts: impl IntoIterator<Item = &'a [u8]>) -> [u8; 32] {
         let mut hash = Sha256::new();
         hash.update(self.secret);
-        hash.update((secret.0.len() as u64).to_le_bytes());
-        hash.update(&secret.0);
-        hash.update(password);
+        for part in parts {
+            hash.update((part.len() as u64).to_le_bytes());
+            hash.update(part);
+        }
         hash.finalize().into()
     }
 }
@@ -197,29 +227,44 @@ mod tests {
     fn a_right_password_is_checked_once_and_then_known() {
         let keeper = Keeper::new([1; 32]);
         let alice = user(&["one", "two"]);
-        assert_eq!(keeper.knows(&alice, b"two"), None);
-        assert!(!keeper.check(Some(&alice), b"three"));
-        assert!(keeper.check(Some(&alice), b"two"));
-        assert_eq!(keeper.knows(&alice, b"two"), Some(true));
-        assert_eq!(keeper.knows(&alice, b"one"), None);
+        assert_eq!(keeper.knows(b"alice", Some(&alice), b"two"), None);
+        assert!(!keeper.check(b"alice", Some(&alice), b"three"));
+        assert!(keeper.check(b"alice", Some(&alice), b"two"));
+        assert_eq!(keeper.knows(b"alice", Some(&alice), b"two"), Some(true));
+        assert_eq!(keeper.knows(b"alice", Some(&alice), b"one"), None);
         // It is taken back: nothing is remembered of it.
-        assert_eq!(keeper.knows(&user(&["one"]), b"two"), None);
-        assert!(!keeper.check(Some(&user(&["one"])), b"two"));
+        assert_eq!(keeper.knows(b"alice", Some(&user(&["one"])), b"two"), None);
+        assert!(!keeper.check(b"alice", Some(&user(&["one"])), b"two"));
+    }
+
+    #[test]
+    fn a_wrong_password_is_known_until_the_user_changes() {
+        let keeper = Keeper::new([1; 32]);
+        let (alice, mut off) = (user(&["new"]), user(&["old"]));
+        off.is_on = false;
+        for (name, user) in [("alice", Some(&alice)), ("off", Some(&off)), ("bob", None)] {
+            assert_eq!(keeper.knows(name.as_bytes(), user, b"old"), None);
+            assert!(!keeper.check(name.as_bytes(), user, b"old"));
+            assert_eq!(keeper.knows(name.as_bytes(), user, b"old"), Some(false));
+        }
+        assert!(keeper.check(b"alice", Some(&user(&["new", "old"])), b"old"));
+        assert!(keeper.check(b"off", Some(&user(&["old"])), b"old"));
     }
 
     #[test]
     fn who_is_off_or_nobody_has_no_password() {
         let keeper = Keeper::new([1; 32]);
         let mut alice = user(&["one"]);
-        assert!(keeper.check(Some(&alice), b"one"));
+        assert!(keeper.check(b"alice", Some(&alice), b"one"));
         alice.is_on = false;
-        assert_eq!(keeper.knows(&alice, b"one"), Some(false));
-        assert!(!keeper.check(Some(&alice), b"one"));
-        assert!(!keeper.check(None, b"one"));
-        assert!(!keeper.check(Some(&User::new("bob")), b""));
-        alice = User::new("carol");
-        alice.apply(&["on", "nopass"], &|_| unreachable!()).unwrap();
-        assert_eq!(keeper.knows(&alice, b"anything"), Some(true));
+        assert!(!keeper.check(b"alice", Some(&alice), b"one"));
+        assert!(!keeper.check(b"nobody", None, b"one"));
+        assert!(!keeper.check(b"bob", Some(&User::new("bob")), b""));
+        let mut carol = User::new("carol");
+        carol.apply(&["on", "nopass"], &|_| unreachable!()).unwrap();
+        assert_eq!(keeper.knows(b"carol", Some(&carol), b"any"), Some(true));
+        carol.is_on = false;
+        assert!(!keeper.check(b"carol", Some(&carol), b"any"));
     }
 
     #[test]

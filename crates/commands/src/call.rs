@@ -69,7 +69,7 @@ impl<'a> Call<'a> {
     /// Deletes the key in argument `index`, and returns whether it existed.
     pub(crate) fn delete(&mut self, index: usize) -> bool {
         self.notify(self.word(index), Change::Generic, "del");
-        self.db.replace(self.word(index), None).is_some()
+        self.db.delete(self.word(index))
     }
 
     /// How many elements `LMPOP` and its kin take: one, or what stands here behind `COUNT`.

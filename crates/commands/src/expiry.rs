@@ -55,7 +55,7 @@ impl WorkingSet {
 
     /// Purges a batch of the fields that have expired by `by_ms`, and returns their number.
     fn purge_fields(&mut self, key: &Bytes, by_ms: u64, may_use_pages: bool) -> usize {
-        let may_be_due = match self.value(key).map(|value| &value.data) {
+        let may_be_due = match self.metadata(key).map(|value| &value.data) {
             Some(Data::Closed(Collection::Hash, record)) => {
                 FieldTimes::read(record).is_some_and(|times| times.first_ms <= by_ms)
             }

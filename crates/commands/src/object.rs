@@ -59,7 +59,7 @@ impl Property {
     /// # Errors
     /// The error reply.
     pub fn of(self, db: &mut WorkingSet, key: &Bytes) -> Result<Reply, Refusal> {
-        let Some(value) = db.value(key) else {
+        let Some(value) = db.metadata(key) else {
             return Ok(Reply::Nil);
         };
         Ok(match self {

@@ -30,6 +30,8 @@ pub(crate) enum Data {
     Paged(Rc<PagedString>),
     /// A collection or a paged string into which no command has looked yet.
     Closed(Collection, Bytes),
+    /// The type and the size of a value whose content the working set has not kept.
+    Unloaded(Option<Collection>, usize),
     // These are boxed, because a working set may have a million keys that hold none of them.
     Hash(Box<Hash>),
     List(Box<List>),
@@ -77,6 +79,7 @@ macro_rules! in_data {
                     Data::String(_) => None,
                     Data::Paged(_) => Some(Collection::String),
                     Data::Closed(collection, _) => Some(*collection),
+                    Data::Unloaded(collection, _) => *collection,
                     $(Data::$form(_) => Some(Collection::$form),)*
                 }
             }
@@ -97,7 +100,7 @@ macro_rules! in_data {
             /// Makes it what a record holds.
             pub(crate) fn close(&mut self, writer: &mut PageWriter<'_>) {
                 *self = match self {
-                    Data::String(_) | Data::Closed(..) => return,
+                    Data::String(_) | Data::Closed(..) | Data::Unloaded(..) => return,
                     Data::Paged(string) => {
                         Data::Closed(Collection::String, Rc::make_mut(string).encode(writer))
                     }
@@ -110,7 +113,7 @@ macro_rules! in_data {
             /// Makes a copy one that can be put elsewhere.
             pub(crate) fn detach(&mut self) {
                 match self {
-                    Data::String(_) | Data::Closed(..) => {}
+                    Data::String(_) | Data::Closed(..) | Data::Unloaded(..) => {}
                     Data::Paged(string) => *string = string.detached().into(),
                     $(Data::$form(form) => form.detach(),)*
                 }
@@ -119,7 +122,7 @@ macro_rules! in_data {
             /// Whether it is a collection without elements: no key holds such a one.
             pub(crate) fn is_empty(&self) -> bool {
                 match self {
-                    Data::String(_) | Data::Paged(_) | Data::Closed(..) => false,
+                    Data::String(_) | Data::Paged(_) | Data::Closed(..) | Data::Unloaded(..) => false,
                     $(Data::$form(form) => form.is_empty(),)*
                 }
             }
@@ -129,6 +132,7 @@ macro_rules! in_data {
                 match self {
                     Data::String(bytes) | Data::Closed(_, bytes) => bytes.len(),
                     Data::Paged(string) => string.stored_bytes(),
+                    Data::Unloaded(_, bytes) => *bytes,
                     $(Data::$form(form) => form.bytes(),)*
                 }
             }

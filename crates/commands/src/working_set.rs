@@ -10,6 +10,8 @@
 //!
 //! The pages of long collections are keys too, hidden from clients ([`crate::btree::pages`]).
 
+mod loading;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -96,7 +98,7 @@ struct Cell {
     /// When the value that was found expired, if it has.
     expired_at_ms: Option<u64>,
     /// That value, for [`WorkingSet::without_expiry`].
-    expired: Option<Box<Found>>,
+    expired: Option<Box<Value>>,
     /// The record that was found, if it is that of a paged collection, expired or not. Commands do
     /// not change this.
     paged: Option<Bytes>,
@@ -133,6 +135,8 @@ pub struct WorkingSet {
     missing: Vec<Bytes>,
     /// The keys that existed when they were placed.
     keys_found: usize,
+    /// The size of the values that the source has supplied, each counted once.
+    found_bytes: usize,
     /// Cells that the running command may have emptied.
     edited: Vec<usize>,
     steps: Vec<Step>,
@@ -180,6 +184,7 @@ impl WorkingSet {
             source: None,
             missing: Vec::new(),
             keys_found: 0,
+            found_bytes: 0,
             edited: Vec::new(),
             steps: Vec::new(),
             messages: Vec::new(),
@@ -244,7 +249,8 @@ impl WorkingSet {
         let version = found.as_ref().and_then(|found| found.version);
         let expired = found.as_ref().filter(|found| !is_alive(found));
         let expired_at_ms = expired.and_then(|found| found.expires_at_ms);
-        let expired = expired.cloned().map(Box::new);
+        let expired = expired.and_then(|it| Value::of(it.body.clone(), it.expires_at_ms));
+        let expired = expired.map(Box::new);
         let paged = found.as_ref().and_then(|found| paged_record(&found.body));
         let paged = paged.cloned();
         let found = found.filter(is_alive);
@@ -295,11 +301,6 @@ impl WorkingSet {
         });
     }
 
-    /// Takes a key from the source, unless it was placed or used before.
-    pub fn load(&mut self, key: &Bytes) {
-        self.index_of(key);
-    }
-
     /// Stops commands that need more than the [free memory](PageCache::with_free_memory).
     pub fn limit_memory(&mut self, cache: &PageCache) {
         self.reader.limit_memory(cache);
@@ -335,8 +336,8 @@ impl WorkingSet {
     /// needs this: its source ran them earlier, and sends a deletion for each key that expires.
     pub fn without_expiry<T>(&mut self, run: impl FnOnce(&mut WorkingSet) -> T) -> T {
         for cell in self.cells.values_mut().filter(|cell| !cell.is_changed) {
-            if let Some(found) = cell.expired.take() {
-                cell.value = Value::of(found.body, found.expires_at_ms);
+            if let Some(value) = cell.expired.take() {
+                cell.value = Some(*value);
                 cell.expired_at_ms = None;
             }
         }
@@ -473,6 +474,7 @@ impl WorkingSet {
         let value = self.cells.get(key).and_then(|cell| cell.value.as_ref());
         match value.map(|value| &value.data) {
             Some(Data::String(bytes)) => bytes.len(),
+            Some(Data::Unloaded(None, bytes)) => *bytes,
             Some(Data::Paged(string)) => string.held_bytes(),
             _ => 0,
         }
@@ -480,7 +482,7 @@ impl WorkingSet {
 
     /// Whether a key exists, and when it expires.
     pub fn expiry_of(&mut self, key: &Bytes) -> Option<Option<u64>> {
-        self.value(key).map(|value| value.expires_at_ms)
+        self.metadata(key).map(|value| value.expires_at_ms)
     }
 
     /// Whether commands have changed anything.
@@ -501,7 +503,7 @@ impl WorkingSet {
     /// Overwrites a key.
     pub fn write(&mut self, key: &Bytes, stored: Stored) {
         self.changes += 1;
-        let index = self.index_of(key);
+        let index = self.index_without_content(key);
         self.cells[index] = Cell {
             value: Value::of(stored.body, stored.expires_at_ms),
             paged: self.cells[index].paged.take(),
@@ -654,6 +656,7 @@ impl WorkingSet {
                         crate::bytes_in_pages(&Body::Collection(Collection::String, bytes.clone()))
                     }
                     Data::String(bytes) | Data::Closed(_, bytes) => bytes.len(),
+                    Data::Unloaded(_, bytes) => *bytes,
                     // It is decoded already, except for most of its pages.
                     open => open.bytes().min(self.sizes.whole_bytes_max) / 16,
                 },
@@ -742,23 +745,13 @@ impl WorkingSet {
         }
     }
 
-    fn index_of(&mut self, key: &Bytes) -> usize {
-        if let Some(index) = self.cells.get_index_of(key) {
-            return index;
-        }
-        if let Some(found) = self.source.as_ref().and_then(|it| it.find(key)) {
-            // The key is new, so it gets the next index.
-            let index = self.cells.len();
-            self.place_or_bury(key.clone(), found);
-            return index;
-        }
-        self.missing.push(key.clone());
-        self.cells.insert_full(key.clone(), Cell::default()).0
-    }
-
     /// A cell that is about to be changed.
     fn cell(&mut self, key: &Bytes) -> &mut Cell {
         let index = self.index_of(key);
+        self.cell_at(index)
+    }
+
+    fn cell_at(&mut self, index: usize) -> &mut Cell {
         let cell = &mut self.cells[index];
         if let Some(step) = self.steps.last_mut() {
             step.before.entry(index).or_insert_with(|| cell.clone());
@@ -776,7 +769,7 @@ impl WorkingSet {
 
     /// The record of the paged collection that was at a key before any command ran, expired or not.
     pub(crate) fn paged_as_found(&mut self, key: &Bytes) -> Option<&Bytes> {
-        let index = self.index_of(key);
+        let index = self.index_without_content(key);
         self.cells[index].paged.as_ref()
     }
 
@@ -849,6 +842,18 @@ impl WorkingSet {
         before
     }
 
+    /// Deletes a key without loading its value, and returns whether it existed.
+    pub(crate) fn delete(&mut self, key: &Bytes) -> bool {
+        let index = self.index_without_content(key);
+        let cell = self.cell_at(index);
+        let existed = cell.value.take().is_some();
+        if existed {
+            (cell.is_changed, cell.version) = (true, None);
+        }
+        self.changes += u64::from(existed);
+        existed
+    }
+
     /// Changes the expiry time of a key that exists.
     pub(crate) fn set_expiry(&mut self, key: &Bytes, expires_at_ms: Option<u64>) {
         if let Some(value) = &mut self.cell(key).value {
@@ -860,7 +865,7 @@ impl WorkingSet {
     /// Deletes the value at a key if it had expired by `by_ms` and no command has written the key.
     /// Returns whether it did.
     pub(crate) fn delete_expired(&mut self, key: &Bytes, by_ms: u64) -> bool {
-        let index = self.index_of(key);
+        let index = self.index_without_content(key);
         let cell = &self.cells[index];
         let is_due = !cell.is_changed && cell.expired_at_ms.is_some_and(|at_ms| at_ms <= by_ms);
         if is_due {

@@ -396,10 +396,59 @@ pub enum RequestError {
     },
 }
 
+/// A number of requests and their size, or a limit on both.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Load {
+    /// Their number.
+    pub requests: usize,
+    /// The bytes of their keys, values and arguments.
+    pub bytes: usize,
+}
+
+impl Load {
+    /// No limit.
+    pub const MAX: Load = Load {
+        requests: usize::MAX,
+        bytes: usize::MAX,
+    };
+
+    /// Adds a request of this size.
+    pub fn add(&mut self, bytes: usize) {
+        self.requests += 1;
+        self.bytes += bytes;
+    }
+
+    /// Removes a request of this size that was added.
+    pub fn remove(&mut self, bytes: usize) {
+        self.requests -= 1;
+        self.bytes -= bytes;
+    }
+
+    /// Whether it has reached a limit. Every limit has room for one request.
+    pub fn fills(self, limit: Load) -> bool {
+        self.requests > 0 && (self.requests >= limit.requests || self.bytes >= limit.bytes)
+    }
+
+    /// One of so many equal parts.
+    #[must_use]
+    pub fn divided_by(self, parts: usize) -> Load {
+        Load {
+            requests: self.requests / parts,
+            bytes: self.bytes / parts,
+        }
+    }
+}
+
 /// Where requests go: the coordinator of this node, or a test's stand-in.
 pub trait Submit {
     /// Takes a request. Its answer comes back through the completions, never from inside this call.
     fn submit(&mut self, now: Now, request: Request, tag: Tag);
+
+    /// A front-end that has at most twice this much in flight is not refused for its own load, nor
+    /// for that of the same front-end on other nodes.
+    fn window(&self) -> Load {
+        Load::MAX
+    }
 
     /// What this node knows of the cluster now.
     fn view(&self) -> &Arc<mds_cluster::ClusterView>;

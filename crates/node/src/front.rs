@@ -5,6 +5,7 @@
 //! requests, and later puts the answers into one output buffer per connection. Neither knows the
 //! other's business: the shell no protocol, the front-end no sockets.
 
+use std::any::Any;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -171,6 +172,12 @@ pub trait UnencodedOutput: Send + fmt::Debug {
     fn next_piece(&mut self) -> Option<BytesMut>;
 }
 
+/// A computation that would hold up the data thread, for a worker thread.
+pub type Task = Box<dyn FnOnce() -> TaskResult + Send>;
+
+/// The result of a [`Task`]. Its content is the front-end's own.
+pub type TaskResult = Box<dyn Any + Send>;
+
 /// A protocol for clients.
 pub trait Frontend {
     /// A client has connected; `peer` is its address, for people.
@@ -288,6 +295,28 @@ pub trait Frontend {
     /// What has to be done elsewhere, by numbers of this front-end's own.
     fn take_errands(&mut self) -> Vec<(u64, Errand)> {
         Vec::new()
+    }
+
+    /// The connection that waits for an errand, if it is still open.
+    fn client_of_errand(&self, number: u64) -> Option<u64> {
+        let _ = number;
+        None
+    }
+
+    /// The shell has worker threads for [tasks](Frontend::take_tasks). With `clock`, in monotonic
+    /// nanoseconds, the front-end can measure its work within a turn.
+    fn on_workers(&mut self, clock: fn() -> u64) {
+        let _ = clock;
+    }
+
+    /// The tasks since the last call. A shell with worker threads calls it at the end of each turn.
+    fn take_tasks(&mut self) -> Vec<Task> {
+        Vec::new()
+    }
+
+    /// A worker thread has finished a task.
+    fn on_task_done(&mut self, now: Now, result: TaskResult, core: &mut dyn Submit) {
+        let _ = (now, result, core);
     }
 
     /// What has become of an errand.

@@ -15,9 +15,10 @@
 //! 3. Each command gets the reply that it would have had alone.
 
 use bytes::Bytes;
-use mds_node::api::{FRONT_RESP, Now, Op, Request, Submit, Tag};
+use mds_node::api::{Now, Op, Request, Submit};
 
 use super::action::{Action, Then};
+use super::conn::Conn;
 use super::front::{Pending, RespFront};
 use super::jobs::Job;
 use super::slab::Key;
@@ -48,11 +49,13 @@ impl RespFront {
     pub(super) fn submit_batch(&mut self, now: Now, core: &mut dyn Submit) {
         self.batch.snapshots.clear();
         for (pending, request) in self.batch.requests.drain(..) {
-            let tag = Tag {
-                front: FRONT_RESP,
-                id: pending.to_u64(),
+            let is_alone = || match self.pending.get(pending) {
+                Some(Pending::Single { conn, .. }) => {
+                    self.conns.get(*conn).is_some_and(Conn::has_one_command)
+                }
+                _ => false,
             };
-            core.submit(now, request, tag);
+            (self.shared.throttle).submit(now, (pending, request), is_alone, core);
         }
     }
 

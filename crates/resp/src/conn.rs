@@ -181,6 +181,10 @@ pub(super) struct Conn {
     pub(super) output: Output,
     /// The size of its recent replies. It rises at once and falls slowly.
     pub(super) reply_bytes: usize,
+    /// The same for its recent commands.
+    pub(super) command_bytes: usize,
+    /// It is counted among the connections that share the [window](super::throttle).
+    pub(super) has_share: bool,
     /// When it last sent or took bytes, monotonic nanoseconds.
     pub(super) progress_ns: u64,
     /// Pushes that follow the reply of the transaction or script in flight.
@@ -249,6 +253,8 @@ impl Conn {
             untaken_bytes_max,
             output: Output::default(),
             reply_bytes: REPLY_BYTES_ASSUMED,
+            command_bytes: 0,
+            has_share: false,
             progress_ns: 0,
             late_pushes: Output::default(),
             above_soft_limit_ns: None,
@@ -557,6 +563,16 @@ impl Conn {
             return self.break_off();
         }
         self.answer_now(Answer::Reply(last));
+    }
+
+    /// Whether it has at most one command in progress.
+    pub(super) fn has_one_command(&self) -> bool {
+        self.slots.len() <= 1
+    }
+
+    /// Whether it has several commands in progress, or would have if it were not held back.
+    pub(super) fn is_pipelining(&self) -> bool {
+        self.slots.len() + usize::from(!self.input.is_empty()) > 1 && !self.is_blocked()
     }
 
     /// Whether as many commands are in flight as are allowed.

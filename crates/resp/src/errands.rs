@@ -48,6 +48,11 @@ impl RespFront {
         self.wanted_errands.push((number, errand));
     }
 
+    pub(super) fn errand_client(&self, number: u64) -> Option<u64> {
+        let running = self.errands.get(Key::from_u64(number))?;
+        Some(self.conns.get(running.conn)?.id)
+    }
+
     pub(super) fn end_errand(
         &mut self,
         now: Now,

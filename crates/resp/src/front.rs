@@ -14,6 +14,7 @@
 //!
 //! # Bounds
 //!
+//! Requests in flight for all connections: the window of the [`throttle`](super::throttle).
 //! Commands in flight per connection: `PIPELINE_MAX`. Requests in flight per command:
 //! `GATHER_IN_FLIGHT_MAX` and `WALK_IN_FLIGHT_MAX`. Input per connection: what one read gave plus
 //! one unfinished command (`COMMAND_BYTES_MAX`). Output: `OUTPUT_BYTES_PAUSE`; beyond it nothing
@@ -30,12 +31,10 @@ use bytes::{Bytes, BytesMut};
 use mds_access::Users;
 use mds_commands::Reply;
 use mds_node::activity::{Activity, Topic};
-use mds_node::api::{
-    FRONT_RESP, Now, Op, Outcome, Request, RequestError, RequestOptions, Submit, Tag,
-};
+use mds_node::api::{Now, Op, Outcome, Request, RequestError, RequestOptions, Submit, Tag};
 use mds_node::front::{
     Caller, ChangeReport, Endpoint, Errand, ErrandDone, ErrandError, Frontend, Layout,
-    LayoutParser, RdbOptions, UnencodedOutput,
+    LayoutParser, RdbOptions, Task, TaskResult, UnencodedOutput,
 };
 use mds_node::memory::{LARGE_BYTES, Memory, Pressure};
 use mds_node::wire::{News, Publish};
@@ -53,6 +52,7 @@ use super::errands::Running;
 use super::failover::SentinelSettings;
 use super::hazards::Access;
 use super::jobs::Job;
+use super::long_reads::LongReads;
 use super::order;
 use super::pressure::HARMLESS_BYTES;
 use super::running::RunningJob;
@@ -98,6 +98,7 @@ pub struct RespFront {
     /// Requests that a job wants to submit; kept for its memory.
     pub(super) wanted: Vec<(u32, Op)>,
     pub(super) batch: Batch,
+    pub(super) long_reads: LongReads,
     pub(super) shared: Shared,
 }
 
@@ -146,6 +147,7 @@ impl RespFront {
             command: Command::default(),
             wanted: Vec::new(),
             batch: Batch::default(),
+            long_reads: LongReads::default(),
             shared: Shared::new(seed, settings),
         }
     }
@@ -185,6 +187,7 @@ impl RespFront {
     /// Runs a connection's commands until there are no more, or one has to wait.
     fn advance(&mut self, now: Now, key: Key, core: &mut dyn Submit) {
         self.shared.latest_ns = now.mono_ns;
+        self.shared.throttle.follow(core);
         while let Some(action) = self.next_action(now, key, core) {
             let Some(conn) = self.conns.get_mut(key) else {
                 return;
@@ -304,6 +307,7 @@ impl RespFront {
             Ok(true) => {
                 self.shared.commands += u64::from(conn.epilogue.is_none());
                 conn.active = now;
+                conn.command_bytes = (conn.command_bytes / 8 * 7).max(self.command.bytes());
                 if self.command.arg(0).eq_ignore_ascii_case(b"INFO") {
                     self.shared.client_counts = self.count_clients();
                 }
@@ -484,6 +488,7 @@ impl RespFront {
             return;
         };
         self.shared.limit_output(conn);
+        self.shared.throttle.count(conn);
         if !std::mem::replace(&mut conn.dirty, true) {
             self.dirty.push(conn.id);
         }
@@ -561,24 +566,12 @@ fn may_start(conn: &Conn, action: &Action) -> bool {
     }
 }
 
-pub(super) fn submit(
-    all: &mut Slab<Pending>,
-    now: Now,
-    op: (Op, Space),
-    options: RequestOptions,
-    pending: Pending,
-    core: &mut dyn Submit,
-) {
-    let tag = Tag {
-        front: FRONT_RESP,
-        id: all.insert(pending).to_u64(),
-    };
-    let request = request_of(op, options, core);
-    core.submit(now, request, tag);
-}
-
 /// A request with the names that its keys have in the cluster.
-fn request_of((op, space): (Op, Space), options: RequestOptions, core: &dyn Submit) -> Request {
+pub(super) fn request_of(
+    (op, space): (Op, Space),
+    options: RequestOptions,
+    core: &dyn Submit,
+) -> Request {
     let config = core.view().config.as_ref();
     let op = space.inner(op, config.map_or(1, |config| config.partition_count));
     Request { op, options }
@@ -684,6 +677,7 @@ impl Frontend for RespFront {
         let Some(pending) = self.pending.remove(Key::from_u64(tag.id)) else {
             return;
         };
+        (self.shared.throttle).on_done(now, Key::from_u64(tag.id), core);
         if matches!(result, Err(RequestError::Unavailable { .. })) {
             self.on_no_quorum(now, &pending, core);
         }
@@ -761,6 +755,7 @@ impl Frontend for RespFront {
                 self.shared.count_collected(running);
                 self.go_on(now, job, wanted, core);
                 self.resume(now, key, core);
+                self.resume_long_reads(now, core);
             }
         }
     }
@@ -781,6 +776,22 @@ impl Frontend for RespFront {
 
     fn take_errands(&mut self) -> Vec<(u64, Errand)> {
         std::mem::take(&mut self.wanted_errands)
+    }
+
+    fn client_of_errand(&self, number: u64) -> Option<u64> {
+        self.errand_client(number)
+    }
+
+    fn on_workers(&mut self, clock: fn() -> u64) {
+        self.long_reads.clock = Some(clock);
+    }
+
+    fn take_tasks(&mut self) -> Vec<Task> {
+        self.long_reads.take_tasks()
+    }
+
+    fn on_task_done(&mut self, now: Now, result: TaskResult, core: &mut dyn Submit) {
+        self.end_task(now, result, core);
     }
 
     fn on_errand(
@@ -970,6 +981,7 @@ impl Frontend for RespFront {
             self.shared.monitors.ids.remove(&conn.id);
             commands::forget_listener(&mut conn, &mut self.shared.subscriptions);
             self.shared.untaken_bytes -= conn.counted;
+            self.shared.throttle.forget(&conn);
         }
     }
 }
@@ -1030,6 +1042,7 @@ impl RespFront {
             return;
         };
         self.shared.latest_ns = now.mono_ns;
+        self.shared.throttle.count(conn);
         if conn.has_more() {
             self.advance(now, key, core);
         } else if conn.has_output() || conn.tracking.is_some() || conn.ending || conn.is_fenced {

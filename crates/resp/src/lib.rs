@@ -56,6 +56,7 @@ mod jobs;
 mod known_scripts;
 mod last_reads;
 mod layout;
+mod long_reads;
 mod monitor;
 mod news;
 mod order;
@@ -75,6 +76,7 @@ mod subscriptions;
 mod tally;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod tracking;
 mod usage;
 

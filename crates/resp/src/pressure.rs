@@ -47,10 +47,11 @@ const SHED_EVERY_NS: u64 = 20_000_000;
 impl Shared {
     /// The most commands that a connection may have in progress.
     pub(super) fn pipeline_max(&self, conn: &Conn) -> usize {
+        let share = self.throttle.share(conn).min(PIPELINE_MAX);
         let commands_max = match self.pressure {
-            Pressure::Low if !self.memory.is_limited() => return PIPELINE_MAX,
-            Pressure::Low => PIPELINE_MAX,
-            Pressure::High => PIPELINE_UNDER_PRESSURE,
+            Pressure::Low if !self.memory.is_limited() => return share,
+            Pressure::Low => share,
+            Pressure::High => share.min(PIPELINE_UNDER_PRESSURE),
             Pressure::Critical => 1,
         };
         (self.memory.budget().pipeline / conn.reply_bytes.max(1)).clamp(1, commands_max)

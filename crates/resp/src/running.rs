@@ -12,7 +12,7 @@ use super::codec::Command;
 use super::command_log::SLOW_KEYS_MAX;
 use super::commands::{self, Call, Shared};
 use super::conn::Conn;
-use super::front::{Pending, RespFront, answer_later, submit};
+use super::front::{Pending, RespFront, answer_later, request_of};
 use super::hazards::Access;
 use super::jobs::{Informant, Job, JobReply};
 use super::slab::Key;
@@ -120,6 +120,17 @@ impl RespFront {
                 asking.advance(now, &mut front, &mut wanted);
             }
             let conn = self.conns.get(running.conn).filter(|conn| !conn.is_cut);
+            if let Some(snapshot) = running.job.snapshot().filter(|_| conn.is_some()) {
+                while snapshot.take_evaluation() {
+                    match self.long_reads.evaluate(key, snapshot) {
+                        Some(evaluated) => snapshot.on_evaluated(evaluated, &mut wanted),
+                        None => running.in_flight += 1,
+                    }
+                }
+                if snapshot.has_many_pages() && !self.long_reads.admit(key, &mut wanted) {
+                    break;
+                }
+            }
             // A blocked command needs its permissions for each attempt.
             if let (Job::Blocked(blocked), Some(conn)) = (&mut running.job, conn)
                 && let Some(words) = blocked.attempt()
@@ -148,7 +159,9 @@ impl RespFront {
                             (options.read_quorum, options.seen) = (Some(1), None);
                         }
                         let op = (op, running.job.space(running.space));
-                        submit(&mut self.pending, now, op, options, pending, core);
+                        let request = (self.pending.insert(pending), request_of(op, options, core));
+                        let is_alone = || conn.is_some_and(Conn::has_one_command);
+                        self.shared.throttle.submit(now, request, is_alone, core);
                     }
                 }
                 // Nobody waits for it any more: it ends when what is in flight has come back.
@@ -238,6 +251,7 @@ impl RespFront {
             return;
         };
         self.shared.collected_bytes -= running.collected_bytes;
+        self.long_reads.release(key);
         let waits = running.job.waits();
         keep_count(now, &mut self.shared, &mut running.job);
         let conn = self.conns.get_mut(running.conn);

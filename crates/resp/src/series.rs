@@ -21,7 +21,7 @@ use mds_types::slot::slot_of;
 use super::action::{Action, Then};
 use super::answer::Answer;
 use super::commands::each_once;
-use super::front::{Pending, RespFront, answer_later, submit, version_of};
+use super::front::{Pending, RespFront, answer_later, request_of, version_of};
 use super::hazards::Access;
 use super::slab::Key;
 use super::space::Space;
@@ -220,15 +220,9 @@ impl RespFront {
     }
 
     fn submit_series(&mut self, now: Now, series: Box<Series>, core: &mut dyn Submit) {
-        let (op, options) = ((series.op(), series.space), series.options.clone());
-        submit(
-            &mut self.pending,
-            now,
-            op,
-            options,
-            Pending::Series(series),
-            core,
-        );
+        let request = request_of((series.op(), series.space), series.options.clone(), core);
+        let pending = self.pending.insert(Pending::Series(series));
+        (self.shared.throttle).submit(now, (pending, request), || false, core);
     }
 
     /// Answers each command of a series' vote. If that has failed as a whole, each hears it.

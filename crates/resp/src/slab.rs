@@ -28,6 +28,11 @@ impl Key {
         self.0
     }
 
+    /// The position in its slab, which no other present entry has.
+    pub(super) fn index(self) -> usize {
+        self.0 as u32 as usize
+    }
+
     /// From the number in a tag.
     pub(super) fn from_u64(number: u64) -> Key {
         Key(number)

@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use crate::keyring::NODE_NAME;
-use crate::{Session, explained, is_hello, subject};
+use crate::{Session, explained, handshake_turn, is_hello, subject};
 
 /// A connection.
 #[derive(Debug)]
@@ -41,6 +41,7 @@ pub async fn accept(
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     if is_hello(first[0]) {
+        handshake_turn().await;
         let accepted = TlsAcceptor::from(config).accept(stream).await;
         let accepted = accepted.map_err(explained)?;
         return Ok(Stream::Encrypted(Box::new(accepted.into())));

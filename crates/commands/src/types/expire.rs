@@ -46,7 +46,7 @@ fn pexpiretime(call: &mut Call<'_>) -> Outcome {
 fn expire_in_unit(call: &mut Call<'_>, unit: Unit) -> Outcome {
     let [nx, xx, gt, lt] = conditions(call)?;
     let new_ms = Deadline::new(call.words, 2, unit).unix_ms(call.words, call.db.now_ms())?;
-    let Some(value) = call.db.value(call.word(1)) else {
+    let Some(value) = call.db.metadata(call.word(1)) else {
         return flag(false);
     };
     // For `GT` and `LT`, a key without an expiry time expires last.
@@ -84,7 +84,7 @@ fn conditions(call: &Call<'_>) -> Result<[bool; 4], Refusal> {
 /// The expiry time, rounded to the unit; -1 if the key has none, and -2 if it is absent.
 fn expiry_in_unit(call: &mut Call<'_>, unit: Unit) -> Outcome {
     let (ms_per_unit, origin_ms) = unit.scale(call.db.now_ms());
-    let value = call.db.value(call.word(1));
+    let value = call.db.metadata(call.word(1));
     Ok(Reply::Integer(match value.map(|it| it.expires_at_ms) {
         None => -2,
         Some(None) => -1,
@@ -107,7 +107,7 @@ pub(super) fn expire_at(call: &mut Call<'_>, at_ms: u64) {
 
 /// Removes the expiry time of the first key, and returns whether it had one.
 pub(super) fn remove_expiry(call: &mut Call<'_>) -> bool {
-    let value = call.db.value(call.word(1));
+    let value = call.db.metadata(call.word(1));
     let expires = value.is_some_and(|value| value.expires_at_ms.is_some());
     if expires {
         call.db.set_expiry(call.word(1), None);

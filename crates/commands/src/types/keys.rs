@@ -112,12 +112,12 @@ fn del(call: &mut Call<'_>) -> Outcome {
 
 fn exists(call: &mut Call<'_>) -> Outcome {
     let keys = call.rest(1).iter();
-    let there = keys.filter(|key| call.db.value(key).is_some());
+    let there = keys.filter(|key| call.db.metadata(key).is_some());
     count_of(there.count())
 }
 
 fn type_of(call: &mut Call<'_>) -> Outcome {
-    let value = call.db.value(call.word(1));
+    let value = call.db.metadata(call.word(1));
     Ok(Reply::Status(value.map_or("none", |value| {
         type_name(value.data.collection())
     })))
@@ -240,7 +240,7 @@ fn msetnx(call: &mut Call<'_>) -> Outcome {
         return Err(call.wrong_number());
     }
     let mut keys = call.rest(1).iter().step_by(2);
-    if keys.any(|key| call.db.value(key).is_some()) {
+    if keys.any(|key| call.db.metadata(key).is_some()) {
         return flag(false);
     }
     set_all(call);

@@ -18,12 +18,22 @@ use super::paxos::{Operation, Submission, check_keys};
 use super::turns::TURN_WAIT_MS_MAX;
 use super::write::Unstamped;
 use super::{Core, Pending, Replicas};
-use crate::api::{FRONT_RESP, MachineTime, Now, Op, Outcome, Request, RequestError, Submit, Tag};
+use crate::api::{
+    FRONT_RESP, Load, MachineTime, Now, Op, Outcome, Request, RequestError, Submit, Tag,
+};
 use crate::wire::{Message, Publish};
 
 /// A count reads its whole partition, which may be a database of millions of keys. Unless its
 /// client says otherwise it has the time of so many requests.
 const COUNT_TIMEOUTS: u64 = 30;
+
+/// A front-end's window is one part in so many of the limits on requests in progress. The rest is
+/// for its reserve, for HTTP, for garbage collection and for writes that wait for a slow replica.
+const WINDOW_PARTS: usize = 4;
+
+/// The members divide that part, since all their requests may meet at one proposer or replica. More
+/// than these would leave each too little for its throughput, and rarely all meet.
+const WINDOW_SHARERS_MAX: usize = 4;
 
 /// Requests as they are counted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -91,6 +101,14 @@ impl Submit for Core {
             (_, timeout_ms) => self.config.timeout_ns(timeout_ms),
         };
         self.resubmit(now, request, tag, now.mono_ns + timeout_ns);
+    }
+
+    fn window(&self) -> Load {
+        let limits = Load {
+            requests: self.config.pending_max,
+            bytes: self.config.pending_bytes_max,
+        };
+        limits.divided_by(WINDOW_PARTS * self.view.members.len().clamp(1, WINDOW_SHARERS_MAX))
     }
 
     fn view(&self) -> &Arc<ClusterView> {

@@ -1,8 +1,9 @@
 //! Logins, and changes of users and bounds: what takes longer than a turn of the data thread may.
 //!
 //! A password is checked by a slow hash, one at a time and on a thread of its own, so that no
-//! number of logins takes the processors from those who are served. Whoever has logged in before
-//! does not wait for that ([`Keeper`]). A wrong password is answered late.
+//! number of logins takes the processors from those who are served. A password that was checked
+//! before does not wait for that, whether it was right or wrong ([`Keeper`]). A wrong password is
+//! answered late. Each waiting login belongs to an open connection, which bounds their number.
 //!
 //! A change of a user is computed here from what is agreed on, and passed on to whoever leads. When
 //! somebody else was quicker, it is computed anew.
@@ -12,6 +13,8 @@
 //! 1. A change is acknowledged only after the leader has accepted it and this node's view has it.
 //!    That includes a change that seems to change nothing: this node's view may be behind.
 //! 2. A login is decided by the user as it is when the login is answered.
+//! 3. A login that is dropped while it waits costs no hash.
+//! 4. A change of a user waits for at most one login of each protocol.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,9 +32,6 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use super::control_loop::AdminCall;
 use super::directory::random_bytes;
 use crate::front::{Errand, ErrandDone, ErrandError};
-
-/// Passwords that wait to be checked, at most; further logins are refused.
-const CHECKS_MAX: usize = 1_024;
 
 /// Whoever has a wrong password hears it so much later.
 const WRONG_PAUSE: Duration = Duration::from_millis(500);
@@ -53,9 +53,9 @@ pub(super) struct AccessDesk {
     view: watch::Receiver<Arc<ClusterView>>,
     admin: mpsc::Sender<AdminCall>,
     keeper: Arc<Keeper>,
-    /// One permit for each password that is checked or waits for it.
-    waiting: Arc<Semaphore>,
-    /// One for the password that is checked now.
+    /// The queue of one protocol's logins. Only its first one waits for `hashing`.
+    logins: Arc<Semaphore>,
+    /// One permit, for the hash that is computed now.
     hashing: Arc<Semaphore>,
     failed: Arc<AtomicU64>,
 }
@@ -69,10 +69,18 @@ impl AccessDesk {
             view,
             admin,
             keeper: Arc::new(Keeper::new(random_bytes()?)),
-            waiting: Arc::new(Semaphore::new(CHECKS_MAX)),
+            logins: Arc::new(Semaphore::new(1)),
             hashing: Arc::new(Semaphore::new(1)),
             failed: Arc::default(),
         })
+    }
+
+    /// The same desk with another queue of logins, for the clients of another protocol.
+    pub(super) fn with_own_queue(&self) -> AccessDesk {
+        AccessDesk {
+            logins: Arc::new(Semaphore::new(1)),
+            ..self.clone()
+        }
     }
 
     /// Logins that failed since the start.
@@ -125,22 +133,9 @@ impl AccessDesk {
 
     async fn log_in(&self, name: &[u8], password: Bytes) -> Result<Arc<User>, ErrandError> {
         let current = || self.view.borrow().users.find(name).cloned();
-        let mut place = None;
         for _ in 0..TRIES_MAX {
             let user = current();
-            let known = user.as_ref();
-            let known = known.and_then(|user| self.keeper.knows(user, &password));
-            if let (Some(user), Some(true)) = (&user, known) {
-                return Ok(user.clone());
-            }
-            if place.is_none() {
-                let busy = |_| refused("too many concurrent logins: try again in a moment");
-                place = Some(self.waiting.try_acquire().map_err(busy)?);
-            }
-            let (keeper, asked, given) = (self.keeper.clone(), user.clone(), password.clone());
-            let is_right = self
-                .slowly(move || keeper.check(asked.as_deref(), &given))
-                .await?;
+            let is_right = self.check(name, user.as_ref(), &password).await?;
             if !is_right {
                 tokio::time::sleep(WRONG_PAUSE).await;
             }
@@ -155,14 +150,40 @@ impl AccessDesk {
         Err(refused(CHANGED_ALL_THE_TIME))
     }
 
+    async fn check(
+        &self,
+        name: &[u8],
+        user: Option<&Arc<User>>,
+        password: &Bytes,
+    ) -> Result<bool, ErrandError> {
+        let known = || self.keeper.knows(name, user.map(Arc::as_ref), password);
+        if let Some(is_right) = known() {
+            return Ok(is_right);
+        }
+        let _first = self.logins.acquire().await;
+        // An earlier login in the queue may have had the same password.
+        if let Some(is_right) = known() {
+            return Ok(is_right);
+        }
+        let (keeper, name) = (self.keeper.clone(), name.to_vec());
+        let (user, password) = (user.cloned(), password.clone());
+        self.slowly(move || keeper.check(&name, user.as_deref(), &password))
+            .await
+    }
+
     /// Does something slow, when its turn has come.
     async fn slowly<T: Send + 'static>(
         &self,
         task: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ErrandError> {
-        let _turn = self.hashing.acquire().await;
-        let done = tokio::task::spawn_blocking(task).await;
-        done.map_err(|_| refused("this node is shutting down"))
+        let turn = self.hashing.clone().acquire_owned().await;
+        // The turn lasts as long as the task, even if the caller is dropped.
+        let done = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            task()
+        });
+        done.await
+            .map_err(|_| refused("this node is shutting down"))
     }
 
     /// Changes a user as these words say, or removes it. False: there is none to remove.
@@ -305,6 +326,7 @@ mod tests {
     use mds_access::password::sha256_hex;
     use mds_cluster::AdminReply;
     use mds_types::{MemberInfo, NodeId};
+    use tokio::task::JoinHandle;
 
     use super::*;
 
@@ -342,6 +364,53 @@ mod tests {
             let (done, ()) = tokio::join!(biased; desk.log_in(b"app", password.into()), change);
             assert_eq!(done.is_ok(), is_right, "{password}");
         }
+    }
+
+    /// Starts a login, and returns when it waits.
+    async fn waiting_login(desk: &AccessDesk, password: String) -> JoinHandle<bool> {
+        let desk = desk.clone();
+        let login = tokio::spawn(async move { desk.log_in(b"app", password.into()).await.is_ok() });
+        tokio::task::yield_now().await;
+        login
+    }
+
+    #[tokio::test]
+    async fn many_logins_with_an_old_password_do_not_lock_out_the_new_one() {
+        let (_views, seen) = watch::channel(with_password("new"));
+        let desk = AccessDesk::new(seen, mpsc::channel(1).0).unwrap();
+        let other_hash = desk.hashing.acquire().await;
+        for _ in 0..2_000 {
+            waiting_login(&desk, "old".to_owned()).await;
+        }
+        let right = waiting_login(&desk, "new".to_owned()).await;
+        drop(other_hash);
+        assert!(right.await.unwrap());
+        let _other_hash = desk.hashing.acquire().await;
+        let (user, old) = (desk.view.borrow().users.find(b"app").cloned(), "old".into());
+        assert_eq!(desk.check(b"app", user.as_ref(), &old).await, Ok(false));
+    }
+
+    #[tokio::test]
+    async fn a_change_passes_waiting_logins_and_dropped_ones_cost_no_hash() {
+        let (_views, seen) = watch::channel(with_password("new"));
+        let desk = AccessDesk::new(seen, mpsc::channel(1).0).unwrap();
+        let other_hash = desk.hashing.acquire().await;
+        let mut logins = Vec::new();
+        for number in 0..100 {
+            logins.push(waiting_login(&desk, number.to_string()).await);
+        }
+        let (keeper, user) = (desk.keeper.clone(), desk.view.borrow().users.clone());
+        let count_hashed = move || {
+            let user = user.find(b"app").map(Arc::as_ref);
+            let known = |it: u32| keeper.knows(b"app", user, it.to_string().as_bytes());
+            (0..100).filter_map(known).count()
+        };
+        let change = desk.slowly(count_hashed.clone());
+        let (hashed_before, ()) = tokio::join!(biased; change, async { drop(other_hash) });
+        assert_eq!(hashed_before, Ok(1));
+        logins.iter().for_each(JoinHandle::abort);
+        assert!(waiting_login(&desk, "new".to_owned()).await.await.unwrap());
+        assert!(count_hashed() <= 3);
     }
 
     #[tokio::test]

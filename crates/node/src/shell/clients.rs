@@ -12,6 +12,8 @@
 //! with it. So the node says that it has no more to say, and takes in and forgets what comes, for a
 //! while.
 
+use std::cell::Cell;
+use std::io::Read as _;
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -21,6 +23,7 @@ use bytes::BytesMut;
 use mds_cluster::ClusterView;
 use mds_types::NodeId;
 use socket2::{SockRef, TcpKeepalive};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backlog::Piece;
@@ -31,9 +34,10 @@ use super::doors::{Listener, Service};
 use super::io_threads::Party;
 use super::outlet::Outlet;
 use super::protection::PROTECTED;
+use super::script_threads::Work;
 use super::socket::{Socket, read_bytes_max};
 use crate::api::Submit as _;
-use crate::front::{Endpoint, Errand, Frontend, Layout};
+use crate::front::{Endpoint, Errand, ErrandError, Frontend, Layout};
 
 /// How often a client that has much to take is looked at.
 const TAKING_LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -47,7 +51,7 @@ const PARTING_SILENCE_MAX: Duration = Duration::from_secs(5);
 /// A client that is to go is listened to for so long after it has taken everything, at most.
 const PARTING_MAX: Duration = Duration::from_secs(60);
 
-/// Clients beyond the greatest number that are told so at a time; further ones are just closed.
+/// Refused clients that are heard out at a time. Further ones are closed right after the error.
 const REFUSALS_MAX: usize = 32;
 
 /// As Redis says it, so that clients understand.
@@ -68,6 +72,8 @@ const UNSENT_BYTES_MAX: u32 = 64 * 1024;
 pub(super) struct Client {
     from: IpAddr,
     pub(super) socket: Socket,
+    /// Dropping it cancels the login that the client waits for.
+    login: Cell<Option<oneshot::Sender<()>>>,
 }
 
 /// A connection that was just accepted.
@@ -111,6 +117,13 @@ pub(super) fn first_client_id(node: NodeId) -> u64 {
 }
 
 impl Client {
+    /// Returns a receiver that completes when the client is gone.
+    fn begin_login(&self) -> oneshot::Receiver<()> {
+        let (login, cancelled) = oneshot::channel();
+        self.login.set(Some(login));
+        cancelled
+    }
+
     /// Queues the next output of the front-end. False if it has none.
     fn take_output(&self, conn: u64, front: &mut dyn Frontend) -> bool {
         let unencoded = match self.socket {
@@ -126,7 +139,15 @@ impl DataLoop {
     pub(super) fn flush_clients(self: &Rc<Self>) {
         let mut front = self.front.borrow_mut();
         for (number, errand) in front.take_errands() {
-            self.spawn(errand_task(self.clone(), number, errand));
+            let clients = self.clients.borrow();
+            let client = front.client_of_errand(number);
+            let client = client.and_then(|conn| clients.get(&conn));
+            let client = client.filter(|_| matches!(errand, Errand::LogIn { .. }));
+            let cancelled = client.map(Client::begin_login);
+            self.spawn(errand_task(self.clone(), number, errand, cancelled));
+        }
+        for task in front.take_tasks() {
+            self.scripts.borrow_mut().run(Work::Front(task));
         }
         for (conn, options) in front.take_rdb_requests() {
             self.spawn(super::rdb::send_task(self.clone(), conn, options));
@@ -239,6 +260,7 @@ impl DataLoop {
         let client = Client {
             from: arrival.from,
             socket: socket.clone(),
+            login: Cell::new(None),
         };
         self.clients.borrow_mut().insert(conn, client);
         match service {
@@ -324,6 +346,8 @@ pub(super) async fn accept_task(
                             refuse(arrival.connection, &why).await;
                             drop(refusal);
                         });
+                    } else {
+                        refuse_at_once(&arrival.connection, &why);
                     }
                     continue;
                 }
@@ -344,9 +368,30 @@ async fn refuse(connection: Connection, why: &str) {
     hear_out(&socket).await;
 }
 
-/// Does what a front-end has no time for.
-async fn errand_task(shared: Rc<DataLoop>, number: u64, errand: Errand) {
-    let done = shared.access.run(errand).await;
+/// Writes the error to a new socket, which has room for it. The caller closes the socket, and that
+/// would reset the connection if the client's first commands were left unread.
+fn refuse_at_once(connection: &Connection, why: &str) {
+    let socket = SockRef::from(connection);
+    // Both fail only if the client is gone or has sent nothing.
+    let _ = socket.send(why.as_bytes());
+    let _ = (&*socket).read(&mut [0; 4096]);
+}
+
+/// Does what a front-end has no time for, unless it is `cancelled` first.
+async fn errand_task(
+    shared: Rc<DataLoop>,
+    number: u64,
+    errand: Errand,
+    cancelled: Option<oneshot::Receiver<()>>,
+) {
+    let done = match cancelled {
+        None => shared.access.run(errand).await,
+        Some(cancelled) => tokio::select! {
+            biased;
+            _ = cancelled => Err(ErrandError::Refused("the client has gone".to_owned())),
+            done = shared.access.run(errand) => done,
+        },
+    };
     shared.apply_users();
     let mut core = shared.core.borrow_mut();
     let mut front = shared.front.borrow_mut();

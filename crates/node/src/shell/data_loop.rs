@@ -62,6 +62,9 @@ const FAREWELL_MAX: Duration = Duration::from_millis(250);
 /// Other threads allocate too, so a turn measures the memory if that was not done for this long.
 const MEASURE_EVERY_NS: u64 = 2_000_000;
 
+/// Turns that follow from each other without any input let the sockets be polled after this long.
+const POLL_EVERY_NS: u64 = 1_000_000;
+
 /// What clients of a stopping node hear.
 const SHUTTING_DOWN: &str = "this node is shutting down";
 
@@ -243,6 +246,7 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
         inquiries: parts.inquiries,
         rdb_calls: parts.rdb_calls,
     });
+    shared.front.borrow_mut().on_workers(clock::mono_ns);
     let mut essential = JoinSet::new();
     essential.spawn_local(flush_task(shared.clone()));
     essential.spawn_local(shared.io_threads.clone().run());
@@ -354,7 +358,8 @@ impl DataLoop {
         }
     }
 
-    fn end_turn(self: &Rc<Self>) {
+    /// Returns when it began, monotonic nanoseconds.
+    fn end_turn(self: &Rc<Self>) -> u64 {
         self.is_flush_due.set(false);
         self.apply_users();
         let mut core = self.core.borrow_mut();
@@ -375,6 +380,7 @@ impl DataLoop {
             self.rearm.notify_one();
         }
         self.turned.notify_one();
+        now.mono_ns
     }
 
     pub(super) fn socket(&self, link: LinkId) -> Option<Socket> {
@@ -466,9 +472,17 @@ impl DataLoop {
 }
 
 async fn flush_task(shared: Rc<DataLoop>) {
+    let mut busy_since_ns = None;
     loop {
         shared.flush.notified().await;
-        shared.end_turn();
+        let started_ns = shared.end_turn();
+        if !shared.is_flush_due.get() {
+            busy_since_ns = None;
+        } else if clock::mono_ns() >= *busy_since_ns.get_or_insert(started_ns) + POLL_EVERY_NS {
+            // The next turn is due already, so waiting for it would not let other tasks run.
+            tokio::task::yield_now().await;
+            busy_since_ns = None;
+        }
     }
 }
 
@@ -561,7 +575,9 @@ async fn read_task(shared: Rc<DataLoop>) {
 
 async fn script_task(shared: Rc<DataLoop>, mut runs: mpsc::UnboundedReceiver<WorkDone>) {
     while let Some(done) = runs.recv().await {
-        done.tell(&mut shared.core.borrow_mut(), clock::machine());
+        let (mut core, mut front) = (shared.core.borrow_mut(), shared.front.borrow_mut());
+        done.tell(&mut core, &mut **front, clock::machine());
+        drop((core, front));
         shared.schedule_flush();
     }
 }

@@ -279,7 +279,7 @@ impl Node {
             peers,
             view: view.clone(),
             hello: hello.clone(),
-            access: access.clone(),
+            access: access.with_own_queue(),
             tls: config.tls.clone(),
             protection: config.protection,
             health: health.clone(),

@@ -19,7 +19,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use mds_tls::{Mode, Session, Tls, is_hello};
+use mds_tls::{Mode, Session, Tls, handshake_turn, is_hello};
 use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
@@ -36,6 +36,13 @@ const READ_BYTES: usize = 64 * 1024;
 
 /// An output buffer that is empty again does not keep more memory than this.
 const KEPT_BYTES_MAX: usize = 1024 * 1024;
+
+/// Long replies are encoded and written until the socket is full, which a fast client may prevent.
+/// So other tasks get to run after this many bytes.
+const BURST_BYTES_MAX: usize = 256 * 1024;
+
+/// Output that comes in shorter pieces is bounded by the turn that has produced it.
+const LONG_PIECE_BYTES: usize = 64 * 1024;
 
 /// Whoever begins an encrypted connection and then says nothing for so long is let go.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
@@ -70,6 +77,8 @@ pub(super) struct Outlet {
     is_blocked: Cell<bool>,
     /// Bytes that the socket has ever taken.
     written_bytes: Cell<u64>,
+    /// The bytes of long pieces since it has last let other tasks run.
+    burst_bytes: Cell<usize>,
     /// Wakes the task that waits for the socket to take bytes: to end.
     gone: Notify,
 }
@@ -123,6 +132,7 @@ impl Outlet {
             is_finishing: Cell::new(false),
             is_blocked: Cell::new(false),
             written_bytes: Cell::new(0),
+            burst_bytes: Cell::new(0),
             gone: Notify::new(),
         }
     }
@@ -197,7 +207,27 @@ impl Outlet {
     /// Writes the queued output as [`Outlet::write`] does.
     pub(super) fn send(self: &Rc<Self>, again: impl FnOnce() + Clone + 'static) {
         let mut backlog = self.backlog.borrow_mut();
-        backlog.send(|piece| self.write(piece, again.clone()));
+        backlog.send(|piece| {
+            if piece.len() >= LONG_PIECE_BYTES && !self.is_blocked.get() {
+                let before = self.burst_bytes.get();
+                if before >= BURST_BYTES_MAX {
+                    return self.pause(again.clone());
+                }
+                self.burst_bytes.set(before + piece.len());
+            }
+            self.write(piece, again.clone());
+        });
+    }
+
+    /// Writes nothing until the other tasks have run and the socket has room. Then calls `again`.
+    fn pause(self: &Rc<Self>, again: impl FnOnce() + 'static) {
+        self.is_blocked.set(true);
+        self.burst_bytes.set(0);
+        let outlet = self.clone();
+        spawn_local(async move {
+            tokio::task::yield_now().await;
+            outlet.await_room(again).await;
+        });
     }
 
     /// The bytes of the queued output.
@@ -309,6 +339,9 @@ impl Outlet {
             if !is_readable {
                 return false;
             }
+            if self.may_shake_hands() {
+                Box::pin(handshake_turn()).await;
+            }
             let before = input.len();
             match self.take_in(input, bytes_max().min(READ_BYTES)) {
                 Ok(0) => return false,
@@ -332,6 +365,11 @@ impl Outlet {
             Speech::Encrypted(session) => !session.is_open(),
             Speech::Plain => false,
         }
+    }
+
+    /// Whether the next read may be a step of a handshake.
+    fn may_shake_hands(&self) -> bool {
+        matches!(*self.speech.borrow(), Speech::Open(_)) || self.is_shaking_hands()
     }
 
     /// Reads what there is. How many bytes the socket had.
@@ -435,7 +473,7 @@ fn on_the_way(_: &Connection) -> u64 {
 mod tests {
     use std::time::Duration;
 
-    use tokio::io::AsyncReadExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
     use tokio::task::LocalSet;
 
@@ -522,9 +560,7 @@ mod tests {
                 let mut client = mds_tls::connect(other, tls.to_nodes().unwrap())
                     .await
                     .unwrap();
-                tokio::io::AsyncWriteExt::write_all(&mut client, b"PING")
-                    .await
-                    .unwrap();
+                client.write_all(b"PING").await.unwrap();
                 let mut all = Vec::new();
                 client.read_to_end(&mut all).await.unwrap();
                 all
@@ -549,14 +585,59 @@ mod tests {
     }
 
     #[test]
+    fn a_burst_of_handshakes_does_not_hold_up_an_open_connection() {
+        on_a_thread_of_its_own(async {
+            let (tls, (open, mut its_client)) = (encrypting(), pair().await);
+            let (mut outlets, mut clients) = (Vec::new(), Vec::new());
+            for _ in 0..100 {
+                let (outlet, other) = pair().await;
+                let stream = Rc::into_inner(outlet).unwrap().stream;
+                outlets.push(Rc::new(Outlet::for_client(stream, &tls)));
+                let connected = mds_tls::connect(other, tls.to_nodes().unwrap());
+                clients.push(spawn_local(connected));
+            }
+            for outlet in &outlets {
+                let hello = poll_fn(|cx| outlet.stream.poll_readable(cx));
+                hello.await.unwrap();
+            }
+            for outlet in outlets.iter().cloned() {
+                spawn_local(async move { outlet.read_at_most(&mut BytesMut::new(), || 999).await });
+            }
+            its_client.write_all(b"PING").await.unwrap();
+            assert!(open.read_at_most(&mut BytesMut::new(), || 4).await);
+            let begun = outlets.iter().filter(|it| it.written_bytes.get() > 0);
+            assert!(begun.count() <= 8);
+            for client in clients {
+                client.await.unwrap().unwrap();
+            }
+        });
+    }
+
+    #[test]
+    fn a_long_reply_lets_other_tasks_run_though_the_socket_has_room() {
+        on_a_thread_of_its_own(async {
+            let (outlet, mut other) = pair().await;
+            outlet.stream.writable().await.unwrap();
+            let mut all = vec![0; 4 * BURST_BYTES_MAX];
+            for piece in all.chunks(LONG_PIECE_BYTES) {
+                outlet.push(Piece::Bytes(piece.into()));
+            }
+            fn go_on(outlet: Rc<Outlet>) {
+                outlet.clone().send(move || go_on(outlet));
+            }
+            go_on(outlet.clone());
+            assert!(outlet.written_bytes.get() <= BURST_BYTES_MAX as u64);
+            other.read_exact(&mut all).await.unwrap();
+        });
+    }
+
+    #[test]
     fn who_does_not_speak_tls_and_has_to_hears_it() {
         on_a_thread_of_its_own(async {
             let (outlet, mut other) = pair().await;
             let stream = Rc::into_inner(outlet).unwrap().stream;
             let outlet = Rc::new(Outlet::for_client(stream, &encrypting()));
-            tokio::io::AsyncWriteExt::write_all(&mut other, b"PING\r\n")
-                .await
-                .unwrap();
+            other.write_all(b"PING\r\n").await.unwrap();
             let mut input = BytesMut::new();
             assert!(!outlet.read_at_most(&mut input, || READ_BYTES).await && input.is_empty());
             drop(outlet);

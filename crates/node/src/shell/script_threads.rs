@@ -1,8 +1,8 @@
-//! The threads for scripts that take long. They are started when the first one comes.
+//! The threads for scripts and commands that take long. They are started when the first one comes.
 //!
 //! Paxos rounds share a pool. What waits for it is bounded by the rounds in flight, and a run whose
 //! time is over by then ends at its first look at the meter. Each database has a thread of its own,
-//! so that its scripts delay no other database.
+//! so that its scripts delay no other database. The long reads of the front-end have another pool.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -18,11 +18,21 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::clock;
 use crate::api::MachineTime;
 use crate::core::{Core, LongRun, LongRunDone, Run, RunDone};
+use crate::front::{Frontend, Task, TaskResult};
 
 /// Commands that take too long for the data thread, or have to read the disk.
 pub(super) enum Work {
     Round(Box<LongRun>),
     Sequence(Box<Run>, StoreReader),
+    Front(Task),
+}
+
+/// Threads that share a queue.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Pool {
+    Rounds,
+    Database(u8),
+    Front,
 }
 
 impl Work {
@@ -30,6 +40,7 @@ impl Work {
         match self {
             Work::Round(run) => WorkDone::Round(Box::new(run.run(clock::machine()))),
             Work::Sequence(run, reader) => WorkDone::Sequence(run.run(Some(&reader))),
+            Work::Front(task) => WorkDone::Front(task()),
         }
     }
 }
@@ -37,13 +48,15 @@ impl Work {
 pub(super) enum WorkDone {
     Round(Box<LongRunDone>),
     Sequence(RunDone),
+    Front(TaskResult),
 }
 
 impl WorkDone {
-    pub(super) fn tell(self, core: &mut Core, now: MachineTime) {
+    pub(super) fn tell(self, core: &mut Core, front: &mut dyn Frontend, now: MachineTime) {
         match self {
             WorkDone::Round(done) => core.on_long_run(now, *done),
             WorkDone::Sequence(done) => core.on_run(now, done),
+            WorkDone::Front(result) => front.on_task_done(core.now(now), result, core),
         }
     }
 }
@@ -58,8 +71,7 @@ const SLICE_NS: u64 = 200_000;
 pub(super) struct ScriptThreads {
     /// So many scripts that never end leave no room for one that would.
     threads: usize,
-    /// The queue of each database's thread, and under `None` that of the pool.
-    queues: BTreeMap<Option<u8>, Sender<Work>>,
+    queues: BTreeMap<Pool, Sender<Work>>,
     done: UnboundedSender<WorkDone>,
 }
 
@@ -72,18 +84,19 @@ impl ScriptThreads {
         }
     }
 
-    /// Hands a run over. If no thread can be started, a Paxos round ends at its deadline. A
-    /// sequencer has no deadline, so its run is done on the calling thread.
+    /// Hands a run over. If no thread can be started, a Paxos round ends at its deadline. Other
+    /// work has no deadline, so it is done on the calling thread.
     pub(super) fn run(&mut self, run: Work) {
-        let (database, threads) = match &run {
-            Work::Round(_) => (None, self.threads),
-            Work::Sequence(run, _) => (Some(run.database()), 1),
+        let (pool, threads) = match &run {
+            Work::Round(_) => (Pool::Rounds, self.threads),
+            Work::Sequence(run, _) => (Pool::Database(run.database()), 1),
+            Work::Front(_) => (Pool::Front, self.threads),
         };
-        let queue = self.queues.entry(database);
+        let queue = self.queues.entry(pool);
         let queue = queue.or_insert_with(|| spawn(threads, &self.done));
         if let Err(SendError(run)) = queue.send(run) {
-            self.queues.remove(&database);
-            if database.is_some() {
+            self.queues.remove(&pool);
+            if pool != Pool::Rounds {
                 let _ = self.done.send(run.run());
             }
         }

@@ -80,6 +80,7 @@ use super::routing::Map;
 use super::settings::ClientSettings;
 use super::subscriptions::Subscriptions;
 use super::tally::{Begun, Rate, Tally};
+use super::throttle::Throttle;
 use super::usage::{Usage, UsageGauge};
 use config::Tuning;
 
@@ -143,6 +144,7 @@ pub(super) struct Shared {
     /// That of `memory`. It changes only between commands, so that a connection is paused for as
     /// long as its next command is not started.
     pub(super) pressure: Pressure,
+    pub(super) throttle: Throttle,
     /// Bytes that all jobs have collected for their replies.
     pub(super) collected_bytes: usize,
     /// When clients were last closed for lack of memory, monotonic nanoseconds.
@@ -218,6 +220,7 @@ impl Shared {
             untaken_bytes: 0,
             memory: Memory::default(),
             pressure: Pressure::Low,
+            throttle: Throttle::default(),
             collected_bytes: 0,
             shed_ns: 0,
             tuning: Tuning::default(),

@@ -7,6 +7,7 @@ use mds_commands::Reply;
 use mds_exec::{Program, Watched};
 use mds_types::Collection;
 
+use super::read_window::ReadWindow;
 use super::{failed, unexpected};
 use crate::answer::Answer;
 use crate::hazards::Access;
@@ -40,6 +41,7 @@ pub(crate) struct Gather {
     next: u32,
     /// Keys that are begun and not done.
     running: u32,
+    window: ReadWindow,
     values: Vec<Reply>,
     /// The size of the values.
     pub(super) bytes: usize,
@@ -61,6 +63,7 @@ impl Gather {
             keys,
             next: 0,
             running: 0,
+            window: ReadWindow::default(),
             values,
             bytes: 0,
             watched: Vec::new(),
@@ -95,7 +98,12 @@ impl Gather {
 
     /// Asks for as many keys as may be in flight.
     pub(super) fn want_more(&mut self, wanted: &mut Vec<(u32, Op)>) {
-        while self.error.is_none() && self.running < GATHER_IN_FLIGHT_MAX {
+        let running_max = match self.kind {
+            GatherKind::Values | GatherKind::Write(_) => GATHER_IN_FLIGHT_MAX,
+            GatherKind::Delete if self.voted.is_some() => GATHER_IN_FLIGHT_MAX,
+            _ => self.window.reads() as u32,
+        };
+        while self.error.is_none() && self.running < running_max {
             let index = self.next as usize;
             let Some(key) = self.keys.get(index).cloned() else {
                 return;
@@ -136,6 +144,9 @@ impl Gather {
         if let (GatherKind::Watch, Some(key)) = (&self.kind, self.keys.get(part as usize)) {
             self.watched
                 .push((key.clone(), crate::commands::watched(now, &result)));
+        }
+        if let Ok(Outcome::Read { value, .. }) = &result {
+            self.window.note(value.as_ref().map_or(0, Bytes::len));
         }
         match (&self.kind, result) {
             (

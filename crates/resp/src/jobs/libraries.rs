@@ -141,6 +141,13 @@ impl OnLibraries {
         }
     }
 
+    pub(super) fn snapshot(&mut self) -> Option<&mut Snapshot> {
+        match &mut self.step {
+            Step::CallToRead(snapshot) => Some(snapshot),
+            _ => None,
+        }
+    }
+
     pub(super) fn start(&mut self, now: Now, wanted: &mut Vec<(u32, Op)>) {
         (self.now, self.step) = (now, Step::Read);
         let key = Bytes::from_static(LIBRARIES);

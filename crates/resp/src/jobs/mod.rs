@@ -14,6 +14,7 @@ mod blocked;
 mod census;
 mod gather;
 mod libraries;
+mod read_window;
 mod scan;
 mod snapshot;
 mod walk;
@@ -37,7 +38,7 @@ pub(super) use libraries::{Call as FunctionCall, OnLibraries, Task as LibraryTas
 pub use scan::SCAN_PAGES_MAX;
 pub(super) use scan::{RandomKey, Scan};
 pub use snapshot::COMBINED_BYTES_MAX;
-pub(super) use snapshot::Snapshot;
+pub(super) use snapshot::{Evaluated, Snapshot};
 pub use walk::{KEYS_MAX, WALK_IN_FLIGHT_MAX};
 pub(super) use walk::{Walk, WalkKind};
 
@@ -119,6 +120,15 @@ impl Job {
         match self {
             Job::Asking(asking) => Some(asking),
             Job::Libraries(libraries) => libraries.asking(),
+            _ => None,
+        }
+    }
+
+    /// The read in it that the front-end has to evaluate.
+    pub(super) fn snapshot(&mut self) -> Option<&mut Snapshot> {
+        match self {
+            Job::Snapshot(snapshot) => Some(snapshot),
+            Job::Libraries(libraries) => libraries.snapshot(),
             _ => None,
         }
     }

@@ -13,13 +13,14 @@
 //! on R replicas are asked.
 
 use bytes::Bytes;
-use mds_commands::{Found, PageCache, Reply, WorkingSet, is_page};
+use mds_commands::{Found, Handler, PageCache, Reply, WorkingSet, is_page};
 use mds_exec::{Allowance, Program};
 use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{Body, Version, planted};
 
 use super::gather::GATHER_IN_FLIGHT_MAX;
+use super::read_window::ReadWindow;
 use super::{failed, unexpected};
 use crate::action::body_of;
 use crate::answer::Answer;
@@ -35,8 +36,22 @@ const ROUNDS_MAX: usize = 6;
 /// writes that overtake it twice.
 const FEW_PAGES: usize = 64;
 
-/// One such command.
+/// The result of running a command on what it has read so far.
 #[derive(Debug)]
+pub(crate) enum Evaluated {
+    Reply(Reply),
+    /// It needs further keys or pages, or a page is of another moment.
+    Incomplete {
+        missing: Vec<Bytes>,
+        is_torn: bool,
+    },
+    /// A script has used up its allowance.
+    TooLong,
+    OutOfMemory,
+}
+
+/// One such command.
+#[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
     program: Program,
     /// Those that the command names, behind them those that it has found, and then pages.
@@ -53,7 +68,10 @@ pub(crate) struct Snapshot {
     next: usize,
     running: usize,
     /// Of what this round has read.
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
+    /// Set if the command needs no values, only whether its keys exist.
+    valueless: Option<ReadWindow>,
+    is_evaluation_due: bool,
     now: Now,
     is_voted: bool,
     is_answered_from_read: bool,
@@ -65,8 +83,13 @@ pub(crate) struct Snapshot {
 impl Snapshot {
     /// `keys`: those that the command names, each once.
     pub(crate) fn new(keys: Vec<Bytes>, program: Program) -> Snapshot {
+        let is_exists = program
+            .spec()
+            .is_some_and(|it| it.handler == Handler::Exists);
         Snapshot {
             program,
+            valueless: is_exists.then(ReadWindow::default),
+            is_evaluation_due: false,
             said: keys.len(),
             named: keys.len(),
             found: vec![None; keys.len()],
@@ -135,7 +158,8 @@ impl Snapshot {
     }
 
     fn want_more(&mut self, wanted: &mut Vec<(u32, Op)>) {
-        while self.answer.is_none() && self.running < GATHER_IN_FLIGHT_MAX as usize {
+        let running_max = (self.valueless).map_or(GATHER_IN_FLIGHT_MAX as usize, ReadWindow::reads);
+        while self.answer.is_none() && self.running < running_max {
             let Some(key) = self.keys.get(self.next).cloned() else {
                 break;
             };
@@ -149,51 +173,81 @@ impl Snapshot {
     }
 
     fn end_round(&mut self, wanted: &mut Vec<(u32, Op)>) {
-        let is_one_moment =
+        self.is_evaluation_due =
             self.named == 1 || self.before == self.versions[..self.named] || planted!(LooksOnce);
-        if is_one_moment {
-            let seed = self.now.mono_ns;
-            let mut db = WorkingSet::new(self.now.wall_ms(), VALUE_BYTES_MAX, seed);
-            db.set_assembled_bytes_max(COMBINED_BYTES_MAX);
-            for (key, found) in self.keys.iter().zip(&self.found) {
-                db.place(key.clone(), found.clone());
-            }
-            if let Some(pages) = &self.pages {
-                db.lend_from(FEW_PAGES, pages);
-                db.limit_memory(pages);
-            }
-            let mut allowance = Allowance::BRIEF;
-            let Some(said) = self.program.run_within(&mut db, &mut allowance) else {
-                return self.vote(wanted);
-            };
-            if db.is_out_of_memory() {
-                return self.fail(out_of_memory());
-            }
-            db.settle();
-            let missing = db.missing();
-            if missing.is_empty() && !db.is_torn() {
+        if !self.is_evaluation_due {
+            self.read_again(wanted);
+        }
+    }
+
+    /// Whether it has read one moment since the last call. It then waits for the result of
+    /// [`Snapshot::evaluate`].
+    pub(crate) fn take_evaluation(&mut self) -> bool {
+        std::mem::take(&mut self.is_evaluation_due)
+    }
+
+    /// Whether it reads a large part of a long collection.
+    pub(crate) fn has_many_pages(&self) -> bool {
+        self.keys.len() - self.named > FEW_PAGES
+    }
+
+    /// Runs the command on what was read, on any thread.
+    pub(crate) fn evaluate(&self) -> Evaluated {
+        let seed = self.now.mono_ns;
+        let mut db = WorkingSet::new(self.now.wall_ms(), VALUE_BYTES_MAX, seed);
+        db.set_assembled_bytes_max(COMBINED_BYTES_MAX);
+        for (key, found) in self.keys.iter().zip(&self.found) {
+            db.place(key.clone(), found.clone());
+        }
+        if let Some(pages) = &self.pages {
+            db.lend_from(FEW_PAGES, pages);
+            db.limit_memory(pages);
+        }
+        let Some(said) = self.program.run_within(&mut db, &mut { Allowance::BRIEF }) else {
+            return Evaluated::TooLong;
+        };
+        if db.is_out_of_memory() {
+            return Evaluated::OutOfMemory;
+        }
+        db.settle();
+        match (db.missing(), db.is_torn()) {
+            ([], false) => Evaluated::Reply(said),
+            (missing, is_torn) => Evaluated::Incomplete {
+                missing: missing.to_vec(),
+                is_torn,
+            },
+        }
+    }
+
+    pub(crate) fn on_evaluated(&mut self, evaluated: Evaluated, wanted: &mut Vec<(u32, Op)>) {
+        let (missing, is_torn) = match evaluated {
+            Evaluated::Reply(said) => {
                 (self.answer, self.is_answered_from_read) = (Some(said), true);
                 return self.keep_pages();
             }
-            let are_pages = missing.iter().all(|key| is_page(key));
-            if are_pages && !db.is_torn() {
-                self.keys.extend_from_slice(missing);
-                self.found.resize(self.keys.len(), None);
-                self.versions.resize(self.keys.len(), None);
-                return self.want_more(wanted);
-            }
-            let (named, pages) = self.versions.split_at(self.named);
-            let is_overtaken = db.is_torn() && pages.iter().max() > named.iter().max();
-            if is_overtaken && pages.len() <= FEW_PAGES && self.rounds > 0 {
-                return self.vote(wanted);
-            }
-            // It has looked at others too.
-            let others = missing.iter().filter(|key| !is_page(key));
-            let others: Vec<Bytes> = others.cloned().collect();
-            self.keys.truncate(self.named);
-            self.keys.extend(others);
-            self.named = self.keys.len();
+            Evaluated::TooLong => return self.vote(wanted),
+            Evaluated::OutOfMemory => return self.fail(out_of_memory()),
+            Evaluated::Incomplete { missing, is_torn } => (missing, is_torn),
+        };
+        if !is_torn && missing.iter().all(|key| is_page(key)) {
+            self.keys.extend(missing);
+            self.found.resize(self.keys.len(), None);
+            self.versions.resize(self.keys.len(), None);
+            return self.want_more(wanted);
         }
+        let (named, pages) = self.versions.split_at(self.named);
+        let is_overtaken = is_torn && pages.iter().max() > named.iter().max();
+        if is_overtaken && pages.len() <= FEW_PAGES && self.rounds > 0 {
+            return self.vote(wanted);
+        }
+        // It has looked at others too.
+        self.keys.truncate(self.named);
+        (self.keys).extend(missing.into_iter().filter(|key| !is_page(key)));
+        self.named = self.keys.len();
+        self.read_again(wanted);
+    }
+
+    fn read_again(&mut self, wanted: &mut Vec<(u32, Op)>) {
         self.rounds += 1;
         if self.rounds >= ROUNDS_MAX {
             return self.vote(wanted);
@@ -246,10 +300,14 @@ impl Snapshot {
             }
             Ok(Outcome::Read {
                 version,
-                value,
+                mut value,
                 expires_at_ms,
-                collection,
+                mut collection,
             }) => {
+                if let Some(window) = &mut self.valueless {
+                    window.note(value.as_ref().map_or(0, Bytes::len));
+                    (value, collection) = (value.map(|_| Bytes::new()), None);
+                }
                 let part = part as usize;
                 self.versions[part] = version;
                 self.bytes += value.as_ref().map_or(0, Bytes::len);
@@ -341,11 +399,14 @@ mod tests {
                 collection,
             };
             job.on_done(part, Ok(read), &mut wanted);
+            if job.take_evaluation() {
+                job.on_evaluated(job.evaluate(), &mut wanted);
+            }
         }
         assert!(asked_of_one > 5 && asked_of_more > 5);
         // Whoever comes next reads the collection's record alone.
         next.found[0] = job.found[0].clone();
-        next.end_round(&mut wanted);
+        next.on_evaluated(next.evaluate(), &mut wanted);
         assert_eq!(next.answer, job.answer);
         let said = job.answer.map(|answer| format!("{answer:?}")).unwrap();
         assert!(

@@ -13,7 +13,7 @@ use mds_cluster::{ClusterView, MemberStage, MemberView, PeerView, Standing};
 use mds_commands::database::{client_key, database_of, key_in};
 use mds_commands::{Found, Published, Reply, WorkingSet};
 use mds_exec::Program;
-use mds_node::api::{Events, Now, Op, Outcome, Request, RequestError, Submit, Survey, Tag};
+use mds_node::api::{Events, Load, Now, Op, Outcome, Request, RequestError, Submit, Survey, Tag};
 use mds_node::front::{Errand, ErrandDone, ErrandError, KeyChange};
 use mds_node::listing::{Goal, KeyListing, hash_bits, key_hash};
 use mds_node::wire::Publish;
@@ -36,6 +36,7 @@ pub(super) struct FakeCore {
     /// What the next requests come to instead.
     pub(super) failures: VecDeque<RequestError>,
     pub(super) value_bytes_max: usize,
+    pub(super) window: Load,
     stamp: u64,
     events: Events,
     /// Messages for those that listen at this node.
@@ -164,6 +165,7 @@ impl FakeCore {
             log: Vec::new(),
             failures: VecDeque::new(),
             value_bytes_max: usize::MAX,
+            window: Load::MAX,
             stamp: 0,
             events: Events::NONE,
             said: Vec::new(),
@@ -461,6 +463,10 @@ impl Submit for FakeCore {
         }
         self.log.push(request.clone());
         self.waiting.push_back((tag, request));
+    }
+
+    fn window(&self) -> Load {
+        self.window
     }
 
     fn view(&self) -> &Arc<ClusterView> {

@@ -6,6 +6,7 @@ mod batches;
 mod blocked;
 mod failover;
 mod fake;
+mod load;
 mod memory;
 mod pipelines;
 #[cfg(feature = "mutations")]

@@ -283,13 +283,13 @@ config_fields! {
         "Too low: large requests are refused with `OOM`. Above the container's limit: the kernel \
          may kill the node.";
     pending_requests_max: u32 = 65_536, in 1..=1 << 20, "requests",
-        "The maximum number of requests that the node coordinates at once. It rejects further \
-         requests as overload.",
+        "The maximum number of requests that the node coordinates at once. Redis clients are \
+         slowed down below it, and further HTTP requests are rejected as overload.",
         "Too low: the node sheds load unnecessarily. Too high: memory use and latency grow under \
          overload.";
     pending_bytes_max: u64 = 256 * 1024 * 1024, in 1 << 20..=1 << 40, "bytes",
-        "The maximum total size of the values in pending requests. The node rejects further writes \
-         as overload.",
+        "The maximum total size of the values in pending requests. Redis clients are slowed down \
+         below it, and further HTTP writes are rejected as overload.",
         "If it is below value_bytes_max, large values are always rejected.";
     resp_connections_max: u32 = 10_000, in 1..=1 << 20, "connections",
         "The maximum number of Redis client connections. The open-file limit may reduce it.",

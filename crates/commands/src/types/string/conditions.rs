@@ -52,8 +52,8 @@ impl<'a> Condition<'a> {
     /// Evaluates it on the command's first key.
     pub(super) fn holds(self, call: &mut Call<'_>) -> Result<bool, Refusal> {
         Ok(match self {
-            Condition::Absent => call.db.value(call.word(1)).is_none(),
-            Condition::Present => call.db.value(call.word(1)).is_some(),
+            Condition::Absent => call.db.metadata(call.word(1)).is_none(),
+            Condition::Present => call.db.metadata(call.word(1)).is_some(),
             Condition::Equal(bytes) => call
                 .content(1)?
                 .is_some_and(|it| it.len() == bytes.len() && it.read(0..it.len()) == bytes),

@@ -57,7 +57,7 @@ fn msetex(call: &mut Call<'_>) -> Outcome {
     if let Some(condition) = set.condition {
         let must_exist = matches!(condition, Condition::Present);
         let mut keys = keys.clone();
-        if keys.any(|key| call.db.value(call.word(key)).is_some() != must_exist) {
+        if keys.any(|key| call.db.metadata(call.word(key)).is_some() != must_exist) {
             return flag(false);
         }
     }

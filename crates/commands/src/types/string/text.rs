@@ -9,6 +9,7 @@ use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome, count_of};
 use crate::spec::{Spec, commands};
 use crate::types::expire::{Deadline, expire_at, remove_expiry};
+use crate::value::Data;
 use crate::{Args, Reply};
 
 fn get(call: &mut Call<'_>) -> Outcome {
@@ -16,7 +17,10 @@ fn get(call: &mut Call<'_>) -> Outcome {
 }
 
 fn strlen(call: &mut Call<'_>) -> Outcome {
-    count_of(call.content(1)?.unwrap_or_default().len())
+    match call.db.metadata(call.word(1)).map(|value| &value.data) {
+        Some(Data::Unloaded(None, bytes)) => count_of(*bytes),
+        _ => count_of(call.content(1)?.unwrap_or_default().len()),
+    }
 }
 
 fn getrange(call: &mut Call<'_>) -> Outcome {

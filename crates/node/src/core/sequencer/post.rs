@@ -20,6 +20,7 @@ use super::run::Run;
 use crate::api::RequestError;
 use crate::core::paxos::Context;
 use crate::core::rings::Replicas;
+use crate::memory::Pressure;
 use crate::store_io::ReplyTo;
 use crate::wire::{self, Message, SequenceReply, SequenceRequest};
 
@@ -103,6 +104,8 @@ pub(super) struct Post {
     pub woken_terms: u16,
     /// Commands in all forwarders.
     pub unanswered: usize,
+    /// The bytes of other nodes' commands that wait at the sequencers of this node.
+    pub queued_bytes: usize,
     last_id: u64,
 }
 
@@ -172,6 +175,19 @@ impl Scope<'_> {
     pub(super) fn grace_ns(&self) -> u64 {
         let acceptors = || self.acceptors(&prefix(self.database));
         self.ranking().grace_ns(acceptors)
+    }
+
+    /// Whether a sequencer with so many waiting commands takes one more, which adds these bytes.
+    /// Each member keeps its own commands within the limits, so there is room for those of all,
+    /// unless memory is short. A refused command cannot be sent again without losing its order.
+    pub(super) fn may_queue(&self, waiting: usize, bytes: usize) -> bool {
+        let members = match self.config.memory.pressure() {
+            Pressure::Low => self.view.members.len().max(1),
+            Pressure::High | Pressure::Critical => 1,
+        };
+        let bytes_max = self.config.pending_bytes_max.saturating_mul(members);
+        waiting < self.config.pending_max * members
+            && (bytes == 0 || self.post.queued_bytes + bytes <= bytes_max)
     }
 
     /// The node at the other end.

@@ -147,7 +147,7 @@ impl Term {
         run.batch_bytes_max = cx.ranking().batch_bytes_max(&self.acceptors, majority);
         let mut dropped = Vec::new();
         for mut entry in self.queue.drain(..self.queue.len().min(RUN_COMMANDS_MAX)) {
-            cx.release(std::mem::take(&mut entry.bytes));
+            cx.post.queued_bytes -= std::mem::take(&mut entry.bytes);
             let sender = entry.sender;
             let refusal = |command: &Command| match (&command.action, command.write_quorum) {
                 (Action::Barrier, _) => None,

@@ -435,7 +435,10 @@ impl Run {
         // With its other keys at hand, a script may not need an unreadable one.
         let error = missing.iter().find_map(|key| self.unreadable.get(key));
         missing.retain(|key| !self.unreadable.contains_key(key));
-        if let Some(error) = error.filter(|_| missing.is_empty()).cloned() {
+        let error = error.filter(|_| missing.is_empty()).cloned();
+        // A run keeps all that it has fetched. As a command, it may take half of the free memory.
+        let is_full = || self.bytes >= RUN_BYTES && !self.memory.admits(self.bytes);
+        if let Some(error) = error.or_else(|| is_full().then_some(RequestError::OutOfMemory)) {
             if std::mem::replace(&mut self.is_careful, true) {
                 self.answer(Err(error), false);
             }

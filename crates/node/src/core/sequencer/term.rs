@@ -181,11 +181,11 @@ impl Term {
                 (Ok(command), ReplyTo::Link(_)) => command.bytes(),
                 _ => 0,
             };
-            if self.queue.len() >= cx.config.pending_max || bytes > 0 && !cx.has_room_for(bytes) {
+            if !cx.may_queue(self.queue.len(), bytes) {
                 refused.push(number);
                 continue;
             }
-            *cx.pending_bytes += bytes;
+            cx.post.queued_bytes += bytes;
             let sender = Sender {
                 node,
                 from,
@@ -414,7 +414,7 @@ impl Term {
         {
             refuse(cx, std::mem::take(&mut self.running.0));
         }
-        cx.release(self.queue.iter().map(|entry| entry.bytes).sum());
+        cx.post.queued_bytes -= self.queue.iter().map(|it| it.bytes).sum::<usize>();
         refuse(cx, self.queue.iter().map(|entry| entry.sender).collect());
         for (_, session) in self.sessions.iter_mut() {
             if let Some((attempt, to)) = session.route {

@@ -116,3 +116,20 @@ fn a_derived_bound_on_pending_values_names_the_memory_limit() {
     let refused = trio.put(first, "k", "v");
     assert!(matches!(refused, Err(RequestError::Overloaded(_))));
 }
+
+#[test]
+fn a_sequencer_takes_what_each_node_has_admitted() {
+    let (mut trio, nodes) = sequencer::sequenced();
+    for node in nodes {
+        let config = &mut trio.node(node).core.config;
+        (config.pending_max, config.pending_bytes_max) = (10, 10_000);
+    }
+    let append = format!("APPEND k {}", "v".repeat(900));
+    let mut tags = Vec::new();
+    for node in nodes.repeat(8) {
+        tags.push(trio.submit(node, sequencer::command(&append), RequestOptions::default()));
+    }
+    for tag in tags {
+        sequencer::wait(&mut trio, tag).unwrap();
+    }
+}
