@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use mds_storage::FaultyDisk;
 
+use crate::deployment::DISK_BYTES;
 use crate::event::{Event, Undo};
 use crate::faults::{Action, MILLISECOND_NS};
 use crate::network::Side;
@@ -138,12 +139,36 @@ impl World {
                 disk.fail_append_in(appends);
             }),
             Action::ReadError { node, for_ns } => {
-                self.env.counts.count("read error");
-                let machine = &self.machines[node];
-                machine.disk().fail_reads(true);
-                machine.engine().fail_next_reads(ENGINE_READS_FAILED);
-                self.is_sick(node, "its disk cannot be read");
-                self.env.after(for_ns, Event::Undo(Undo::ReadError(node)));
+                self.fail_reads(node, "read error", ENGINE_READS_FAILED, for_ns);
+            }
+            Action::Unreadable { node, for_ns } => {
+                self.fail_reads(node, "disk unreadable", usize::MAX, for_ns);
+            }
+            Action::DiskLow {
+                node,
+                free_bytes,
+                for_ns,
+            } => {
+                self.env.counts.count("disk low");
+                self.env
+                    .line(|| format!("node {} has {free_bytes} bytes free", node + 1));
+                let disk = self.machines[node].disk();
+                disk.set_capacity(Some(disk.used_bytes() + free_bytes));
+                self.env.low_disks.insert(node);
+                self.env.after(for_ns, Event::Undo(Undo::DiskFull(node)));
+            }
+            Action::Stall {
+                node,
+                what,
+                by_ns,
+                for_ns,
+            } => {
+                let name = by_ns.map_or("work hung", |_| "work slow");
+                self.env.counts.count(name);
+                self.env
+                    .line(|| format!("node {}: {name}: {what:?}", node + 1));
+                let until_ns = self.env.now_ns + for_ns;
+                self.env.stalls.begin(node, what, by_ns, until_ns);
             }
             Action::BitRot {
                 node,
@@ -200,6 +225,22 @@ impl World {
             }
             _ => {}
         }
+    }
+
+    fn fail_reads(&mut self, node: usize, name: &'static str, of_engine: usize, for_ns: u64) {
+        self.env.counts.count(name);
+        let machine = &self.machines[node];
+        machine.disk().fail_reads(true);
+        machine.engine().fail_next_reads(of_engine);
+        self.is_sick(node, "its disk cannot be read");
+        self.env.after(for_ns, Event::Undo(Undo::ReadError(node)));
+    }
+
+    /// A disk has room again. A node with a reserve can notice that only if its disk has a size.
+    fn free_disk(&mut self, node: usize) {
+        let bytes = self.env.deployment.as_ref().map(|_| DISK_BYTES);
+        self.machines[node].disk().set_capacity(bytes);
+        self.env.low_disks.remove(&node);
     }
 
     /// The machines of the newest Raft leader and of another voter that runs.
@@ -270,7 +311,7 @@ impl World {
             Undo::SlowConsumer(pair) => self.env.network.read_again(pair),
             Undo::Clone => self.remove_clone(),
             Undo::SlowDisk(node) => self.env.slow_disk(node, 0),
-            Undo::DiskFull(node) => self.machines[node].disk().set_capacity(None),
+            Undo::DiskFull(node) => self.free_disk(node),
             Undo::ReadError(node) => self.machines[node].read_again(),
             Undo::Clock(node) => {
                 self.machines[node].change_clock(|clock| clock.put_right());
@@ -418,17 +459,18 @@ impl World {
     pub(crate) fn heal(&mut self) {
         self.env.line(|| "all faults end".to_owned());
         self.env.network.heal();
+        self.env.stalls.end_all();
         self.env.drop_planned_faults();
         self.remove_clone();
         self.want_no_more();
         self.programs.rest();
         self.clients.storm_until(0);
         for node in 0..self.machines.len() {
+            self.free_disk(node);
             let machine = &mut self.machines[node];
             machine.disk().fail_after_ops(u64::MAX);
             machine.disk().fail_sync_in(u64::MAX);
             machine.disk().fail_append_in(u64::MAX);
-            machine.disk().set_capacity(None);
             machine.read_again();
             machine.change_clock(|clock| clock.put_right());
             machine.down_ns = DOWN_NS;

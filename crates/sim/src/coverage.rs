@@ -1,6 +1,7 @@
 //! What a batch of runs has to have been through to count: a fault that never happened has tested
 //! nothing, and a state that was never reached was not examined.
 
+use crate::deployment::Trial;
 use crate::faults::Counts;
 use crate::rings::RingConfig;
 use crate::run::{Report, Settings};
@@ -155,6 +156,51 @@ const RESP_STATES: [&str; 19] = [
     "import finished",
 ];
 
+/// Faults that every such batch with drawn configurations has.
+const DRAWN_FAULTS: [&str; 7] = [
+    "work slow",
+    "work hung",
+    "disk low",
+    "disk full",
+    "disk unreadable",
+    "sync error planned",
+    "process killed",
+];
+
+/// What it reaches.
+const DRAWN_STATES: [&str; 13] = [
+    "cluster of one node",
+    "cluster of two nodes",
+    "cluster of three or more nodes",
+    "nodes with different limits",
+    "grown from one node",
+    "n raised",
+    "n lowered",
+    "cache filled and evicted",
+    "keys listed",
+    "client left while blocked",
+    "subscriber notified",
+    "health: well after the faults",
+    "all stores emptied",
+];
+
+/// What it also reaches under random faults.
+const RANDOM_FAULTS_STATES: [&str; 6] = [
+    "Cluster port serializable",
+    "single port serializable",
+    "stored script run",
+    "blocking pop served",
+    "client left",
+    "change aborted",
+];
+
+/// What it also reaches with one sick node.
+const ONE_SICK_NODE_STATES: [&str; 3] = [
+    "served beside a sick node",
+    "large cache checked",
+    "health: a defect is reported",
+];
+
 /// Faults that every such batch has in which a [`LongFault`](crate::faults::LongFault) is drawn.
 const LONG_FAULTS: [&str; 2] = [
     "link stays down",
@@ -204,15 +250,31 @@ impl Coverage {
             None => (true, true),
             Some(is_auto) => (is_auto, !is_auto),
         };
-        let is_long = !settings.is_resp;
+        let (is_long, trial) = (!settings.is_resp, settings.trial);
         let draws_long_faults = settings.draws_long_fault();
         let may_damage =
             draws_long_faults && settings.is_auto != Some(true) && settings.votes != Some(false);
         let may_damage = settings.has_damage.unwrap_or(may_damage);
-        let wanted: [(&[&'static str], &Counts, bool); 9] = [
+        let wanted: [(&[&'static str], &Counts, bool); 13] = [
             (&FAULTS, &self.faults, is_long),
             (&STATES, &self.reached, is_long),
-            (&RESP_STATES, &self.reached, settings.is_resp),
+            (
+                &RESP_STATES,
+                &self.reached,
+                settings.is_resp && trial.is_none(),
+            ),
+            (&DRAWN_FAULTS, &self.faults, trial.is_some()),
+            (&DRAWN_STATES, &self.reached, trial.is_some()),
+            (
+                &RANDOM_FAULTS_STATES,
+                &self.reached,
+                trial == Some(Trial::RandomFaults),
+            ),
+            (
+                &ONE_SICK_NODE_STATES,
+                &self.reached,
+                trial == Some(Trial::OneSickNode),
+            ),
             (&RING_STATES, &self.reached, is_long && !is_steady),
             (&AUTO_STATES, &self.reached, is_long && may_be_auto),
             (&OPERATOR_STATES, &self.reached, is_long && may_be_operator),

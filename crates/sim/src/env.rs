@@ -10,6 +10,7 @@ use mds_node::api::{Described, Request};
 use mds_node::sync_io::RootOf;
 use mds_types::{Epoch, FeatureLevel, NodeId, PartitionId, TopologyVersion};
 
+use crate::deployment::Deployment;
 use crate::event::{Asker, ClientEvent, Event, NodeEvent, Part, Undo};
 use crate::faults::{Counts, Traffic};
 use crate::network::{ConnId, Network, Side};
@@ -17,6 +18,7 @@ use crate::oracle::{Violation, Watch};
 use crate::play::Tape;
 use crate::queue::Queue;
 use crate::random::Random;
+use crate::stalls::{Stalls, Work};
 use crate::trace::Trace;
 use crate::under_hood::Loss;
 
@@ -42,6 +44,13 @@ pub(crate) struct Env {
     pub(crate) violations: Vec<Violation>,
     /// Machines whose disk may be to blame when the node on them stops.
     pub(crate) sick: BTreeSet<usize>,
+    pub(crate) stalls: Stalls,
+    /// Machines whose disk is below its reserve.
+    pub(crate) low_disks: BTreeSet<usize>,
+    /// When a process last died, nanoseconds.
+    pub(crate) last_death_ns: u64,
+    /// The configuration of the cluster, if it is drawn.
+    pub(crate) deployment: Option<Deployment>,
     /// Machines whose wall clock was ever made wrong: they may refuse tokens.
     pub(crate) wrong_clocks: BTreeSet<usize>,
     /// Those among them that were ever wrong by more than [`FAR_US`].
@@ -154,6 +163,10 @@ impl Env {
             watch: Watch::default(),
             violations: Vec::new(),
             sick: BTreeSet::new(),
+            stalls: Stalls::default(),
+            low_disks: BTreeSet::new(),
+            last_death_ns: 0,
+            deployment: None,
             wrong_clocks: BTreeSet::new(),
             far_clocks: BTreeSet::new(),
             is_time_agreed: true,
@@ -229,6 +242,16 @@ impl Env {
     /// How long one thread takes to wake up for another, nanoseconds.
     pub(crate) fn hop_ns(&mut self) -> u64 {
         self.random.between(500, 30_000)
+    }
+
+    /// How much longer than usual this work of a node takes, nanoseconds.
+    pub(crate) fn stall_ns(&mut self, node: usize, work: Work) -> u64 {
+        self.stalls.delay_ns(node, work, self.now_ns)
+    }
+
+    /// How long the coming sync of a node's store or Raft log takes, nanoseconds.
+    pub(crate) fn sync_ns(&mut self, node: usize, work: Work) -> u64 {
+        self.network.sync_ns(node, &mut self.counts) + self.stall_ns(node, work)
     }
 
     /// A number of nanoseconds in this range.

@@ -13,7 +13,7 @@ use mds_sim::batch::{Stopwatch, cores as machine_cores, for_each_seed};
 use mds_sim::coverage::SEEDS_MIN;
 use mds_sim::faults::{Counts, LongFault, SECOND_NS};
 use mds_sim::rings::RingConfig;
-use mds_sim::{Coverage, Detail, Report, Settings, cores, run, shrink};
+use mds_sim::{Coverage, Detail, Report, Settings, Trial, cores, run, shrink};
 use tracing_subscriber::EnvFilter;
 
 use page::{PageArgs, perform, write};
@@ -158,7 +158,20 @@ struct ClusterArgs {
     /// Default: in some seeds.
     #[arg(long, conflicts_with_all = ["no_votes", "auto", "health", "absence"])]
     damage: bool,
+    /// Draws the configuration: one to five nodes, changes of N, limits and a cache. Redis clients
+    /// work under random faults.
+    #[arg(long, conflicts_with_all = NOT_WITH_DRAWN)]
+    drawn: bool,
+    /// Draws the configuration as --drawn does, makes one node sick, and checks that the clients of
+    /// the others are served in time.
+    #[arg(long, conflicts_with_all = NOT_WITH_DRAWN, conflicts_with = "drawn")]
+    progress: bool,
 }
+
+/// The options that choose something which a drawn configuration decides.
+const NOT_WITH_DRAWN: [&str; 9] = [
+    "steady", "backups", "auto", "operator", "nodes", "no_votes", "health", "absence", "damage",
+];
 
 impl ClusterArgs {
     /// The command that replays a seed on such a cluster, with the planted bug if there is one.
@@ -174,6 +187,8 @@ impl ClusterArgs {
             (self.health, " --health"),
             (self.absence, " --absence"),
             (self.damage, " --damage"),
+            (self.drawn, " --drawn"),
+            (self.progress, " --progress"),
         ];
         let features = bug.map_or("", |_| " --features mutations");
         let mut command = format!("cargo run --release -p mds-sim{features} -- replay {seed}");
@@ -275,6 +290,8 @@ fn shrunk(seed: u64, settings: &Settings) -> Report {
 fn settings(cluster: &ClusterArgs) -> Settings {
     let is_auto = (cluster.auto || cluster.operator).then_some(cluster.auto);
     let usual = match cluster.resp {
+        _ if cluster.drawn => return Settings::drawn(Trial::RandomFaults),
+        _ if cluster.progress => return Settings::drawn(Trial::OneSickNode),
         true => Settings::resp(),
         false if cluster.health => Settings::checking_health(),
         false => Settings::default(),

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use mds_cluster::view::MemberStage;
 use mds_cluster::{
-    AdminRequest, ClusterView, Quorums, RequestFate, RingMode, RingRequest, Standing,
+    AdminRequest, ClusterView, Quorums, RequestFate, RingChange, RingMode, RingRequest, Standing,
 };
 use mds_types::{NodeId, RequestId, RingStage, TopologyVersion};
 
@@ -238,7 +238,13 @@ pub enum RingAct {
         /// Which of [`QUORUMS`].
         choice: usize,
     },
-    /// N, R and W become these. Never drawn.
+    /// All machines that were not there start and join, and N, R and W become these, in one
+    /// change. That is how a node of `start` grows to three.
+    Grow {
+        /// Those of the larger cluster.
+        quorums: Quorums,
+    },
+    /// N, R and W become these.
     Become {
         /// If there are members for it.
         quorums: Quorums,
@@ -300,10 +306,15 @@ impl World {
     pub(crate) fn act_on_ring(&mut self, act: RingAct) {
         self.env
             .line(|| format!("the administrator requests {act:?}"));
-        if let RingAct::Join { node } = act
-            && self.machines[node].unpack()
-        {
-            self.env.after(0, Event::Start { node });
+        let newcomers = match act {
+            RingAct::Join { node } => node..node + 1,
+            RingAct::Grow { .. } => self.founders..self.machines.len(),
+            _ => 0..0,
+        };
+        for node in newcomers {
+            if self.machines[node].unpack() {
+                self.env.after(0, Event::Start { node });
+            }
         }
         if self.administrator.is_auto && matches!(act, RingAct::Join { .. }) {
             return;
@@ -544,6 +555,21 @@ impl World {
                 self.env.welcome.insert(joiner);
                 let nodes = BTreeSet::from([joiner]);
                 Some(RingRequest::Join { nodes })
+            }
+            RingAct::Grow { quorums } => {
+                let waits = |id: &NodeId| {
+                    let member = view.members.get(id);
+                    member.is_some_and(|it| it.stage == MemberStage::Waiting)
+                };
+                let late = self.founders..self.machines.len();
+                let join: Option<BTreeSet<NodeId>> = late.map(|it| id(it).filter(waits)).collect();
+                let change = RingChange {
+                    join: join?,
+                    quorums: Some(quorums),
+                    ..RingChange::default()
+                };
+                self.env.welcome.extend(&change.join);
+                Some(RingRequest::Change(change))
             }
             RingAct::Leave { node } => {
                 let leaver = id(node).filter(|id| view.topology.member(*id).is_some())?;

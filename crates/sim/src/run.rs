@@ -8,7 +8,7 @@
 
 mod availability;
 mod healing;
-mod health;
+pub(crate) mod health;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +19,7 @@ use mds_cluster::{MemberStage, Standing};
 use mds_types::{FeatureLevel, NodeId};
 
 use crate::client::Workload;
+use crate::deployment::{Deployment, Trial};
 use crate::event::Event;
 use crate::faults::{
     Action, Counts, FaultConfig, LongFault, MILLISECOND_NS, SECOND_NS, Schedule, draw_schedule,
@@ -28,7 +29,7 @@ use crate::oracle::Violation;
 use crate::play::{self, Focus, Tape};
 use crate::programs::archive;
 use crate::random::Random;
-use crate::redis;
+use crate::redis::{self, progress};
 use crate::rings::RingConfig;
 use crate::trace::Detail;
 use crate::world::{INIT_AGAIN_NS, World};
@@ -94,6 +95,9 @@ pub struct Settings {
     pub votes: Option<bool>,
     /// The clients speak RESP to the front-end, instead of submitting requests to the core.
     pub is_resp: bool,
+    /// The configuration of the cluster is drawn, and this happens to it. None: N is 3 at first,
+    /// and all nodes have the same settings.
+    pub trial: Option<Trial>,
     /// A node's store is damaged for good. None: in a share of the runs that draw their faults.
     pub has_damage: Option<bool>,
     /// Nodes assess the health of the cluster again and again, and that is checked.
@@ -121,6 +125,17 @@ impl Settings {
             faults_ns: 5 * SECOND_NS,
             is_birth_hard: false,
             ..Settings::default()
+        }
+    }
+
+    /// Redis clients work on a cluster whose configuration is drawn.
+    pub fn drawn(trial: Trial) -> Settings {
+        Settings {
+            trial: Some(trial),
+            faults: (trial == Trial::OneSickNode).then(FaultConfig::none),
+            has_damage: Some(false),
+            backups: Some(false),
+            ..Settings::resp()
         }
     }
 
@@ -176,6 +191,7 @@ impl Default for Settings {
             keep: None,
             votes: None,
             is_resp: false,
+            trial: None,
             checks_health: false,
             has_damage: None,
             backups: None,
@@ -267,12 +283,15 @@ fn live(seed: u64, settings: &Settings) -> Report {
     let faults = settings.faults.clone().unwrap_or(drawn_faults);
     let drawn_rings = RingConfig::draw(&mut random.part("rings", 0));
     let drawn_rings = drawn_rings.in_drawn_mode(&mut random.part("ring mode", 0), settings.is_auto);
+    let deployment = settings.trial.map(|it| Deployment::draw(&random, it));
+    let drawn_rings = deployment.as_ref().map_or(drawn_rings, Deployment::rings);
     // Five: more than replicas, so that no node holds everything.
     let drawn = match random.part("nodes", 0).below(4) {
         _ if settings.is_resp => redis::draw_nodes(&random),
         0 => 5,
         _ => 3,
     };
+    let drawn = deployment.as_ref().map_or(drawn, |it| it.founders);
     let workload = match random.part("workload", 0).below(ONE_WRITER_ONE_IN) {
         0 => Workload::OneWriterPerKey,
         _ => Workload::Anybody,
@@ -308,7 +327,13 @@ fn live(seed: u64, settings: &Settings) -> Report {
         world.env.votes = true;
         world.env.watch.expect_votes();
     }
-    if settings.is_resp && redis::draw_upgrade(&random) {
+    if let Some(deployment) = &deployment {
+        deploy(&mut world, deployment);
+    }
+    let one_sick_node = deployment
+        .as_ref()
+        .filter(|it| it.trial == Trial::OneSickNode);
+    if settings.is_resp && one_sick_node.is_none() && redis::draw_upgrade(&random) {
         world.env.sequencer_from_ns = u64::MAX;
     }
     if world.machines.len() > usize::from(world.config.replicas) {
@@ -318,21 +343,41 @@ fn live(seed: u64, settings: &Settings) -> Report {
         world.env.reached.count("leader manages the ring");
     }
     if birth(&mut world, &random, settings.is_birth_hard) {
-        match settings.is_resp {
-            true => redis::suffer(&mut world, &random, settings, &rings),
-            false => suffer(&mut world, &random, settings, &rings),
+        match one_sick_node {
+            Some(deployment) => progress::suffer(&mut world, &random, deployment),
+            None if settings.is_resp => redis::suffer(&mut world, &random, settings, &rings),
+            None => suffer(&mut world, &random, settings, &rings),
         }
     }
-    if world.env.violations.is_empty() {
+    if world.env.violations.is_empty() && one_sick_node.is_none() {
         match settings.is_resp {
             true => redis::heal(&mut world, &random),
             false => heal(&mut world),
         }
     }
+    if let Some(deployment) = deployment.filter(|_| world.env.violations.is_empty()) {
+        progress::check_recovered(&mut world, &random, &deployment);
+    }
     if settings.checks_health {
         health::check_healed(&mut world);
     }
     report(seed, world)
+}
+
+/// Gives a world its drawn configuration, before any node has started.
+fn deploy(world: &mut World, deployment: &Deployment) {
+    world.env.line(|| format!("{deployment:?}"));
+    world.config.replicas = deployment.quorums.replicas;
+    world.config.read_quorum = deployment.quorums.read;
+    world.config.write_quorum = deployment.quorums.write;
+    for machine in world.machines.iter_mut() {
+        machine.raise_epoch_every(deployment.epoch_interval_ms);
+    }
+    // The simulator's scrubs read everything every few seconds.
+    world.env.scrubs &= !deployment.cache.is_some_and(|it| it.is_large);
+    world.redis.widen(world.machines.len());
+    deployment.count(&mut world.env.reached);
+    world.env.deployment = Some(deployment.clone());
 }
 
 /// The settings with their long fault drawn, and with what that needs.

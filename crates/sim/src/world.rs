@@ -21,6 +21,7 @@ use crate::oracle::settled_is_equal::{self, Held};
 use crate::play;
 use crate::programs::{self, Programs};
 use crate::random::Random;
+use crate::redis::progress::{self, Probes};
 use crate::redis::{ClientInput, RedisClients, ServerInput};
 use crate::rings::{Administrator, RingConfig};
 use crate::trace::{Detail, Trace};
@@ -42,6 +43,7 @@ pub(crate) struct World {
     pub(crate) counters: Counters,
     pub(crate) lists: Lists,
     pub(crate) redis: RedisClients,
+    pub(crate) probes: Probes,
     pub(crate) backups: Backups,
     pub(crate) programs: Programs,
     pub(crate) config: ClusterConfig,
@@ -80,6 +82,7 @@ impl World {
             counters: Counters::new(random, nodes),
             lists: Lists::new(random, nodes),
             redis: RedisClients::new(random, nodes),
+            probes: Probes::new(random),
             backups: Backups::new(random, nodes, PARTITION_COUNT),
             programs: Programs::default(),
             config,
@@ -103,6 +106,11 @@ impl World {
             self.handle(event);
         }
         false
+    }
+
+    /// Lets so much time pass, unless an invariant is broken.
+    pub(crate) fn run_for(&mut self, for_ns: u64) {
+        self.run(self.env.now_ns + for_ns, |_| false);
     }
 
     fn handle(&mut self, event: Event) {
@@ -177,6 +185,9 @@ impl World {
                         connection.reply(ClientInput::Closed(connection.id), &mut self.env)
                     }
                 }
+            }
+            Event::RedisClient(client, input) if client >= progress::FIRST_CLIENT => {
+                self.probes.on_input(client, &input, &mut self.env);
             }
             Event::RedisClient(client, input) => {
                 self.redis.on_input(client, input, &mut self.env);

@@ -9,6 +9,7 @@ mod clocks;
 mod combined;
 mod draw;
 mod long;
+pub(crate) mod sickness;
 
 use std::collections::BTreeMap;
 
@@ -260,6 +261,34 @@ pub enum Action {
         /// For so long, nanoseconds.
         for_ns: u64,
     },
+    /// Work of the node takes longer or does not return, while the node answers pings.
+    Stall {
+        /// Which node.
+        node: usize,
+        /// Which work.
+        what: Stalled,
+        /// By so much, nanoseconds. None: it returns only when the fault ends.
+        by_ns: Option<u64>,
+        /// For so long, nanoseconds.
+        for_ns: u64,
+    },
+    /// Another program takes most of the disk. Only a node with a drawn configuration has a
+    /// reserve, and notices.
+    DiskLow {
+        /// Which node.
+        node: usize,
+        /// Space that is left, bytes.
+        free_bytes: u64,
+        /// For so long, nanoseconds.
+        for_ns: u64,
+    },
+    /// All reads of the disk and of the engine fail.
+    Unreadable {
+        /// Which node.
+        node: usize,
+        /// For so long, nanoseconds.
+        for_ns: u64,
+    },
     /// The directory is gone and the node is started on an empty one: it must come back as a new
     /// member, which waits, and never say of a key that it is absent.
     Wipe {
@@ -329,6 +358,23 @@ pub enum Action {
         /// For so long, nanoseconds.
         for_ns: u64,
     },
+}
+
+/// What a stall concerns.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Stalled {
+    /// Reads of what is not in memory, and the commands of databases that need them.
+    Reads,
+    /// The threads that run long scripts and the commands of databases.
+    Runs,
+    /// Syncs of the WAL, and flushes.
+    Syncs,
+    /// Reads and syncs of the store. Raft, which writes rarely on a real node, goes on.
+    Store,
+    /// Reads and syncs of the store, and syncs of Raft's log.
+    Disk,
+    /// The thread of gossip and Raft.
+    Control,
 }
 
 /// What a cut concerns.

@@ -15,6 +15,7 @@ use super::{Origin, Process};
 use crate::env::Env;
 use crate::event::{Event, NodeEvent};
 use crate::faults::Action;
+use crate::stalls::Work;
 
 /// Something for the control part.
 pub(crate) enum ControlInput {
@@ -89,7 +90,11 @@ impl Process {
         if self.control.is_syncing {
             return;
         }
-        self.control.is_turn_due = false;
+        let stall_ns = env.stall_ns(self.node, Work::ControlTurn);
+        self.control.is_turn_due = stall_ns > 0;
+        if self.control.is_turn_due {
+            return env.node_after(stall_ns, self.name(), NodeEvent::ControlTurn);
+        }
         let now = self.clock.at(env.now_ns);
         let mono_ns = now.mono_ns;
         let lane = &mut self.control;
@@ -146,7 +151,7 @@ impl Process {
         }
         if outputs.wants_sync {
             self.control.is_syncing = true;
-            let sync_ns = env.network.sync_ns(self.node, &mut env.counts);
+            let sync_ns = env.sync_ns(self.node, Work::RaftSync);
             env.node_after(sync_ns, self.name(), NodeEvent::ControlSync);
             if has_sent && self.control.shown.raft.role == RaftRole::Leader {
                 self.leader_syncs(sync_ns, env);
@@ -307,6 +312,12 @@ fn count_ring(view: &Arc<ClusterView>, env: &mut Env) {
     let replicas = |view: &ClusterView| view.config.as_ref().map(|config| config.replicas);
     if replicas(&before) != replicas(view) {
         env.reached.count("n changed");
+        env.reached
+            .count(match (replicas(&before), replicas(view)) {
+                (Some(1), _) if before.topology.members.len() == 1 => "grown from one node",
+                (was, is) if was < is => "n raised",
+                _ => "n lowered",
+            });
     }
     let is_on = |view: &ClusterView, node| view.topology.member(node).is_some();
     for member in &view.topology.members {

@@ -20,6 +20,7 @@ use super::heard::Heard;
 use super::outputs::{Outputs, write};
 use super::words::say_messages;
 use super::{ControlInput, Origin, Process};
+use crate::deployment::Trial;
 use crate::env::Env;
 use crate::event::{Asker, NodeEvent, Part};
 use crate::network::{ConnId, Side};
@@ -208,7 +209,9 @@ impl Process {
             return self.arm_data_timer(self.clock.at(env.now_ns).mono_ns, env);
         }
         let stats = self.data.core.stats();
-        if let Some(broken) = queues_are_bounded::check(self.node, &stats) {
+        let trial = env.deployment.as_ref().map(|it| it.trial);
+        let has_small_limits = trial != Some(Trial::OneSickNode);
+        if has_small_limits && let Some(broken) = queues_are_bounded::check(self.node, &stats) {
             env.violated(broken.0, broken.1);
         }
         if stats.sequencer_count_corrections > 0 {
@@ -227,6 +230,7 @@ impl Process {
         self.data.core.on_timer(now);
         let core = &mut self.data.core;
         self.front.front.on_time(core.now(now), core);
+        self.front.front.start_due(core.now(now), core);
         if let Some(report) = self.data.core.take_ring_report() {
             self.control_input(ControlInput::Report(report), env);
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use mds_node::front::Frontend;
+use mds_node::memory::Memory;
 use mds_resp::RespFront;
 
 use super::Process;
@@ -25,9 +26,9 @@ struct Socket {
 }
 
 impl FrontLane {
-    pub(super) fn new() -> FrontLane {
+    pub(super) fn new(memory: Memory) -> FrontLane {
         FrontLane {
-            front: RespFront::new(0),
+            front: RespFront::new(0).with_memory(memory),
             sockets: BTreeMap::new(),
         }
     }

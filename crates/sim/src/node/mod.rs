@@ -286,7 +286,7 @@ impl Machine {
         });
         let (mut store, mut salvaged, mut damage) = (None, 0, None);
         if let Some(count) = partitions {
-            let options = store::options((incarnation, cluster), count, env);
+            let options = store::options((incarnation, cluster), count, self.node, env);
             salvaged = self.salvage(options.clone(), env)?;
             match StoreLane::open(
                 (&self.disk, &self.engine),
@@ -302,11 +302,12 @@ impl Machine {
                 Err(error) => return Err(error.to_string()),
             }
         }
-        let mut core = Core::new(
-            queues_are_bounded::limits(env.scrubs, control.view().me),
-            control.view().clone(),
-            mark,
-        );
+        let mut config = queues_are_bounded::limits(env.scrubs, control.view().me);
+        if let Some(deployment) = &env.deployment {
+            config = deployment.core_config(self.node, config);
+        }
+        let front = FrontLane::new(config.memory.clone());
+        let mut core = Core::new(config, control.view().clone(), mark);
         core.on_salvaged(salvaged);
         let is_store_damaged = damage.is_some();
         if let Some(damage) = damage {
@@ -328,7 +329,7 @@ impl Machine {
             incarnation,
             origin: self.origin,
             data: DataLane::new(core, control.view().clone()),
-            front: FrontLane::new(),
+            front,
             control: ControlLane::new(control),
             store,
             is_store_damaged,
@@ -492,6 +493,7 @@ impl Process {
 
     /// Ends without a word.
     fn die(self, env: &mut Env) {
+        env.last_death_ns = env.now_ns;
         self.tally(env);
         self.control.kill();
     }

@@ -8,11 +8,13 @@ use mds_cluster::ClusterView;
 use mds_node::api::{FRONT_RESP, MachineTime, Now, Outcome, RequestError, Tag};
 use mds_node::core::{Core, Driver, Inquiry, LinkId, LongRun, Run};
 use mds_node::cut::CutOutcome;
-use mds_node::front::Frontend;
-use mds_node::store_io::{ReadQuery, StoreBatch, Ticket, read};
+use mds_node::front::{ChangeReport, Frontend};
+use mds_node::store_io::{ReadQuery, StoreBatch, Ticket, read, read_in_memory};
+use mds_node::wire::{News, Publish};
 use mds_resp::RespFront;
 use mds_storage::pace::Unpaced;
 use mds_storage::store::StoreReader;
+use mds_types::NodeId;
 
 use super::data::{Asked, Call};
 use crate::env::Env;
@@ -21,6 +23,7 @@ use crate::faults::MILLISECOND_NS;
 use crate::network::{ConnId, Side};
 use crate::oracle::quorums_are_held::Told;
 use crate::play::Tape;
+use crate::stalls::Work;
 
 /// Where the core's outputs go.
 pub(super) struct Outputs<'a> {
@@ -38,12 +41,36 @@ pub(super) struct Outputs<'a> {
     pub(super) env: &'a mut Env,
 }
 
+impl Outputs<'_> {
+    /// How long a stall holds up a read. What is in memory is never held up.
+    fn stall_of(&mut self, question: &(Ticket, ReadQuery)) -> u64 {
+        let (node, questions) = (self.name.0, std::slice::from_ref(question));
+        let work = match question.1 {
+            ReadQuery::Get { .. } | ReadQuery::Fetch { .. } => Work::KeyRead,
+            _ => Work::RangeRead,
+        };
+        let is_on_disk = |reader| read_in_memory(reader, questions).contains(&None);
+        match self.env.stalls.delays(node, work, self.env.now_ns) {
+            true if self.reader.is_some_and(is_on_disk) => self.env.stall_ns(node, work),
+            _ => 0,
+        }
+    }
+
+    /// Whether the front-ends of the nodes tell each other of scripts, subscribers and settings.
+    /// These messages would change the runs of the seeds without a drawn configuration.
+    fn shares_news(&self) -> bool {
+        self.env.deployment.is_some()
+    }
+}
+
 impl Driver for Outputs<'_> {
     fn read(&mut self, core: &mut Core, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>) {
-        for (ticket, query) in questions {
-            if matches!(query, ReadQuery::Sync(_)) {
+        for question in questions {
+            let stall_ns = self.stall_of(&question);
+            let (ticket, query) = question;
+            if stall_ns > 0 || matches!(query, ReadQuery::Sync(_)) {
                 // Another thread answers, later.
-                let delay_ns = self.env.some_ns(10_000, 3 * MILLISECOND_NS);
+                let delay_ns = stall_ns + self.env.some_ns(10_000, 3 * MILLISECOND_NS);
                 let event = NodeEvent::Walk(Box::new((ticket, query)));
                 self.env.node_after(delay_ns, self.name, event);
                 continue;
@@ -59,7 +86,8 @@ impl Driver for Outputs<'_> {
     }
 
     fn run(&mut self, _: &mut Core, _: MachineTime, run: LongRun) {
-        let delay_ns = self.env.some_ns(100_000, 100 * MILLISECOND_NS);
+        let delay_ns = self.env.some_ns(100_000, 100 * MILLISECOND_NS)
+            + self.env.stall_ns(self.name.0, Work::Script);
         self.env
             .node_after(delay_ns, self.name, NodeEvent::LongRun(Box::new(run)));
     }
@@ -71,7 +99,8 @@ impl Driver for Outputs<'_> {
         match run.run_briefly(reader) {
             Ok(done) => core.on_run(now, done),
             Err(run) => {
-                let delay_ns = self.env.some_ns(10_000, 3 * MILLISECOND_NS);
+                let delay_ns = self.env.some_ns(10_000, 3 * MILLISECOND_NS)
+                    + self.env.stall_ns(self.name.0, Work::Run);
                 let event = NodeEvent::Run(run);
                 self.env.node_after(delay_ns, self.name, event);
             }
@@ -108,6 +137,38 @@ impl Driver for Outputs<'_> {
                     .tell_client(asker.client, ClientEvent::Reply { attempt, result });
             }
         }
+    }
+
+    fn publish(&mut self, messages: Vec<Publish>) {
+        for message in &messages {
+            self.front.on_published(message);
+        }
+    }
+
+    fn wants_changes(&self) -> bool {
+        self.front.wants_changes()
+    }
+
+    fn report_changes(&mut self, report: ChangeReport) {
+        self.front.on_changes(report);
+    }
+
+    fn take_news(&mut self) -> Vec<News> {
+        match self.shares_news() {
+            true => self.front.take_news(),
+            false => Vec::new(),
+        }
+    }
+
+    fn all_news(&self) -> Vec<News> {
+        match self.shares_news() {
+            true => self.front.all_news(),
+            false => Vec::new(),
+        }
+    }
+
+    fn hear(&mut self, from: NodeId, news: News) {
+        self.front.on_news(from, news);
     }
 
     fn describe(&mut self, core: &mut Core, inquiries: Vec<Inquiry>) {

@@ -2,7 +2,7 @@
 //! from the same sources.
 
 use mds_cluster::ClusterView;
-use mds_health::Report;
+use mds_health::{Disk, Report};
 use mds_node::api::MachineTime;
 use mds_node::core::Core;
 use mds_storage::store::{PartitionState, StoreReader};
@@ -46,7 +46,11 @@ pub(super) fn report(
         clock_ahead_ms: stats.clock_ahead_us / 1_000,
         damaged_records: scrub.damaged + scrub.unfound + scrub.unmatched,
         undecided_differences: scrub.undecided,
-        disk: None,
+        disk: stats.disk.map(|disk| Disk {
+            free_bytes: disk.free_bytes,
+            total_bytes: disk.total_bytes,
+            reserve_bytes: disk.reserve_bytes,
+        }),
     }
 }
 

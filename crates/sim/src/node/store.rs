@@ -17,6 +17,7 @@ use mds_node::store_io::{
 use mds_node::sync_io::RootOf;
 use mds_storage::engine::MemoryEngine;
 use mds_storage::hints::{HintLimits, HintStore};
+use mds_storage::space::Reserve;
 use mds_storage::store::{
     Flusher, FsyncPolicy, Ledger, PartitionState, RUN_FILES_MAX, Store, StoreError, StoreOptions,
     StoreReader,
@@ -28,6 +29,7 @@ use mds_types::{ClusterId, IncarnationId, NodeId, PartitionId, Record, Version};
 use super::cuts::{Race, delay_of};
 use super::engine::EngineOnDisk;
 use super::{Origin, Process};
+use crate::deployment::{DISK_BYTES, RESERVE_BYTES};
 use crate::env::Env;
 use crate::event::NodeEvent;
 use crate::faults::MILLISECOND_NS;
@@ -35,6 +37,7 @@ use crate::oracle::arrivals;
 use crate::oracle::settled_is_equal::Held;
 use crate::oracle::settled_is_final::SettledIsFinal;
 use crate::oracle::{closed_takes_nothing, settled_takes_nothing};
+use crate::stalls;
 
 /// Small, so that a run goes through many segments and flushes.
 const SEGMENT_BYTES_MAX: usize = 24 * 1024;
@@ -89,9 +92,13 @@ enum Work {
 pub(super) fn options(
     (incarnation, cluster): (IncarnationId, ClusterId),
     partitions: u16,
+    node: usize,
     env: &Env,
 ) -> StoreOptions {
+    let usual = StoreOptions::default();
+    let limits = env.deployment.as_ref().map(|it| it.limits(node));
     StoreOptions {
+        value_bytes_max: limits.map_or(usual.value_bytes_max, |it| it.value_bytes_max),
         partition_count: partitions,
         bucket_count: 8,
         fsync: FsyncPolicy::Always,
@@ -103,7 +110,7 @@ pub(super) fn options(
         run_files_max: env.run_files_max.unwrap_or(RUN_FILES_MAX),
         secret: (incarnation.0 >> 64) as u64,
         row_seed: row_seed(cluster),
-        ..StoreOptions::default()
+        ..usual
     }
 }
 
@@ -130,6 +137,9 @@ impl StoreLane {
             source: std::io::Error::other(error),
         })?;
         let mut io = StoreIo::new(disk, store, hints);
+        if env.deployment.is_some() {
+            io.set_reserve(Reserve::new(RESERVE_BYTES, DISK_BYTES));
+        }
         let (reader, flusher) = (io.store().reader(), io.store().flusher());
         // Merges that find the flusher behind let it go first.
         let in_the_way = flusher.clone();
@@ -234,6 +244,7 @@ impl Process {
             let options = options(
                 (self.incarnation, self.control.view().cluster),
                 partitions,
+                self.node,
                 env,
             );
             StoreLane::open(
@@ -286,7 +297,7 @@ impl Process {
         let Some(lane) = &mut self.store else { return };
         lane.is_begin_due = false;
         let group = Box::new(lane.queue.next_group(self.data.core.now(now)));
-        let sync_ns = env.network.sync_ns(self.node, &mut env.counts) + delay_of(&group, env);
+        let sync_ns = env.sync_ns(self.node, stalls::Work::StoreSync) + delay_of(&group, env);
         env.note(|tape| tape.syncs(self.node, &group, sync_ns));
         lane.work = Some(Work::Group(group));
         env.node_after(sync_ns, name, NodeEvent::StoreFinish);
@@ -374,7 +385,7 @@ impl Process {
         let hop_ns = env.hop_ns();
         env.node_after(hop_ns, name, NodeEvent::StoreDone(Box::new(answers)));
         // What follows is never heard of before them.
-        let sync_ns = env.network.sync_ns(self.node, &mut env.counts);
+        let sync_ns = env.sync_ns(self.node, stalls::Work::StoreSync);
         env.node_after(hop_ns + sync_ns, name, NodeEvent::StoreFinish);
     }
 
@@ -490,7 +501,8 @@ impl Process {
         let Some(lane) = &mut self.store else { return };
         if lane.io.store().wants_flush() && !lane.is_flush_due {
             lane.is_flush_due = true;
-            let delay_ns = env.some_ns(MILLISECOND_NS, 40 * MILLISECOND_NS);
+            let delay_ns = env.some_ns(MILLISECOND_NS, 40 * MILLISECOND_NS)
+                + env.stall_ns(self.node, stalls::Work::StoreSync);
             env.node_after(delay_ns, name, NodeEvent::Flush);
         }
         self.wake_store(env);

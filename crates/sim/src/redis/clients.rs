@@ -34,6 +34,16 @@ const THINK_NS_MAX: u64 = 3 * MILLISECOND_NS;
 /// A client closes its connection if a pipeline is not answered in this time.
 pub(super) const TIMEOUT_NS: u64 = 3 * SECOND_NS;
 
+/// In a wide workload a client leaves during one pipeline in this many, up to this long after its
+/// start. That is long enough for a command to have blocked.
+const LEAVES_ONE_IN: u64 = 16;
+const LEAVE_NS_MAX: u64 = 15 * MILLISECOND_NS;
+
+/// There, a connection begins with one of these in one of so many cases. Neither weakens a
+/// guarantee while R and W are majorities.
+const OPTIONS: [&str; 2] = ["MDS.CONSISTENCY TIMEOUT 300", "MDS.CONSISTENCY SESSION no"];
+const OPTIONS_ONE_IN: u64 = 4;
+
 /// The pause after a request was refused or a connection was lost.
 const RETRY_NS: u64 = 100 * MILLISECOND_NS;
 
@@ -44,7 +54,7 @@ pub(crate) struct Connection {
     pub(crate) client: usize,
     pub(crate) node: usize,
     pub(crate) port: Port,
-    latency_ns: u64,
+    pub(super) latency_ns: u64,
 }
 
 impl Connection {
@@ -58,7 +68,7 @@ impl Connection {
     }
 
     /// Sends to the node, after a delay.
-    fn send(self, delay_ns: u64, input: ServerInput, env: &mut Env) {
+    pub(super) fn send(self, delay_ns: u64, input: ServerInput, env: &mut Env) {
         env.after(delay_ns + self.latency_ns, Event::RedisServer(self, input));
     }
 }
@@ -92,6 +102,8 @@ struct Client {
     group: usize,
     /// Requests without a result: their places in the group, and how many replies each lacks.
     awaited: VecDeque<(usize, usize)>,
+    /// The first error among the replies so far to the oldest of these.
+    error: Option<Reply>,
     pipelines: u64,
     is_busy: bool,
 }
@@ -105,6 +117,8 @@ pub(crate) struct RedisClients {
     pub(super) duel: Option<Duel>,
     /// Some groups get a database of their own.
     pub(super) has_databases: bool,
+    /// The clients use more commands, choose options and leave at any moment.
+    is_wide: bool,
     /// An import has the Cluster port, so all groups use the other.
     pub(super) avoids_cluster_port: bool,
     /// When the newest group begins.
@@ -127,6 +141,7 @@ impl RedisClients {
             groups: Vec::new(),
             duel: None,
             has_databases: false,
+            is_wide: false,
             avoids_cluster_port: false,
             begins_ns: 0,
             connections: 0,
@@ -134,6 +149,11 @@ impl RedisClients {
             repeats: false,
             finals: None,
         }
+    }
+
+    /// Makes the workload wide, on so many machines.
+    pub(crate) fn widen(&mut self, nodes: usize) {
+        (self.is_wide, self.nodes) = (true, nodes);
     }
 
     /// Starts all clients that are idle.
@@ -204,7 +224,8 @@ impl RedisClients {
         }
         let is_full = |group: &Group| group.operations.len() >= GROUP_OPERATIONS;
         if self.groups.last().is_none_or(is_full) {
-            let mut group = draw_group(&mut self.random, self.groups.len(), self.duel);
+            let number = self.groups.len();
+            let mut group = draw_group(&mut self.random, number, self.duel, self.is_wide);
             if self.avoids_cluster_port {
                 group.port = Port::Single;
             }
@@ -221,6 +242,7 @@ impl RedisClients {
             random: &mut self.random,
             group: &self.groups[group],
             values: &mut self.values,
+            is_wide: self.is_wide,
         };
         let pipeline = match self.duel {
             Some(_) if !group.is_multiple_of(3) => workload.duel(client % 2),
@@ -253,6 +275,7 @@ impl RedisClients {
         connection.send(0, ServerInput::Open, env);
         (client.connection, client.group) = (Some(connection), group);
         client.input.clear();
+        client.error = None;
         connection
     }
 
@@ -260,17 +283,24 @@ impl RedisClients {
         let opened = self.connections;
         let connection = self.connect(index, group, env);
         let database = self.groups[group].database;
-        let mut selects = database > 0 && connection.id > opened;
+        let is_varied = self.is_wide && !self.repeats;
+        let mut preamble = Vec::new();
+        if connection.id > opened {
+            preamble.extend((database > 0).then(|| format!("SELECT {database}")));
+            if is_varied && self.random.below(OPTIONS_ONE_IN) == 0 {
+                preamble.push(OPTIONS[self.random.index(OPTIONS.len())].to_owned());
+            }
+        }
         let (client, operations) = (&mut self.clients[index], &mut self.groups[group].operations);
-        let (mut delay_ns, mut bytes) = (0, String::new());
+        let (mut delay_ns, mut bytes) = (0, Vec::new());
         let last = pipeline.len() - 1;
         for (place, request) in pipeline.into_iter().enumerate() {
             let (encoded, mut replies) = request.encode();
-            if std::mem::take(&mut selects) {
-                bytes += &format!("SELECT {database}\r\n");
+            for command in preamble.drain(..) {
+                bytes.extend(format!("{command}\r\n").bytes());
                 replies += 1;
             }
-            bytes += &encoded;
+            bytes.extend(encoded);
             client.awaited.push_back((operations.len(), replies));
             operations.push(Operation {
                 connection: connection.id,
@@ -286,7 +316,12 @@ impl RedisClients {
         }
         client.pipelines += 1;
         let timeout = ClientInput::Timeout(client.pipelines);
-        env.after(TIMEOUT_NS, Event::RedisClient(index, timeout));
+        let mut patience_ns = TIMEOUT_NS;
+        if is_varied && self.random.below(LEAVES_ONE_IN) == 0 {
+            env.reached.count("client left");
+            patience_ns = self.random.below(LEAVE_NS_MAX);
+        }
+        env.after(patience_ns, Event::RedisClient(index, timeout));
     }
 
     fn read_replies(&mut self, index: usize, env: &mut Env) {
@@ -298,9 +333,17 @@ impl RedisClients {
                 return env.violated("each command has one reply", format!("{reply:?}"));
             };
             *lacking -= 1;
-            if *lacking == 0 {
-                self.end_request(index, Ending::of(reply, env.now_ns), env);
+            if *lacking > 0 {
+                client.error = client
+                    .error
+                    .take()
+                    .or(reply.code().is_some().then_some(reply));
+                continue;
             }
+            // A transaction is aborted for the reason that one of its commands was not queued.
+            let cause = client.error.take();
+            let cause = cause.filter(|_| reply.code() == Some("EXECABORT"));
+            self.end_request(index, Ending::of(cause.unwrap_or(reply), env.now_ns), env);
         }
     }
 

@@ -2,6 +2,8 @@
 
 use std::fmt::{self, Write};
 
+use mds_exec::sha1_hex;
+
 use super::reply::Reply;
 
 /// Runs the commands in `ARGV`, each preceded by its number of words, and returns their replies.
@@ -13,11 +15,59 @@ const SCRIPT: &str = "local replies, at = {}, 1 \
     end \
     return replies";
 
+/// A function library with that script as the function `run`.
+pub(super) fn library() -> String {
+    format!("#!lua name=sim\nredis.register_function('run', function(_, ARGV) {SCRIPT} end)")
+}
+
+/// A word with this prefix is sent as the `DUMP` of the string that follows it.
+pub(super) const DUMP_OF: &str = "dump:";
+
 /// The commands of the workload that only read.
-const READS: [&str; 11] = [
-    "DBSIZE", "EXISTS", "GET", "HLEN", "HMGET", "LLEN", "LRANGE", "MGET", "STRLEN", "XLEN",
+const READS: [&str; 16] = [
+    "DBSIZE",
+    "EXISTS",
+    "GET",
+    "GETBIT",
+    "HLEN",
+    "HMGET",
+    "LLEN",
+    "LRANGE",
+    "MGET",
+    "SCARD",
+    "SMISMEMBER",
+    "STRLEN",
+    "XLEN",
     "XRANGE",
+    "ZCARD",
+    "ZRANGE",
 ];
+
+/// Appends a command in RESP.
+pub(super) fn encode_words(words: &[&str], out: &mut Vec<u8>) {
+    out.extend(format!("*{}\r\n", words.len()).bytes());
+    for word in words {
+        let dumped = word.strip_prefix(DUMP_OF).map(dump);
+        let word = dumped.as_deref().unwrap_or(word.as_bytes());
+        out.extend(format!("${}\r\n", word.len()).bytes());
+        out.extend(word);
+        out.extend(b"\r\n");
+    }
+}
+
+/// The dump of a string of less than 64 bytes: its type, length and bytes, the version of the
+/// format, and Redis' CRC-64 of all these.
+fn dump(text: &str) -> Vec<u8> {
+    const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
+    let mut dump = [&[0, text.len() as u8], text.as_bytes(), &[9, 0]].concat();
+    let add = |crc: u64, byte: &u8| {
+        let shift = |crc: u64, _| (crc >> 1) ^ ((crc & 1) * POLYNOMIAL);
+        (0..8).fold(crc ^ u64::from(*byte), shift)
+    };
+    let crc = dump.iter().fold(0, add);
+    dump.extend(crc.to_le_bytes());
+    dump
+}
 
 /// One command. Keys, and only keys, begin with a hash tag.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -48,6 +98,17 @@ pub(super) enum Request {
     Transaction(Vec<Command>, Option<String>),
     /// `EVAL` of a script that runs these commands. It declares all keys, or only the first.
     Script(Vec<Command>, bool),
+    /// A call of that script by its name.
+    Stored(Vec<Command>, Stored),
+}
+
+/// How a script is stored.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Stored {
+    /// By `SCRIPT LOAD`, right before its `EVALSHA`.
+    Script,
+    /// In the [`library`], for `FCALL`.
+    Function,
 }
 
 impl Request {
@@ -55,7 +116,9 @@ impl Request {
         match self {
             Request::Single(command) => std::slice::from_ref(command),
             Request::Watch(_) => &[],
-            Request::Transaction(commands, _) | Request::Script(commands, _) => commands,
+            Request::Transaction(commands, _)
+            | Request::Script(commands, _)
+            | Request::Stored(commands, _) => commands,
         }
     }
 
@@ -77,15 +140,12 @@ impl Request {
     }
 
     /// Its bytes in RESP, and the number of replies to them. The last reply is the result.
-    pub(super) fn encode(&self) -> (String, usize) {
-        let mut out = String::new();
+    pub(super) fn encode(&self) -> (Vec<u8>, usize) {
+        let (mut out, mut replies) = (Vec::new(), 0);
         let mut put = |words: &[&str]| {
-            let _ = write!(out, "*{}\r\n", words.len());
-            for word in words {
-                let _ = write!(out, "${}\r\n{word}\r\n", word.len());
-            }
+            encode_words(words, &mut out);
+            replies += 1;
         };
-        let mut replies = 1;
         match self {
             Request::Single(command) => put(&command.words()),
             Request::Watch(key) => put(&["WATCH", key]),
@@ -93,21 +153,31 @@ impl Request {
                 put(&["MULTI"]);
                 commands.iter().for_each(|command| put(&command.words()));
                 put(&["EXEC"]);
-                replies = commands.len() + 2;
             }
-            Request::Script(commands, declares_all) => {
-                let declared = if *declares_all { usize::MAX } else { 1 };
-                let keys: Vec<&str> = self.keys().take(declared).collect();
-                let mut arguments = format!("{} {}", keys.len(), keys.join(" "));
-                for command in commands {
-                    let _ = write!(arguments, " {} {}", command.words().len(), command.0);
-                }
+            Request::Script(_, declares_all) => {
                 let name = if self.is_read() { "EVAL_RO" } else { "EVAL" };
-                let words = [name, SCRIPT].into_iter().chain(arguments.split(' '));
-                put(&words.collect::<Vec<_>>());
+                self.call([name, SCRIPT], *declares_all, put);
             }
+            Request::Stored(_, Stored::Script) => {
+                put(&["SCRIPT", "LOAD", SCRIPT]);
+                self.call(["EVALSHA", &sha1_hex(SCRIPT.as_bytes())], true, put);
+            }
+            Request::Stored(_, Stored::Function) => self.call(["FCALL", "run"], true, put),
         }
         (out, replies)
+    }
+
+    /// Hands `put` the call of [`SCRIPT`] that begins with these words.
+    fn call(&self, start: [&str; 2], declares_all: bool, put: impl FnOnce(&[&str])) {
+        let declared = if declares_all { usize::MAX } else { 1 };
+        let keys: Vec<&str> = self.keys().take(declared).collect();
+        let mut arguments = format!("{} {}", keys.len(), keys.join(" "));
+        for command in self.commands() {
+            let _ = write!(arguments, " {} {}", command.words().len(), command.0);
+        }
+        put(&Vec::from_iter(
+            start.into_iter().chain(arguments.split(' ')),
+        ));
     }
 }
 
@@ -127,6 +197,11 @@ impl Ending {
         match reply.code() {
             Some("UNKNOWN") => Ending::Unknown,
             Some("QUORUM" | "BUSY" | "LOADING" | "TIMEOUT" | "OOM") => Ending::Refused,
+            Some("EXECABORT") if reply.is_out_of_space() => Ending::Refused,
+            // A node that has just started knows no feature level until Raft has a leader.
+            Some("ERR") if matches!(&reply, Reply::Error(it) if it.contains("is at level 0")) => {
+                Ending::Refused
+            }
             _ => Ending::Replied(reply, now_ns),
         }
     }
@@ -160,6 +235,7 @@ impl fmt::Display for Operation {
             Request::Watch(key) => format!("WATCH {key}"),
             Request::Transaction(..) => format!("MULTI; {commands}; EXEC"),
             Request::Script(..) => format!("EVAL [{commands}]"),
+            Request::Stored(_, stored) => format!("{stored:?} [{commands}]"),
         };
         let (connection, sent_s) = (self.connection, self.sent_ns as f64 / 1e9);
         let ending = match &self.ending {

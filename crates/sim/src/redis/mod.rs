@@ -19,11 +19,13 @@
 //!
 //! [`workload`] draws the requests, [`clients`] sends them and records the [`history`], [`reply`]
 //! parses the replies, [`search`] looks for the order, and [`run`] holds the phases of a run.
+//! [`progress`] adds clients and checks to the runs whose configuration is drawn.
 
 mod backups;
 mod clients;
 mod history;
 mod model;
+pub(crate) mod progress;
 mod reply;
 mod run;
 mod search;

@@ -6,11 +6,12 @@
 //!   request may find the key alive or expired.
 //! - `EXEC` after `WATCH` may always be aborted. It may succeed only on the watched value.
 //! - The count of `DEL` on the Cluster port is not exact.
+//! - A command of a script may be refused with `OOM`, and then has no effect.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
-use super::history::{Command, Ending, Operation, Port, Request};
+use super::history::{Command, DUMP_OF, Ending, Operation, Port, Request};
 use super::reply::Reply;
 
 /// What the model has to know about a run.
@@ -37,6 +38,9 @@ enum Value {
     List(VecDeque<Rc<str>>),
     Hash(BTreeMap<Rc<str>, Rc<str>>),
     Stream(Stream),
+    Set(BTreeSet<Rc<str>>),
+    /// By score. The workload uses no score and no member twice.
+    SortedSet(BTreeMap<usize, Rc<str>>),
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -44,6 +48,39 @@ struct Entry {
     value: Value,
     /// The earliest and the latest time at which it expires, by simulated time.
     deadline_ns: Option<(u64, u64)>,
+    /// Only this field of a hash expires then.
+    expiring_field: Option<Rc<str>>,
+}
+
+impl Entry {
+    /// What is left of it after its deadline.
+    fn expired(&self) -> Option<Rc<Entry>> {
+        let (Value::Hash(hash), Some(field)) = (&self.value, &self.expiring_field) else {
+            return None;
+        };
+        let mut hash = hash.clone();
+        hash.remove(field);
+        (!hash.is_empty()).then(|| Rc::new(Entry::lasting(Value::Hash(hash))))
+    }
+
+    /// Puts the expired field of an earlier entry back, unless it has been written since.
+    fn restore_field(&mut self, earlier: &Entry) {
+        if let (Value::Hash(hash), Value::Hash(before)) = (&mut self.value, &earlier.value)
+            && let Some(field) = earlier.expiring_field.as_ref()
+            && let Some(value) = before.get(field).filter(|_| !hash.contains_key(field))
+        {
+            hash.insert(field.clone(), value.clone());
+            (self.deadline_ns, self.expiring_field) = (earlier.deadline_ns, Some(field.clone()));
+        }
+    }
+
+    fn lasting(value: Value) -> Entry {
+        Entry {
+            value,
+            deadline_ns: None,
+            expiring_field: None,
+        }
+    }
 }
 
 /// The keys of one group, and what connections watch.
@@ -71,6 +108,10 @@ fn optional(text: Option<impl AsRef<str>>) -> Reply {
 
 fn number(word: &str) -> Result<usize, Reply> {
     word.parse().map_err(|_| error("ERR"))
+}
+
+fn scored((score, member): (usize, Rc<str>)) -> [Reply; 2] {
+    [Reply::text(&member), Reply::Text(score.to_string())]
 }
 
 fn entries(stream: &Stream, places: std::ops::Range<usize>) -> Reply {
@@ -108,9 +149,13 @@ impl State {
         if operation.replied_ns().is_none_or(|ns| ns >= earliest_ns) {
             let mut expired = self.clone();
             expired.keys.remove(key);
+            (expired.keys).extend(entry.expired().map(|rest| (key.clone(), rest)));
             states.extend(run(expired).map(|mut state| {
                 // A node with a slower clock may still find it.
-                state.keys.entry(key.clone()).or_insert(entry.clone());
+                let now = state.keys.entry(key.clone()).or_insert(entry.clone());
+                if entry.expiring_field.is_some() {
+                    Rc::make_mut(now).restore_field(entry);
+                }
                 state
             }));
         }
@@ -155,8 +200,17 @@ impl Execution<'_> {
                     false => Reply::Nil,
                 }
             }
-            Request::Transaction(commands, None) | Request::Script(commands, _) => {
-                self.commands(commands)
+            Request::Transaction(commands, None) => self.commands(commands),
+            Request::Script(commands, _) | Request::Stored(commands, _) => {
+                let replies = match actual {
+                    Some(Reply::Array(replies)) => &replies[..],
+                    _ => &[],
+                };
+                let run = |(place, command)| match replies.get(place) {
+                    Some(reply) if Reply::is_out_of_space(reply) => error("OOM"),
+                    _ => self.command(command),
+                };
+                Reply::Array(commands.iter().enumerate().map(run).collect())
             }
         };
         let is_allowed = actual.is_none_or(|actual| expected.allows(actual));
@@ -175,6 +229,8 @@ impl Execution<'_> {
             Value::List(list) => !list.is_empty(),
             Value::Hash(hash) => !hash.is_empty(),
             Value::Stream(stream) => *stream != Stream::default(),
+            Value::Set(set) => !set.is_empty(),
+            Value::SortedSet(set) => !set.is_empty(),
         });
         reply
     }
@@ -184,12 +240,8 @@ impl Execution<'_> {
     }
 
     fn value(&mut self, key: &str, empty: Value) -> &mut Value {
-        let entry = self.state.keys.entry(key.into()).or_insert_with(|| {
-            Rc::new(Entry {
-                value: empty,
-                deadline_ns: None,
-            })
-        });
+        let entry = self.state.keys.entry(key.into());
+        let entry = entry.or_insert_with(|| Rc::new(Entry::lasting(empty)));
         &mut Rc::make_mut(entry).value
     }
 
@@ -213,6 +265,31 @@ impl Execution<'_> {
         Ok(1)
     }
 
+    /// Removes the deadline of a field. False if it has none.
+    fn persist(&mut self, key: &str, field: &str) -> bool {
+        let entry = self.state.keys.get_mut(key);
+        let Some(entry) = entry.filter(|it| it.expiring_field.as_deref() == Some(field)) else {
+            return false;
+        };
+        *entry = Rc::new(Entry::lasting(entry.value.clone()));
+        true
+    }
+
+    /// Overwrites a part of a string, which grows by zeros up to there. Returns its length.
+    fn write_at(&mut self, key: &str, offset: usize, text: &str) -> Result<usize, Reply> {
+        let (string, end) = (typed!(self, key, String), offset + text.len());
+        string.extend(std::iter::repeat_n('\0', end.saturating_sub(string.len())));
+        string.replace_range(offset..end, text);
+        Ok(string.len())
+    }
+
+    /// The place of the byte that has a bit, that byte, and the mask of the bit.
+    fn bit(&mut self, key: &str, offset: &str) -> Result<(usize, u8, u8), Reply> {
+        let offset = number(offset)?;
+        let byte = typed!(self, key, String).as_bytes().get(offset / 8);
+        Ok((offset / 8, byte.copied().unwrap_or(0), 0x80 >> (offset % 8)))
+    }
+
     fn words(&mut self, words: &[&str]) -> Result<Reply, Reply> {
         Ok(match *words {
             ["DBSIZE"] => Reply::count(self.state.keys.len()),
@@ -228,7 +305,34 @@ impl Execution<'_> {
                 self.state.keys.insert(to.into(), entry);
                 Reply::text("OK")
             }
+            ["COPY", from, to, "REPLACE"] => {
+                let entry = self.state.keys.get(from).cloned();
+                let count = entry.iter().count();
+                self.state.keys.extend(entry.map(|it| (to.into(), it)));
+                Reply::count(count)
+            }
+            ["RESTORE", key, "0", dump, "REPLACE"] => {
+                self.set(key, dump.trim_start_matches(DUMP_OF));
+                Reply::text("OK")
+            }
 
+            ["SETRANGE", key, offset, text] => {
+                Reply::count(self.write_at(key, number(offset)?, text)?)
+            }
+            ["GETBIT", key, offset] => {
+                let (_, byte, mask) = self.bit(key, offset)?;
+                Reply::count(usize::from(byte & mask != 0))
+            }
+            ["SETBIT", key, offset, bit] => {
+                let (place, byte, mask) = self.bit(key, offset)?;
+                let new = if bit == "1" {
+                    byte | mask
+                } else {
+                    byte & !mask
+                };
+                self.write_at(key, place, &char::from(new).to_string())?;
+                Reply::count(usize::from(byte & mask != 0))
+            }
             ["GET", key] => optional(Some(typed!(self, key, String)).filter(|it| !it.is_empty())),
             ["STRLEN", key] => Reply::count(typed!(self, key, String).len()),
             ["MGET", ref keys @ ..] => {
@@ -272,12 +376,23 @@ impl Execution<'_> {
                 Some(element) => Reply::Array(vec![Reply::text(key), Reply::text(&element)]),
                 None => Reply::Nil,
             },
+            ["BRPOP", key, _timeout] => match typed!(self, key, List).pop_back() {
+                Some(element) => Reply::Array(vec![Reply::text(key), Reply::text(&element)]),
+                None => Reply::Nil,
+            },
+            ["BLMPOP", _timeout, "1", key, "LEFT"] => match typed!(self, key, List).pop_front() {
+                Some(element) => {
+                    let elements = Reply::Array(vec![Reply::text(&element)]);
+                    Reply::Array(vec![Reply::text(key), elements])
+                }
+                None => Reply::Nil,
+            },
             ["LTRIM", key, start, "-1"] => {
                 let list = typed!(self, key, List);
                 list.drain(..number(start)?.min(list.len()));
                 Reply::text("OK")
             }
-            ["LMOVE", from, to, "LEFT", "RIGHT"] => {
+            ["LMOVE" | "BLMOVE", from, to, "LEFT", "RIGHT", ..] => {
                 let Some(element) = typed!(self, from, List).front().cloned() else {
                     return Ok(Reply::Nil);
                 };
@@ -291,14 +406,80 @@ impl Execution<'_> {
                 Reply::Array(fields.iter().map(|it| optional(hash.get(*it))).collect())
             }
             ["HSET", key, ref pairs @ ..] => {
+                for pair in pairs.chunks(2) {
+                    self.persist(key, pair[0]);
+                }
                 let hash = typed!(self, key, Hash);
                 let before = hash.len();
                 hash.extend(pairs.chunks(2).map(|pair| (pair[0].into(), pair[1].into())));
                 Reply::count(hash.len() - before)
             }
             ["HDEL", key, field] => {
+                self.persist(key, field);
                 Reply::count(typed!(self, key, Hash).remove(field).iter().count())
             }
+            ["HPEXPIRE", key, _, "FIELDS", "1", field]
+            | ["HPERSIST", key, "FIELDS", "1", field]
+                if !typed!(self, key, Hash).contains_key(field) =>
+            {
+                Reply::Array(vec![Reply::Integer(-2)])
+            }
+            ["HPEXPIRE", key, ttl_ms, "FIELDS", "1", field] => {
+                let count = self.expire(key, ttl_ms)?;
+                if let Some(entry) = self.state.keys.get_mut(key) {
+                    Rc::make_mut(entry).expiring_field = Some(field.into());
+                }
+                Reply::Array(vec![Reply::count(count)])
+            }
+            ["HPERSIST", key, "FIELDS", "1", field] => {
+                let code = if self.persist(key, field) { 1 } else { -1 };
+                Reply::Array(vec![Reply::Integer(code)])
+            }
+
+            ["SCARD", key] => Reply::count(typed!(self, key, Set).len()),
+            ["SMISMEMBER", key, ref members @ ..] => {
+                let set = typed!(self, key, Set);
+                let has = |member: &&str| Reply::count(usize::from(set.contains(*member)));
+                Reply::Array(members.iter().map(has).collect())
+            }
+            ["SADD", key, ref members @ ..] => {
+                let set = typed!(self, key, Set);
+                Reply::count(
+                    members
+                        .iter()
+                        .filter(|it| set.insert((**it).into()))
+                        .count(),
+                )
+            }
+            ["SREM", key, member] => {
+                Reply::count(usize::from(typed!(self, key, Set).remove(member)))
+            }
+
+            ["ZCARD", key] => Reply::count(typed!(self, key, SortedSet).len()),
+            ["ZRANGE", key, "0", "-1"] => {
+                let members = typed!(self, key, SortedSet).values();
+                Reply::Array(members.map(|member| Reply::text(member)).collect())
+            }
+            ["ZADD", key, ref pairs @ ..] => {
+                let set = typed!(self, key, SortedSet);
+                for pair in pairs.chunks(2) {
+                    set.insert(number(pair[0])?, pair[1].into());
+                }
+                Reply::count(pairs.len() / 2)
+            }
+            ["ZPOPMIN", key] => {
+                let popped = typed!(self, key, SortedSet).pop_first().into_iter();
+                Reply::Array(popped.flat_map(scored).collect())
+            }
+            ["BZPOPMIN", key, _timeout] => match typed!(self, key, SortedSet).pop_first() {
+                Some(popped) => Reply::Array(
+                    [Reply::text(key)]
+                        .into_iter()
+                        .chain(scored(popped))
+                        .collect(),
+                ),
+                None => Reply::Nil,
+            },
 
             ["XLEN", key] => Reply::count(typed!(self, key, Stream).entries.len()),
             ["XRANGE", key, "-", "+"] => {

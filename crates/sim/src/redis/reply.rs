@@ -30,6 +30,11 @@ impl Reply {
         }
     }
 
+    /// Whether it refuses a command, or its whole transaction, for lack of disk space or memory.
+    pub(super) fn is_out_of_space(&self) -> bool {
+        matches!(self, Reply::Error(message) if message.contains("OOM command not allowed"))
+    }
+
     /// Whether this reply of the model allows the server's reply.
     pub(super) fn allows(&self, actual: &Reply) -> bool {
         match (self, actual) {

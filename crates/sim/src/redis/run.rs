@@ -10,6 +10,7 @@ use mds_types::limits::CLOCK_SKEW_US_MAX;
 
 use super::history::{Ending, Group, Operation, Port, Request};
 use super::model::Rules;
+use super::progress;
 use super::reply::Reply;
 use super::search::{Verdict, check};
 use super::workload::{DUEL_TAG, Duel, OWN_DATABASES, count_all, delete_all, draw_port, read_all};
@@ -134,14 +135,22 @@ fn count_databases(world: &mut World, databases: RangeInclusive<u8>) {
     world.redis.groups = groups;
 }
 
-/// The clients work while the faults happen.
-pub(crate) fn suffer(world: &mut World, random: &Random, settings: &Settings, rings: &RingConfig) {
+pub(super) fn await_feature_level(world: &mut World) {
     let level = world.env.level_max();
     let is_current = |process: &Process| process.view().level == level;
     let invariant = "a new cluster reaches the newest feature level";
     bounded(world, LEVEL_NS_MAX, invariant, |world| {
         world.processes().all(is_current)
     });
+}
+
+/// The clients work while the faults happen.
+pub(crate) fn suffer(world: &mut World, random: &Random, settings: &Settings, rings: &RingConfig) {
+    await_feature_level(world);
+    let deployment = world.env.deployment.clone();
+    if let Some(deployment) = &deployment {
+        progress::prepare(world, deployment);
+    }
     if world.env.sequencer_from_ns > 0 {
         let after_ns = random.part("upgrade", 1).below(settings.faults_ns.max(1));
         world.env.sequencer_from_ns = world.env.now_ns + after_ns;
@@ -157,6 +166,13 @@ pub(crate) fn suffer(world: &mut World, random: &Random, settings: &Settings, ri
     drawn.retain(|(_, action)| !matches!(action, Action::Ring(act) if act.ends_majorities()));
     let mut lasting = random.part("lasting faults", 0);
     drawn.extend(draw_lasting_faults(world, &mut lasting, settings.faults_ns));
+    if let Some(deployment) = &deployment {
+        deployment.adapt(
+            &mut drawn,
+            &mut random.part("deployment", 0),
+            settings.faults_ns,
+        );
+    }
     plan_faults(world, drawn, settings);
     world.redis.start(&mut world.env);
     let mut repair = random.part("repair", 0);
@@ -295,7 +311,8 @@ fn kind_of(operation: &Operation) -> &'static str {
         (Request::Transaction(_, Some(_)), _) => "watched transaction committed",
         (Request::Transaction(..), _) => "transaction committed",
         (Request::Script(..), _) => "script run",
-        (Request::Single(command), Reply::Array(_)) if command.0.starts_with("BLPOP") => {
+        (Request::Stored(..), _) => "stored script run",
+        (Request::Single(command), Reply::Array(_)) if command.0.starts_with('B') => {
             "blocking pop served"
         }
         (Request::Single(command), Reply::Array(_)) if command.0.starts_with("XREADGROUP") => {

@@ -232,6 +232,29 @@ mod tests {
     }
 
     #[test]
+    fn a_field_expires_alone_unless_it_is_written_again() {
+        let start = [
+            "1 0 1 HSET {k} f0 a f1 b -> :2",
+            "1 2 3 HPEXPIRE {k} 100 FIELDS 1 f0 -> *1 :1",
+        ];
+        for (then, is_allowed) in [
+            ("1 50 51 HLEN {k} -> :2", true),
+            ("1 50 51 HLEN {k} -> :1", false),
+            ("1 150 151 HLEN {k} -> :1", true),
+            ("1 150 151 HLEN {k} -> :2", false),
+            ("1 150 151 HLEN {k} -> :0", false),
+        ] {
+            assert_eq!(
+                is_serializable(&[start[0], start[1], then]),
+                is_allowed,
+                "{then}"
+            );
+        }
+        let (write, read) = ("1 4 5 HSET {k} f0 c -> :0", "1 150 151 HLEN {k} -> :1");
+        assert!(!is_serializable(&[start[0], start[1], write, read]));
+    }
+
+    #[test]
     fn a_key_expires_within_the_error_of_the_clocks() {
         for (at, reply, is_allowed) in [
             (50, "+a", true),

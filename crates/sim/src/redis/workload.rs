@@ -1,10 +1,13 @@
 //! Draws groups of keys, and pipelines of requests on them. No value is written twice.
 
-use super::history::{Command, Group, Port, Request};
+use super::history::{Command, DUMP_OF, Group, Port, Request, Stored};
 use crate::random::Random;
 
 /// The keys that a group may have: strings (`s`, `t`), lists (`l`, `m`), a hash and a stream.
 const SHAPES: [&str; 9] = ["s", "st", "sl", "sl", "stl", "lm", "sh", "sx", "lhx"];
+
+/// Those of a wide workload, which also has a set (`e`) and a sorted set (`z`).
+const WIDE_SHAPES: [&str; 9] = ["s", "st", "stl", "lm", "h", "sh", "sx", "ez", "lez"];
 
 /// Requests of one pipeline, at most.
 pub(super) const PIPELINE_MAX: usize = 5;
@@ -12,8 +15,11 @@ pub(super) const PIPELINE_MAX: usize = 5;
 /// Elements are padded to this length, so that a few of them make a collection with pages.
 const ELEMENT_BYTES: usize = 48;
 
-/// The fields that hashes can have.
+/// The fields that hashes can have, and the members of sets.
 const FIELDS: u64 = 10;
+
+/// `SETRANGE` and `SETBIT` write below this offset, which is enough for a string with pages.
+const OFFSET_BYTES_MAX: u64 = 700;
 
 /// Times to live, milliseconds: one that ends within a run, and one that never does.
 const TTLS_MS: [u64; 2] = [600, 600_000];
@@ -40,13 +46,19 @@ pub(super) fn draw_port(random: &mut Random) -> Port {
     [Port::Cluster, Port::Single][random.index(2)]
 }
 
-pub(super) fn draw_group(random: &mut Random, number: usize, duel: Option<Duel>) -> Group {
+pub(super) fn draw_group(
+    random: &mut Random,
+    number: usize,
+    duel: Option<Duel>,
+    is_wide: bool,
+) -> Group {
     let (port, prefix) = match duel {
         Some(duel) => (duel.port, format!("{DUEL_TAG}{number}")),
         None => (draw_port(random), format!("{{{number}}}")),
     };
     // The keys sort in the order of the shape, so plain writes race for a proposal's first key.
-    let shape = SHAPES[random.index(SHAPES.len())].chars().enumerate();
+    let shapes = if is_wide { WIDE_SHAPES } else { SHAPES };
+    let shape = shapes[random.index(shapes.len())].chars().enumerate();
     let key = |(place, kind)| format!("{prefix}.{place}{kind}");
     let keys: Vec<String> = shape.map(key).collect();
     Group {
@@ -99,8 +111,17 @@ fn read_whole(key: &str) -> String {
         Some('l' | 'm') => format!("LRANGE {key} 0 -1"),
         Some('h') => (0..FIELDS).fold(format!("HMGET {key}"), |all, it| format!("{all} f{it}")),
         Some('x') => format!("XRANGE {key} - +"),
+        Some('e') => format!(
+            "SMISMEMBER {key} {}",
+            Vec::from_iter((0..FIELDS).map(member)).join(" ")
+        ),
+        Some('z') => format!("ZRANGE {key} 0 -1"),
         _ => format!("GET {key}"),
     }
+}
+
+fn member(number: u64) -> String {
+    format!("m{number:_<ELEMENT_BYTES$}")
 }
 
 /// Draws the requests on one group.
@@ -109,6 +130,9 @@ pub(super) struct Workload<'a> {
     pub(super) group: &'a Group,
     /// The number of values written in this run.
     pub(super) values: &'a mut u64,
+    /// It also draws stored scripts, sets, sorted sets, fields that expire, parts of strings,
+    /// copies and more blocking commands.
+    pub(super) is_wide: bool,
 }
 
 impl Workload<'_> {
@@ -142,6 +166,8 @@ impl Workload<'_> {
             Some('l' | 'm') => Command(format!("RPUSH {key} {}", self.value())),
             Some('h') => Command(format!("HSET {key} {} {}", self.field(), self.value())),
             Some('x') => Command(format!("XADD {key} 1-* f {}", self.value())),
+            Some('e') => Command(format!("SADD {key} {}", self.member())),
+            Some('z') => Command(format!("ZADD {key} {}", self.scored())),
             _ => Command(format!("APPEND {key} {}", self.value())),
         };
         let commands = [set].into_iter().chain(others.iter().map(append));
@@ -154,6 +180,9 @@ impl Workload<'_> {
         match self.random.below(12) {
             9 if self.group.database > 0 => single("FLUSHDB".to_owned()),
             10 if self.group.database > 0 => count_all(self.group),
+            0 if self.is_wide => Request::Stored(self.commands(), Stored::Script),
+            1 if self.is_wide => Request::Stored(self.commands(), Stored::Function),
+            5 | 11 if self.is_wide && key.ends_with(['l', 'm', 'z']) => single(self.blocking(&key)),
             0..=3 => Request::Transaction(self.commands(), None),
             4 => Request::Script(self.commands(), self.random.below(2) == 0),
             5 if key.ends_with(['l', 'm']) => single(format!("BLPOP {key} 0.02")),
@@ -205,6 +234,22 @@ impl Workload<'_> {
         format!("f{}", self.random.below(FIELDS))
     }
 
+    fn member(&mut self) -> String {
+        member(self.random.below(FIELDS))
+    }
+
+    /// A score and a new member of a sorted set. A later member has a higher score.
+    fn scored(&mut self) -> String {
+        let element = self.element();
+        format!("{} {element}", self.values)
+    }
+
+    /// Another key of the group that has one of these types.
+    fn other(&self, key: &str, types: [char; 2]) -> Option<String> {
+        let mut keys = self.group.keys.iter();
+        keys.find(|it| *it != key && it.ends_with(types)).cloned()
+    }
+
     fn may_expire(&self, key: &str) -> bool {
         self.group.expiring.as_deref() == Some(key)
     }
@@ -243,20 +288,73 @@ impl Workload<'_> {
             (1 | 2, Some('l' | 'm')) => format!("LLEN {key}"),
             (1 | 2, Some('h')) => format!("HLEN {key}"),
             (1 | 2, Some('x')) => format!("XLEN {key}"),
+            (1 | 2, Some('e')) => format!("SCARD {key}"),
+            (1 | 2, Some('z')) => format!("ZCARD {key}"),
             (1, _) => format!("STRLEN {key}"),
             _ => read_whole(key),
         }
+    }
+
+    fn blocking(&mut self, key: &str) -> String {
+        let other = self.other(key, ['l', 'm']);
+        match (self.random.below(4), other) {
+            _ if key.ends_with('z') => format!("BZPOPMIN {key} 0.02"),
+            (0, Some(other)) => format!("BLMOVE {key} {other} LEFT RIGHT 0.02"),
+            (1, _) => format!("BLMPOP 0.02 1 {key} LEFT"),
+            (2, _) => format!("BRPOP {key} 0.02"),
+            _ => format!("BLPOP {key} 0.02"),
+        }
+    }
+
+    /// A command that only a wide workload has. None: one of the others is to be drawn.
+    fn wide_command(&mut self, key: &str) -> Option<String> {
+        let kind = key.chars().last()?;
+        let other = self.other(
+            key,
+            if "st".contains(kind) {
+                ['s', 't']
+            } else {
+                ['l', 'm']
+            },
+        );
+        let offset = self.random.below(OFFSET_BYTES_MAX);
+        // The highest bit of each byte stays 0, so that replies are text.
+        let bit = offset * 8 + self.random.between(1, 7);
+        Some(match (kind, self.random.below(10), other) {
+            ('e', 0..=2, _) => format!("SREM {key} {}", self.member()),
+            ('e', ..) => format!("SADD {key} {}", self.some(Self::member)),
+            ('z', 0..=3, _) => format!("ZPOPMIN {key}"),
+            ('z', ..) => format!("ZADD {key} {}", self.some(Self::scored)),
+            ('h', 0..=2, _) if self.may_expire(key) => {
+                format!("HPEXPIRE {key} {} FIELDS 1 f0", self.ttl_ms())
+            }
+            ('h', 3, _) => format!("HPERSIST {key} FIELDS 1 f0"),
+            ('s' | 't' | 'l' | 'm', 0, Some(other)) if !self.may_expire(key) => {
+                format!("COPY {key} {other} REPLACE")
+            }
+            ('s' | 't', 1, _) => format!("SETRANGE {key} {offset} {}", self.value()),
+            ('s' | 't', 2, _) => format!("SETBIT {key} {bit} {}", self.random.below(2)),
+            ('s' | 't', 3, _) => format!("GETBIT {key} {bit}"),
+            ('s' | 't', 4, _) => format!("RESTORE {key} 0 {DUMP_OF}{} REPLACE", self.value()),
+            _ => return None,
+        })
     }
 
     fn command(&mut self, key: &str) -> String {
         match self.random.below(20) {
             0..=3 => return self.read(key),
             4 => return format!("DEL {key}"),
+            // The model has one deadline, which a wide workload gives to a field of a hash.
+            _ if self.is_wide && key.ends_with('h') => {}
             5 | 6 if self.may_expire(key) => return format!("PEXPIRE {key} {}", self.ttl_ms()),
             _ => {}
         }
-        let mut keys = self.group.keys.iter();
-        let other_list = keys.find(|other| *other != key && other.ends_with(['l', 'm']));
+        if self.is_wide
+            && let Some(command) = self.wide_command(key)
+        {
+            return command;
+        }
+        let other_list = self.other(key, ['l', 'm']);
         match (key.chars().last(), self.random.below(10), other_list) {
             (Some('l' | 'm'), 0, Some(other)) if !self.may_expire(key) => {
                 format!("RENAME {key} {other}")

@@ -38,7 +38,7 @@ const WELL_NS_MAX: u64 = 30 * SECOND_NS;
 const DRIFT_REPORTED_US: u64 = 400_000;
 
 /// Lets the world run until this time, and checks assessments meanwhile.
-pub(super) fn check_until(world: &mut World, until_ns: u64) {
+pub(crate) fn check_until(world: &mut World, until_ns: u64) {
     let truth = RefCell::new(Truth::default());
     for machine in (0..world.machines.len()).cycle() {
         if world.env.now_ns >= until_ns || !world.env.violations.is_empty() {
@@ -49,7 +49,7 @@ pub(super) fn check_until(world: &mut World, until_ns: u64) {
 }
 
 /// After the faults: every node says that all is well, unless something really is not.
-pub(super) fn check_healed(world: &mut World) {
+pub(crate) fn check_healed(world: &mut World) {
     let truth = RefCell::new(Truth::default());
     for machine in 0..world.machines.len() {
         let until_ns = world.env.now_ns + WELL_NS_MAX;
@@ -84,6 +84,9 @@ fn is_justified(world: &World, evident: &Evident, kind: &str) -> bool {
     match kind {
         "unknown" => view.level < FeatureLevel::SURVEYS,
         "clock_offset" => clocks().max() > clocks().min().map(|it| it + DRIFT_REPORTED_US),
+        "too_few_replicas" => view.config.as_ref().is_some_and(|config| {
+            config.replicas < 3 && view.members.len() > config.replicas.into()
+        }),
         "member_down" => members.any(|(id, it)| it.stage != MemberStage::Left && !runs(id)),
         // In some runs no administrator replaces a lost disk.
         _ => evident.against_well(&view).is_some(),

@@ -5,6 +5,7 @@
 
 mod course;
 mod determinism;
+mod drawn;
 mod experiments;
 mod health;
 mod long_faults;

@@ -26,6 +26,10 @@ pub(super) enum Defect {
     Lacks(NodeId, PartitionId),
     /// The clock of the first node is far ahead of that of the second.
     ClocksApart(NodeId, NodeId),
+    /// The node answers pings, but its reads, syncs or runs do not return in time.
+    Stuck(NodeId),
+    /// The node's disk is below its reserve.
+    DiskLow(NodeId),
 }
 
 impl Defect {
@@ -36,6 +40,9 @@ impl Defect {
             Defect::Down(_) | Defect::Lacks(..) => 0,
             Defect::Cut(..) => 3 * SECOND_NS,
             Defect::ClocksApart(..) => 5 * SECOND_NS,
+            // A run may take 5 s.
+            Defect::Stuck(_) => 7 * SECOND_NS,
+            Defect::DiskLow(_) => 2 * SECOND_NS,
         }
     }
 }
@@ -87,6 +94,12 @@ fn defects(world: &World) -> Vec<Defect> {
     let now_ns = world.env.now_ns;
     for &(machine, process) in &running {
         let id = process.node_id();
+        if (world.env.stalls).is_stuck(machine, running.len() == 1, now_ns) {
+            found.push(Defect::Stuck(id));
+        }
+        if world.env.low_disks.contains(&machine) {
+            found.push(Defect::DiskLow(id));
+        }
         let ledger = process.ledger();
         let entries = ledger.iter().flat_map(|ledger| ledger.partitions());
         let lacking = entries.filter(|(_, entry)| entry.state != PartitionState::Held);
@@ -138,7 +151,7 @@ impl Evident {
             sets.any(|(of, replicas, _)| *of == partition && replicas.contains(&node))
         };
         self.0.iter().copied().find(|defect| match *defect {
-            Defect::Down(node) => holds(node),
+            Defect::Down(node) | Defect::Stuck(node) | Defect::DiskLow(node) => holds(node),
             Defect::Cut(one, other) | Defect::ClocksApart(one, other) => holds(one) && holds(other),
             Defect::Lacks(node, partition) => is_read_at(node, partition),
         })
@@ -160,6 +173,8 @@ impl Evident {
             let lacks_quorum = |coordinator: &&NodeId| {
                 let serving = replicas.iter().filter(|replica| {
                     stays(replica)
+                        && !self.has(Defect::Stuck(**replica))
+                        && !self.has(Defect::DiskLow(**replica))
                         && !self.has(Defect::Lacks(**replica, *partition))
                         && !self.has(Defect::Cut(**coordinator, **replica))
                 });

@@ -1,0 +1,59 @@
+//! Runs on clusters whose configuration is drawn. Larger batches are for the binary.
+
+use mds_sim::batch::{cores, for_each_seed};
+use mds_sim::{Coverage, Settings, Trial, run};
+
+/// Runs seeds that have to pass, and to reach all of these faults and states between them.
+fn check(trial: Trial, seeds: &[u64], expected: &[&str]) {
+    let (settings, mut coverage) = (Settings::drawn(trial), Coverage::default());
+    let make = |place| run(seeds[place as usize], &settings);
+    for_each_seed(0..seeds.len() as u64, cores(), make, |report| {
+        assert_eq!(report.violations, [], "seed {}", report.seed);
+        coverage.add(&report);
+    });
+    for name in expected {
+        let count = coverage.faults.0.get(name).or(coverage.reached.0.get(name));
+        assert!(count.is_some_and(|it| *it > 0), "never reached: {name}");
+    }
+}
+
+#[test]
+fn histories_are_serializable_in_drawn_configurations() {
+    let expected = ["stored script run", "client left", "all stores emptied"];
+    check(Trial::RandomFaults, &[3, 4, 5], &expected);
+}
+
+/// It verified no epoch, so it kept its tombstones.
+#[test]
+fn deleted_data_leaves_a_single_node() {
+    let expected = ["cluster of one node", "all stores emptied"];
+    check(Trial::OneSickNode, &[2], &expected);
+}
+
+/// A cache of 256 MB kept 10,000 keys of 20 bytes.
+#[test]
+fn a_cache_keeps_all_keys_that_fit() {
+    let expected = ["cluster of one node", "large cache checked"];
+    check(Trial::OneSickNode, &[167], &expected);
+}
+
+/// Clients of the other nodes waited for a sequencer whose disk hung (58) or was slow (9).
+#[test]
+fn a_hung_or_slow_disk_delays_no_other_node() {
+    let expected = ["work hung", "work slow", "served beside a sick node"];
+    check(Trial::OneSickNode, &[9, 58], &expected);
+}
+
+/// One node was down, and another refused a batch: all commands of the database failed.
+#[test]
+fn a_value_that_a_replica_refuses_fails_no_other_command() {
+    let expected = ["nodes with different limits", "process killed"];
+    check(Trial::OneSickNode, &[382], &expected);
+}
+
+/// The collector's disk was low, so it never saw the keys that expired.
+#[test]
+fn expiry_and_eviction_go_on_beside_a_low_disk() {
+    let expected = ["disk low", "cache filled and evicted"];
+    check(Trial::OneSickNode, &[23], &expected);
+}
