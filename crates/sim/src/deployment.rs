@@ -82,7 +82,7 @@ pub enum Trial {
 /// The settings that may differ between nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Limits {
-    pub(crate) value_bytes_max: usize,
+    value_bytes_max: usize,
     memory_max: Option<u64>,
     pub(crate) is_short_of_memory: bool,
 }

@@ -286,7 +286,7 @@ impl Machine {
         });
         let (mut store, mut salvaged, mut damage) = (None, 0, None);
         if let Some(count) = partitions {
-            let options = store::options((incarnation, cluster), count, self.node, env);
+            let options = store::options((incarnation, cluster), count, env);
             salvaged = self.salvage(options.clone(), env)?;
             match StoreLane::open(
                 (&self.disk, &self.engine),

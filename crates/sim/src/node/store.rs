@@ -92,13 +92,9 @@ enum Work {
 pub(super) fn options(
     (incarnation, cluster): (IncarnationId, ClusterId),
     partitions: u16,
-    node: usize,
     env: &Env,
 ) -> StoreOptions {
-    let usual = StoreOptions::default();
-    let limits = env.deployment.as_ref().map(|it| it.limits(node));
     StoreOptions {
-        value_bytes_max: limits.map_or(usual.value_bytes_max, |it| it.value_bytes_max),
         partition_count: partitions,
         bucket_count: 8,
         fsync: FsyncPolicy::Always,
@@ -110,7 +106,7 @@ pub(super) fn options(
         run_files_max: env.run_files_max.unwrap_or(RUN_FILES_MAX),
         secret: (incarnation.0 >> 64) as u64,
         row_seed: row_seed(cluster),
-        ..usual
+        ..StoreOptions::default()
     }
 }
 
@@ -244,7 +240,6 @@ impl Process {
             let options = options(
                 (self.incarnation, self.control.view().cluster),
                 partitions,
-                self.node,
                 env,
             );
             StoreLane::open(
