@@ -15,7 +15,9 @@ const UNUSABLE_SYNC_NS: u64 = SECOND_NS;
 pub(crate) enum Work {
     /// Read a key that is not in memory.
     KeyRead,
-    /// Read a range, for a scan or for background work.
+    /// Read a page of a scan.
+    PageRead,
+    /// Read a range for other work, such as anti-entropy.
     RangeRead,
     /// Run commands of a database that read the disk or take long.
     Run,
@@ -31,7 +33,10 @@ pub(crate) enum Work {
 
 impl Stalled {
     fn includes(self, work: Work) -> bool {
-        let is_read = matches!(work, Work::KeyRead | Work::RangeRead | Work::Run);
+        let is_read = matches!(
+            work,
+            Work::KeyRead | Work::PageRead | Work::RangeRead | Work::Run
+        );
         match self {
             Stalled::Reads => is_read,
             Stalled::Runs => matches!(work, Work::Run | Work::Script),
@@ -48,6 +53,8 @@ struct Stall {
     /// None: the work returns only when the stall ends.
     by_ns: Option<u64>,
     until_ns: u64,
+    /// When the threads for keys and for pages have done the reads that they have.
+    busy_until_ns: [u64; 2],
     /// It has held up work that requests wait for, for longer than they may wait.
     is_evident: bool,
 }
@@ -62,6 +69,7 @@ impl Stalls {
             what,
             by_ns,
             until_ns,
+            busy_until_ns: [0; 2],
             is_evident: false,
         };
         self.0.insert(node, stall);
@@ -88,7 +96,17 @@ impl Stalls {
             None => matches!(work, Work::KeyRead | Work::Run | Work::StoreSync),
             Some(by_ns) => work == Work::StoreSync && by_ns >= UNUSABLE_SYNC_NS,
         };
-        (stall.until_ns - now_ns).min(stall.by_ns.unwrap_or(u64::MAX))
+        // These threads do one read after the other.
+        let mut idle_ns = 0;
+        let busy_until_ns = match work {
+            Work::KeyRead => &mut stall.busy_until_ns[0],
+            Work::PageRead => &mut stall.busy_until_ns[1],
+            _ => &mut idle_ns,
+        };
+        let begins_ns = now_ns.max(*busy_until_ns);
+        let ends_ns = stall.by_ns.map_or(u64::MAX, |by_ns| begins_ns + by_ns);
+        *busy_until_ns = ends_ns.min(stall.until_ns);
+        *busy_until_ns - now_ns
     }
 
     /// Whether the node has met a stall that lasts and that keeps it from serving. A node
@@ -118,5 +136,8 @@ mod tests {
         assert_eq!(stalls.delay_ns(1, Work::KeyRead, 10), 90);
         assert!(stalls.is_stuck(1, false, 99) && !stalls.is_stuck(0, false, 99));
         assert_eq!(stalls.delay_ns(1, Work::KeyRead, 100), 0);
+        stalls.begin(2, Stalled::Reads, Some(30), 100);
+        let delays = [10, 20].map(|now_ns| stalls.delay_ns(2, Work::KeyRead, now_ns));
+        assert_eq!(delays, [30, 50], "the second read waits for the first");
     }
 }

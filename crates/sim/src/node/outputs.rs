@@ -47,6 +47,7 @@ impl Outputs<'_> {
         let (node, questions) = (self.name.0, std::slice::from_ref(question));
         let work = match question.1 {
             ReadQuery::Get { .. } | ReadQuery::Fetch { .. } => Work::KeyRead,
+            ReadQuery::Page { .. } | ReadQuery::Cache(_) | ReadQuery::Keys(_) => Work::PageRead,
             _ => Work::RangeRead,
         };
         let is_on_disk = |reader| read_in_memory(reader, questions).contains(&None);

@@ -25,8 +25,8 @@ mod waiting;
 use super::history::library;
 use super::run::await_feature_level;
 use crate::deployment::Deployment;
+use crate::faults::SECOND_NS;
 use crate::faults::sickness::Sickness;
-use crate::faults::{SECOND_NS, Stalled};
 use crate::random::Random;
 use crate::run::{bounded, health};
 use crate::world::World;
@@ -36,11 +36,9 @@ pub(crate) use probes::{FIRST_CLIENT, Probes};
 /// The longest wait of a client while a majority is healthy.
 const WAIT_NS_MAX: u64 = SECOND_NS;
 
-/// A script may run for 5 s, so a worker thread that is stuck cannot be recognised earlier.
-const SCRIPT_NS_MAX: u64 = 5 * SECOND_NS;
-
-/// On a single node a command waits for at most so many slow reads and syncs.
-const SLOW_STEPS_MAX: u64 = 10;
+/// On a single node a command waits for at most so many slow reads and syncs: its own, and those
+/// of the other probes before it.
+const SLOW_STEPS_MAX: u64 = 20;
 
 /// The clients work for up to this time before a node gets sick, and for this time after its
 /// recovery.
@@ -99,9 +97,6 @@ pub(crate) fn suffer(world: &mut World, random: &Random, deployment: &Deployment
     world.probes.demand(|node| match sickness {
         _ if is_alone => demand_of_single_node(sickness),
         _ if node == sick || !has_majority => Demand::Nothing,
-        Sickness::Slow(Stalled::Runs, _) | Sickness::Hung(Stalled::Runs) => {
-            Demand::Everything(SCRIPT_NS_MAX + WAIT_NS_MAX)
-        }
         _ => Demand::Everything(WAIT_NS_MAX),
     });
     for action in sickness.actions(sick, SICK_NS) {

@@ -39,9 +39,7 @@ impl Defect {
         match self {
             Defect::Down(_) | Defect::Lacks(..) => 0,
             Defect::Cut(..) => 3 * SECOND_NS,
-            Defect::ClocksApart(..) => 5 * SECOND_NS,
-            // A run may take 5 s.
-            Defect::Stuck(_) => 7 * SECOND_NS,
+            Defect::ClocksApart(..) | Defect::Stuck(_) => 5 * SECOND_NS,
             Defect::DiskLow(_) => 2 * SECOND_NS,
         }
     }
