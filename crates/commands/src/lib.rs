@@ -85,9 +85,8 @@ pub use space::{Growth, OUT_OF_SPACE};
 pub use spec::{CATEGORIES, Categories, Channels, Flags, Group, Keys, Need, Places, Spec};
 pub use table::{all, find, find_public, lookup};
 pub use types::hash::times::{FieldTimes, key_expiry};
-pub use types::keys::{Wait, type_name};
+pub use types::keys::{Awaited, Wait, type_name};
 pub use types::sort::{check_sorted_slots, sorts_by_pattern};
-pub use types::stream::entries_added;
 pub use working_set::{Found, Published, Source, Stored, WorkingSet};
 
 /// Why a command is refused, as its client hears it.

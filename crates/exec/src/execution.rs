@@ -66,6 +66,7 @@ pub struct Execution<'a> {
     keys: &'a [Bytes],
     database: Option<u8>,
     is_blind: bool,
+    has_run_long: bool,
 }
 
 /// The result of an execution.
@@ -114,6 +115,7 @@ impl<'a> Execution<'a> {
             keys,
             database,
             is_blind: !has_purged,
+            has_run_long: false,
         }
     }
 
@@ -133,6 +135,7 @@ impl<'a> Execution<'a> {
             keys: &[],
             database: Some(database),
             is_blind: false,
+            has_run_long: false,
         }
     }
 
@@ -156,9 +159,16 @@ impl<'a> Execution<'a> {
     /// nothing.
     pub fn run(&mut self, program: &Program, mut allowance: Allowance) -> Option<Reply> {
         self.db.limit_keys(KEYS_MAX);
+        let before = allowance;
         let reply = program.run_within(&mut self.db, &mut allowance)?;
+        self.has_run_long |= allowance.has_used_much_of(before);
         self.is_blind = self.is_blind && program.is_blind();
         Some(reply)
+    }
+
+    /// Whether the scripts of a program have taken more steps than [`Allowance::MODEST`] allows.
+    pub fn has_run_long(&self) -> bool {
+        self.has_run_long
     }
 
     /// Overwrites a key, as a plain write does.

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-pub use mds_commands::{Change, Events};
+pub use mds_commands::{Awaited, Change, Events};
 use mds_commands::{PageCache, Reply};
 use mds_exec::Program;
 use mds_protocol::Placement;
@@ -108,6 +108,10 @@ pub enum Op {
         seen: Version,
         /// How long to wait, at most.
         timeout_ms: u32,
+        /// What the client needs at one of the keys.
+        awaited: Awaited,
+        /// How long its command has been blocked. The client that has waited longest is first.
+        waited_us: u64,
     },
     /// A page of a partition's live records in key order, asked of R replicas and merged.
     Scan {
@@ -200,6 +204,9 @@ pub struct RequestOptions {
     /// It is a client's command that only reads: `GET`, or the program of an `Update`. A sequencer
     /// may answer it with [`Outcome::Evaluated`].
     pub is_read_command: bool,
+    /// The expiry of its `Put` was given as a duration. The time that the write waits at a
+    /// sequencer is added to it.
+    pub has_ttl: bool,
 }
 
 /// What a write is stamped with, once: the retry token. A retry carries all of it, because the same
@@ -450,15 +457,22 @@ pub trait Submit {
         Load::MAX
     }
 
+    /// Ends an [`Op::Await`] whose client waits no longer. It is still answered, once.
+    fn cancel_wait(&mut self, now: Now, tag: Tag) {
+        let _ = (now, tag);
+    }
+
     /// What this node knows of the cluster now.
     fn view(&self) -> &Arc<mds_cluster::ClusterView>;
 
     /// Where each partition lives, by the view's present ring.
     fn ring(&self) -> Arc<Placement>;
 
-    /// Passes a message on to the clients of other nodes that listen, if they can be reached.
-    fn publish(&mut self, message: Publish) {
-        drop(message);
+    /// Publishes a message on all nodes. True if the caller has to deliver it to the subscribers of
+    /// this node now. Otherwise it comes back later, behind the messages that precede it.
+    fn publish(&mut self, now: Now, message: Publish) -> bool {
+        drop((now, message));
+        true
     }
 
     /// Pages of long collections that this node has at hand.

@@ -216,6 +216,20 @@ pub trait Frontend {
     /// Bytes from a client: takes whole commands off the front of `input`.
     fn on_bytes(&mut self, now: Now, conn: u64, input: &mut BytesMut, core: &mut dyn Submit);
 
+    /// The client has closed its sending side, or has left. The front-end answers the commands that
+    /// need not wait, and then [wants to close](Frontend::wants_close). A call of
+    /// [`Frontend::on_bytes`] without bytes has to follow.
+    fn on_input_end(&mut self, conn: u64) {
+        let _ = conn;
+    }
+
+    /// Whether a paused client has to be read from nevertheless, so that the end of its input is
+    /// seen.
+    fn watches_input_end(&self, conn: u64) -> bool {
+        let _ = conn;
+        false
+    }
+
     /// The part of parsing that an I/O thread can do.
     fn layout_parser(&self) -> LayoutParser {
         |_| Layout::default()
@@ -256,6 +270,9 @@ pub trait Frontend {
     fn on_published(&mut self, message: &Publish) {
         let _ = message;
     }
+
+    /// Messages were published that this front-end will never get.
+    fn on_messages_lost(&mut self) {}
 
     /// What the front-end has to tell those of other nodes since the last call.
     fn take_news(&mut self) -> Vec<News> {

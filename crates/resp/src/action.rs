@@ -70,8 +70,8 @@ pub(super) enum AfterErrand {
 pub(super) enum Then {
     /// The value, or null.
     Value,
-    /// OK.
-    Written,
+    /// OK. `has_ttl`: the write's expiry was given as a duration.
+    Written { has_ttl: bool },
     /// What it is.
     Type,
     /// What this command, which only reads, says of it.
@@ -170,7 +170,7 @@ impl Then {
             (Ok(_), _) => {
                 Answer::Reply(Reply::Error("ERR internal error: unexpected answer".into()))
             }
-            (Err(error), Then::Written | Then::Updated(_)) => {
+            (Err(error), Then::Written { .. } | Then::Updated(_)) => {
                 Answer::Written(error_reply(&error), 0)
             }
             (Err(error), _) => Answer::Reply(error_reply(&error)),
@@ -178,13 +178,16 @@ impl Then {
     }
 
     fn read(self, now: Now, key: &Bytes, found: Option<Found>) -> Reply {
+        // The core has found the key alive, and it may have been renewed since.
+        let expires_at_ms = found.as_ref().and_then(|found| found.expires_at_ms);
+        let now_ms = (now.wall_ms()).min(expires_at_ms.unwrap_or(u64::MAX).saturating_sub(1));
         let body = found.as_ref().map(|found| &found.body);
         match (self, body) {
             (Then::Value, Some(Body::Value(value))) => Reply::Bulk(value.clone()),
             (Then::Value, Some(_)) => Reply::Error(WRONG_TYPE.into()),
             (Then::Value | Then::Property(_), None) => Reply::Nil,
             (Then::Property(property), Some(_)) => {
-                let mut db = WorkingSet::new(now.wall_ms(), BYTES_MAX, 0);
+                let mut db = WorkingSet::new(now_ms, BYTES_MAX, 0);
                 db.place(key.clone(), found);
                 property.of(&mut db, key).unwrap_or_else(Reply::Error)
             }
@@ -195,9 +198,11 @@ impl Then {
             }
             (Then::Type, Some(_)) => Reply::Status(type_name(None)),
             (Then::Type, None) => Reply::Status("none"),
-            (Then::Written | Then::Updated(_) | Then::Read(_) | Then::Watching(_), _) => Reply::Ok,
+            (Then::Written { .. } | Then::Updated(_) | Then::Read(_) | Then::Watching(_), _) => {
+                Reply::Ok
+            }
             (Then::Command(command), _) => {
-                let mut db = WorkingSet::new(now.wall_ms(), BYTES_MAX, now.mono_ns);
+                let mut db = WorkingSet::new(now_ms, BYTES_MAX, now.mono_ns);
                 db.place(key.clone(), found);
                 command.run(&mut db)
             }

@@ -104,6 +104,7 @@ impl RespFront {
         if let Job::Blocked(blocked) = &mut running.job
             && let Some(answer) = blocked.unblock(is_error)
         {
+            self.cancelled_waits.extend(blocked.wait_request());
             running.is_answered = true;
             conn.hazards.leave_everything();
             let slot = running.slot;
@@ -113,10 +114,14 @@ impl RespFront {
         true
     }
 
-    /// Goes on with the connections that the commands just run have unblocked or unpaused.
+    /// Goes on with the connections that the commands just run have unblocked or unpaused, and
+    /// cancels the waits that have ended.
     pub(super) fn resume_others(&mut self, now: Now, core: &mut dyn Submit) {
         if std::mem::replace(&mut self.is_resuming, true) {
             return;
+        }
+        while let Some(request) = self.cancelled_waits.pop() {
+            core.cancel_wait(now, request);
         }
         self.end_pause(now, core);
         while let Some(key) = self.unblocked.pop() {

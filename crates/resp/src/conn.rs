@@ -166,6 +166,8 @@ pub(super) struct Conn {
     pub(super) active: Now,
     /// Says goodbye: no more commands; to be closed when all replies are out.
     pub(super) ending: bool,
+    /// The client has closed its sending side, or has left.
+    pub(super) is_input_closed: bool,
     /// More output than any client may leave unread: nothing is added to it any more.
     is_full_of_replies: bool,
     /// The client does not read, and its output takes room that others need: to be closed at once.
@@ -244,6 +246,7 @@ impl Conn {
             opened: None,
             active: Now::default(),
             ending: false,
+            is_input_closed: false,
             is_full_of_replies: false,
             is_cut: false,
             dirty: false,
@@ -513,12 +516,18 @@ impl Conn {
     /// it has done nothing, and software made for it relies on that; if it dies with a command, its
     /// clients see their connections break, and know what to do.
     fn break_off(&mut self) {
+        self.end_before(self.first);
+    }
+
+    /// Ends the connection after the replies before this slot. No further command starts.
+    pub(super) fn end_before(&mut self, slot: u64) {
         self.ending = true;
         self.input = BytesMut::new();
         self.stalled = None;
         self.stalled_command.clear();
         self.epilogue = None;
-        self.slots.clear();
+        self.slots
+            .truncate(slot.saturating_sub(self.first) as usize);
     }
 
     /// Says something that answers no command. As in Redis, what a transaction or a script causes
@@ -621,7 +630,7 @@ impl Conn {
 
     /// Whether the connection is to be closed once its output is written.
     pub(super) fn wants_close(&self) -> bool {
-        self.ending && self.slots.is_empty()
+        (self.ending || self.is_input_closed && !self.has_more()) && self.slots.is_empty()
     }
 
     /// Whether nothing of this client is in hand: no command, and no part of one.

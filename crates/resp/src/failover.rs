@@ -5,10 +5,11 @@
 //!
 //! **Invariants**
 //!
-//! 1. A node that stops serving closes the connections of its single-Redis port, once. Later
-//!    connections stay open, and get errors that name the cause. A graceful stop closes nothing
-//!    early, because the node still serves. While a node that is cut off still counts as serving,
-//!    it closes a connection instead of answering `QUORUM`, which terminates some queue workers.
+//! 1. A node that stops serving closes its subscribers and the connections of its single-Redis
+//!    port, once. Later connections stay open, and get errors that name the cause. A graceful stop
+//!    closes nothing early, because the node still serves. While a node that is cut off still
+//!    counts as serving, it closes a connection instead of answering `QUORUM`, which terminates
+//!    some queue workers.
 //! 2. When a member stops serving, every node that knows most members to serve publishes
 //!    `+switch-master` to its own subscribers, for each master name in use ([`SWITCH_AFTER`]).
 //! 3. A name is in use once a client has asked any node about it. Without Sentinel clients, nothing
@@ -29,6 +30,9 @@ use super::commands::host_and_port;
 use super::front::{Pending, RespFront};
 use super::slab::Key;
 use super::space::Space;
+
+/// Where Sentinel announces a new master.
+pub(super) const SWITCH_CHANNEL: &str = "+switch-master";
 
 /// When a switch is published, after a member went down. The first delay keeps a slow reply from
 /// moving clients. The repetition overrules a node that named itself before it knew it was cut off.
@@ -189,7 +193,7 @@ impl Failover {
             .filter_map(|old| address(old).zip(address(master)))
         {
             messages.extend(self.names.0.iter().map(|name| Publish {
-                channel: Bytes::from_static(b"+switch-master"),
+                channel: Bytes::from_static(SWITCH_CHANNEL.as_bytes()),
                 message: format!("{name} {} {} {} {}", old.0, old.1, new.0, new.1).into(),
                 is_sharded: false,
             }));
@@ -257,6 +261,8 @@ impl RespFront {
             }
         }
         if has_stopped && !core.is_leaving() {
+            // A node that is cut off cannot know which messages it misses.
+            self.close_subscribers();
             for key in self.by_id.values().copied().collect::<Vec<_>>() {
                 self.cut_if_single(key);
             }

@@ -89,7 +89,9 @@ pub struct RespFront {
     dirty: Vec<u64>,
     /// Connections that `CLIENT UNBLOCK` has answered, and that may have further commands.
     pub(super) unblocked: Vec<Key>,
-    /// Whether those, or paused ones, are being resumed: that must not nest.
+    /// The waits of blocked clients that have left, or were unblocked. The core has not heard yet.
+    pub(super) cancelled_waits: Vec<Tag>,
+    /// Whether unblocked or paused connections are being resumed: that must not nest.
     pub(super) is_resuming: bool,
     is_shutdown_wanted: bool,
     wanted_rdbs: Vec<(u64, RdbOptions)>,
@@ -141,6 +143,7 @@ impl RespFront {
             strangers: VecDeque::new(),
             dirty: Vec::new(),
             unblocked: Vec::new(),
+            cancelled_waits: Vec::new(),
             is_resuming: false,
             is_shutdown_wanted: false,
             wanted_rdbs: Vec::new(),
@@ -322,6 +325,10 @@ impl RespFront {
                 };
                 Some(commands::plan(&mut call))
             }
+            Ok(false) if conn.is_input_closed => {
+                conn.end_before(conn.next_slot());
+                None
+            }
             Ok(false) => {
                 // Its buffer may have to be copied when it grows.
                 let bytes = conn.input.len();
@@ -384,6 +391,7 @@ impl RespFront {
                 let is_pipelined = matches!(access, Access::Ordered(_))
                     && (conn.hazards.is_busy() || matches!(op, Op::Get { .. }));
                 let is_read_command = matches!(then, Then::Value | Then::Read(_));
+                let has_ttl = matches!(then, Then::Written { has_ttl: true });
                 conn.hazards.enter(std::slice::from_ref(&name), access);
                 let pending = Pending::Single {
                     conn: key,
@@ -397,6 +405,7 @@ impl RespFront {
                 let options = RequestOptions {
                     is_pipelined,
                     is_read_command,
+                    has_ttl,
                     ..conn.options(&op)
                 };
                 let request = request_of((op, space), options, core);
@@ -632,6 +641,14 @@ impl Frontend for RespFront {
         self.on_parsed(now, conn, (input, Layout::default()), core);
     }
 
+    fn on_input_end(&mut self, conn: u64) {
+        self.close_input(conn);
+    }
+
+    fn watches_input_end(&self, conn: u64) -> bool {
+        self.conn_of(conn).is_some_and(Conn::watches_input_end)
+    }
+
     fn layout_parser(&self) -> LayoutParser {
         super::layout::parse
     }
@@ -655,7 +672,7 @@ impl Frontend for RespFront {
         conn.opened.get_or_insert(now);
         if conn.ending {
             input.clear();
-            return;
+            return self.resume_others(now, core);
         }
         self.shared.tally.input_bytes += input.len() as u64;
         self.shared.memory.note(input.len());
@@ -664,6 +681,7 @@ impl Frontend for RespFront {
             conn.parser.parsed = layout.into();
             conn.input.unsplit(std::mem::take(input));
         }
+        self.limit_blocked_input(key);
         self.advance(now, key, core);
     }
 
@@ -697,11 +715,11 @@ impl Frontend for RespFront {
                         _ => std::slice::from_ref(&name),
                     };
                     for (key, found) in keys.iter().zip(found) {
-                        self.note_found(space, key, *found, core);
+                        self.note_found(now, space, key, *found, core);
                     }
                 } else if then.looks_up() {
                     for _ in 0..=sharing.len() {
-                        self.note_look(space, &name, &result, core);
+                        self.note_look(now, space, &name, &result, core);
                     }
                 }
                 let Some(conn) = self.conns.get_mut(key) else {
@@ -741,7 +759,7 @@ impl Frontend for RespFront {
                 if let Some(name) = running.job.looks_up(part) {
                     let (space, name) = (running.space, name.clone());
                     for _ in 0..=running.following.len() {
-                        self.note_look(space, &name, &result, core);
+                        self.note_look(now, space, &name, &result, core);
                     }
                 }
                 let Some(running) = self.jobs.get_mut(job) else {
@@ -855,6 +873,10 @@ impl Frontend for RespFront {
 
     fn on_published(&mut self, message: &Publish) {
         self.hand_out(message);
+    }
+
+    fn on_messages_lost(&mut self) {
+        self.close_subscribers();
     }
 
     fn take_news(&mut self) -> Vec<News> {
@@ -974,6 +996,7 @@ impl Frontend for RespFront {
     /// Answers to requests of this connection that still come are dropped; writes that were
     /// submitted are not undone.
     fn close(&mut self, conn: u64) {
+        self.close_input(conn);
         if let Some(key) = self.by_id.remove(&conn)
             && let Some(mut conn) = self.conns.remove(key)
         {
@@ -1045,7 +1068,12 @@ impl RespFront {
         self.shared.throttle.count(conn);
         if conn.has_more() {
             self.advance(now, key, core);
-        } else if conn.has_output() || conn.tracking.is_some() || conn.ending || conn.is_fenced {
+        } else if conn.has_output()
+            || conn.tracking.is_some()
+            || conn.ending
+            || conn.is_input_closed
+            || conn.is_fenced
+        {
             self.mark_dirty(key);
         }
     }

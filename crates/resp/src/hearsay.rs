@@ -5,9 +5,19 @@ use mds_commands::Reply;
 use mds_node::api::{Change, Now, Outcome, RequestError, Submit};
 use mds_node::wire::Publish;
 
+use super::conn::Conn;
+use super::failover::SWITCH_CHANNEL;
 use super::front::RespFront;
+use super::invalidations::INVALIDATE_CHANNEL;
 use super::slab::Key;
 use super::space::Space;
+
+/// Whether a connection depends on messages of other nodes. Invalidations recover from a loss by
+/// themselves, and a Sentinel client has to stay for this node's own `+switch-master`.
+fn hears_other_nodes(conn: &Conn) -> bool {
+    let names = || conn.listens_to.iter().map(|(_, name)| name);
+    names().any(|name| name != INVALIDATE_CHANNEL) && names().all(|name| name != SWITCH_CHANNEL)
+}
 
 impl RespFront {
     /// Publishes a client's message. If the client is a subscriber too, the reply comes first.
@@ -19,13 +29,35 @@ impl RespFront {
         let elsewhere: usize = others.map(|audience| audience.hearers(&message)).sum();
         let hearers = self.shared.subscriptions.hearers(&message);
         self.reply_now(now, key, Reply::Integer((hearers.len() + elsewhere) as i64));
-        self.deliver(hearers);
-        core.publish(message);
+        if core.publish(now, message) {
+            self.deliver(hearers);
+        }
+    }
+
+    /// Closes the subscribers that may have missed messages, which is how a client of Redis learns
+    /// of a loss.
+    pub(super) fn close_subscribers(&mut self) {
+        let is_affected = |key: &Key| self.conns.get(*key).is_some_and(hears_other_nodes);
+        let affected: Vec<Key> = self.by_id.values().copied().filter(is_affected).collect();
+        if !affected.is_empty() {
+            let subscribers = affected.len();
+            tracing::warn!(
+                subscribers,
+                "published messages may be lost; closing subscribers"
+            );
+        }
+        for key in affected {
+            if let Some(conn) = self.conns.get_mut(key) {
+                conn.is_cut = true;
+            }
+            self.mark_dirty(key);
+        }
     }
 
     /// A client has read a key.
     pub(super) fn note_look(
         &mut self,
+        now: Now,
         space: Space,
         key: &Bytes,
         result: &Result<Outcome, RequestError>,
@@ -37,13 +69,20 @@ impl RespFront {
             ..
         }) = result
         {
-            self.note_found(space, key, value.as_ref().map(|_| *expires_at_ms), core);
+            self.note_found(
+                now,
+                space,
+                key,
+                value.as_ref().map(|_| *expires_at_ms),
+                core,
+            );
         }
     }
 
     /// A client has read a key. `found`: whether that exists, and when it expires.
     pub(super) fn note_found(
         &mut self,
+        now: Now,
         space: Space,
         key: &Bytes,
         found: Option<Option<u64>>,
@@ -51,7 +90,7 @@ impl RespFront {
     ) {
         let Some(expires_at_ms) = found else {
             self.shared.tally.misses += 1;
-            return self.tell_of_miss(space, key, core);
+            return self.tell_of_miss(now, space, key, core);
         };
         self.shared.tally.hits += 1;
         let trackers = &mut self.shared.trackers;
@@ -61,19 +100,15 @@ impl RespFront {
     }
 
     /// A client has read a key, and nothing was there.
-    fn tell_of_miss(&mut self, space: Space, key: &Bytes, core: &mut dyn Submit) {
+    fn tell_of_miss(&mut self, now: Now, space: Space, key: &Bytes, core: &mut dyn Submit) {
         let database = space.database().unwrap_or(0);
         let said = core
             .events()
             .messages(Change::Missed, "keymiss", database, key);
-        for said in said {
-            let message = Publish {
-                channel: said.channel,
-                message: said.message,
-                is_sharded: said.is_sharded,
-            };
-            self.hand_out(&message);
-            core.publish(message);
+        for message in said.into_iter().map(Publish::from) {
+            if core.publish(now, message.clone()) {
+                self.hand_out(&message);
+            }
         }
     }
 

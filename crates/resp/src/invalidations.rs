@@ -30,7 +30,7 @@ use super::slab::Key;
 use super::tracking::{Kept, Stale, list};
 
 /// Where clients that speak RESP 2 hear which keys are old.
-const INVALIDATE_CHANNEL: &str = "__redis__:invalidate";
+pub(super) const INVALIDATE_CHANNEL: &str = "__redis__:invalidate";
 
 /// The least time between two rounds. With the shell's timer they are at most 400 ms apart.
 const ROUND_EVERY: Duration = Duration::from_millis(150);

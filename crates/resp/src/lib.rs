@@ -49,6 +49,7 @@ mod epilogue;
 mod errands;
 mod failover;
 pub mod front;
+mod hang_up;
 mod hazards;
 mod hearsay;
 mod invalidations;

@@ -17,6 +17,7 @@ use super::hazards::Access;
 use super::jobs::{Informant, Job, JobReply};
 use super::slab::Key;
 use super::space::Space;
+use super::throttle::tag_of;
 
 /// A command that needs several requests.
 #[derive(Debug)]
@@ -35,6 +36,13 @@ pub(super) struct RunningJob {
 }
 
 impl RunningJob {
+    /// Ends its connection in place of the reply to its blocking command.
+    pub(super) fn drop_blocked(&mut self, conn: &mut Conn) {
+        self.is_answered = true;
+        conn.blocked = None;
+        conn.end_before(self.slot);
+    }
+
     /// The next of the reads that follow this one, which has ended.
     fn take_next(&mut self) -> Option<RunningJob> {
         let (slot, mut job) = self.following.pop_front()?;
@@ -119,6 +127,14 @@ impl RespFront {
                 };
                 asking.advance(now, &mut front, &mut wanted);
             }
+            if matches!(&running.job, Job::Blocked(blocked) if blocked.is_waiting())
+                && !wanted.is_empty()
+                && let Some(conn) = self.conns.get_mut(running.conn)
+                && conn.is_input_closed
+            {
+                running.drop_blocked(conn);
+                wanted.clear();
+            }
             let conn = self.conns.get(running.conn).filter(|conn| !conn.is_cut);
             if let Some(snapshot) = running.job.snapshot().filter(|_| conn.is_some()) {
                 while snapshot.take_evaluation() {
@@ -160,6 +176,9 @@ impl RespFront {
                         }
                         let op = (op, running.job.space(running.space));
                         let request = (self.pending.insert(pending), request_of(op, options, core));
+                        if let Job::Blocked(blocked) = &mut running.job {
+                            blocked.request = Some(tag_of(request.0));
+                        }
                         let is_alone = || conn.is_some_and(Conn::has_one_command);
                         self.shared.throttle.submit(now, request, is_alone, core);
                     }

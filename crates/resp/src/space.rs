@@ -74,10 +74,14 @@ impl Space {
                 keys,
                 seen,
                 timeout_ms,
+                awaited,
+                waited_us,
             } => Op::Await {
                 keys: keys.iter().map(inner).collect(),
                 seen,
                 timeout_ms,
+                awaited,
+                waited_us,
             },
             Op::Keys(mut listing) => {
                 listing.partition = partition_of(&prefix(number), partition_count);

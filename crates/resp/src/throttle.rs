@@ -88,7 +88,7 @@ fn classify(op: &Op) -> (usize, usize) {
     (queue_of(database), bytes + WORD_BYTES)
 }
 
-fn tag_of(pending: Key) -> Tag {
+pub(super) fn tag_of(pending: Key) -> Tag {
     Tag {
         front: FRONT_RESP,
         id: pending.to_u64(),

@@ -18,6 +18,7 @@ const BUFFERED_BYTES_MAX: usize = 256 * 1024;
 #[derive(Debug)]
 pub struct Session {
     connection: Connection,
+    has_peer_closed: bool,
 }
 
 impl Session {
@@ -33,7 +34,10 @@ impl Session {
     pub fn of(connection: impl Into<Connection>) -> Session {
         let mut connection = connection.into();
         connection.set_buffer_limit(Some(BUFFERED_BYTES_MAX));
-        Session { connection }
+        Session {
+            connection,
+            has_peer_closed: false,
+        }
     }
 
     /// Takes what has come by the socket; what it says is put behind `plain`.
@@ -47,13 +51,20 @@ impl Session {
                 self.connection.read_tls(&mut encrypted)?;
             }
             let processed = self.connection.process_new_packets();
-            processed
+            let state = processed
                 .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, advice::of(&error)))?;
+            self.has_peer_closed = state.peer_has_closed();
             self.take_plain(plain)?;
-            if encrypted.is_empty() {
+            // rustls consumes no bytes that follow a `close_notify`.
+            if encrypted.is_empty() || self.has_peer_closed {
                 return Ok(());
             }
         }
+    }
+
+    /// Whether the other side has sent `close_notify`, after which no input follows.
+    pub fn has_peer_closed(&self) -> bool {
+        self.has_peer_closed
     }
 
     fn take_plain(&mut self, plain: &mut BytesMut) -> io::Result<()> {

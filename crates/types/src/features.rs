@@ -105,6 +105,12 @@ impl FeatureLevel {
     /// Replicas list keys without values and tombstones, and nodes tell each other their cursors.
     pub const KEY_LISTINGS: FeatureLevel = FeatureLevel(13);
 
+    /// A node withdraws the forwarded wait of a blocked client that has left.
+    pub const CANCELLED_WAITS: FeatureLevel = FeatureLevel(13);
+
+    /// Published messages are numbered, and are delivered in causal order.
+    pub const NUMBERED_MESSAGES: FeatureLevel = FeatureLevel(13);
+
     /// What this version knows.
     pub const KNOWN: FeatureLevel = FeatureLevel(13);
 }

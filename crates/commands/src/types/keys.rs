@@ -31,6 +31,20 @@ pub(crate) const NUMBERS_MAX: usize = 512;
 /// The most bytes of a list in one `listpack`.
 const LIST_BYTES_MAX: usize = 8 * 1024;
 
+/// What a blocked client needs at a key. Clients that need the same compete for it, except for
+/// [`Awaited::AnyChange`].
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum Awaited {
+    /// Nothing is consumed, as with `XREAD`.
+    AnyChange,
+    /// An element of a list.
+    ListElement,
+    /// A member of a sorted set.
+    SortedSetMember,
+    /// An entry of a stream, for the consumer group with this name.
+    GroupEntry(Bytes),
+}
+
 /// What a blocking command waits for if it finds no data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Wait {
@@ -40,8 +54,8 @@ pub struct Wait {
     pub timeout_ms: Option<u64>,
     /// The positions of the `$` arguments, each with its key.
     pub from_now: Vec<(usize, Bytes)>,
-    /// The client waits as a consumer of a stream's group.
-    pub is_of_group: bool,
+    /// What it needs at one of the keys.
+    pub awaited: Awaited,
     /// The idle time of `CLAIM`: a pending entry can become available without any write.
     pub claims_after_ms: Option<u64>,
 }
@@ -53,7 +67,7 @@ impl Wait {
         let spec = lookup(words).filter(|spec| spec.has(Flags::BLOCKING))?;
         let mut keys: Vec<usize> = spec.keys.of(words).collect();
         let timeout_at = match spec.keys.places {
-            Places::Streams => return Wait::for_streams(spec, words, &keys),
+            Places::Streams => return Wait::for_streams(words, &keys),
             Places::Counted(..) => 1,
             _ => words.len() - 1,
         };
@@ -65,19 +79,23 @@ impl Wait {
             keys: keys.into_iter().map(|place| words[place].clone()).collect(),
             timeout_ms: timeout_of(words.get(timeout_at)?).ok()?,
             from_now: Vec::new(),
-            is_of_group: false,
+            awaited: match spec.name.starts_with("BZ") {
+                true => Awaited::SortedSetMember,
+                false => Awaited::ListElement,
+            },
             claims_after_ms: None,
         })
     }
 
     /// `XREAD` and `XREADGROUP` block only with the option `BLOCK`.
-    fn for_streams(spec: &Spec, words: &[Bytes], keys: &[usize]) -> Option<Wait> {
+    fn for_streams(words: &[Bytes], keys: &[usize]) -> Option<Wait> {
         keys.first()?;
         let operand = |option| {
             let at = crate::options::XREAD.operands_of(words, &[option]).last()?;
             u64::try_from(integer(&words[at])?).ok()
         };
         let timeout_ms = operand("BLOCK")?;
+        let group = crate::options::XREAD.operands_of(words, &["GROUP"]).last();
         let key = |place: &usize| words[*place].clone();
         let ids = keys.iter().map(|place| (place + keys.len(), key(place)));
         Some(Wait {
@@ -86,7 +104,9 @@ impl Wait {
             from_now: ids
                 .filter(|(id, _)| words.get(*id).is_some_and(|id| id == "$"))
                 .collect(),
-            is_of_group: spec.has(Flags::WRITE),
+            awaited: group.map_or(Awaited::AnyChange, |at| {
+                Awaited::GroupEntry(words[at].clone())
+            }),
             claims_after_ms: operand("CLAIM"),
         })
     }

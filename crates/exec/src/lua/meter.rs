@@ -126,6 +126,11 @@ impl Allowance {
         }
     }
 
+    /// Whether this rest of an allowance lacks more steps than [`Allowance::MODEST`] has.
+    pub(crate) fn has_used_much_of(self, whole: Allowance) -> bool {
+        whole.steps.saturating_sub(self.steps) > Allowance::MODEST.steps
+    }
+
     /// This allowance with at most this much memory, and as much again for garbage.
     pub fn with_memory(self, bytes: usize) -> Allowance {
         Allowance {

@@ -20,6 +20,7 @@ impl Core {
             is_serving: self.is_replica_serving(),
             events: self.keyspace.events.enabled(),
             reports_commits: self.keyspace.changes.is_on(),
+            has_blocked_clients: !self.keyspace.blocked.is_empty(),
             view: &self.view,
             rings: &self.rings,
             config: &self.config,
@@ -28,6 +29,7 @@ impl Core {
             time: &mut self.time,
             clock: &mut self.clock,
             links: &mut self.links,
+            pubsub: &mut self.keyspace.pubsub,
             store: &mut self.store,
             local_requests: &mut self.local_requests,
             other_operations: self.pending.len(),
@@ -60,10 +62,8 @@ impl Core {
         for output in outputs.drain(..) {
             match output {
                 Output::Reply(caller, result) => self.reply(now, caller, result),
-                Output::Changed(key) => self.unblock(now, |it| it.unblock_first(&key)),
+                Output::Changed(record) => self.unblock(now, |it| it.on_write(now, &record)),
                 Output::Committed(key, writer) => self.keyspace.changes.note(&key, writer),
-                Output::StreamChanged(key) => self.unblock(now, |it| it.unblock_all(&key)),
-                Output::Publish(message) => self.keyspace.pubsub.publish(&mut self.links, message),
                 Output::Block(submission) => self.block(now, submission),
                 Output::Unblock(caller) => self.unblock(now, |_| vec![caller]),
                 Output::Write(submission) => self.pass_on(now, submission),
@@ -101,6 +101,7 @@ impl Core {
                 self.finish_kind(now, started_ns, kind, tag, result);
             }
             Caller::Peer { link, id, .. } => reply_to_peer(&mut self.links, link, id, result),
+            Caller::Read(id) => self.on_renewals_ended(now, id),
             Caller::Eviction(round) => {
                 self.with_keyspace(now, |it, cx| it.eviction.on_reply(cx, round, result))
             }

@@ -42,6 +42,9 @@ pub trait Driver {
         drop(messages);
     }
 
+    /// Messages for this node's subscribers were lost.
+    fn report_lost_messages(&mut self) {}
+
     /// Whether the front-end wants to know which keys change in the cluster.
     fn wants_changes(&self) -> bool {
         false
@@ -135,7 +138,7 @@ impl Core {
         }
         self.keyspace
             .pubsub
-            .end_turn(now.mono_ns, &mut self.links, driver);
+            .end_turn((now.mono_ns, &self.view), &mut self.links, driver);
         let inquiries = std::mem::take(&mut self.inquiries);
         if !inquiries.is_empty() {
             driver.describe(self, inquiries);

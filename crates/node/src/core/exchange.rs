@@ -14,6 +14,7 @@ use mds_types::{
     Census, Epoch, FeatureLevel, Hlc, NodeId, PartitionId, Record, TopologyVersion, Version,
 };
 
+use super::keyspace::WaitId;
 use super::survey::{Inquiry, SurveyAnswer};
 use super::{Core, Direction, LinkId};
 use crate::api::Now;
@@ -419,10 +420,17 @@ impl Core {
                 self.make_room(now);
                 self.with_proposer(now, |proposer, cx| proposer.on_forward(cx, link, request));
             }
+            Message::CancelWait(it) => {
+                self.keyspace.blocked.remove(WaitId::Peer(link, it.id));
+            }
             Message::ProvisionalAck(ack) => {
                 self.with_proposer(now, |it, cx| it.on_provisional_ack(cx, link, &ack));
             }
-            Message::Publish(message) => self.keyspace.pubsub.messages.push(message),
+            Message::Publish(message) => self.keyspace.pubsub.on_publish(message),
+            Message::NumberedPublish(message) => {
+                let node = (now.mono_ns, &*self.view);
+                (self.keyspace.pubsub).on_numbered(node, &mut self.links, message);
+            }
             Message::Changes(changes) => {
                 if let Some((from, _)) = self.links.peer(link) {
                     self.keyspace.changes.on_message(now, from, changes);

@@ -207,7 +207,7 @@ impl Core {
         let time = Timekeeping::new(config.clock_skew_us_max, &rings, view.me);
         let memory = config.memory.clone();
         let budget = memory.budget();
-        let keyspace = Keyspace::new(config.events, budget.expiry_keys);
+        let keyspace = Keyspace::new(config.events, budget);
         Core {
             config,
             rings,
@@ -274,7 +274,7 @@ impl Core {
             .members
             .keys()
             .filter(|node| !view.members.contains_key(node));
-        gone.for_each(|node| self.keyspace.pubsub.forget(*node));
+        gone.for_each(|node| self.keyspace.pubsub.forget(&mut self.links, *node));
         let epoch_before = self.view.epoch;
         let floors_before = std::mem::replace(&mut self.view, view).floors.clone();
         self.rings.adopt(self.view.rings.clone());
@@ -392,6 +392,9 @@ impl Core {
         match (direction, message) {
             (_, Message::Batch(batch)) => self.on_batch(now, link, batch)?,
             (_, Message::ScriptText(_)) => {}
+            (_, Message::PublishClock(it)) => {
+                (self.keyspace.pubsub).on_clock(&self.view, &mut self.links, &it.positions);
+            }
             (_, it) if it.database().is_some() => self.on_sequencer_message(now, link, it),
             (_, it @ (Message::CutRequest(_) | Message::CutReply(_))) => {
                 self.on_cut_message(now, Some(link), it);
@@ -513,12 +516,10 @@ impl Core {
         self.refuse_unstamped(now, now.mono_ns);
         self.refuse_late_turns(now);
         self.on_cut_timer(now);
-        let by_ns = if self.is_draining {
-            u64::MAX
-        } else {
-            now.mono_ns
-        };
-        self.unblock(now, |it| it.unblock_due(by_ns));
+        match self.is_draining {
+            true => self.unblock(now, |it| it.unblock_prefix(&[])),
+            false => self.unblock(now, |it| it.unblock_due(now)),
+        }
         if self
             .sync
             .due_ns()
@@ -820,6 +821,8 @@ impl Core {
         self.with_proposer(now, |proposer, cx| proposer.on_peer_lost(cx, peer));
         self.on_sequencer_lost(now, peer);
         self.on_cut_peer_lost(now, peer);
+        // This node may miss the peer's writes, so its blocked clients register anew.
+        self.unblock(now, |it| it.unblock_prefix(&[]));
         for id in ids {
             match self.pending.get_mut(id) {
                 Some(Pending::Write(op)) => {

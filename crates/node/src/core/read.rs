@@ -23,12 +23,17 @@
 //! If one replica has a record and another has settled its epoch without it, the remaining replicas
 //! decide ([`AbsenceRule`](mds_protocol::quorum::AbsenceRule)).
 //!
+//! A key that has only just expired may be renewed by a command that began in time and is still
+//! running. So the read goes to the sequencer, or waits for a Paxos round on the key and is
+//! repeated. Either way it follows that command.
+//!
 //! "Absent" is an answer. An expired or deleted key is a record like any other here; only the
 //! client sees it as absent.
 
 use bytes::Bytes;
 use mds_commands::FieldTimes;
-use mds_commands::database::database_of;
+use mds_commands::database::{client_key, database_of};
+use mds_exec::{DATABASE_TIME_MAX, Program};
 use mds_protocol::quorum::{Outcome as Quorum, ReadQuorum, ReplicaSet, check_quorum};
 use mds_protocol::sequence::is_flushed;
 use mds_types::planted;
@@ -36,7 +41,7 @@ use mds_types::{ClusterConfig, FeatureLevel, Hlc, NodeId, Record, TopologyVersio
 
 use super::exchange::{Encoded, Reading, ReplicaRequest};
 use super::loading::{before_any_expiry, is_loading};
-use super::paxos::backoff_ns_max;
+use super::paxos::{Caller, Operation, Submission, backoff_ns_max};
 use super::requests::OpKind;
 use super::requests::check_key;
 use super::sequencer::{Action, Command, Origin};
@@ -92,10 +97,21 @@ pub(super) struct ReadOp {
     passes_future_over: bool,
     /// What it answers has to be the newest of a majority.
     is_strict: bool,
+    renewals: Renewals,
     /// The version of the rings that it goes by.
     pub(super) ring: TopologyVersion,
     started: Now,
     pub(super) deadline_ns: u64,
+}
+
+/// Whether a read has waited for the commands that may renew its expired key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Renewals {
+    Unchecked,
+    /// It waits for a Paxos round that it has asked for at this time.
+    Awaited(Now),
+    /// All that began before this time have ended, so the read judges expiry by it.
+    Ended(Now),
 }
 
 /// The record whose fingerprint a read has sent, or its absence.
@@ -212,6 +228,7 @@ impl Core {
                     let r = options.read_quorum.unwrap_or(config.read_quorum);
                     r.min(options.write_quorum.unwrap_or(config.write_quorum))
                 }),
+            renewals: Renewals::Unchecked,
             ring: self.rings.version(),
             started: now,
             deadline_ns,
@@ -544,6 +561,7 @@ impl Core {
                 return;
             };
             match op.quorum.outcome() {
+                _ if matches!(op.renewals, Renewals::Awaited(_)) => return,
                 Quorum::Pending => {
                     if op.quorum.to_ask(op.asked).is_empty() {
                         return;
@@ -580,7 +598,15 @@ impl Core {
                     let result = match op.quorum.newest() {
                         Some(newest) if has_expiry(newest) => {
                             let (started, newest) = (op.started, newest.clone());
-                            self.show(started, now, Some(&newest))
+                            let (at, is_final) = match op.renewals {
+                                Renewals::Ended(at) => (at, true),
+                                _ => (now, !op.is_strict),
+                            };
+                            let shown = self.show((started, at), now, Some(&newest));
+                            if shown.is_ok() && !is_final && self.may_be_renewed(now, &newest) {
+                                return self.follow_renewals(now, id);
+                            }
+                            shown
                         }
                         newest => Ok(visible(newest, now)),
                     };
@@ -613,13 +639,60 @@ impl Core {
         }
     }
 
-    /// What a client whose read began at `started` sees of the current record.
+    /// Whether a record has expired so recently that a command from before may still be running.
+    fn may_be_renewed(&self, now: Now, record: &Record) -> bool {
+        let mut command_ms = u64::from(self.config.request_timeout_ms);
+        let mut field_ms = None;
+        if self.sequenced(&record.key).is_some() {
+            command_ms += DATABASE_TIME_MAX.as_millis() as u64;
+            // Elsewhere, a hash whose fields expire all the time would need a round for each read.
+            field_ms = FieldTimes::of(&record.body).map(|times| times.first_ms);
+        }
+        let is_recent =
+            |at_ms| (now.wall_ms().checked_sub(at_ms)).is_some_and(|it| it < command_ms);
+        let mut times = record.expires_at_ms.into_iter().chain(field_ms);
+        times.any(is_recent) && !is_loading(&self.view, &record.key)
+    }
+
+    /// Puts a read behind the commands that are running on its key.
+    fn follow_renewals(&mut self, now: Now, id: u64) {
+        if self.leave_to_sequencer(now, id, false) {
+            return;
+        }
+        let Some(Pending::Read(mut op)) = self.pending.remove(id) else {
+            return;
+        };
+        op.renewals = Renewals::Awaited(now);
+        let (key, deadline_ns) = (op.key.clone(), op.deadline_ns);
+        // Under another number, so that late answers of replicas count for nothing.
+        let waiting = self.pending.insert(Pending::Read(op));
+        self.traces.renumber(id, waiting);
+        self.deadlines.insert(deadline_ns, waiting);
+        let look = Operation::Run(Program::builtin(["TYPE".into(), client_key(&key)]));
+        let round = Submission::new(Caller::Read(waiting), vec![key], look, deadline_ns);
+        self.with_proposer(now, |proposer, cx| proposer.route(cx, round));
+    }
+
+    /// The round of [`Core::follow_renewals`] has ended. If it has failed, as on full disks, the
+    /// read goes on too: a renewal would hardly have succeeded.
+    pub(super) fn on_renewals_ended(&mut self, now: Now, id: u64) {
+        if let Some(Pending::Read(op)) = self.pending.get_mut(id)
+            && let Renewals::Awaited(since) = op.renewals
+        {
+            op.renewals = Renewals::Ended(since);
+            let (replicas, readable) = (op.replicas, op.readable);
+            let first = self.preferred(&replicas, readable).unwrap_or_default();
+            self.read_again(now, id, first);
+        }
+    }
+
+    /// What a client whose read began at `started` sees of the current record at the time `at`.
     ///
     /// # Errors
     /// If that depends on the time, and this node cannot tell the time.
     pub(super) fn show(
         &mut self,
-        started: Now,
+        (started, at): (Now, Now),
         now: Now,
         record: Option<&Record>,
     ) -> Result<Outcome, RequestError> {
@@ -628,11 +701,11 @@ impl Core {
                 return Ok(visible(Some(record), before_any_expiry(now)));
             }
             self.time.check_for_expiry(started, now, &self.links)?;
-            if record.value().is_some() && record.visible_value(now.wall_ms()).is_none() {
+            if record.value().is_some() && record.visible_value(at.wall_ms()).is_none() {
                 self.keyspace.events.note_expired(&record.key);
             }
         }
-        Ok(visible(record, now))
+        Ok(visible(record, at))
     }
 
     /// Leaves a read to the sequencer of its key's database, because a batch or a write intent

@@ -85,7 +85,7 @@ impl Core {
                 self.keyspace
                     .events
                     .note_write(&record, &self.rings, self.view.me);
-                self.unblock(now, |it| it.unblock_all(&record.key));
+                self.unblock(now, |it| it.on_write(now, &record));
                 self.store.merge(ticket, purpose_of(purpose), record);
             }
             ReplicaRequest::Accept { keys, records } => {

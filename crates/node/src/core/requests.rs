@@ -14,6 +14,7 @@ use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::planted;
 use mds_types::{FeatureLevel, NodeId};
 
+use super::keyspace::{Wait, WaitId};
 use super::paxos::{Operation, Submission, check_keys};
 use super::turns::TURN_WAIT_MS_MAX;
 use super::write::Unstamped;
@@ -21,7 +22,7 @@ use super::{Core, Pending, Replicas};
 use crate::api::{
     FRONT_RESP, Load, MachineTime, Now, Op, Outcome, Request, RequestError, Submit, Tag,
 };
-use crate::wire::{Message, Publish};
+use crate::wire::Publish;
 
 /// A count reads its whole partition, which may be a database of millions of keys. Unless its
 /// client says otherwise it has the time of so many requests.
@@ -111,6 +112,11 @@ impl Submit for Core {
         limits.divided_by(WINDOW_PARTS * self.view.members.len().clamp(1, WINDOW_SHARERS_MAX))
     }
 
+    fn cancel_wait(&mut self, now: Now, tag: Tag) {
+        self.unblock(now, |it| Vec::from_iter(it.remove(WaitId::Client(tag))));
+        self.with_proposer(now, |proposer, cx| proposer.cancel_wait(cx, tag));
+    }
+
     fn view(&self) -> &Arc<ClusterView> {
         &self.view
     }
@@ -119,8 +125,9 @@ impl Submit for Core {
         self.rings.current().clone()
     }
 
-    fn publish(&mut self, message: Publish) {
-        self.links.tell_all(&Message::Publish(message));
+    fn publish(&mut self, now: Now, message: Publish) -> bool {
+        let node = (now.mono_ns, &*self.view);
+        (self.keyspace.pubsub).publish_for_front(node, &mut self.links, message)
     }
 
     fn serves(&self, node: NodeId) -> bool {
@@ -204,19 +211,15 @@ impl Core {
                 keys,
                 seen,
                 timeout_ms,
+                awaited,
+                waited_us,
             } => {
                 let deadline_ns = now.mono_ns + self.config.timeout_ns(Some(*timeout_ms));
                 let block = |keys| {
                     self.coordinating()?;
-                    let operation = Operation::Block(*seen);
-                    let client = Submission::of_client(now, tag, keys, operation, deadline_ns);
-                    // Every replica of a database sees all of its batches.
-                    let is_here = self.sequenced(&client.keys[0]).is_some()
-                        && self.holds(self.partition_of(&client.keys[0]));
-                    match is_here {
-                        true => self.block(now, client),
-                        false => self.with_proposer(now, |proposer, cx| proposer.route(cx, client)),
-                    }
+                    let wait = Operation::Block(Wait::new(now, *seen, awaited.clone(), *waited_us));
+                    let client = Submission::of_client(now, tag, keys, wait, deadline_ns);
+                    self.with_proposer(now, |proposer, cx| proposer.route(cx, client));
                     Ok(())
                 };
                 check_keys(keys, level, None).and_then(block).err()
@@ -497,7 +500,7 @@ impl Core {
                 None => {}
             }
         }
-        self.unblock(now, |it| it.unblock_due(u64::MAX));
+        self.unblock(now, |it| it.unblock_prefix(&[]));
         self.sync.abandon();
         self.stop("this node is shutting down".to_owned());
     }

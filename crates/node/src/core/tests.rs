@@ -2,6 +2,7 @@
 
 mod ability;
 mod batched;
+mod blocking;
 mod bounds;
 mod clocks;
 mod collections;
@@ -20,6 +21,8 @@ mod notices;
 mod pages;
 #[cfg(feature = "mutations")]
 mod planted;
+mod pubsub;
+mod renewals;
 mod retries;
 mod scripts;
 mod sequencer;
@@ -35,7 +38,7 @@ use mds_types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use mds_types::{Rings, Topology, TopologyVersion, Version};
 
 use super::*;
-use crate::api::{Op, RequestOptions, Stamp};
+use crate::api::{Awaited, Op, RequestOptions, Stamp};
 use trio::{TestNode, Trio, get, id, put, value_of, view_of};
 
 fn count_of(partition: PartitionId) -> Op {

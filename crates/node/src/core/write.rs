@@ -869,6 +869,12 @@ impl Core {
             let at = (id, self.time.own_wall_us);
             self.traces.note_answer(at, verdict.is_ok(), None);
         }
+        if let Some(record) = written {
+            for event in self.keyspace.events.of_write(&record) {
+                let node = (now.mono_ns, &*self.view);
+                (self.keyspace.pubsub).publish(node, &mut self.links, event.into());
+            }
+        }
         match answer {
             Some((Caller::Peer { link, id, .. }, verdict)) => {
                 let version_of = |outcome| match outcome {
@@ -887,12 +893,11 @@ impl Core {
                 },
                 verdict,
             )) => self.finish_kind(now, started_ns, kind, tag, verdict),
-            Some((Caller::Client { .. } | Caller::Gc(_) | Caller::Eviction(_), _)) | None => {}
-        }
-        if let Some(record) = written {
-            for event in self.keyspace.events.of_write(&record) {
-                self.keyspace.pubsub.publish(&mut self.links, event);
-            }
+            Some((
+                Caller::Client { .. } | Caller::Read(_) | Caller::Gc(_) | Caller::Eviction(_),
+                _,
+            ))
+            | None => {}
         }
         if is_over {
             self.end_write(id);

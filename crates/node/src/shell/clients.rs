@@ -7,6 +7,10 @@
 //! the front-end hears ([`Frontend::on_untaken`](crate::front::Frontend::on_untaken)), and it reads
 //! on, within its bounds.
 //!
+//! **A client that closes its sending side** still gets the replies to its commands. It cannot be
+//! told from a client that has left, so the front-end ends its blocking command. To see that end, a
+//! blocked client is read from even while it is paused.
+//!
 //! **The last words** to a client, why it is refused or ended, are of use only if it reads them. It
 //! may still be sending, and a socket that is closed on unread bytes takes what was written last
 //! with it. So the node says that it has no more to say, and takes in and forgets what comes, for a
@@ -232,6 +236,12 @@ impl DataLoop {
         self.schedule_flush();
     }
 
+    /// No more input follows from a client.
+    fn end_input(&self, conn: u64) {
+        self.front.borrow_mut().on_input_end(conn);
+        self.take_commands(conn, &mut BytesMut::new(), Layout::default());
+    }
+
     fn open_client(&self, service: Service, arrival: Arrival) -> Option<(u64, Socket)> {
         self.apply_users();
         let conn = first_client_id(self.view.borrow().me) + self.number();
@@ -417,7 +427,15 @@ async fn client_task(shared: Rc<DataLoop>, conn: u64, socket: Socket) {
                 socket.end();
                 break;
             }
-            if shared.front.borrow().is_untaken(conn) {
+            if shared.front.borrow().watches_input_end(conn) {
+                tokio::select! {
+                    () = socket.woken() => {}
+                    read = socket.read(&mut input, bytes_max) => match read {
+                        Some(layout) => shared.take_commands(conn, &mut input, layout),
+                        None => shared.end_input(conn),
+                    }
+                }
+            } else if shared.front.borrow().is_untaken(conn) {
                 let _ = timeout(TAKING_LOOK_EVERY, socket.woken()).await;
                 if let Some(still) = taking.nothing_for(socket.taken_bytes().await) {
                     shared.front.borrow_mut().on_untaken(conn, still);
@@ -432,8 +450,11 @@ async fn client_task(shared: Rc<DataLoop>, conn: u64, socket: Socket) {
             }
         }
     }
-    // A task that waits for room lets go of the socket, too.
-    socket.end();
+    if !socket.is_ended() {
+        // The socket ends when the last reply has left.
+        shared.end_input(conn);
+        socket.ended().await;
+    }
     shared.front.borrow_mut().close(conn);
     shared.clients.borrow_mut().remove(&conn);
     // Other nodes are told if it has listened.
@@ -454,8 +475,8 @@ impl Taking {
     }
 }
 
-/// Reads and drops the input of a client that is to go, until it has gone, or is silent for too
-/// long.
+/// Reads and drops the input of a client that is to go, until both sides have closed the
+/// connection, or the client is silent for too long.
 pub(super) async fn hear_out(socket: &Socket) {
     let mut ignored = BytesMut::new();
     let mut end = None;
@@ -466,9 +487,13 @@ pub(super) async fn hear_out(socket: &Socket) {
         let before = socket.taken_bytes().await;
         let silence = Instant::now() + PARTING_SILENCE_MAX;
         let until = end.map_or(silence, |end| end.min(silence));
-        match timeout_at(until, socket.read(&mut ignored, || usize::MAX)).await {
-            Ok(Some(_)) => ignored.clear(),
-            Ok(None) => return,
+        let read = async {
+            if socket.read(&mut ignored, || usize::MAX).await.is_none() {
+                socket.ended().await;
+            }
+        };
+        match timeout_at(until, read).await {
+            Ok(()) => ignored.clear(),
             Err(_) if end == Some(until) || socket.taken_bytes().await == before => return,
             Err(_) => {}
         }

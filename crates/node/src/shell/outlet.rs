@@ -4,9 +4,9 @@
 //! waits until the socket takes more. What is encrypted is encrypted here: its owners see plain
 //! bytes only. Whether a client speaks TLS shows in its first byte.
 //!
-//! An outlet that has ended wakes both tasks, so that nothing
-//! holds on to the socket any longer and its descriptor is closed, however little the other side
-//! reads.
+//! An outlet ends by itself once both sides have closed their sending halves. An outlet that has
+//! ended wakes both tasks, so that nothing holds on to the socket any longer and its descriptor is
+//! closed, however little the other side reads.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -73,6 +73,9 @@ pub(super) struct Outlet {
     backlog: RefCell<Backlog>,
     /// Nothing more will be written, but what waits.
     is_finishing: Cell<bool>,
+    /// The two directions of the connection that are closed.
+    is_input_closed: Cell<bool>,
+    is_output_closed: Cell<bool>,
     /// A task waits until the socket takes bytes again.
     is_blocked: Cell<bool>,
     /// Bytes that the socket has ever taken.
@@ -130,6 +133,8 @@ impl Outlet {
             signals: Signals::new(clock::mono_ns()),
             backlog: RefCell::default(),
             is_finishing: Cell::new(false),
+            is_input_closed: Cell::new(false),
+            is_output_closed: Cell::new(false),
             is_blocked: Cell::new(false),
             written_bytes: Cell::new(0),
             burst_bytes: Cell::new(0),
@@ -166,6 +171,14 @@ impl Outlet {
         }
         // Fails only on a connection that is gone already; reading then says so.
         let _ = SockRef::from(&self.stream).shutdown(Shutdown::Write);
+        self.note_closed(&self.is_output_closed);
+    }
+
+    fn note_closed(&self, direction: &Cell<bool>) {
+        direction.set(true);
+        if self.is_input_closed.get() && self.is_output_closed.get() {
+            self.end();
+        }
     }
 
     /// Writes what is encrypted. Whether that was all.
@@ -313,7 +326,7 @@ impl Outlet {
         }
     }
 
-    /// Waits for bytes and appends them. False when the connection has ended or is to end.
+    /// Waits for bytes and appends them. False when no more follow; output may still be possible.
     /// `bytes_max` is asked when there is something to read.
     pub(super) async fn read_at_most(
         &self,
@@ -324,7 +337,7 @@ impl Outlet {
             // It may be the end of a large buffer.
             *input = BytesMut::new();
         }
-        loop {
+        while !self.is_input_closed.get() && !self.has_close_notify() {
             let readable = poll_fn(|cx| {
                 if self.signals.is_ended() {
                     return Poll::Ready(false);
@@ -337,14 +350,14 @@ impl Outlet {
                 false => readable.await,
             };
             if !is_readable {
-                return false;
+                break;
             }
             if self.may_shake_hands() {
                 Box::pin(handshake_turn()).await;
             }
             let before = input.len();
             match self.take_in(input, bytes_max().min(READ_BYTES)) {
-                Ok(0) => return false,
+                Ok(0) => break,
                 Ok(_) => {
                     self.signals.note_alive(clock::mono_ns());
                     // Of a handshake nobody else needs to know.
@@ -353,9 +366,15 @@ impl Outlet {
                     }
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                Err(_) => return false,
+                Err(_) => break,
             }
         }
+        self.note_closed(&self.is_input_closed);
+        false
+    }
+
+    fn has_close_notify(&self) -> bool {
+        matches!(&*self.speech.borrow(), Speech::Encrypted(it) if it.has_peer_closed())
     }
 
     /// Whether the other side has to finish what begins an encrypted connection.

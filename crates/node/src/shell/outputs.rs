@@ -81,6 +81,10 @@ impl Driver for Outputs<'_> {
         }
     }
 
+    fn report_lost_messages(&mut self) {
+        self.0.front.borrow_mut().on_messages_lost();
+    }
+
     fn wants_changes(&self) -> bool {
         self.0.front.borrow().wants_changes()
     }

@@ -63,6 +63,13 @@ impl Signals {
         self.wake.notified().await;
     }
 
+    /// Waits for [`Signals::end`].
+    pub(super) async fn ended(&self) {
+        while !self.is_ended() {
+            self.woken().await;
+        }
+    }
+
     pub(super) fn alive_ns(&self) -> u64 {
         self.alive_ns.get()
     }

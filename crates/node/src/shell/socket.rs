@@ -59,7 +59,7 @@ impl Socket {
     }
 
     /// Waits for bytes and appends them. Returns the commands that an I/O thread has found in them,
-    /// or `None` when the connection has ended. `bytes_max` limits a read on this thread.
+    /// or `None` when no more input follows. `bytes_max` limits a read on this thread.
     pub(super) async fn read(
         &self,
         input: &mut BytesMut,

@@ -327,6 +327,16 @@ pub struct Publish {
     pub is_sharded: bool,
 }
 
+impl From<mds_commands::Published> for Publish {
+    fn from(published: mds_commands::Published) -> Publish {
+        Publish {
+            channel: published.channel,
+            message: published.message,
+            is_sharded: published.is_sharded,
+        }
+    }
+}
+
 /// A client has chosen what is told of changes of keys. It has no answer.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
 pub struct Telling {

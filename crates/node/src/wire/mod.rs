@@ -26,6 +26,7 @@ mod cut;
 mod data;
 mod full_repair;
 mod paxos;
+mod pubsub;
 mod script;
 mod sequencer;
 mod sync;
@@ -48,10 +49,11 @@ pub use data::{
 };
 pub use full_repair::{RepairReport, RepairReports, Versions, VersionsReply};
 pub use paxos::{
-    Accept, AcceptedRecord, Affinity, Ballot, BallotAction, Descent, Forward, ForwardReply,
-    PlainWrite, Promise, PromisedKey, Provisional, ProvisionalAck, Seen,
+    Accept, AcceptedRecord, Affinity, Ballot, BallotAction, CancelWait, Descent, Forward,
+    ForwardReply, PlainWrite, Promise, PromisedKey, Provisional, ProvisionalAck, Seen, WaitQueue,
 };
 pub(crate) use paxos::{decode_reply, encode_reply};
+pub use pubsub::{NumberedPublish, PublishClock, PublishPosition};
 pub use script::{ScriptPlace, ScriptText};
 pub use sequencer::{
     Answers, CommandKind, Commands, FindSequencer, LargeTransfer, LoggedSession, LoggedSessions,
@@ -186,6 +188,9 @@ messages! {
     55 => SequenceReply,
     56 => Part,
     57 => LargeTransfer,
+    64 => CancelWait,
+    65 => NumberedPublish,
+    66 => PublishClock,
     70 => CutRequest,
     71 => CutReply,
     90 => FindCursor,

@@ -294,6 +294,31 @@ pub struct Forward {
     /// The words that are script texts, and travel by number.
     #[prost(message, repeated, tag = "17")]
     pub scripts: Vec<super::ScriptPlace>,
+    /// The queue of a client that `blocks`. Without it, every change of a key is answered.
+    #[prost(message, optional, tag = "18")]
+    pub queue: Option<WaitQueue>,
+}
+
+/// The queue in which a blocked client waits, and its place there.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WaitQueue {
+    /// It waits for a member of a sorted set.
+    #[prost(bool, tag = "1")]
+    pub is_sorted_set: bool,
+    /// It waits as a consumer of this group. With neither, it waits for an element of a list.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub group: Option<Bytes>,
+    /// How long it has been blocked, microseconds.
+    #[prost(uint64, tag = "3")]
+    pub waited_us: u64,
+}
+
+/// The client of a [`Forward`] that `blocks` has left. It has no answer.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct CancelWait {
+    /// The id of the request.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
 }
 
 /// A provisional reply: the reply to a [`Forward`] if the result that is about to be proposed is

@@ -98,6 +98,9 @@ pub struct SequencedCommand {
     /// The words that are script texts, and travel by number.
     #[prost(message, repeated, tag = "10")]
     pub scripts: Vec<super::ScriptPlace>,
+    /// The time that its write waits at the sequencer is added to the expiry.
+    #[prost(bool, tag = "11")]
+    pub has_ttl: bool,
 }
 
 /// Commands for a sequencer, to be run in this order.
@@ -208,7 +211,8 @@ pub struct SequenceRequest {
     /// The binary form of the batch for `Accept`, and else of the commits.
     #[prost(bytes = "bytes", tag = "6")]
     pub payload: Bytes,
-    /// For `Fetch`, the keys to read. For `Accept`, the streams that the batch deletes.
+    /// For `Fetch`, the keys to read. For `Accept`, the streams that the batch deletes, which only
+    /// nodes below feature level 13 need.
     #[prost(bytes = "bytes", repeated, tag = "7")]
     pub keys: Vec<Bytes>,
     /// A fetch ends with the record that exceeds so many bytes.

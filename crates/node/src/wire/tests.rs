@@ -432,6 +432,7 @@ fn one_of_each() -> Vec<Message> {
             is_forced: true,
             keys: vec![bytes("k")],
             blocks: Some(Seen { hlc: 5, node: 6 }),
+            queue: None,
             write: Some(PlainWrite {
                 value: Some(bytes("v")),
                 expires_at_ms: 1,
@@ -582,6 +583,7 @@ fn one_of_each_of_sequencer() -> Vec<Message> {
                 write_quorum: 7,
                 is_pipelined: true,
                 is_read_command: true,
+                has_ttl: false,
                 scripts: Vec::new(),
             }],
         }),
@@ -713,6 +715,34 @@ fn one_of_each_of_batches() -> Vec<Message> {
     ]
 }
 
+fn one_of_each_of_keyspace() -> Vec<Message> {
+    let position = PublishPosition {
+        node: 1,
+        boot: 2,
+        number: 3,
+    };
+    vec![
+        Message::CancelWait(CancelWait { id: 1 }),
+        Message::Forward(Forward {
+            queue: Some(WaitQueue {
+                is_sorted_set: true,
+                group: Some(Bytes::from_static(b"g")),
+                waited_us: 3,
+            }),
+            ..Forward::default()
+        }),
+        Message::NumberedPublish(NumberedPublish {
+            position,
+            after: vec![position],
+            message: Some(Publish::default()),
+            idle_ms: 4,
+        }),
+        Message::PublishClock(PublishClock {
+            positions: vec![position],
+        }),
+    ]
+}
+
 #[test]
 fn an_answer_to_a_client_survives_the_way_and_garbage_is_refused() {
     let text = || Bytes::from_static(b"text");
@@ -749,6 +779,7 @@ fn every_message_keeps_its_bytes() {
     let messages = one_of_each().into_iter().chain(one_of_each_of_sequencer());
     let messages = messages.chain(one_of_each_of_listings());
     let messages = messages.chain(one_of_each_of_cuts());
+    let messages = messages.chain(one_of_each_of_keyspace());
     let payloads = messages.chain(one_of_each_of_batches()).map(|message| {
         let mut stream = BytesMut::new();
         encode(&message, &mut stream);
@@ -761,7 +792,7 @@ fn every_message_keeps_its_bytes() {
 }
 
 /// Kind and body of each message in [`one_of_each`] and the functions after it.
-const PAYLOADS: [&str; 58] = [
+const PAYLOADS: [&str; 62] = [
     "0108011002180320022a0172",
     "02080110011802",
     "0308011002180322016b",
@@ -820,6 +851,10 @@ const PAYLOADS: [&str; 58] = [
     "5b080112016b",
     "4608011002180320042a0105300638074201614a016b",
     "4708011002180320012a010530013a0808011201611a016c4201724a01655006",
+    "400801",
+    "1892010708011201671803",
+    "410a0608011002180312060801100218031a002004",
+    "420a06080110021803",
     "25090100000000000000120165",
     "260801120174",
     "188a010408011002",

@@ -11,6 +11,7 @@ use mds_exec::{Allowance, Program};
 use mds_node::api::{Now, Op};
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::slot::slot_of;
+use mds_types::{ClusterConfig, FeatureLevel};
 
 use super::strings::words_of;
 use super::{Access, Action, Call, Planned, Then, reply};
@@ -104,6 +105,18 @@ pub(crate) fn check_one_slot(keys: &[Bytes]) -> Result<(), &'static str> {
     }
 }
 
+/// Whether a command of the Cluster port that accepts keys of any slots runs as one step: it has
+/// several keys in one slot, and the quorums are the cluster's and are majorities.
+pub(super) fn are_atomic(call: &Call<'_>, keys: &[Bytes]) -> bool {
+    let chosen = call.conn.consistency;
+    let has_majorities = |it: &ClusterConfig| it.read_quorum.min(it.write_quorum) > it.replicas / 2;
+    keys.iter().any(|key| *key != keys[0])
+        && check_one_slot(keys).is_ok()
+        && chosen.read_quorum.or(chosen.write_quorum).is_none()
+        && call.view.config.as_ref().is_some_and(has_majorities)
+        && call.view.level >= FeatureLevel::VOTES
+}
+
 /// Refuses a command that may find keys of other slots while it runs, as a Redis Cluster does.
 pub(super) fn check_found(call: &Call<'_>, program: &Program) -> Result<(), Cow<'static, str>> {
     match call.is_cluster() && program.finds_keys() {
@@ -117,12 +130,22 @@ pub(super) fn update(keys: Vec<Bytes>, program: Program, replicas: u8) -> Action
     Action::Ask {
         key: keys[0].clone(),
         access: match keys.len() {
-            1 if !program.finds_keys() => Access::Write,
+            1 if !program.finds_keys() && !may_publish(&program) => Access::Write,
             _ => Access::Everything,
         },
         op: Op::Update { keys, program },
         then: Then::Updated(replicas),
     }
+}
+
+/// Whether a script mentions `PUBLISH`. Its messages have to keep their order in a pipeline.
+fn may_publish(program: &Program) -> bool {
+    let mentions = |word: &Bytes| {
+        ["ublish", "UBLISH"]
+            .iter()
+            .any(|it| memchr::memmem::find(word, it.as_bytes()).is_some())
+    };
+    program.has_scripts() && program.words().iter().any(mentions)
 }
 
 /// Runs a program that only reads.

@@ -7,7 +7,9 @@ use mds_commands::database::DATABASE_COUNT;
 use mds_commands::{Args, Handler, Spec};
 use mds_types::{FeatureLevel, PartitionId};
 
-use super::{Action, Call, Planned, SYNTAX_ERROR, Then, acl, gather, gather_writes, keyed, read};
+use super::{
+    Action, Call, Planned, SYNTAX_ERROR, Then, acl, gather_reads, gather_writes, keyed, read,
+};
 use crate::cursors::Position;
 use crate::jobs::{GatherKind, Job, RandomKey, Scan, Walk, WalkKind};
 
@@ -32,8 +34,7 @@ pub(super) fn exists(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
     if !call.is_cluster() {
         return keyed::run(call, spec);
     }
-    let keys = (1..call.len()).map(|index| call.command.share(index));
-    gather(GatherKind::Exists, keys.collect())
+    gather_reads(call, spec, GatherKind::Exists)
 }
 
 pub(super) fn type_of(call: &mut Call<'_>) -> Planned {

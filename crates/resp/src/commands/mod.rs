@@ -49,6 +49,7 @@ use mds_commands::{
     Args, Flags, NOT_AN_INTEGER, OUT_OF_MEMORY, Reply, SYNTAX_ERROR, Spec, all, find_public,
     wrong_number,
 };
+use mds_exec::Program;
 use mds_node::activity::HotKeySampler;
 use mds_node::api::{Change, Now, Op, Submit};
 use mds_node::front::KEEPALIVE;
@@ -67,7 +68,7 @@ use super::conn::{Conn, OUTPUT_BYTES_PAUSE, OUTPUT_BYTES_PAUSE_CROWDED};
 use super::failover::Failover;
 use super::hazards::Access;
 use super::invalidations::Trackers;
-use super::jobs::{Gather, GatherKind, Job};
+use super::jobs::{Gather, GatherKind, Job, Snapshot};
 use super::known_scripts::KnownScripts;
 use super::last_reads::LastReads;
 use super::monitor::Monitors;
@@ -380,18 +381,33 @@ fn gather(kind: GatherKind, keys: Vec<Bytes>) -> Planned {
     Ok(Action::Run(Box::new(Job::Gather(Gather::new(kind, keys)))))
 }
 
-/// Writes keys, each by itself. Whoever is told of changes wants to know what was there before, and
-/// only a vote does.
+/// Reads keys at one moment if they are in one slot, and otherwise each by itself.
+fn gather_reads(call: &Call<'_>, spec: &'static Spec, kind: GatherKind) -> Planned {
+    let keys: Vec<Bytes> = (1..call.len()).map(|it| call.command.share(it)).collect();
+    if !keyed::are_atomic(call, &keys) {
+        return gather(kind, keys);
+    }
+    let program = Program::command(spec, strings::words_of(call));
+    let snapshot = Snapshot::new(each_once(keys), program);
+    Ok(Action::Run(Box::new(Job::Snapshot(snapshot))))
+}
+
+/// Writes keys in one step if they are in one slot, and otherwise each by itself. Keyspace events
+/// depend on what was there before, which only a Paxos round knows.
 fn gather_writes(call: &Call<'_>, kind: GatherKind, keys: Vec<Bytes>) -> Planned {
     let events = call.core.events();
     let is_voted = match kind {
         GatherKind::Delete => events.tells(Change::Generic),
         _ => events.tells(Change::New),
     };
-    let gather = match Gather::new(kind, keys) {
-        gather if is_voted => gather.by_votes(call.view.replicas_of_vote()),
-        gather => gather,
-    };
+    let (is_atomic, replicas) = (keyed::are_atomic(call, &keys), call.view.replicas_of_vote());
+    let mut gather = Gather::new(kind, keys);
+    if is_voted {
+        gather = gather.by_votes(replicas);
+    }
+    if is_atomic {
+        gather = gather.atomically(replicas);
+    }
     Ok(Action::Run(Box::new(Job::Gather(gather))))
 }
 

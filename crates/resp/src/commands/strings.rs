@@ -9,7 +9,7 @@ use mds_node::api::{Change, Op};
 use mds_types::Body;
 use mds_types::limits::VALUE_BYTES_MAX;
 
-use super::{Access, Action, Call, Planned, Then, gather, gather_writes, keyed, read};
+use super::{Access, Action, Call, Planned, Then, gather_reads, gather_writes, keyed, read};
 use crate::codec::Command;
 use crate::jobs::GatherKind;
 
@@ -31,8 +31,7 @@ pub(super) fn mget(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
     if !call.is_cluster() {
         return keyed::run(call, spec);
     }
-    let keys = (1..call.len()).map(|index| call.command.share(index));
-    gather(GatherKind::Values, keys.collect())
+    gather_reads(call, spec, GatherKind::Values)
 }
 
 pub(super) fn mset(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
@@ -59,7 +58,7 @@ pub(super) fn set(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
         return keyed::run(call, spec);
     }
     if call.len() == 3 {
-        return put(own_pair_of(call.command, 1, 2), None);
+        return put(own_pair_of(call.command, 1, 2), None, false);
     }
     match with_words(call, |words| spec.blind_write(words, call.now.wall_ms())) {
         Some(stored) => write(call, spec, stored?),
@@ -89,7 +88,11 @@ fn write(call: &mut Call<'_>, spec: &'static Spec, stored: Stored) -> Planned {
         Body::Value(value) => {
             // The value may have its own memory, and the key must not pin the input buffer then.
             let apart = || (Bytes::copy_from_slice(key), value.clone());
-            put(own_pair(key, &value, apart), stored.expires_at_ms)
+            let is_absolute = |at| ["EXAT", "PXAT", "ABSTTL"].iter().any(|it| call.is(at, it));
+            // No option can precede the fourth word. The value of `SETEX` is its fourth and last.
+            let has_ttl = stored.expires_at_ms.is_some()
+                && (call.len() == 4 || !(3..call.len()).any(is_absolute));
+            put(own_pair(key, &value, apart), stored.expires_at_ms, has_ttl)
         }
         Body::Tombstone => {
             let key = Bytes::copy_from_slice(key);
@@ -97,14 +100,14 @@ fn write(call: &mut Call<'_>, spec: &'static Spec, stored: Stored) -> Planned {
                 op: Op::Delete { key: key.clone() },
                 key,
                 access: Access::Write,
-                then: Then::Written,
+                then: Then::Written { has_ttl: false },
             })
         }
         Body::Collection(..) => keyed::run(call, spec),
     }
 }
 
-fn put((key, value): (Bytes, Bytes), expires_at_ms: Option<u64>) -> Planned {
+fn put((key, value): (Bytes, Bytes), expires_at_ms: Option<u64>, has_ttl: bool) -> Planned {
     Ok(Action::Ask {
         op: Op::Put {
             key: key.clone(),
@@ -113,7 +116,7 @@ fn put((key, value): (Bytes, Bytes), expires_at_ms: Option<u64>) -> Planned {
         },
         key,
         access: Access::Write,
-        then: Then::Written,
+        then: Then::Written { has_ttl },
     })
 }
 

@@ -7,9 +7,9 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use mds_commands::{Reply, Wait};
+use mds_commands::{Awaited, Reply, Wait};
 use mds_exec::{Program, Transaction};
-use mds_node::api::{Now, Op, Outcome, RequestError};
+use mds_node::api::{Now, Op, Outcome, RequestError, Tag};
 use mds_types::planted;
 
 use super::{failed, unexpected};
@@ -31,11 +31,14 @@ pub(crate) struct Blocked {
     keys: Vec<Bytes>,
     program: Program,
     wait: Wait,
+    started_ns: u64,
     /// None: it waits for ever.
     until_ns: Option<u64>,
     /// How many replicas have the result of a vote, at least.
     replicas: u8,
     step: Step,
+    /// Its latest request.
+    pub(crate) request: Option<Tag>,
     /// Its reply if it finds nothing in time.
     if_nothing: Reply,
     answer: Option<Answer>,
@@ -59,15 +62,18 @@ impl Blocked {
             keys,
             program,
             wait,
+            started_ns: 0,
             until_ns: None,
             replicas,
             step: Step::Try,
+            request: None,
             if_nothing: Reply::NilArray,
             answer: None,
         }
     }
 
     pub(super) fn start(&mut self, now: Now, wanted: &mut Vec<(u32, Op)>) {
+        self.started_ns = now.mono_ns;
         let timeout_ms = self.wait.timeout_ms;
         self.until_ns =
             timeout_ms.map(|ms| now.mono_ns.saturating_add(ms.saturating_mul(1_000_000)));
@@ -122,9 +128,9 @@ impl Blocked {
     fn passes_over(&self, reply: &Reply) -> bool {
         let is_wrong_type = matches!(reply, Reply::Error(why) if why.starts_with("WRONGTYPE"));
         is_wrong_type
-            && self.answer.is_some()
+            && self.has_waited()
             && self.keys.len() == self.wait.keys.len()
-            && !self.wait.is_of_group
+            && !matches!(self.wait.awaited, Awaited::GroupEntry(_))
     }
 
     pub(super) fn on_done(
@@ -171,6 +177,8 @@ impl Blocked {
                         keys: self.wait.keys.clone(),
                         seen: version,
                         timeout_ms: left_ms.min(most_ms) as u32,
+                        awaited: self.wait.awaited.clone(),
+                        waited_us: now.mono_ns.saturating_sub(self.started_ns) / 1_000,
                     };
                     wanted.push((0, wait));
                 }
@@ -192,13 +200,29 @@ impl Blocked {
         (self.program.spec()).is_some_and(|spec| spec.name == "XREADGROUP")
     }
 
+    /// Whether its first attempt has found nothing.
+    pub(crate) fn has_waited(&self) -> bool {
+        self.answer.is_some()
+    }
+
+    /// Whether it is between two attempts.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.step == Step::Await
+    }
+
+    /// The request with which it waits, if it does.
+    pub(crate) fn wait_request(&self) -> Option<Tag> {
+        self.request.filter(|_| self.is_waiting())
+    }
+
     /// Makes no further attempt. Returns the answer, unless an attempt in flight decides it.
     pub(crate) fn unblock(&mut self, is_error: bool) -> Option<Answer> {
         self.until_ns = Some(0);
         if is_error {
             self.if_nothing = Reply::Error(UNBLOCKED.into());
         }
-        (self.step == Step::Await).then(|| Answer::Reply(self.if_nothing.clone()))
+        self.is_waiting()
+            .then(|| Answer::Reply(self.if_nothing.clone()))
     }
 
     /// Its words, if its latest request is an attempt to run it.

@@ -1,4 +1,7 @@
 //! `MGET`, `MSET`, `DEL`, `EXISTS`: the same for each of many keys.
+//!
+//! A write to the keys of one slot is tried as one Paxos round first, which is atomic. Only if it
+//! exceeds the limits of a round, which then has done nothing, each key is written separately.
 
 use bytes::Bytes;
 use mds_node::api::{Now, Op, Outcome, RequestError};
@@ -14,6 +17,9 @@ use crate::hazards::Access;
 
 /// Requests of one command in flight at a time; the others wait for their turn.
 pub const GATHER_IN_FLIGHT_MAX: u32 = 256;
+
+/// The part that writes all keys in one Paxos round.
+const WHOLE: u32 = u32::MAX;
 
 /// What is done with each key.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -37,6 +43,8 @@ pub(crate) struct Gather {
     kind: GatherKind,
     /// Each write is put to a vote, whose result has so many replicas at least.
     voted: Option<u8>,
+    /// The write is to be one Paxos round, whose result has so many replicas at least.
+    atomic: Option<u8>,
     keys: Vec<Bytes>,
     next: u32,
     /// Keys that are begun and not done.
@@ -49,6 +57,8 @@ pub(crate) struct Gather {
     count: i64,
     acked_min: Option<u8>,
     error: Option<(u32, RequestError)>,
+    /// The answer of the one Paxos round.
+    whole: Option<Answer>,
 }
 
 impl Gather {
@@ -60,6 +70,7 @@ impl Gather {
         Gather {
             kind,
             voted: None,
+            atomic: None,
             keys,
             next: 0,
             running: 0,
@@ -70,6 +81,7 @@ impl Gather {
             count: 0,
             acked_min: None,
             error: None,
+            whole: None,
         }
     }
 
@@ -77,6 +89,25 @@ impl Gather {
     pub(crate) fn by_votes(mut self, replicas: u8) -> Gather {
         self.voted = Some(replicas);
         self
+    }
+
+    /// Writes all keys, which are in one slot, in one Paxos round.
+    pub(crate) fn atomically(mut self, replicas: u8) -> Gather {
+        self.atomic = Some(replicas);
+        self
+    }
+
+    fn whole_write(&self) -> Op {
+        let keys = self.keys.iter().cloned();
+        let program = match &self.kind {
+            GatherKind::Write(values) => {
+                let pairs = keys.zip(values).flat_map(|(key, it)| [key, it.clone()]);
+                Program::builtin(std::iter::once(Bytes::from_static(b"MSET")).chain(pairs))
+            }
+            _ => Program::builtin(std::iter::once(Bytes::from_static(b"DEL")).chain(keys)),
+        };
+        let keys = self.keys.clone();
+        Op::Update { keys, program }
     }
 
     /// The key at which a client looks with this part.
@@ -98,6 +129,9 @@ impl Gather {
 
     /// Asks for as many keys as may be in flight.
     pub(super) fn want_more(&mut self, wanted: &mut Vec<(u32, Op)>) {
+        if self.atomic.is_some() {
+            return wanted.push((WHOLE, self.whole_write()));
+        }
         let running_max = match self.kind {
             GatherKind::Values | GatherKind::Write(_) => GATHER_IN_FLIGHT_MAX,
             GatherKind::Delete if self.voted.is_some() => GATHER_IN_FLIGHT_MAX,
@@ -141,6 +175,18 @@ impl Gather {
         result: Result<Outcome, RequestError>,
         wanted: &mut Vec<(u32, Op)>,
     ) {
+        if let Some(replicas) = self.atomic.take() {
+            return match result {
+                Ok(Outcome::Updated { reply, .. }) => {
+                    self.whole = Some(Answer::Written(reply, replicas));
+                }
+                // Another node reports `TooLarge` as a bad request.
+                Err(RequestError::TooLarge { .. } | RequestError::BadRequest(_)) => {
+                    self.want_more(wanted);
+                }
+                result => self.fail(part, result.err().unwrap_or_else(unexpected)),
+            };
+        }
         if let (GatherKind::Watch, Some(key)) = (&self.kind, self.keys.get(part as usize)) {
             self.watched
                 .push((key.clone(), crate::commands::watched(now, &result)));
@@ -226,6 +272,9 @@ impl Gather {
     }
 
     pub(super) fn finish(self) -> Answer {
+        if let Some(answer) = self.whole {
+            return answer;
+        }
         let writes = self.access() != Access::Read;
         let reply = match (self.error, self.kind) {
             (Some((_, error)), _) if writes => return Answer::Written(failed(&error), 0),

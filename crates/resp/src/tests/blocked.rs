@@ -84,3 +84,82 @@ fn who_waits_for_a_list_lets_other_types_pass() {
     assert_eq!(say(&mut client, OTHER, "RPUSH {place} a"), ":1\r\n");
     assert!(heard(&mut client, CONN).starts_with("-WRONGTYPE"));
 }
+
+/// What the shell does when a client closes its sending side.
+fn hang_up(client: &mut Client) {
+    client.front.on_input_end(CONN);
+    client.send(b"");
+    client.answer_all();
+}
+
+#[test]
+fn a_client_that_hangs_up_behind_a_blocked_command_takes_nothing() {
+    let cases = [
+        ("BLPOP {q} 0", "RPUSH {q} a", "LLEN {q}"),
+        ("BLMOVE {q} {q}2 LEFT LEFT 0", "RPUSH {q} a", "LLEN {q}"),
+        ("BZMPOP 0 1 {q} MIN", "ZADD {q} 1 a", "ZCARD {q}"),
+    ];
+    for (blocking, push, length) in cases {
+        for more in ["QUIT", "SET x 1", "BLPOP other 0", "PING", "GET"] {
+            for mut client in [Client::upgraded(), Client::single()] {
+                match client.text("SELECT 1").starts_with('+') {
+                    true => client.front.open_single(OTHER, String::new()),
+                    false => client.front.open(OTHER, String::new()),
+                }
+                say(&mut client, OTHER, "SELECT 1");
+                assert_eq!(client.text(&format!("{blocking}\r\n{more}")), "");
+                assert!(client.front.watches_input_end(CONN), "{more}");
+                hang_up(&mut client);
+                assert!(client.front.wants_close(CONN) && client.core.awaits.is_empty());
+                say(&mut client, OTHER, push);
+                assert_eq!(say(&mut client, OTHER, length), ":1\r\n", "{more}");
+                assert_eq!(say(&mut client, OTHER, "EXISTS x"), ":0\r\n");
+                assert_eq!((client.output(), client.front.in_flight()), (vec![], 0));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_half_closed_client_is_answered_up_to_the_first_command_that_waits() {
+    for (rest, replies) in [("BLPOP q 0\r\nPING\r\n", ""), ("PING\r\nPIN", "+PONG\r\n")] {
+        for mut client in [Client::upgraded(), Client::single()] {
+            client.send(format!("RPUSH q a\r\nBLPOP q 0\r\n{rest}").as_bytes());
+            client.front.on_input_end(CONN);
+            assert!(!client.front.wants_close(CONN));
+            hang_up(&mut client);
+            let expected = format!(":1\r\n*2\r\n$1\r\nq\r\n$1\r\na\r\n{replies}");
+            assert_eq!(client.output(), expected.as_bytes());
+            assert!(client.front.wants_close(CONN) && client.core.awaits.is_empty());
+        }
+    }
+}
+
+#[test]
+fn a_client_that_hangs_up_during_a_pause_takes_nothing() {
+    let mut client = Client::single();
+    client.front.open_single(OTHER, String::new());
+    say(&mut client, OTHER, "RPUSH jobs a");
+    say(&mut client, OTHER, "CLIENT PAUSE 60000 WRITE");
+    assert_eq!(client.text("BLPOP jobs 0"), "");
+    assert!(client.front.watches_input_end(CONN));
+    hang_up(&mut client);
+    assert!(client.front.wants_close(CONN));
+    say(&mut client, OTHER, "CLIENT UNPAUSE");
+    assert_eq!(say(&mut client, OTHER, "LLEN jobs"), ":1\r\n");
+}
+
+#[test]
+fn the_wait_of_a_client_that_is_unblocked_or_closed_is_cancelled() {
+    for is_closed in [false, true] {
+        let mut client = Client::single();
+        client.front.open_single(OTHER, String::new());
+        assert_eq!(client.text("BLPOP jobs 0"), "");
+        assert_eq!(client.core.awaits.len(), 1);
+        if is_closed {
+            client.front.close(CONN);
+        }
+        say(&mut client, OTHER, &format!("CLIENT UNBLOCK {CONN}"));
+        assert!(client.core.awaits.is_empty());
+    }
+}

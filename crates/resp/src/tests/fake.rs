@@ -46,7 +46,7 @@ pub(super) struct FakeCore {
     /// Whether the front-end has been told that the reports are complete.
     pub(super) is_reporting: bool,
     /// Who waits for something to come, and until when.
-    awaits: Vec<(Tag, Vec<Bytes>, Version, u64)>,
+    pub(super) awaits: Vec<(Tag, Vec<Bytes>, Version, u64)>,
 }
 
 const PARTITIONS: u16 = 16;
@@ -456,6 +456,7 @@ impl Submit for FakeCore {
             keys,
             seen,
             timeout_ms,
+            ..
         } = request.op
         {
             let until_ns = now.mono_ns + u64::from(timeout_ms) * 1_000_000;
@@ -467,6 +468,11 @@ impl Submit for FakeCore {
 
     fn window(&self) -> Load {
         self.window
+    }
+
+    fn cancel_wait(&mut self, _: Now, tag: Tag) {
+        let waits = self.awaits.iter_mut().filter(|wait| wait.0 == tag);
+        waits.for_each(|wait| wait.3 = 0);
     }
 
     fn view(&self) -> &Arc<ClusterView> {

@@ -8,6 +8,7 @@ mod failover;
 mod fake;
 mod load;
 mod memory;
+mod one_slot;
 mod pipelines;
 #[cfg(feature = "mutations")]
 mod planted;
@@ -19,6 +20,7 @@ mod scripts;
 mod series;
 mod single;
 mod strangers;
+mod subscribers;
 mod table;
 mod tracking;
 mod transactions;

@@ -28,13 +28,13 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-use mds_types::{Body, Collection, FeatureLevel};
+use mds_types::FeatureLevel;
 
 use self::consumers::{Consumer, Consumers};
 use self::pending::{Pending, PendingList};
 use self::producers::Producers;
 use crate::Reply;
-use crate::btree::pages::{Location, Opened, PageReader, PageWriter, TREES_MAX, paged, whole};
+use crate::btree::pages::{Location, Opened, PageWriter, TREES_MAX, paged, whole};
 use crate::btree::{Entry, Profile, Tree, cmp_numbered};
 use crate::part::{
     measure_part, number_at, part_bytes, put_number, put_part, read_number, take_number, take_part,
@@ -226,16 +226,6 @@ struct Group {
 fn entry_reply(id: Id, fields: &[Bytes]) -> Reply {
     let fields = fields.iter().cloned().map(Reply::Bulk);
     Reply::Array(vec![id.reply(), Reply::Array(fields.collect())])
-}
-
-/// How many entries were ever added, if this is a stream.
-pub fn entries_added(body: &Body) -> Option<u64> {
-    let Body::Collection(Collection::Stream, bytes) = body else {
-        return None;
-    };
-    let bytes = &mut Opened::new(bytes.clone(), PageReader::default())?.bytes;
-    Id::take(bytes)?;
-    take_number(bytes)
 }
 
 impl Form for Stream {

@@ -3,28 +3,31 @@
 //! The client's node has run the command once and found nothing. It then registers here, at the
 //! keys' distinguished proposer, and runs the command again when it is unblocked. A failure can
 //! therefore unblock a client too early or too late, but never pops an element for a client that is
-//! gone.
+//! gone. The clients of all nodes meet here, in one queue for each key and kind of element.
 //!
 //! **Invariants**
 //!
-//! 1. A client is unblocked exactly once: when a key changes, at its deadline, or when this node
-//!    stops serving.
+//! 1. A client is unblocked exactly once: when a key changes, at its deadline, when it leaves, or
+//!    when this node may miss changes.
 //! 2. A change between the empty reply and the registration is not missed: it is newer than the
 //!    version in that reply.
-//! 3. One change unblocks a bounded number of clients, the oldest first. Each of them that leaves
-//!    elements changes the key again, which unblocks the next ones. A new stream entry is for all
-//!    readers and groups, and unblocks them all.
+//! 3. A queue is ordered by the time at which each command first blocked. A client that finds
+//!    nothing and registers again keeps its place.
+//! 4. A write that may leave elements unblocks the first client of the queue. Each further write,
+//!    and each [`RETRY_NS`] without one, unblocks twice as many as the step before. That ends when
+//!    the key is known to have no elements. So no element waits long for a client that does not
+//!    come, and one element does not start a race among all clients.
+//! 5. Every write unblocks the clients that consume nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use mds_types::{Body, Collection, Record, Version};
+use mds_types::{Collection, Record, Version};
 
-use crate::api::{Now, RequestError};
-use crate::core::paxos::{Caller, LossyCache, Submission};
-
-/// Clients that one change of a list or sorted set unblocks, at most.
-const UNBLOCKED_MAX: usize = 16;
+use crate::api::{Awaited, Now, RequestError, Tag};
+use crate::core::LinkId;
+use crate::core::paxos::{Caller, LossyCache};
+use crate::wire::WaitQueue;
 
 /// Clients that are blocked at one node, at most. Further ones are refused.
 const BLOCKED_MAX: usize = 32 * 1024;
@@ -32,97 +35,266 @@ const BLOCKED_MAX: usize = 32 * 1024;
 /// How long it may take from an empty reply until its client registers here.
 const REGISTRATION_NS: u64 = 200_000_000;
 
+/// How long unblocked clients have to take the elements, before further ones are unblocked.
+const RETRY_NS: u64 = 50_000_000;
+
+/// What a blocked client waits for, and since when.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(in crate::core) struct Wait {
+    /// The version under which its command has found nothing.
+    pub seen: Version,
+    awaited: Awaited,
+    /// By this node's monotonic clock, which may have started later.
+    since_us: i64,
+}
+
+impl Wait {
+    pub(in crate::core) fn new(now: Now, seen: Version, awaited: Awaited, waited_us: u64) -> Wait {
+        Wait {
+            seen,
+            awaited,
+            since_us: mono_us(now).saturating_sub_unsigned(waited_us),
+        }
+    }
+
+    pub(in crate::core) fn from_wire(now: Now, seen: Version, queue: Option<WaitQueue>) -> Wait {
+        let waited_us = queue.as_ref().map_or(0, |it| it.waited_us);
+        let awaited = match queue.map(|it| (it.group, it.is_sorted_set)) {
+            None => Awaited::AnyChange,
+            Some((Some(group), _)) => Awaited::GroupEntry(group),
+            Some((None, true)) => Awaited::SortedSetMember,
+            Some((None, false)) => Awaited::ListElement,
+        };
+        Wait::new(now, seen, awaited, waited_us)
+    }
+
+    /// A duration crosses the wire, so that the order of a queue depends on no wall clock.
+    pub(in crate::core) fn queue_to_wire(&self, now: Now) -> Option<WaitQueue> {
+        let group = match &self.awaited {
+            Awaited::AnyChange => return None,
+            Awaited::ListElement | Awaited::SortedSetMember => None,
+            Awaited::GroupEntry(group) => Some(group.clone()),
+        };
+        Some(WaitQueue {
+            is_sorted_set: self.awaited == Awaited::SortedSetMember,
+            group,
+            waited_us: mono_us(now).abs_diff(self.since_us),
+        })
+    }
+}
+
+fn mono_us(now: Now) -> i64 {
+    (now.mono_ns / 1_000).cast_signed()
+}
+
+/// Names the request of a blocked client.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(in crate::core) enum WaitId {
+    Client(Tag),
+    Peer(LinkId, u64),
+}
+
+struct Client {
+    caller: Caller,
+    keys: Vec<Bytes>,
+    wait: Wait,
+    deadline_ns: u64,
+    /// It orders the clients that have blocked in the same microsecond.
+    serial: u64,
+}
+
+/// The clients that need the same at one key.
+#[derive(Default)]
+struct Queue {
+    /// By the start of their wait and their serial number.
+    clients: BTreeMap<(i64, u64), WaitId>,
+    /// Set while the key may have elements for them.
+    offer: Option<Offer>,
+}
+
+#[derive(Clone, Copy)]
+struct Offer {
+    /// The latest write that may have left elements.
+    version: Version,
+    /// The clients that the latest step has unblocked, and when the next step is due.
+    count: usize,
+    retry_ns: u64,
+}
+
+impl Queue {
+    fn first(&self, count: usize) -> impl Iterator<Item = WaitId> {
+        self.clients.values().take(count).copied()
+    }
+
+    /// Takes the next step of an offer, and returns its clients.
+    fn offer(&mut self, version: Version, retry_ns: u64) -> impl Iterator<Item = WaitId> {
+        let count = self.offer.map_or(1, |it| BLOCKED_MAX.min(2 * it.count));
+        let version = self.offer.map_or(version, |it| it.version.max(version));
+        self.offer = Some(Offer {
+            version,
+            count,
+            retry_ns,
+        });
+        self.first(count)
+    }
+
+    /// The key had no elements under this version.
+    fn note_empty(&mut self, version: Version) {
+        self.offer.take_if(|offer| offer.version <= version);
+    }
+}
+
 /// The clients that are blocked at this node. Methods return those that they unblock.
 #[derive(Default)]
 pub(in crate::core) struct BlockedClients {
-    /// By serial number, which is the order of arrival.
-    clients: BTreeMap<u64, Submission>,
-    by_key: BTreeSet<(Bytes, u64)>,
-    by_deadline: BTreeSet<(u64, u64)>,
+    clients: BTreeMap<WaitId, Client>,
+    /// No queue is empty.
+    queues: BTreeMap<Bytes, BTreeMap<Awaited, Queue>>,
+    by_deadline: BTreeSet<(u64, WaitId)>,
+    /// The keys of the steps within the last [`RETRY_NS`], each with the time of its next one.
+    retries: VecDeque<(u64, Bytes)>,
     last_serial: u64,
     /// The versions that other proposers have stored recently.
     recent: LossyCache<Version>,
 }
 
 impl BlockedClients {
+    pub(in crate::core) fn is_empty(&self) -> bool {
+        self.clients.is_empty()
+    }
+
     /// Whether another proposer has recently stored elements that are newer than `seen`.
     pub(in crate::core) fn has_changed(&self, now: Now, key: &Bytes, seen: Version) -> bool {
         self.recent.get(now, key) > Some(seen)
     }
 
-    pub(in crate::core) fn block(&mut self, client: Submission) -> Result<(), RequestError> {
+    pub(in crate::core) fn block(
+        &mut self,
+        caller: Caller,
+        keys: Vec<Bytes>,
+        wait: Wait,
+        deadline_ns: u64,
+    ) -> Result<(), RequestError> {
         if self.clients.len() >= BLOCKED_MAX {
             return Err(RequestError::Overloaded("too many clients are blocked"));
         }
+        let id = match caller {
+            Caller::Peer { link, id, .. } => Some(WaitId::Peer(link, id)),
+            caller => caller.tag().map(WaitId::Client),
+        };
+        let id = id.filter(|id| !self.clients.contains_key(id));
+        let id = id.ok_or_else(|| RequestError::BadRequest("the request cannot block".into()))?;
         self.last_serial += 1;
         let serial = self.last_serial;
-        let keys = client.keys.iter();
-        self.by_key.extend(keys.map(|key| (key.clone(), serial)));
-        self.by_deadline.insert((client.deadline_ns, serial));
-        self.clients.insert(serial, client);
+        for key in &keys {
+            let queues = self.queues.entry(key.clone()).or_default();
+            let queue = queues.entry(wait.awaited.clone()).or_default();
+            queue.note_empty(wait.seen);
+            queue.clients.insert((wait.since_us, serial), id);
+        }
+        self.by_deadline.insert((deadline_ns, id));
+        let client = Client {
+            caller,
+            keys,
+            wait,
+            deadline_ns,
+            serial,
+        };
+        self.clients.insert(id, client);
         Ok(())
     }
 
     pub(in crate::core) fn next_deadline_ns(&self) -> Option<u64> {
-        self.by_deadline.first().map(|(at_ns, _)| *at_ns)
+        let deadline = self.by_deadline.first().map(|(at_ns, _)| *at_ns);
+        let retry = self.retries.front().map(|(at_ns, _)| *at_ns);
+        deadline.into_iter().chain(retry).min()
     }
 
-    /// A key may have got elements.
-    pub(in crate::core) fn unblock_first(&mut self, key: &Bytes) -> Vec<Caller> {
-        self.unblock(key, UNBLOCKED_MAX)
-    }
-
-    /// A change of a key concerns every client that waits for it.
-    pub(in crate::core) fn unblock_all(&mut self, key: &Bytes) -> Vec<Caller> {
-        self.unblock(key, BLOCKED_MAX)
-    }
-
-    /// All keys with this prefix are deleted.
-    pub(in crate::core) fn unblock_prefix(&mut self, prefix: &[u8]) -> Vec<Caller> {
-        let waiting = self
-            .by_key
-            .iter()
-            .filter(|(key, _)| key.starts_with(prefix));
-        self.remove(waiting.map(|(_, serial)| *serial).collect())
+    /// A record is stored, or is about to be.
+    pub(in crate::core) fn on_write(&mut self, now: Now, record: &Record) -> Vec<Caller> {
+        let Some((key, _)) = self.queues.get_key_value(&record.key) else {
+            return Vec::new();
+        };
+        let (retry_ns, mut ids) = (now.mono_ns + RETRY_NS, Vec::new());
+        // The record's own key may share its memory with a whole batch.
+        self.retries.push_back((retry_ns, key.clone()));
+        for (awaited, queue) in self.queues.get_mut(&record.key).into_iter().flatten() {
+            match (awaited, record.collection()) {
+                (Awaited::ListElement, Some(Collection::List))
+                | (Awaited::SortedSetMember, Some(Collection::SortedSet))
+                | (Awaited::GroupEntry(_), Some(Collection::Stream)) => {
+                    ids.extend(queue.offer(record.version, retry_ns));
+                }
+                (Awaited::ListElement | Awaited::SortedSetMember, _) => {
+                    queue.note_empty(record.version);
+                }
+                // Consumers get an error when their stream is gone.
+                (Awaited::GroupEntry(_) | Awaited::AnyChange, _) => {
+                    ids.extend(queue.first(BLOCKED_MAX));
+                }
+            }
+        }
+        self.remove_all(ids)
     }
 
     /// Another proposer stores a record here.
     pub(in crate::core) fn on_accept(&mut self, now: Now, record: &Record) -> Vec<Caller> {
-        let most = match record.body {
-            Body::Collection(Collection::List | Collection::SortedSet, _) => UNBLOCKED_MAX,
-            Body::Collection(Collection::Stream, _) => BLOCKED_MAX,
-            _ => return Vec::new(),
-        };
-        let until_ns = now.mono_ns + REGISTRATION_NS;
-        self.recent.insert(&record.key, record.version, until_ns);
-        self.unblock(&record.key, most)
-    }
-
-    /// Unblocks the clients whose deadline is `by_ns` or earlier.
-    pub(in crate::core) fn unblock_due(&mut self, by_ns: u64) -> Vec<Caller> {
-        let due = self.by_deadline.range(..=(by_ns, u64::MAX));
-        self.remove(due.map(|(_, serial)| *serial).collect())
-    }
-
-    fn unblock(&mut self, key: &Bytes, most: usize) -> Vec<Caller> {
-        if self.clients.is_empty() {
-            return Vec::new();
+        use Collection::{List, SortedSet, Stream};
+        if let Some(List | SortedSet | Stream) = record.collection() {
+            let until_ns = now.mono_ns + REGISTRATION_NS;
+            self.recent.insert(&record.key, record.version, until_ns);
         }
-        let waiting = self
-            .by_key
-            .range((key.clone(), 0)..=(key.clone(), u64::MAX));
-        self.remove(waiting.take(most).map(|(_, serial)| *serial).collect())
+        self.on_write(now, record)
     }
 
-    fn remove(&mut self, serials: Vec<u64>) -> Vec<Caller> {
-        let remove = |serial| {
-            let client = self.clients.remove(&serial)?;
-            self.by_deadline.remove(&(client.deadline_ns, serial));
-            for key in client.keys {
-                self.by_key.remove(&(key, serial));
+    /// Any key with this prefix may have changed.
+    pub(in crate::core) fn unblock_prefix(&mut self, prefix: &[u8]) -> Vec<Caller> {
+        let keys = self
+            .queues
+            .iter()
+            .filter(|(key, _)| key.starts_with(prefix));
+        let queues = keys.flat_map(|(_, queues)| queues.values());
+        self.remove_all(queues.flat_map(|it| it.first(BLOCKED_MAX)).collect())
+    }
+
+    /// Unblocks the clients whose deadline has come, and those of the offers that are overdue.
+    pub(in crate::core) fn unblock_due(&mut self, now: Now) -> Vec<Caller> {
+        let is_due = |at_ns: u64| at_ns <= now.mono_ns;
+        let due = self.by_deadline.iter().take_while(|it| is_due(it.0));
+        let mut ids: Vec<WaitId> = due.map(|(_, id)| *id).collect();
+        let retry_ns = now.mono_ns + RETRY_NS;
+        while let Some((_, key)) = self.retries.pop_front_if(|it| is_due(it.0)) {
+            for (_, queue) in self.queues.get_mut(&key).into_iter().flatten() {
+                if let Some(offer) = queue.offer.filter(|it| is_due(it.retry_ns)) {
+                    ids.extend(queue.offer(offer.version, retry_ns));
+                    self.retries.push_back((retry_ns, key.clone()));
+                }
             }
-            Some(client.caller)
-        };
-        serials.into_iter().filter_map(remove).collect()
+        }
+        self.remove_all(ids)
+    }
+
+    /// Takes a client out of its queues.
+    pub(in crate::core) fn remove(&mut self, id: WaitId) -> Option<Caller> {
+        let client = self.clients.remove(&id)?;
+        self.by_deadline.remove(&(client.deadline_ns, id));
+        for key in &client.keys {
+            if let Some(queues) = self.queues.get_mut(key)
+                && let Some(queue) = queues.get_mut(&client.wait.awaited)
+            {
+                queue.clients.remove(&(client.wait.since_us, client.serial));
+                if queue.clients.is_empty() {
+                    queues.remove(&client.wait.awaited);
+                }
+                if queues.is_empty() {
+                    self.queues.remove(key);
+                }
+            }
+        }
+        Some(client.caller)
+    }
+
+    fn remove_all(&mut self, ids: Vec<WaitId>) -> Vec<Caller> {
+        ids.into_iter().filter_map(|id| self.remove(id)).collect()
     }
 }

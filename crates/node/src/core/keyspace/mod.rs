@@ -25,7 +25,9 @@ use mds_storage::store::Ledger;
 use mds_types::slot::partition_of;
 use mds_types::{NodeId, PartitionId};
 
+pub(super) use blocking::{Wait, WaitId};
 pub(super) use events::KeyspaceEvents;
+pub(super) use pubsub::PubSub;
 
 use super::ability::{Abilities, Ranking};
 use super::links::Links;
@@ -37,6 +39,7 @@ use super::space::Disks;
 use super::timekeeping::Timekeeping;
 use super::{CoreConfig, CoreStats};
 use crate::api::{Now, Outcome, RequestError};
+use crate::memory::Budget;
 
 /// The state of all parts.
 #[derive(Default)]
@@ -47,13 +50,14 @@ pub(super) struct Keyspace {
     pub(super) gc: gc::Collector,
     pub(super) delayed: gc::DelayedReplies<Result<Outcome, RequestError>>,
     pub(super) events: KeyspaceEvents,
-    pub(super) pubsub: pubsub::PubSub,
+    pub(super) pubsub: PubSub,
 }
 
 impl Keyspace {
-    pub(super) fn new(events: Events, expiry_keys_max: usize) -> Keyspace {
+    pub(super) fn new(events: Events, budget: &Budget) -> Keyspace {
         let mut keyspace = Keyspace {
-            events: KeyspaceEvents::new(expiry_keys_max),
+            events: KeyspaceEvents::new(budget.expiry_keys),
+            pubsub: PubSub::new(budget.link),
             ..Keyspace::default()
         };
         keyspace.events.set(events, 0);

@@ -4,29 +4,51 @@
 //! front-end, which knows the subscribers. Front-ends also send each other changes of their state
 //! ([`News`]), such as their subscriptions.
 //!
+//! The messages of one client leave from several nodes: its own for `PUBLISH`, and the sequencer or
+//! proposer for scripts and keyspace events. So each node numbers its messages, and names those of
+//! other nodes that it knew of before (causal broadcast). The [`inbox`] of each node restores that
+//! order, and detects missing messages.
+//!
 //! **Invariants**
 //!
-//! 1. A message is delivered at most once, and the messages of one client arrive in order. A node
-//!    that is unreachable or too slow loses messages.
-//! 2. A node that may have missed a change gets no further ones until it has the full state again.
+//! 1. A message is delivered at most once, and after those whose commands were answered before its
+//!    own command was sent on the same connection.
+//! 2. A node that may have missed messages is told the sender's position before it gets further
+//!    ones. Its front-end then closes its subscribers.
+//! 3. A node that may have missed a change gets no further ones until it has the full state again.
+//! 4. Below [`FeatureLevel::NUMBERED_MESSAGES`] only the messages that leave from one node keep
+//!    their order, and losses are not detected.
+
+mod inbox;
 
 use std::collections::BTreeSet;
 
-use mds_commands::Published;
-use mds_types::NodeId;
+use mds_cluster::ClusterView;
+use mds_types::{FeatureLevel, NodeId};
 
+use self::inbox::Inbox;
 use super::Context;
 use crate::core::Driver;
-use crate::core::links::Links;
-use crate::wire::{Message, News, Publish};
+use crate::core::links::{Links, Position};
+use crate::core::pulse::QUIET_TICK_NS;
+use crate::wire::{Message, News, NumberedPublish, Publish, PublishPosition};
 
 /// The pause after a link had no room for the full state.
 const RESYNC_PAUSE_NS: u64 = 5_000_000_000;
 
 #[derive(Default)]
 pub(in crate::core) struct PubSub {
-    /// Messages for this node's subscribers, since the last turn.
-    pub(in crate::core) messages: Vec<Publish>,
+    inbox: Inbox,
+    /// The number of this node's last message, when it was published, and the version of the
+    /// publish clock then.
+    number: u64,
+    published_ns: u64,
+    clock_version: u64,
+    /// Nodes that have to be told this node's position.
+    to_resume: BTreeSet<NodeId>,
+    /// When the first turn ended, and when the last tick was.
+    started_ns: Option<u64>,
+    tick_ns: u64,
     /// Changes from other front-ends, since the last turn.
     pub(in crate::core) news: Vec<(NodeId, News)>,
     /// Nodes that have missed no change.
@@ -37,25 +59,150 @@ pub(in crate::core) struct PubSub {
 }
 
 impl PubSub {
-    /// Publishes a script's message or a keyspace event on all nodes, this one included.
-    pub(in crate::core) fn publish(&mut self, links: &mut Links, published: Published) {
-        let message = Publish {
-            channel: published.channel,
-            message: published.message,
-            is_sharded: published.is_sharded,
-        };
-        self.messages.push(message.clone());
-        links.tell_all(&Message::Publish(message));
+    pub(super) fn new(held_bytes_max: usize) -> PubSub {
+        PubSub {
+            inbox: Inbox::new(held_bytes_max),
+            ..PubSub::default()
+        }
+    }
+
+    /// Publishes a message on all nodes, this one included.
+    pub(in crate::core) fn publish(
+        &mut self,
+        (now_ns, view): (u64, &ClusterView),
+        links: &mut Links,
+        message: Publish,
+    ) {
+        let peers: Vec<NodeId> = links.connected().collect();
+        if view.level < FeatureLevel::NUMBERED_MESSAGES {
+            self.inbox.released.push(message.clone());
+            let message = Message::Publish(message);
+            for peer in peers {
+                links.tell_connected(peer, &message);
+            }
+            return;
+        }
+        self.resume_peers(now_ns, view, links);
+        let after: Vec<_> = links.publish_clock.since(self.clock_version).collect();
+        let position = self.next_position(now_ns, view, links);
+        self.clock_version = links.publish_clock.version();
+        let numbered = Message::NumberedPublish(NumberedPublish {
+            position: position.to_wire(view.me),
+            after: after.iter().map(|(node, it)| it.to_wire(*node)).collect(),
+            message: Some(message.clone()),
+            idle_ms: 0,
+        });
+        for peer in peers {
+            if self.to_resume.contains(&peer) || !links.tell_connected(peer, &numbered) {
+                self.to_resume.insert(peer);
+            }
+        }
+        self.inbox.receive((view.me, position), after, message);
+    }
+
+    /// Publishes a message of this node's front-end. True if no other message has to precede it
+    /// here: the front-end then delivers it at once, and does not get it back.
+    pub(in crate::core) fn publish_for_front(
+        &mut self,
+        node: (u64, &ClusterView),
+        links: &mut Links,
+        message: Publish,
+    ) -> bool {
+        let is_first = self.inbox.released.is_empty();
+        self.publish(node, links, message);
+        is_first && !self.inbox.has_gap && self.inbox.released.pop().is_some()
+    }
+
+    /// Messages may have been lost with the node that was to publish them. All nodes see a gap.
+    pub(in crate::core) fn note_loss(
+        &mut self,
+        (now_ns, view): (u64, &ClusterView),
+        links: &mut Links,
+    ) {
+        if view.level >= FeatureLevel::NUMBERED_MESSAGES {
+            let position = self.next_position(now_ns, view, links);
+            self.inbox.resume(view.me, position, true);
+            self.to_resume.extend(links.connected());
+        }
+    }
+
+    fn position(&self, view: &ClusterView) -> Position {
+        let (boot, number) = (view.my_boot, self.number);
+        Position { boot, number }
+    }
+
+    fn next_position(&mut self, now_ns: u64, view: &ClusterView, links: &mut Links) -> Position {
+        (self.number, self.published_ns) = (self.number + 1, now_ns);
+        links.publish_clock.advance(view.me, self.position(view));
+        self.position(view)
+    }
+
+    /// Tells the nodes that may have missed messages where these continue.
+    fn resume_peers(&mut self, now_ns: u64, view: &ClusterView, links: &mut Links) {
+        if self.to_resume.is_empty() || view.level < FeatureLevel::NUMBERED_MESSAGES {
+            return;
+        }
+        let position = Message::NumberedPublish(NumberedPublish {
+            position: self.position(view).to_wire(view.me),
+            idle_ms: now_ns.saturating_sub(self.published_ns) / 1_000_000,
+            ..NumberedPublish::default()
+        });
+        (self.to_resume).retain(|peer| !links.tell_connected(*peer, &position));
+    }
+
+    /// Takes a message without a number.
+    pub(in crate::core) fn on_publish(&mut self, message: Publish) {
+        self.inbox.released.push(message);
+    }
+
+    pub(in crate::core) fn on_numbered(
+        &mut self,
+        (now_ns, view): (u64, &ClusterView),
+        links: &mut Links,
+        numbered: NumberedPublish,
+    ) {
+        let (node, position) = Position::from_wire(&numbered.position);
+        self.on_clock(view, links, &numbered.after);
+        if position.number > 0 {
+            links.publish_clock.advance(node, position);
+        }
+        if let Some(message) = numbered.message {
+            let after = numbered.after.iter().map(Position::from_wire).collect();
+            self.inbox.receive((node, position), after, message);
+        } else {
+            let uptime_ms = now_ns.saturating_sub(self.started_ns.unwrap_or(now_ns)) / 1_000_000;
+            let is_recent = numbered.idle_ms <= uptime_ms;
+            self.inbox.resume(node, position, is_recent);
+        }
+    }
+
+    /// Another node knows of these messages.
+    pub(in crate::core) fn on_clock(
+        &mut self,
+        view: &ClusterView,
+        links: &mut Links,
+        positions: &[PublishPosition],
+    ) {
+        for (node, position) in positions.iter().map(Position::from_wire) {
+            if node != view.me && view.members.contains_key(&node) {
+                links.publish_clock.advance(node, position);
+                self.inbox.expect(node, position);
+            }
+        }
     }
 
     /// There is a new connection to a node.
     pub(in crate::core) fn on_link_open(&mut self, peer: NodeId) {
         self.in_sync.remove(&peer);
         self.to_resync.push(peer);
+        self.to_resume.insert(peer);
     }
 
     /// A node has left the cluster, and its subscribers with it.
-    pub(in crate::core) fn forget(&mut self, peer: NodeId) {
+    pub(in crate::core) fn forget(&mut self, links: &mut Links, peer: NodeId) {
+        links.publish_clock.forget(peer);
+        self.inbox.forget(peer);
+        self.to_resume.remove(&peer);
         self.in_sync.remove(&peer);
         let empty_state = News {
             begins: true,
@@ -65,6 +212,10 @@ impl PubSub {
     }
 
     pub(super) fn tick(&mut self, cx: &Context<'_>) {
+        // A pause of this process is not held against the others.
+        let elapsed_ns = cx.now.mono_ns.saturating_sub(self.tick_ns);
+        self.tick_ns = cx.now.mono_ns;
+        self.inbox.tick(elapsed_ns.min(QUIET_TICK_NS));
         if self.paused_until_ns <= cx.now.mono_ns {
             let peers = cx.links.usable();
             self.to_resync = peers.filter(|peer| !self.in_sync.contains(peer)).collect();
@@ -74,12 +225,17 @@ impl PubSub {
     /// Exchanges messages and changes with the front-end, before the links are written.
     pub(in crate::core) fn end_turn(
         &mut self,
-        now_ns: u64,
+        (now_ns, view): (u64, &ClusterView),
         links: &mut Links,
         driver: &mut impl Driver,
     ) {
-        if !self.messages.is_empty() {
-            driver.publish(std::mem::take(&mut self.messages));
+        self.started_ns.get_or_insert(now_ns);
+        self.resume_peers(now_ns, view, links);
+        if std::mem::take(&mut self.inbox.has_gap) {
+            driver.report_lost_messages();
+        }
+        if !self.inbox.released.is_empty() {
+            driver.publish(std::mem::take(&mut self.inbox.released));
         }
         for (from, news) in self.news.drain(..) {
             driver.hear(from, news);

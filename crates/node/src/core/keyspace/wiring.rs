@@ -7,7 +7,7 @@ use mds_types::Version;
 
 use super::blocking::BlockedClients;
 use super::{Context, Job, Keyspace};
-use crate::api::{Now, Op, Outcome, Tag};
+use crate::api::{Now, Op, Outcome, RequestError, Tag};
 use crate::core::Core;
 use crate::core::paxos::{self, Caller, Operation, Proposer, Submission};
 use crate::core::sequencer::{Action, Command, Origin};
@@ -72,18 +72,24 @@ impl Core {
 
     /// Blocks a client, unless one of its keys has changed since its command found nothing.
     pub(in crate::core) fn block(&mut self, now: Now, client: Submission) {
-        let (Operation::Block(seen), caller) = (&client.operation, client.caller) else {
+        let (Operation::Block(wait), caller) = (client.operation, client.caller) else {
             return;
         };
         self.proposer.pin(now, &client.keys);
         let has_changed = |key: &Bytes| {
-            self.proposer.has_committed_since(key, *seen)
-                || self.keyspace.blocked.has_changed(now, key, *seen)
-                || self.has_batch_changed(key, *seen)
+            self.proposer.has_committed_since(key, wait.seen)
+                || self.keyspace.blocked.has_changed(now, key, wait.seen)
+                || self.has_batch_changed(key, wait.seen)
         };
-        if self.is_draining || client.keys.iter().any(has_changed) {
-            self.unblock(now, |_| vec![caller]);
-        } else if let Err(error) = self.keyspace.blocked.block(client) {
+        let registered = if self.is_draining && matches!(caller, Caller::Peer { .. }) {
+            // The client's node then asks the next replica.
+            Err(RequestError::NotReady(String::new()))
+        } else if self.is_draining || client.keys.iter().any(has_changed) {
+            return self.unblock(now, |_| vec![caller]);
+        } else {
+            (self.keyspace.blocked).block(caller, client.keys, wait, client.deadline_ns)
+        };
+        if let Err(error) = registered {
             self.reply(now, caller, Err(error));
         }
     }

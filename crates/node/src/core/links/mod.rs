@@ -17,6 +17,7 @@
 //! (its asker times out).
 
 mod bulk;
+mod publish_clock;
 mod scripts;
 
 use std::collections::BTreeMap;
@@ -26,6 +27,8 @@ use mds_types::{NodeId, TopologyVersion};
 
 pub(super) use self::bulk::LONG_BYTES;
 use self::bulk::{BulkQueue, STEP_BYTES};
+pub(super) use self::publish_clock::Position;
+use self::publish_clock::VectorClock;
 use self::scripts::{ReceivedScripts, SentScripts};
 use super::pulse::TICK_NS;
 use super::turns::LAG_WINDOWS;
@@ -94,6 +97,8 @@ struct Link {
     bulk: BulkQueue,
     sent_scripts: SentScripts,
     received_scripts: ReceivedScripts,
+    /// The version of the publish clock that the peer has been sent.
+    sent_clock: u64,
     is_dirty: bool,
     /// Requests went out since the last ping.
     is_busy: bool,
@@ -174,6 +179,7 @@ pub(crate) struct Links {
     limits: (usize, usize),
     /// Some link may have long messages.
     has_bulk: bool,
+    pub(crate) publish_clock: VectorClock,
 }
 
 impl Links {
@@ -195,6 +201,7 @@ impl Links {
             bulk: BulkQueue::default(),
             sent_scripts: SentScripts::default(),
             received_scripts: ReceivedScripts::default(),
+            sent_clock: 0,
             is_dirty: false,
             // A new peer is asked how it is.
             is_busy: direction == Direction::Dialled,
@@ -274,6 +281,38 @@ impl Links {
             .keys()
             .copied()
             .filter(|it| self.is_usable(*it))
+    }
+
+    /// Peers to which a link is open, whether or not they answer on it.
+    pub(crate) fn connected(&self) -> impl Iterator<Item = NodeId> {
+        self.dialled.keys().copied()
+    }
+
+    /// As [`Links::tell`], also to an unresponsive peer. If that was only paused, it gets the
+    /// message later.
+    pub(crate) fn tell_connected(&mut self, peer: NodeId, message: &Message) -> bool {
+        let Some(&id) = self.dialled.get(&peer) else {
+            return false;
+        };
+        let (bytes, link) = (wire::encoded_len(message), self.links.get_mut(&id));
+        let Some(link) = link.filter(|it| !it.is_full_for(message, bytes, self.limits)) else {
+            return false;
+        };
+        self.has_bulk |= Self::queue(&mut self.dirty, id, link, message, bytes);
+        true
+    }
+
+    /// Sends the publish clock, if it has to precede this message. A link that is far beyond its
+    /// limit gets it later.
+    fn send_clock_before(&mut self, id: LinkId, message: &Message) {
+        if self.publish_clock.version() > 0
+            && let Some(link) = self.links.get_mut(&id)
+            && link.out.len() < self.limits.0 + LINK_BACKLOG_BYTES_MAX
+            && let Some(clock) = self.publish_clock.before(message, link.sent_clock)
+        {
+            link.sent_clock = self.publish_clock.version();
+            Self::append(&mut self.dirty, id, link, &clock);
+        }
     }
 
     /// Sends a message that needs no answer to every peer that takes it now.
@@ -370,6 +409,7 @@ impl Links {
         has_answer: bool,
     ) -> Result<(), SendRefusal> {
         let id = *self.dialled.get(&peer).ok_or(SendRefusal::Down)?;
+        self.send_clock_before(id, message);
         let link = self.links.get_mut(&id).ok_or(SendRefusal::Down)?;
         if link.is_unresponsive {
             return Err(SendRefusal::Down);
@@ -385,6 +425,7 @@ impl Links {
 
     /// Puts a reply on the link that its request came by, if that still exists.
     pub(crate) fn reply(&mut self, id: LinkId, message: &Message) {
+        self.send_clock_before(id, message);
         let Some(link) = self.links.get_mut(&id) else {
             self.replies_dropped += 1;
             return;
@@ -425,6 +466,7 @@ impl Links {
     /// Puts a reply on its link that must not be lost while later ones arrive. If too much waits
     /// already, the link is closed instead.
     pub(crate) fn reply_in_order(&mut self, id: LinkId, message: &Message) {
+        self.send_clock_before(id, message);
         let Some(link) = self.links.get_mut(&id).filter(|link| !link.is_given_up) else {
             return;
         };

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use mds_commands::is_in_pages;
 use mds_protocol::quorum::{InDoubt, Needs, Outcome as Quorum, ReplicaSet, WriteQuorum};
-use mds_types::{Body, Epoch, NodeId, Record, Version, planted};
+use mds_types::{Epoch, NodeId, Record, Version, planted};
 
 use super::affinity::sole_origin;
 use super::decide::{MULTI_KEY_BYTES_MAX, too_large};
@@ -123,9 +123,7 @@ impl Proposer {
         if is_for_clients && bytes > LARGE_BYTES && !cx.config.memory.admits(bytes) {
             return self.give_up(cx, round, RequestError::OutOfMemory);
         }
-        planted!(PublishedBeforeStored => for message in replies.messages.clone() {
-            self.outputs.push(Output::Publish(message));
-        });
+        planted!(PublishedBeforeStored => cx.publish(replies.messages.clone()));
         let proposal = Proposal {
             records,
             bases,
@@ -299,8 +297,8 @@ impl Proposer {
             self.affinity.offer(cx, round, origin);
         }
         for record in &records {
-            if record.body != Body::Tombstone && !(is_multi_key && is_page(&record.key)) {
-                self.outputs.push(Output::Changed(record.key.clone()));
+            if cx.has_blocked_clients && !(is_multi_key && is_page(&record.key)) {
+                self.outputs.push(Output::Changed(record.clone()));
             }
         }
         // Only the records count as bytes in flight from here on.

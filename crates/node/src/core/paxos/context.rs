@@ -10,13 +10,14 @@ use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_protocol::quorum::{Needs, ReplicaSet};
 use mds_types::slot::partition_of;
-use mds_types::{Epoch, Hlc, HlcClock, HlcError, NodeId, PartitionId, Version};
+use mds_types::{Epoch, Hlc, HlcClock, HlcError, NodeId, PartitionId, Record, Version};
 
-use super::evaluate::{Events, Published};
+use super::evaluate::{Events, Program, Published};
 use super::{Caller, Completion, Operation, Submission};
 use crate::api::{Now, RequestError, Tag};
 use crate::core::ability::{Abilities, Ranking};
 use crate::core::exchange::ReplicaRequest;
+use crate::core::keyspace::PubSub;
 use crate::core::links::Links;
 use crate::core::outbox::Outbox;
 use crate::core::rings::{Replicas, RingMap};
@@ -29,14 +30,10 @@ use crate::core::{CoreConfig, CoreStats};
 pub(in crate::core) enum Output {
     /// A submission from this node has ended.
     Reply(Caller, Completion),
-    /// A round has committed a value at this key.
-    Changed(Bytes),
+    /// A round has committed this record, which may concern blocked clients.
+    Changed(Record),
     /// A round has committed this key, for the one request of this node that is given.
     Committed(Bytes, Option<Tag>),
-    /// A round has added entries to this stream, or deleted it.
-    StreamChanged(Bytes),
-    /// A committed command publishes a message or a keyspace event.
-    Publish(Published),
     /// This node holds the blocked client until one of its keys changes.
     Block(Submission),
     /// A blocked client should run its command again.
@@ -65,9 +62,12 @@ pub(in crate::core) struct Context<'a> {
     pub events: Events,
     /// Whether [`Output::Committed`] is wanted.
     pub reports_commits: bool,
+    /// Whether [`Output::Changed`] is wanted.
+    pub has_blocked_clients: bool,
     pub time: &'a mut Timekeeping,
     pub clock: &'a mut HlcClock,
     pub links: &'a mut Links,
+    pub pubsub: &'a mut PubSub,
     pub store: &'a mut Outbox,
     /// Requests for this node's own replica.
     pub local_requests: &'a mut VecDeque<(u64, ReplicaRequest)>,
@@ -79,6 +79,23 @@ pub(in crate::core) struct Context<'a> {
 }
 
 impl Context<'_> {
+    /// Publishes the messages and keyspace events of committed commands. This has to precede their
+    /// replies, so that what their clients publish next follows them.
+    pub(in crate::core) fn publish(&mut self, messages: Vec<Published>) {
+        for message in messages {
+            let node = (self.now.mono_ns, self.view);
+            self.pubsub.publish(node, self.links, message.into());
+        }
+    }
+
+    /// A write may have been committed by a node that failed before it could publish for it.
+    pub(in crate::core) fn note_recovered_write(&mut self, program: Option<&Program>) {
+        if self.events.is_any() || program.is_some_and(Program::has_scripts) {
+            let node = (self.now.mono_ns, self.view);
+            self.pubsub.note_loss(node, self.links);
+        }
+    }
+
     /// Whether a replica can be asked now.
     pub(in crate::core) fn is_usable(&self, node: NodeId) -> bool {
         match node == self.view.me {

@@ -214,6 +214,10 @@ impl Proposer {
         if planted!(DraftBelieved) {
             return self.complete(cx, &submission, Ok((reply.clone(), Version::default())));
         }
+        cx.note_recovered_write(match &submission.operation {
+            Operation::Run(program) => Some(program),
+            _ => None,
+        });
         if !provisional.are_acked {
             (submission.operation, submission.keys) = (Operation::Recover, Vec::new());
         }

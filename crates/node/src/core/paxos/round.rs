@@ -315,12 +315,7 @@ impl Proposer {
         let mut answered = std::mem::take(&mut round.commands);
         let others = answered.split_off(replies.each.len().min(answered.len()));
         cx.release(bytes_of(&answered));
-        for message in replies.messages {
-            self.outputs.push(Output::Publish(message));
-        }
-        for key in replies.streams {
-            self.outputs.push(Output::StreamChanged(key));
-        }
+        cx.publish(replies.messages);
         for (index, (queued, reply)) in answered.iter().zip(replies.each).enumerate() {
             let hlc = Hlc(version
                 .hlc

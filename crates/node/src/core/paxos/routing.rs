@@ -27,7 +27,7 @@
 use bytes::Bytes;
 use mds_protocol::quorum::{InDoubt, ReplicaSet};
 use mds_types::limits::FRAME_BYTES_MAX;
-use mds_types::{Epoch, Hlc, NodeId, TopologyVersion, Version};
+use mds_types::{Epoch, FeatureLevel, Hlc, NodeId, TopologyVersion, Version};
 
 use super::evaluate::{Program, Reply};
 use super::provisional::ProvisionalReplies;
@@ -36,11 +36,12 @@ use super::{Attempt, Caller, Completion, Context, Operation, Output, Proposer, S
 use crate::api::{Now, RequestError, Tag};
 use crate::core::ability::Ability;
 use crate::core::exchange::{status_of, version_of};
+use crate::core::keyspace::Wait;
 use crate::core::links::Links;
 use crate::core::write::unavailable;
 use crate::core::{LinkId, Replicas};
 use crate::wire::{
-    Forward, ForwardReply, Message, PlainWrite, ScriptPlace, Seen, Status, decode_reply,
+    CancelWait, Forward, ForwardReply, Message, PlainWrite, ScriptPlace, Status, decode_reply,
     encode_reply,
 };
 
@@ -174,7 +175,7 @@ impl Proposer {
             it.target = node;
             it.provisional = ProvisionalReplies::new(cx, &it.submission);
             *cx.pending_bytes += it.submission.operation.bytes();
-            let mut message = to_wire(&it.submission);
+            let mut message = to_wire(cx.now, &it.submission);
             let left_ns = cx
                 .deadline_of(&it.submission)
                 .saturating_sub(cx.now.mono_ns);
@@ -228,6 +229,20 @@ impl Proposer {
         }
     }
 
+    /// Ends the wait of a blocked client, if that was forwarded.
+    pub(in crate::core) fn cancel_wait(&mut self, cx: &mut Context<'_>, tag: Tag) {
+        if let Some(id) = self.table.wait_of(tag)
+            && let Some(forwarded) = self.take_forwarded(cx, id, None)
+        {
+            if cx.view.level >= FeatureLevel::CANCELLED_WAITS {
+                let cancel = Message::CancelWait(CancelWait { id });
+                cx.links.tell(forwarded.target, &cancel);
+            }
+            self.outputs
+                .push(Output::Unblock(forwarded.submission.caller));
+        }
+    }
+
     /// Another node forwards a request.
     pub(in crate::core) fn on_forward(
         &mut self,
@@ -266,7 +281,8 @@ impl Proposer {
         if !message.is_forced && cx.ranking().is_outranked(&cx.proposers(key)) {
             return not_ready();
         }
-        if cx.other_operations + self.len() >= cx.config.pending_max {
+        // Blocked clients have a limit of their own.
+        if message.blocks.is_none() && cx.other_operations + self.len() >= cx.config.pending_max {
             return Err(RequestError::Overloaded("too many requests in flight"));
         }
         Ok(())
@@ -394,7 +410,7 @@ pub(in crate::core) fn forward_reply(
 }
 
 /// The message that forwards a submission, without the id, the timeout and the clock.
-fn to_wire(submission: &Submission) -> Forward {
+fn to_wire(now: Now, submission: &Submission) -> Forward {
     let mut message = Forward {
         keys: submission.keys.clone(),
         write_quorum: submission.write_quorum.into(),
@@ -403,11 +419,8 @@ fn to_wire(submission: &Submission) -> Forward {
     };
     match &submission.operation {
         Operation::Run(program) => message.words = program.words().to_vec(),
-        Operation::Block(seen) => {
-            message.blocks = Some(Seen {
-                hlc: seen.hlc.0,
-                node: seen.node.0,
-            });
+        Operation::Block(wait) => {
+            (message.blocks, message.queue) = (Some(wait.seen.into()), wait.queue_to_wire(now));
         }
         // Never forwarded: the node that has the provisional replies recovers by itself.
         Operation::Recover => {}
@@ -440,7 +453,7 @@ fn from_wire(now: Now, caller: Caller, message: Forward) -> Result<Submission, R
         (None, None) => {
             Operation::Run(Program::parse(message.words).map_err(RequestError::BadRequest)?)
         }
-        (None, Some(seen)) => Operation::Block(version_of(seen.hlc, seen.node)),
+        (None, Some(seen)) => Operation::Block(Wait::from_wire(now, seen.into(), message.queue)),
         (Some(write), _) => Operation::Write {
             value: write.value,
             expires_at_ms: Some(write.expires_at_ms).filter(|at_ms| *at_ms != 0),
@@ -461,6 +474,7 @@ fn from_wire(now: Now, caller: Caller, message: Forward) -> Result<Submission, R
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::Awaited;
 
     impl Proposer {
         /// Whether a round of this node holds the key.
@@ -510,7 +524,12 @@ mod tests {
                 expires_at_ms: Some(7),
             },
             Operation::Run(Program::builtin(["DEL", "key"])),
-            Operation::Block(result.version),
+            Operation::Block(Wait::new(
+                now,
+                result.version,
+                Awaited::GroupEntry("g".into()),
+                9_000,
+            )),
         ];
         for (operation, result) in operations.into_iter().zip([None, Some(result), None, None]) {
             let key = Bytes::from_static(b"key");
@@ -522,7 +541,7 @@ mod tests {
             };
             let message = Forward {
                 timeout_ms: 7,
-                ..to_wire(&submission)
+                ..to_wire(now, &submission)
             };
             let arrived = from_wire(now, caller, message).unwrap();
             assert_eq!(format!("{arrived:?}"), format!("{submission:?}"));

@@ -9,6 +9,7 @@ use super::evaluate::{Program, Reply};
 use super::{Attempt, Context, Output, Proposer, reply_to_peer};
 use crate::api::{Now, RequestError, Tag};
 use crate::core::LinkId;
+use crate::core::keyspace::Wait;
 use crate::core::loading::refusal_to_write;
 use crate::core::requests::{OpKind, check_key};
 
@@ -39,6 +40,8 @@ pub(in crate::core) enum Caller {
         /// The accept phase waits until the node acknowledges the provisional reply.
         acks_provisional: bool,
     },
+    /// The read with this id, which waits for the earlier commands on its key.
+    Read(u64),
     /// This round of eviction.
     Eviction(u64),
     /// Garbage collection, with the id of its job.
@@ -50,7 +53,7 @@ impl Caller {
     pub(in crate::core) fn tag(self) -> Option<Tag> {
         match self {
             Caller::Client { tag, .. } | Caller::Writer { tag, .. } => Some(tag),
-            Caller::Peer { .. } | Caller::Eviction(_) | Caller::Gc(_) => None,
+            Caller::Peer { .. } | Caller::Read(_) | Caller::Eviction(_) | Caller::Gc(_) => None,
         }
     }
 }
@@ -65,8 +68,8 @@ pub(in crate::core) enum Operation {
     },
     /// A command, a script, a transaction, or maintenance of this node.
     Run(Program),
-    /// Wait until one of the keys has a value newer than this version.
-    Block(Version),
+    /// Wait until one of the keys changes.
+    Block(Wait),
     /// Only find out whether an earlier attempt was chosen.
     Recover,
 }

@@ -3,8 +3,12 @@
 //! **Invariant**: no id is also the id of one of the core's own operations. Acceptors answer with
 //! the same messages as replicas, so the id alone says whom a reply is for.
 
+use std::collections::BTreeMap;
+
+use super::Operation;
 use super::round::Round;
 use super::routing::Forwarded;
+use crate::api::Tag;
 use crate::core::slab::{Deadlines, Slab};
 
 /// Set in every id. It is the top bit of a slab's index, which no slab reaches.
@@ -21,21 +25,42 @@ pub(super) enum Entry {
     Forwarded(Box<Forwarded>),
 }
 
+impl Entry {
+    /// The request of a blocked client, if this is one.
+    fn wait(&self) -> Option<Tag> {
+        match self {
+            Entry::Forwarded(it) if matches!(it.submission.operation, Operation::Block(_)) => {
+                it.submission.caller.tag()
+            }
+            Entry::Forwarded(_) | Entry::Round(_) => None,
+        }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Table {
     entries: Slab<Entry>,
+    /// The ids of the entries that are waits of blocked clients.
+    waits: BTreeMap<Tag, u64>,
     pub(super) deadlines: Deadlines,
     /// When rounds end a backoff, or stop waiting for slow nodes.
     pub(super) wakeups: Deadlines,
 }
 
 impl Table {
+    /// The operations in flight. Waits are no load, and are not counted.
     pub(super) fn len(&self) -> usize {
-        self.entries.len()
+        self.entries.len() - self.waits.len()
+    }
+
+    pub(super) fn wait_of(&self, tag: Tag) -> Option<u64> {
+        self.waits.get(&tag).copied()
     }
 
     pub(super) fn insert(&mut self, entry: Entry, deadline_ns: u64) -> u64 {
+        let wait = entry.wait();
         let id = self.entries.insert(entry) ^ ID_BIT;
+        self.waits.extend(wait.map(|tag| (tag, id)));
         self.deadlines.insert(deadline_ns, id);
         id
     }
@@ -45,7 +70,11 @@ impl Table {
     }
 
     pub(super) fn remove(&mut self, id: u64) -> Option<Entry> {
-        self.entries.remove(id ^ ID_BIT)
+        let entry = self.entries.remove(id ^ ID_BIT)?;
+        if let Some(tag) = entry.wait() {
+            self.waits.remove(&tag);
+        }
+        Some(entry)
     }
 
     pub(super) fn values(&self) -> impl Iterator<Item = &Entry> {
@@ -59,7 +88,7 @@ impl Table {
     /// When the next timer of an operation in flight is due.
     pub(super) fn next_ns(&mut self) -> Option<u64> {
         // This runs in every turn, also on nodes that propose nothing.
-        if self.len() == 0 {
+        if self.entries.len() == 0 {
             return None;
         }
         let is_live = |id| self.entries.contains(id ^ ID_BIT);

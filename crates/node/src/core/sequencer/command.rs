@@ -56,6 +56,8 @@ pub(in crate::core) struct Command {
     pub is_pipelined: bool,
     /// See [`RequestOptions::is_read_command`](crate::api::RequestOptions::is_read_command).
     pub is_read_command: bool,
+    /// See [`RequestOptions::has_ttl`](crate::api::RequestOptions::has_ttl).
+    pub has_ttl: bool,
 }
 
 /// Who on this node waits for a command.
@@ -103,6 +105,7 @@ impl Command {
             write_quorum: 0,
             is_pipelined: false,
             is_read_command: false,
+            has_ttl: false,
         }
     }
 
@@ -115,6 +118,13 @@ impl Command {
                 Action::Run(it) => it.bytes() + it.words().len() * WORD_OVERHEAD_BYTES,
                 Action::Get | Action::Touch | Action::Barrier | Action::Flush | Action::Size => 0,
             }
+    }
+
+    pub(super) fn program(&self) -> Option<&Program> {
+        match &self.action {
+            Action::Run(program) => Some(program),
+            _ => None,
+        }
     }
 
     /// Whether it certainly changes nothing that a client could see.
@@ -133,6 +143,7 @@ impl Command {
             write_quorum: self.write_quorum.into(),
             is_pipelined: self.is_pipelined,
             is_read_command: self.is_read_command,
+            has_ttl: self.has_ttl,
             ..SequencedCommand::default()
         };
         message.kind = match &self.action {
@@ -197,6 +208,7 @@ impl Command {
             write_quorum: message.write_quorum.min(u8::MAX.into()) as u8,
             is_pipelined: message.is_pipelined,
             is_read_command: message.is_read_command,
+            has_ttl: message.has_ttl,
         })
     }
 }

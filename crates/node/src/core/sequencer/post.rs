@@ -7,9 +7,8 @@ use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use bytes::Bytes;
+use mds_commands::PageCache;
 use mds_commands::database::prefix;
-use mds_commands::{PageCache, Published};
 use mds_protocol::quorum::ReplicaSet;
 use mds_protocol::sequence::Batch;
 use mds_storage::store::{Ledger, PartitionLedger};
@@ -80,15 +79,16 @@ pub(super) enum Letter {
 pub(super) enum Output {
     /// A command of this node has ended.
     Answer(Origin, Answer),
-    /// This replica is about to store a batch, which deletes these streams.
-    Accepting(Arc<Batch>, Vec<Bytes>),
+    /// This replica is about to store a batch.
+    Accepting(Arc<Batch>),
+    /// This replica has refused a batch, which the others may commit.
+    BatchRefused,
     /// A batch is committed. If one command of this node has made it, its number is given.
     Committed(Arc<Batch>, Option<u64>),
     /// This replica has learned of a committed flush.
     Flushed,
     /// A command has used these keys.
     Used(Arc<Command>),
-    Publish(Published),
     /// A replica has closed this epoch.
     EpochClosed(NodeId, Epoch),
 }

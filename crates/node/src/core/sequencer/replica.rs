@@ -193,6 +193,9 @@ impl Replica {
             Ok(true) => Status::Ok,
             Err(status) => {
                 cx.stats.replica_refusals += 1;
+                if step == Step::Accept as i32 {
+                    cx.output(Output::BatchRefused);
+                }
                 status
             }
         };
@@ -241,7 +244,7 @@ impl Replica {
                 let batch = self.admit(cx, ballot, request.payload)?;
                 ticket.bytes = batch.bytes().len();
                 self.note_accepting(&batch);
-                cx.output(Output::Accepting(batch.clone(), request.keys));
+                cx.output(Output::Accepting(batch.clone()));
                 SequenceStep::Accept(ballot, ring, batch)
             }
             Step::Commit | Step::Confirm => {

@@ -162,7 +162,13 @@ impl Term {
                     dropped.push(sender);
                     continue;
                 }
-                Verdict::Repeat(answer) => entry.work = Err(answer),
+                Verdict::Repeat(answer) => {
+                    if let Some(command) = entry.work.as_deref().ok().filter(|it| !it.only_reads())
+                    {
+                        cx.note_recovered_write(command.program());
+                    }
+                    entry.work = Err(answer);
+                }
                 Verdict::Run => {
                     let refusal = |it| refusal_by_load(cx, it).or_else(|| refusal(it));
                     if let Some(error) = entry.work.as_deref().ok().and_then(refusal) {
@@ -370,9 +376,7 @@ impl Term {
         if let Some(batch) = batch {
             self.commit(cx, round, batch, &results);
         }
-        cx.post
-            .outputs
-            .extend(messages.into_iter().map(Output::Publish));
+        cx.publish(messages);
         if cx.view.bounds.contains_key(&cx.database) {
             let commands = results.iter().filter_map(|ran| ran.command.clone());
             cx.post.outputs.extend(commands.map(Output::Used));

@@ -119,6 +119,7 @@ impl Core {
             self.request_ids.find(options.request_id),
             options.write_quorum,
         );
+        let has_ttl = options.has_ttl;
         let is_retry = earlier.is_some() || options.stamp.is_some();
         // Only HTTP clients can repeat a write with a retry token.
         let mut token = None;
@@ -142,6 +143,7 @@ impl Core {
         };
         let command = Command {
             write_quorum: write_quorum.unwrap_or(0),
+            has_ttl,
             ..Command::new(vec![key], write)
         };
         Ok(Some((Origin::Caller(caller, token), command)))

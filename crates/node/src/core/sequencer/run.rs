@@ -151,6 +151,8 @@ pub struct Run {
     is_careful: bool,
     /// An import fills the database, and nothing in it expires.
     pub(super) is_loading: bool,
+    /// When it began, by the monotonic clock.
+    started_ns: u64,
     environment: Environment,
     pages: PageCache,
     memory: Memory,
@@ -220,6 +222,7 @@ impl Run {
             scripts: 0,
             is_careful: false,
             is_loading: is_loading(cx.view, &prefix(cx.database)),
+            started_ns: cx.now.mono_ns,
             environment,
             pages: cx.pages.clone(),
             memory: cx.config.memory.clone(),
@@ -544,11 +547,15 @@ impl Run {
             return self.on_missing(source, vec![key.clone()]);
         };
         let (version, epoch) = self.take_stamp()?;
+        let entry = self.entries.front().filter(|_| command.has_ttl);
+        let waited_ms = entry.map_or(0, |it| {
+            self.started_ns.saturating_sub(it.since_ns) / 1_000_000
+        });
         let record = Record {
             key: key.clone(),
             version,
             epoch,
-            expires_at_ms: *expires_at_ms,
+            expires_at_ms: expires_at_ms.map(|at_ms| at_ms.saturating_add(waited_ms)),
             body: value.clone().map_or(Body::Tombstone, Body::Value),
         };
         let events = self.environment.events;

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use mds_commands::database::{DATABASE_COUNT, database_of, prefix};
 use mds_protocol::sequence::BatchId;
-use mds_types::{Body, Collection, Epoch, NodeId, PartitionId, Version};
+use mds_types::{Epoch, NodeId, PartitionId, Version};
 
 use super::command::{Answer, COMMAND_BYTES_MAX, Done};
 use super::post::{Letter, Output, Scope};
@@ -69,23 +69,15 @@ impl Core {
     fn on_output(&mut self, now: Now, database: u8, output: Output) {
         match output {
             Output::Answer(origin, answer) => self.on_answer(now, origin, answer),
-            Output::Accepting(batch, deleted_streams) => {
+            Output::Accepting(batch) => {
                 for record in batch.writes() {
                     self.keyspace
                         .events
                         .note_write(record, &self.rings, self.view.me);
-                    match &record.body {
-                        Body::Collection(Collection::List | Collection::SortedSet, _) => {
-                            self.unblock(now, |it| it.unblock_first(&record.key));
-                        }
-                        Body::Collection(Collection::Page, _) | Body::Tombstone => {}
-                        _ => self.unblock(now, |it| it.unblock_all(&record.key)),
-                    }
-                }
-                for key in deleted_streams {
-                    self.unblock(now, |it| it.unblock_all(&key));
+                    self.unblock(now, |it| it.on_write(now, record));
                 }
             }
+            Output::BatchRefused => self.unblock(now, |it| it.unblock_prefix(&prefix(database))),
             Output::Committed(batch, _) if batch.header().is_flush => {
                 self.keyspace.changes.note_flush();
             }
@@ -105,7 +97,6 @@ impl Core {
                     self.keyspace.eviction.note_read(now, key);
                 }
             }
-            Output::Publish(message) => self.keyspace.pubsub.publish(&mut self.links, message),
             Output::EpochClosed(node, Epoch(closed)) => {
                 let epoch = Epoch(closed.saturating_add(CLOSED_BEHIND));
                 self.readiness.heard_epoch(node, epoch);
@@ -136,7 +127,8 @@ impl Core {
                          found,
                          ..
                      }| match found.is_empty() {
-                        true => self.show(started, now, record.as_ref()),
+                        // By a later time, the next run may have renewed the key.
+                        true => self.show((started, started), now, record.as_ref()),
                         false => Ok(Outcome::Evaluated { reply, found }),
                     },
                 );

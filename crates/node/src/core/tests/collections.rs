@@ -63,6 +63,8 @@ fn wait(trio: &mut Trio, seen: Version) -> u64 {
         keys: vec!["k".into()],
         seen,
         timeout_ms: 60_000,
+        awaited: Awaited::AnyChange,
+        waited_us: 0,
     };
     trio.submit(1, op, RequestOptions::default())
 }

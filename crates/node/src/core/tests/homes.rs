@@ -84,6 +84,8 @@ fn whoever_waits_at_the_first_replica_hears_of_elements_also_where_a_key_was_lef
         keys: vec![Bytes::from_static(b"k")],
         seen: nothing,
         timeout_ms: 60_000,
+        awaited: Awaited::ListElement,
+        waited_us: 0,
     };
     let tag = trio.submit(1, op, RequestOptions::default());
     trio.run();

@@ -15,7 +15,7 @@ impl Trio {
     }
 
     /// What the clients of a node have heard since the last call.
-    fn heard(&mut self, number: u64) -> Vec<String> {
+    pub(super) fn heard(&mut self, number: u64) -> Vec<String> {
         self.run();
         std::mem::take(self.heard.entry(id(number)).or_default())
     }

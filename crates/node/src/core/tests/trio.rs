@@ -182,6 +182,10 @@ impl Driver for Outputs<'_> {
         self.heard.extend(said);
     }
 
+    fn report_lost_messages(&mut self) {
+        self.heard.push("(gap)".to_owned());
+    }
+
     fn describe(&mut self, core: &mut Core, inquiries: Vec<Inquiry>) {
         for inquiry in inquiries {
             let text = format!("node {}{}", core.view.me.0, inquiry.question.escape_ascii());

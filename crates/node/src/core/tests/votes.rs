@@ -526,6 +526,8 @@ fn whoever_waits_for_a_key_is_told_through_any_node_and_once() {
         keys: vec![Bytes::from_static(b"queue")],
         seen,
         timeout_ms,
+        awaited: Awaited::AnyChange,
+        waited_us: 0,
     };
     let tags: Vec<u64> = (1..=3)
         .map(|number| trio.submit(number, wait(seen, 60_000), RequestOptions::default()))
@@ -578,6 +580,8 @@ fn whoever_waits_for_one_of_several_keys_does_not_miss_what_comes_before_it_begi
         keys: vec![word(from)],
         seen: version,
         timeout_ms: 60_000,
+        awaited: Awaited::ListElement,
+        waited_us: 0,
     };
     let tag = trio.submit(1, wait, RequestOptions::default());
     trio.pass_ms(50);
@@ -622,6 +626,8 @@ fn whoever_waits_for_a_key_looks_again_when_its_first_replica_is_lost() {
                 keys: vec![Bytes::from_static(b"queue")],
                 seen,
                 timeout_ms: 60_000,
+                awaited: Awaited::ListElement,
+                waited_us: 0,
             };
             trio.submit(number, wait, RequestOptions::default())
         })

@@ -162,9 +162,7 @@ impl Served {
             }
         }
         self.report(Event::EndOfInput);
-        while !signals.is_ended() {
-            signals.woken().await;
-        }
+        signals.ended().await;
     }
 
     /// The output that the socket has taken. Encoding can make a reply longer than it was counted.

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_commands::database::client_key;
-use mds_commands::{Growth, PageCache, Stored, entries_added, is_in_pages};
+use mds_commands::{Growth, PageCache, Stored, is_in_pages};
 use mds_exec::{Allowance, Effects, Environment, Execution};
 use mds_types::slot::slot_of;
 use mds_types::{Body, FeatureLevel, Record, Version, planted};
@@ -106,8 +106,6 @@ pub(super) struct Replies {
     /// by another round. Their clients get a lower version than the round's.
     pub(super) latest: usize,
     pub(super) messages: Vec<Published>,
-    /// Streams that have new entries, or were deleted.
-    pub(super) streams: Vec<Bytes>,
 }
 
 /// Commands, with all of their inputs.
@@ -248,7 +246,7 @@ fn written_by(operation: &Operation) -> Stored {
 impl Ran {
     /// The evaluation of a round that has all keys of the run, the missing ones too.
     fn into_evaluation(self, keys: &[Bytes], found: &[Option<&Record>]) -> Evaluation {
-        let mut replies = self.replies;
+        let replies = self.replies;
         let changes = self
             .effects
             .writes
@@ -259,9 +257,6 @@ impl Ran {
                     body,
                     expires_at_ms,
                 } = stored;
-                if found[key].and_then(|found| entries_added(&found.body)) != entries_added(&body) {
-                    replies.streams.push(name);
-                }
                 let base = found[key]
                     .map(|found| found.version)
                     .filter(|_| !self.effects.is_blind);

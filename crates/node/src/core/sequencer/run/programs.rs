@@ -36,13 +36,6 @@ const BRIEF_PAGES_MAX: usize = 256;
 /// The result of each program of an execution, and whether it has changed anything.
 type Replies = Vec<(Done, bool)>;
 
-fn program_of(command: &Command) -> Option<&Program> {
-    match &command.action {
-        Action::Run(program) => Some(program),
-        _ => None,
-    }
-}
-
 /// The approximate memory of a reply.
 fn reply_bytes(reply: &Reply) -> usize {
     reply.approximate_bytes(size_of::<Reply>())
@@ -110,7 +103,7 @@ impl Run {
             .take_while(is_program)
             .take(GROUP_MAX)
         {
-            let program = program_of(command);
+            let program = command.program();
             let is_alone = self.is_careful || program.is_some_and(Program::is_versioned);
             if !replies.is_empty() && (is_alone || bytes + source.bytes_read() >= RUN_BYTES) {
                 break;
@@ -145,7 +138,11 @@ impl Run {
                 ..self.done(reply)
             };
             replies.push((done, execution.changes() != changes));
-            if is_alone {
+            if execution.has_run_long() {
+                // The time of this run is too old for the commands that follow.
+                obstacle = Some(Obstacle::Stop(Stop::Finished));
+            }
+            if is_alone || obstacle.is_some() {
                 break;
             }
         }
@@ -279,7 +276,7 @@ impl Run {
     /// The version of the first command's key, if its client relies on that.
     fn version_found(&self, source: &Source) -> Option<Version> {
         let command = self.entries.front()?.work.as_ref().ok()?;
-        program_of(command).filter(|program| program.is_versioned())?;
+        command.program().filter(|program| program.is_versioned())?;
         Some(source.get(command.keys.first()?)??.version)
     }
 }

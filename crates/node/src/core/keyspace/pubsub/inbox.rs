@@ -1,0 +1,264 @@
+//! The messages for this node's subscribers: it puts them into causal order, and detects losses.
+//!
+//! **Invariants**
+//!
+//! 1. A message is released after the earlier ones of its node, and after those that it names.
+//! 2. If a message that is known to exist is skipped, a gap is reported before any later message.
+//! 3. No message is held for long: a node that owes messages and sends none for [`STALL_NS_MAX`]
+//!    counts as a gap, and so do too many held bytes.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use mds_types::NodeId;
+
+use crate::core::links::Position;
+use crate::wire::Publish;
+
+/// How long a node may owe messages without sending one.
+const STALL_NS_MAX: u64 = 2_000_000_000;
+
+/// The approximate memory of a held message, besides its channel and text.
+const HELD_OVERHEAD_BYTES: usize = 256;
+
+struct Held {
+    position: Position,
+    after: Vec<(NodeId, Position)>,
+    message: Publish,
+}
+
+impl Held {
+    fn bytes(&self) -> usize {
+        self.message.channel.len() + self.message.message.len() + HELD_OVERHEAD_BYTES
+    }
+}
+
+/// The messages of one node.
+#[derive(Default)]
+struct Source {
+    /// All up to this one have arrived, or were skipped.
+    received: Position,
+    /// The latest that is known to exist.
+    known: Position,
+    /// The node itself has said where its messages continue.
+    has_resumed: bool,
+    stalled_ns: u64,
+    held: VecDeque<Held>,
+}
+
+impl Source {
+    fn has_released(&self, position: Position) -> bool {
+        self.received >= position && self.held.front().is_none_or(|it| it.position > position)
+    }
+
+    fn receive(&mut self, position: Position) {
+        (self.received, self.stalled_ns) = (position, 0);
+        self.known = self.known.max(position);
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Inbox {
+    sources: BTreeMap<NodeId, Source>,
+    held_bytes: usize,
+    held_bytes_max: usize,
+    /// What the front-end gets at the end of the turn: first the gap, then the messages.
+    pub(super) has_gap: bool,
+    pub(super) released: Vec<Publish>,
+}
+
+impl Inbox {
+    pub(super) fn new(held_bytes_max: usize) -> Inbox {
+        Inbox {
+            held_bytes_max,
+            ..Inbox::default()
+        }
+    }
+
+    /// A message exists. The first position that is heard of a node may be older than this
+    /// process, so nothing is awaited for it.
+    pub(super) fn expect(&mut self, node: NodeId, position: Position) {
+        let source = self.sources.entry(node).or_insert_with(|| Source {
+            received: position,
+            ..Source::default()
+        });
+        source.known = source.known.max(position);
+    }
+
+    /// The messages of a node continue after this position. `is_recent`: the last of them was
+    /// published after this process had started.
+    pub(super) fn resume(&mut self, node: NodeId, position: Position, is_recent: bool) {
+        let source = self.sources.entry(node).or_default();
+        if source.has_resumed && source.received.boot == position.boot {
+            self.has_gap |= position > source.received;
+            source.receive(position.max(source.received));
+        } else {
+            let owes_earlier = source.known > source.received && source.known.boot < position.boot;
+            self.has_gap |= owes_earlier || position.number > 0 && is_recent;
+            source.has_resumed = true;
+            source.receive(position);
+        }
+        self.release();
+    }
+
+    /// Takes the next message of a node, which has to follow the messages in `after`.
+    pub(super) fn receive(
+        &mut self,
+        (node, position): (NodeId, Position),
+        after: Vec<(NodeId, Position)>,
+        message: Publish,
+    ) {
+        let source = self.sources.entry(node).or_default();
+        if position <= source.received {
+            // It was given up, and later messages of other nodes may have been released.
+            return;
+        }
+        self.has_gap |= position.number != source.received.number.wrapping_add(1);
+        source.receive(position);
+        let held = Held {
+            position,
+            after,
+            message,
+        };
+        self.held_bytes += held.bytes();
+        source.held.push_back(held);
+        self.release();
+        if self.held_bytes > self.held_bytes_max {
+            for source in self.sources.values_mut() {
+                source.receive(source.known);
+                source.held = VecDeque::new();
+            }
+            (self.held_bytes, self.has_gap) = (0, true);
+        }
+    }
+
+    /// A node has left the cluster.
+    pub(super) fn forget(&mut self, node: NodeId) {
+        if let Some(source) = self.sources.remove(&node) {
+            self.has_gap |= source.known > source.received || !source.held.is_empty();
+            self.held_bytes -= source.held.iter().map(Held::bytes).sum::<usize>();
+            self.release();
+        }
+    }
+
+    /// This node has been running for so much longer.
+    pub(super) fn tick(&mut self, elapsed_ns: u64) {
+        for source in self
+            .sources
+            .values_mut()
+            .filter(|it| it.known > it.received)
+        {
+            source.stalled_ns += elapsed_ns;
+            if source.stalled_ns >= STALL_NS_MAX {
+                source.receive(source.known);
+                self.has_gap = true;
+            }
+        }
+        self.release();
+    }
+
+    fn release(&mut self) {
+        while let Some(node) = self.next_to_release()
+            && let Some(held) = self
+                .sources
+                .get_mut(&node)
+                .and_then(|it| it.held.pop_front())
+        {
+            self.held_bytes -= held.bytes();
+            self.released.push(held.message);
+        }
+    }
+
+    fn next_to_release(&self) -> Option<NodeId> {
+        let is_released = |(node, position): &(NodeId, Position)| {
+            let source = self.sources.get(node);
+            source.is_none_or(|it| it.has_released(*position))
+        };
+        let is_due = |it: &Held| it.after.iter().all(is_released);
+        let mut sources = self.sources.iter();
+        let next = sources.find(|(_, source)| source.held.front().is_some_and(is_due));
+        next.map(|(node, _)| *node)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const A: NodeId = NodeId(1);
+    const B: NodeId = NodeId(2);
+
+    fn at(number: u64) -> Position {
+        Position { boot: 1, number }
+    }
+
+    /// It has room for two held messages, and A and B have published nothing yet.
+    fn inbox() -> Inbox {
+        let mut inbox = Inbox::new(2 * HELD_OVERHEAD_BYTES);
+        inbox.resume(A, at(0), true);
+        inbox.resume(B, at(0), true);
+        inbox
+    }
+
+    /// A message of B that follows the first one of A.
+    fn receive_dependent(inbox: &mut Inbox, number: u64) {
+        inbox.expect(A, at(1));
+        inbox.receive((B, at(number)), vec![(A, at(1))], Publish::default());
+    }
+
+    fn take(inbox: &mut Inbox) -> (bool, usize) {
+        let released = std::mem::take(&mut inbox.released);
+        (std::mem::take(&mut inbox.has_gap), released.len())
+    }
+
+    #[test]
+    fn a_message_waits_for_an_earlier_one_but_not_for_ever() {
+        let mut inbox = inbox();
+        receive_dependent(&mut inbox, 1);
+        inbox.tick(STALL_NS_MAX - 1);
+        assert_eq!(take(&mut inbox), (false, 0));
+        inbox.tick(1);
+        assert_eq!(take(&mut inbox), (true, 1));
+        inbox.receive((A, at(1)), Vec::new(), Publish::default());
+        assert_eq!(take(&mut inbox), (false, 0), "it is too late");
+    }
+
+    #[test]
+    fn too_many_held_bytes_are_a_gap() {
+        let mut inbox = inbox();
+        for (number, taken) in [
+            (1, (false, 0)),
+            (2, (false, 0)),
+            (3, (true, 0)),
+            (4, (false, 1)),
+        ] {
+            receive_dependent(&mut inbox, number);
+            assert_eq!(take(&mut inbox), taken);
+        }
+    }
+
+    #[test]
+    fn messages_from_before_the_start_of_this_process_are_no_gap() {
+        for is_recent in [false, true] {
+            let mut inbox = Inbox::new(0);
+            inbox.expect(A, at(7));
+            inbox.tick(STALL_NS_MAX);
+            inbox.resume(A, at(7), is_recent);
+            assert_eq!(take(&mut inbox), (is_recent, 0));
+        }
+    }
+
+    #[test]
+    fn a_restart_is_a_gap_only_if_the_node_owed_messages() {
+        for owed in [0, 1] {
+            let mut inbox = inbox();
+            inbox.expect(A, at(owed));
+            inbox.resume(A, Position { boot: 2, number: 0 }, true);
+            inbox.receive(
+                (A, Position { boot: 2, number: 1 }),
+                vec![],
+                Publish::default(),
+            );
+            assert_eq!(take(&mut inbox), (owed > 0, 1));
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! The vector clock of published messages, which travels on the links.
+//!
+//! **Invariant**: if the clock has changed, a link carries it before the next command or reply. So
+//! a node knows of all messages that were published before a command that it gets, or by a command
+//! whose reply it gets. Pongs carry it too, so that a node learns of messages that it has missed.
+
+use std::collections::BTreeMap;
+
+use mds_types::NodeId;
+
+use crate::wire::{Message, PublishClock, PublishPosition};
+
+/// The place of a message among those of its node. A later start has greater ones.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) struct Position {
+    pub boot: u64,
+    pub number: u64,
+}
+
+impl Position {
+    pub(crate) fn from_wire(it: &PublishPosition) -> (NodeId, Position) {
+        let (boot, number) = (it.boot, it.number);
+        (NodeId(it.node), Position { boot, number })
+    }
+
+    pub(crate) fn to_wire(self, NodeId(node): NodeId) -> PublishPosition {
+        let Position { boot, number } = self;
+        PublishPosition { node, boot, number }
+    }
+}
+
+/// The latest message of each node that this node knows of.
+#[derive(Debug, Default)]
+pub(crate) struct VectorClock {
+    /// Each with the version in which it was set.
+    positions: BTreeMap<NodeId, (Position, u64)>,
+    version: u64,
+}
+
+impl VectorClock {
+    /// A number that grows with every change.
+    pub(crate) fn version(&self) -> u64 {
+        self.version
+    }
+
+    pub(crate) fn advance(&mut self, node: NodeId, position: Position) {
+        if self.positions.get(&node).is_none_or(|it| it.0 < position) {
+            self.version += 1;
+            self.positions.insert(node, (position, self.version));
+        }
+    }
+
+    pub(crate) fn forget(&mut self, node: NodeId) {
+        self.positions.remove(&node);
+    }
+
+    /// The positions that have changed after this version.
+    pub(crate) fn since(&self, version: u64) -> impl Iterator<Item = (NodeId, Position)> {
+        let changed = self.positions.iter().filter(move |(_, it)| it.1 > version);
+        changed.map(|(node, (position, _))| (*node, *position))
+    }
+
+    /// What has to precede a message on a link that has carried the version `sent`.
+    pub(super) fn before(&self, message: &Message, sent: u64) -> Option<Message> {
+        use Message::{Forward, ForwardReply, Pong};
+        let is_due = sent < self.version
+            && (message.database().is_some()
+                || matches!(message, Forward(_) | ForwardReply(_) | Pong(_)));
+        is_due.then(|| {
+            let positions = self.since(sent).map(|(node, it)| it.to_wire(node));
+            Message::PublishClock(PublishClock {
+                positions: positions.collect(),
+            })
+        })
+    }
+}

@@ -1,0 +1,143 @@
+//! The queue of the clients that are blocked on a key, through three cores.
+
+use mds_commands::Reply;
+use mds_commands::database::client_key;
+use mds_exec::Program;
+
+use super::sequencer::{key, sequenced, wait};
+use super::*;
+use crate::api::FRONT_HTTP;
+
+/// A key of a database, and one of the Cluster port.
+fn queues() -> [Bytes; 2] {
+    [key("q"), "q".into()]
+}
+
+/// Runs a command in which `_` stands for the key.
+fn run(trio: &mut Trio, node: u64, key: &Bytes, text: &str) -> (Reply, Version) {
+    let word = |word: &str| match word {
+        "_" => client_key(key),
+        word => Bytes::from(word.to_owned()),
+    };
+    let program = Program::builtin(text.split(' ').map(word));
+    let keys = vec![key.clone()];
+    let tag = trio.submit(node, Op::Update { keys, program }, Default::default());
+    match wait(trio, tag) {
+        Ok(Outcome::Updated { reply, version }) => (reply, version),
+        other => panic!("{text}: {other:?}"),
+    }
+}
+
+/// A client whose command has found nothing, and has been blocked for so many seconds.
+fn block(trio: &mut Trio, node: u64, key: &Bytes, awaited: &Awaited, waited_s: u64) -> u64 {
+    let (_, seen) = run(trio, node, key, "PERSIST _");
+    let op = Op::Await {
+        keys: vec![key.clone()],
+        seen,
+        timeout_ms: 60_000,
+        awaited: awaited.clone(),
+        waited_us: waited_s * 1_000_000,
+    };
+    let tag = trio.submit(node, op, Default::default());
+    assert!(trio.answer(tag).is_none());
+    tag
+}
+
+/// Clients of all three nodes, the one that has waited longest first.
+fn workers(trio: &mut Trio, key: &Bytes, awaited: &Awaited, count: u64) -> Vec<u64> {
+    let block = |it: u64| block(trio, it % 3 + 1, key, awaited, it * 10);
+    let mut tags: Vec<u64> = (0..count).map(block).collect();
+    tags.reverse();
+    tags
+}
+
+/// The indexes of the clients that were unblocked since the last call.
+fn unblocked(trio: &mut Trio, tags: &[u64]) -> Vec<usize> {
+    let indexes = 0..tags.len();
+    indexes
+        .filter(|it| trio.answer(tags[*it]).is_some())
+        .collect()
+}
+
+#[test]
+fn the_workers_of_all_nodes_are_served_in_turn() {
+    let kinds = [
+        (Awaited::ListElement, "RPUSH _ a", "LPOP _"),
+        (Awaited::SortedSetMember, "ZADD _ 1 a", "ZPOPMIN _"),
+    ];
+    for (awaited, push, pop) in kinds {
+        for key in queues() {
+            let (mut trio, _) = sequenced();
+            let tags = workers(&mut trio, &key, &awaited, 6);
+            for turn in 0..tags.len() {
+                run(&mut trio, 2, &key, push);
+                assert_eq!(unblocked(&mut trio, &tags), [turn], "{push}");
+                run(&mut trio, 3, &key, pop);
+                trio.pass_ms(200);
+            }
+        }
+    }
+}
+
+#[test]
+fn an_entry_unblocks_one_consumer_of_each_group_and_a_deletion_all() {
+    for key in queues() {
+        let (mut trio, _) = sequenced();
+        run(&mut trio, 1, &key, "XADD _ * a 1");
+        let groups = ["g", "h"].map(|name| Awaited::GroupEntry(name.into()));
+        let tags = groups.map(|it| workers(&mut trio, &key, &it, 5)).concat();
+        run(&mut trio, 1, &key, "XADD _ * a 2");
+        assert_eq!(unblocked(&mut trio, &tags), [0, 5]);
+        run(&mut trio, 1, &key, "DEL _");
+        assert_eq!(unblocked(&mut trio, &tags).len(), 8);
+    }
+}
+
+#[test]
+fn a_job_does_not_wait_for_workers_that_have_left() {
+    for key in queues() {
+        let (mut trio, _) = sequenced();
+        let mut living = 0;
+        for index in 0..=30 {
+            let node = index % 3 + 1;
+            living = block(&mut trio, node, &key, &Awaited::ListElement, 0);
+            if index < 30 {
+                let (now, front, id) = (trio.time(), FRONT_HTTP, living);
+                trio.node(node).core.cancel_wait(now, Tag { front, id });
+                assert!(trio.answer(id).is_some());
+            }
+        }
+        run(&mut trio, 2, &key, "RPUSH _ a");
+        assert!(trio.answer(living).is_some());
+    }
+}
+
+#[test]
+fn an_element_that_is_not_taken_is_offered_to_more_and_more_workers() {
+    for key in queues() {
+        let (mut trio, _) = sequenced();
+        let tags = workers(&mut trio, &key, &Awaited::ListElement, 9);
+        run(&mut trio, 1, &key, "RPUSH _ a");
+        for step in [0..1, 1..3, 3..7, 7..9] {
+            assert_eq!(unblocked(&mut trio, &tags), Vec::from_iter(step));
+            trio.pass_ms(50);
+        }
+    }
+}
+
+#[test]
+fn a_worker_that_finds_nothing_keeps_its_place_and_ends_the_offer() {
+    for key in queues() {
+        let (mut trio, _) = sequenced();
+        let group = Awaited::GroupEntry("g".into());
+        run(&mut trio, 1, &key, "XADD _ * a 1");
+        let mut tags = workers(&mut trio, &key, &group, 3);
+        for _ in 0..2 {
+            run(&mut trio, 1, &key, "XADD _ * a 2");
+            assert_eq!(unblocked(&mut trio, &tags), [0]);
+            tags[0] = block(&mut trio, 3, &key, &group, 21);
+            trio.pass_ms(200);
+            assert_eq!(unblocked(&mut trio, &tags), [0; 0]);
+        }
+    }
+}
