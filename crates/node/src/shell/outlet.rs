@@ -651,6 +651,35 @@ mod tests {
     }
 
     #[test]
+    fn close_notify_ends_the_input_whatever_follows_it() {
+        on_a_thread_of_its_own(async {
+            let (tls, (outlet, other)) = (encrypting(), pair().await);
+            let stream = Rc::into_inner(outlet).unwrap().stream;
+            let outlet = Rc::new(Outlet::for_client(stream, &tls));
+            let client = spawn_local(async move {
+                let client = mds_tls::connect(other, tls.to_nodes().unwrap()).await;
+                let (mut stream, session) = client.unwrap().into_parts();
+                let (mut session, mut bytes) = (session.unwrap(), Vec::new());
+                session.send(&mut BytesMut::from("PING"));
+                session.finish();
+                while session.has_output() {
+                    session.write_to(&mut bytes).unwrap();
+                }
+                bytes.extend([0; 16 * 1024]);
+                stream.write_all(&bytes).await.unwrap();
+                stream
+            });
+            let mut input = BytesMut::new();
+            while outlet.read_at_most(&mut input, || READ_BYTES).await {}
+            assert_eq!(&input[..], b"PING");
+            let _still_open = client.await.unwrap();
+            assert!(!outlet.signals.is_ended(), "replies can still be written");
+            outlet.finish();
+            outlet.signals.ended().await;
+        });
+    }
+
+    #[test]
     fn who_does_not_speak_tls_and_has_to_hears_it() {
         on_a_thread_of_its_own(async {
             let (outlet, mut other) = pair().await;

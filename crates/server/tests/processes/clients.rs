@@ -2,7 +2,7 @@
 //! and forget that they have a connection.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 
 use crate::cluster::client::Client;
 use crate::cluster::lab::{Lab, PATIENCE};
@@ -56,6 +56,20 @@ fn serve_and_refuse(io_threads: &str) {
         assert!(read == reply, "reply {number}");
     }
     drop(first_all);
+
+    // A client that closes its sending side is answered up to the first command that waits.
+    let mut half_closed = connect(port);
+    let behind = "RPUSH jobs never\r\n".repeat(PIPELINE);
+    let commands = format!("SET half closed\r\nGET half\r\nBLPOP jobs 0\r\n{behind}");
+    half_closed.write_all(commands.as_bytes()).unwrap();
+    half_closed.shutdown(Shutdown::Write).unwrap();
+    let mut replies = String::new();
+    half_closed.read_to_string(&mut replies).unwrap();
+    assert_eq!(replies, "+OK\r\n$6\r\nclosed\r\n");
+    let mut producer = Client::connect(port).unwrap();
+    assert_eq!(producer.call(&["RPUSH", "jobs", "a"]).unwrap(), ":1");
+    assert_eq!(producer.call(&["LPOP", "jobs"]).unwrap(), "a");
+    drop(producer);
 
     // Whoever comes too late reads why, though it is still sending.
     let mut idle = Vec::new();
