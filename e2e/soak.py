@@ -237,7 +237,9 @@ def main() -> None:
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     with tempfile.TemporaryDirectory(prefix="mds-soak-") as folder, contextlib.ExitStack() as stack:
-        home, flags = Path(folder), ["--epoch-interval-ms", str(EPOCH_MS)]
+        home = Path(folder)
+        # The record cache is a ring buffer. At its default size, it would still be filling at the end of a short run.
+        flags = ["--epoch-interval-ms", str(EPOCH_MS), "--cache-bytes-max", "2MiB"]
         try:
             nodes = start_cluster(options.binary.resolve(), home, options.port, options.nodes, flags, stack)
             run(Soak(nodes, home / "backups", options.seed), options.epochs)
