@@ -291,6 +291,7 @@ impl Clients {
         let options = RequestOptions {
             is_pipelined: false,
             is_read_command: false,
+            has_ttl: false,
             read_quorum: Some(operation.read_quorum),
             write_quorum: Some(operation.write_quorum),
             timeout_ms: Some(timeout_ms),
