@@ -114,6 +114,8 @@ pub(super) struct Conn {
     pub(super) may_do_everything: bool,
     /// Something is done for it elsewhere. Nothing is parsed meanwhile.
     pub(super) is_waiting_for_errand: bool,
+    /// That errand is a login.
+    pub(super) is_logging_in: bool,
     /// The next command is not looked at before all earlier ones are answered.
     pub(super) is_fenced: bool,
     /// What is left to do for its `EXEC`.
@@ -213,6 +215,7 @@ impl Conn {
             user: None,
             may_do_everything: false,
             is_waiting_for_errand: false,
+            is_logging_in: false,
             is_fenced: false,
             epilogue: None,
             listens_to: Names::new(),

@@ -38,6 +38,7 @@ impl RespFront {
             Errand::LogIn { name, .. } => Some(name.clone()),
             _ => None,
         };
+        conn.is_logging_in = name.is_some();
         let running = Running {
             conn: key,
             slot: conn.reserve_slot(),
@@ -66,7 +67,7 @@ impl RespFront {
         let Some(conn) = self.conns.get_mut(running.conn) else {
             return;
         };
-        conn.is_waiting_for_errand = false;
+        (conn.is_waiting_for_errand, conn.is_logging_in) = (false, false);
         let mut protocol = conn.protocol;
         // The user may have been changed or removed since its password was checked.
         let done = done.and_then(|done| match done {

@@ -17,13 +17,14 @@ use super::slab::Key;
 /// A client that sends more than this behind a blocked command is closed.
 const BLOCKED_INPUT_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 
-/// A client that `CLIENT PAUSE` holds is not read from beyond this.
+/// A client that waits for the end of `CLIENT PAUSE`, or for its login, is not read from beyond this.
 const HELD_INPUT_BYTES_MAX: usize = 64 * 1024;
 
 impl Conn {
     /// Whether the shell has to read from it even while it is paused.
     pub(super) fn watches_input_end(&self) -> bool {
-        let is_held = self.is_held && self.input.len() < HELD_INPUT_BYTES_MAX;
+        let is_held =
+            (self.is_held || self.is_logging_in) && self.input.len() < HELD_INPUT_BYTES_MAX;
         (self.blocked.is_some() || is_held) && !self.is_input_closed
     }
 }

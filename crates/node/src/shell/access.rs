@@ -13,8 +13,8 @@
 //! 1. A change is acknowledged only after the leader has accepted it and this node's view has it.
 //!    That includes a change that seems to change nothing: this node's view may be behind.
 //! 2. A login is decided by the user as it is when the login is answered.
-//! 3. A login that is dropped while it waits costs no hash.
-//! 4. A change of a user waits for at most one login of each protocol.
+//! 3. Redis clients, HTTP clients, and Redis clients that seem to have left each have a queue. The
+//!    queues take turns, and a change of a user waits for at most one login of each.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,6 +33,9 @@ use super::control_loop::AdminCall;
 use super::directory::random_bytes;
 use crate::front::{Errand, ErrandDone, ErrandError};
 
+/// The waiting logins of clients that seem to have left, at most. Further ones are refused.
+const DEPARTED_LOGINS_MAX: usize = 64;
+
 /// Whoever has a wrong password hears it so much later.
 const WRONG_PAUSE: Duration = Duration::from_millis(500);
 
@@ -47,14 +50,29 @@ const CHANGED_ALL_THE_TIME: &str = "other requests keep changing this user: try 
 const NOT_APPLIED_HERE: &str = "the cluster has accepted the change, but this node lags behind and \
      has not applied it yet: check it on another node";
 
+/// Logins that wait for a hash. Only the first one waits for its turn among all hashes.
+struct Queue {
+    places: Semaphore,
+    first: Semaphore,
+}
+
+impl Queue {
+    fn new(places: usize) -> Arc<Queue> {
+        Arc::new(Queue {
+            places: Semaphore::new(places),
+            first: Semaphore::new(1),
+        })
+    }
+}
+
 /// Logs people in, and changes users.
 #[derive(Clone)]
 pub(super) struct AccessDesk {
     view: watch::Receiver<Arc<ClusterView>>,
     admin: mpsc::Sender<AdminCall>,
     keeper: Arc<Keeper>,
-    /// The queue of one protocol's logins. Only its first one waits for `hashing`.
-    logins: Arc<Semaphore>,
+    logins: Arc<Queue>,
+    departed: Arc<Queue>,
     /// One permit, for the hash that is computed now.
     hashing: Arc<Semaphore>,
     failed: Arc<AtomicU64>,
@@ -69,7 +87,8 @@ impl AccessDesk {
             view,
             admin,
             keeper: Arc::new(Keeper::new(random_bytes()?)),
-            logins: Arc::new(Semaphore::new(1)),
+            logins: Queue::new(Semaphore::MAX_PERMITS),
+            departed: Queue::new(DEPARTED_LOGINS_MAX),
             hashing: Arc::new(Semaphore::new(1)),
             failed: Arc::default(),
         })
@@ -77,10 +96,29 @@ impl AccessDesk {
 
     /// The same desk with another queue of logins, for the clients of another protocol.
     pub(super) fn with_own_queue(&self) -> AccessDesk {
+        self.with_queue(Queue::new(Semaphore::MAX_PERMITS))
+    }
+
+    fn with_queue(&self, logins: Arc<Queue>) -> AccessDesk {
         AccessDesk {
-            logins: Arc::new(Semaphore::new(1)),
+            logins,
             ..self.clone()
         }
+    }
+
+    /// Runs the login of a Redis client. After `input_end` the client has probably left, so its
+    /// login makes way for others. It is not dropped: the client may still read its replies.
+    pub(super) async fn run_for_client(
+        &self,
+        login: Errand,
+        input_end: impl Future,
+    ) -> Result<ErrandDone, ErrandError> {
+        tokio::select! {
+            biased;
+            _ = input_end => {}
+            done = self.run(login.clone()) => return done,
+        }
+        self.with_queue(self.departed.clone()).run(login).await
     }
 
     /// Logins that failed since the start.
@@ -160,7 +198,9 @@ impl AccessDesk {
         if let Some(is_right) = known() {
             return Ok(is_right);
         }
-        let _first = self.logins.acquire().await;
+        let busy = |_| refused("too many concurrent logins: try again in a moment");
+        let _place = self.logins.places.try_acquire().map_err(busy)?;
+        let _first = self.logins.first.acquire().await;
         // An earlier login in the queue may have had the same password.
         if let Some(is_right) = known() {
             return Ok(is_right);
@@ -411,6 +451,27 @@ mod tests {
         logins.iter().for_each(JoinHandle::abort);
         assert!(waiting_login(&desk, "new".to_owned()).await.await.unwrap());
         assert!(count_hashed() <= 3);
+    }
+
+    #[tokio::test]
+    async fn logins_of_clients_that_have_left_make_way() {
+        let (_views, seen) = watch::channel(with_password("new"));
+        let desk = AccessDesk::new(seen, mpsc::channel(1).0).unwrap();
+        let other_hash = desk.hashing.acquire().await;
+        let mut logins = Vec::new();
+        for number in 0..2 * DEPARTED_LOGINS_MAX {
+            let (name, password) = (Bytes::from("app"), Bytes::from(number.to_string()));
+            let (desk, login) = (desk.clone(), Errand::LogIn { name, password });
+            let login = async move { desk.run_for_client(login, std::future::ready(())).await };
+            logins.push(tokio::spawn(login));
+            tokio::task::yield_now().await;
+        }
+        let refused = logins.iter().filter(|login| login.is_finished());
+        assert_eq!(refused.count(), DEPARTED_LOGINS_MAX);
+        let right = waiting_login(&desk, "new".to_owned()).await;
+        drop(other_hash);
+        assert!(right.await.unwrap());
+        assert!(desk.departed.places.available_permits() <= 4);
     }
 
     #[tokio::test]

@@ -41,7 +41,7 @@ use super::protection::PROTECTED;
 use super::script_threads::Work;
 use super::socket::{Socket, read_bytes_max};
 use crate::api::Submit as _;
-use crate::front::{Endpoint, Errand, ErrandError, Frontend, Layout};
+use crate::front::{Endpoint, Errand, Frontend, Layout};
 
 /// How often a client that has much to take is looked at.
 const TAKING_LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -76,7 +76,8 @@ const UNSENT_BYTES_MAX: u32 = 64 * 1024;
 pub(super) struct Client {
     from: IpAddr,
     pub(super) socket: Socket,
-    /// Dropping it cancels the login that the client waits for.
+    is_input_closed: Cell<bool>,
+    /// Dropping it tells the task of the client's login that the client has probably left.
     login: Cell<Option<oneshot::Sender<()>>>,
 }
 
@@ -121,11 +122,12 @@ pub(super) fn first_client_id(node: NodeId) -> u64 {
 }
 
 impl Client {
-    /// Returns a receiver that completes when the client is gone.
+    /// Returns a receiver that completes when the client's input has ended.
     fn begin_login(&self) -> oneshot::Receiver<()> {
-        let (login, cancelled) = oneshot::channel();
-        self.login.set(Some(login));
-        cancelled
+        let (login, input_end) = oneshot::channel();
+        self.login
+            .set((!self.is_input_closed.get()).then_some(login));
+        input_end
     }
 
     /// Queues the next output of the front-end. False if it has none.
@@ -147,8 +149,8 @@ impl DataLoop {
             let client = front.client_of_errand(number);
             let client = client.and_then(|conn| clients.get(&conn));
             let client = client.filter(|_| matches!(errand, Errand::LogIn { .. }));
-            let cancelled = client.map(Client::begin_login);
-            self.spawn(errand_task(self.clone(), number, errand, cancelled));
+            let input_end = client.map(Client::begin_login);
+            self.spawn(errand_task(self.clone(), number, errand, input_end));
         }
         for task in front.take_tasks() {
             self.scripts.borrow_mut().run(Work::Front(task));
@@ -238,6 +240,10 @@ impl DataLoop {
 
     /// No more input follows from a client.
     fn end_input(&self, conn: u64) {
+        if let Some(client) = self.clients.borrow().get(&conn) {
+            client.is_input_closed.set(true);
+            client.login.set(None);
+        }
         self.front.borrow_mut().on_input_end(conn);
         self.take_commands(conn, &mut BytesMut::new(), Layout::default());
     }
@@ -270,6 +276,7 @@ impl DataLoop {
         let client = Client {
             from: arrival.from,
             socket: socket.clone(),
+            is_input_closed: Cell::new(false),
             login: Cell::new(None),
         };
         self.clients.borrow_mut().insert(conn, client);
@@ -387,20 +394,16 @@ fn refuse_at_once(connection: &Connection, why: &str) {
     let _ = (&*socket).read(&mut [0; 4096]);
 }
 
-/// Does what a front-end has no time for, unless it is `cancelled` first.
+/// Does what a front-end has no time for. A login has the `input_end` of its client.
 async fn errand_task(
     shared: Rc<DataLoop>,
     number: u64,
     errand: Errand,
-    cancelled: Option<oneshot::Receiver<()>>,
+    input_end: Option<oneshot::Receiver<()>>,
 ) {
-    let done = match cancelled {
+    let done = match input_end {
         None => shared.access.run(errand).await,
-        Some(cancelled) => tokio::select! {
-            biased;
-            _ = cancelled => Err(ErrandError::Refused("the client has gone".to_owned())),
-            done = shared.access.run(errand) => done,
-        },
+        Some(input_end) => shared.access.run_for_client(errand, input_end).await,
     };
     shared.apply_users();
     let mut core = shared.core.borrow_mut();

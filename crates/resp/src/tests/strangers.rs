@@ -44,3 +44,14 @@ proptest! {
         prop_assert_eq!(users.len(), 1, "nor are users changed");
     }
 }
+
+#[test]
+fn the_end_of_the_input_is_seen_during_a_login_which_is_still_answered() {
+    let mut client = stranger();
+    let mut input = BytesMut::from("AUTH secret\r\nPING\r\n");
+    (client.front).on_bytes(client.now, CONN, &mut input, &mut client.core);
+    assert!(client.front.is_paused(CONN) && client.front.watches_input_end(CONN));
+    client.front.on_input_end(CONN);
+    assert_eq!(client.roundtrip(b""), b"+OK\r\n+PONG\r\n");
+    assert!(client.front.wants_close(CONN));
+}
