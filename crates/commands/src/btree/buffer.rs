@@ -39,6 +39,7 @@ pub(super) enum Change<E> {
 pub(super) struct Buffer {
     stored: Bytes,
     added: BytesMut,
+    added_changes: usize,
 }
 
 impl<E: Entry> Change<E> {
@@ -86,6 +87,12 @@ impl Buffer {
             self.added.reserve(ADDED_BYTES);
         }
         change.put(place, &mut self.added);
+        self.added_changes += 1;
+    }
+
+    /// The number of changes that were pushed since it was read.
+    pub(super) fn added_changes(&self) -> usize {
+        self.added_changes
     }
 
     /// Empties the buffer after its changes have been applied to the page.
@@ -119,8 +126,10 @@ impl Buffer {
 
     /// The buffer with these stored changes.
     pub(super) fn of(stored: Bytes) -> Buffer {
-        let added = BytesMut::new();
-        Buffer { stored, added }
+        Buffer {
+            stored,
+            ..Buffer::default()
+        }
     }
 
     /// The encoded changes, oldest first.

@@ -17,6 +17,10 @@ use crate::part::{read_number, read_part};
 /// A child with a larger buffer is decoded, because every search would scan that buffer.
 const SKIMMED_BYTES_MAX: usize = 16 * 1024;
 
+/// So is a child that has got more changes since it was read. Each of them searches first, and
+/// would scan all the earlier ones.
+const SKIMMED_CHANGES_MAX: usize = 128;
+
 /// Only a damaged tree is deeper.
 const DEPTH_MAX: usize = 64;
 
@@ -89,7 +93,10 @@ impl<E: Entry> Node<E> {
 
 impl<E: Entry> Link<E> {
     fn seek(&self, pages: &Pages, sort_key: &[u8]) -> Spot<E> {
-        if self.node.get().is_some() || self.buffer.bytes() > SKIMMED_BYTES_MAX {
+        if self.node.get().is_some()
+            || self.buffer.bytes() > SKIMMED_BYTES_MAX
+            || self.buffer.added_changes() > SKIMMED_CHANGES_MAX
+        {
             return self.node(pages).seek(pages, sort_key);
         }
         let page = self.page.and_then(|page| pages.read(page, self.hash));

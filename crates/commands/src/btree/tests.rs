@@ -158,3 +158,22 @@ fn nodes_stay_narrow_however_many_entries_one_round_adds() {
     }
     assert!(kept.tree.iter().cloned().eq((0..2 * ADDED).map(entry)));
 }
+
+/// A search scans the buffer of each child that is not decoded.
+#[test]
+fn many_removals_in_one_round_leave_no_long_buffer_to_scan() {
+    let entry = |score: u64| -> Scored { (score as f64, Bytes::new()) };
+    let mut kept = Kept::new(Tree::of((0..20_000).map(entry)), Sizes::default());
+    kept.store();
+    for score in (0..20_000).step_by(5) {
+        assert!(kept.tree.take_out(&entry(score).sort_key()).is_some());
+    }
+    let Node::Inner(links) = &kept.tree.root else {
+        panic!("the tree has no pages");
+    };
+    let mut scanned = links.iter().filter(|link| link.node.get().is_none());
+    assert!(scanned.all(|link| link.buffer.bytes() < 1_024));
+    kept.store();
+    let left = (0..20_000).filter(|score| score % 5 != 0).map(entry);
+    assert!(kept.tree.iter().cloned().eq(left));
+}
