@@ -107,16 +107,24 @@ fn spawn(threads: usize, done: &UnboundedSender<WorkDone>) -> Sender<Work> {
     let (runs, waiting) = channel();
     let waiting = Arc::new(Mutex::new(waiting));
     for _ in 0..threads {
-        let (waiting, done) = (waiting.clone(), done.clone());
-        let thread = std::thread::Builder::new().name("mds-script".to_owned());
-        if let Err(error) = thread
-            .stack_size(STACK_BYTES)
-            .spawn(move || work(&waiting, &done))
-        {
-            tracing::error!(%error, "cannot start a worker thread for long scripts");
-        }
+        start(waiting.clone(), done.clone());
     }
     runs
+}
+
+/// Starts a thread. If a run panics, a new thread replaces it, because its Lua state may be broken.
+/// The run is dropped without side effects. A sequencer notices that, and a Paxos round ends at its
+/// deadline.
+fn start(waiting: Arc<Mutex<Receiver<Work>>>, done: UnboundedSender<WorkDone>) {
+    let thread = std::thread::Builder::new().name("mds-script".to_owned());
+    let started = thread.stack_size(STACK_BYTES).spawn(move || {
+        if catch_unwind(AssertUnwindSafe(|| work(&waiting, &done))).is_err() {
+            start(waiting, done);
+        }
+    });
+    if let Err(error) = started {
+        tracing::error!(%error, "cannot start a worker thread for long scripts");
+    }
 }
 
 fn work(waiting: &Mutex<Receiver<Work>>, done: &UnboundedSender<WorkDone>) {
@@ -125,10 +133,7 @@ fn work(waiting: &Mutex<Receiver<Work>>, done: &UnboundedSender<WorkDone>) {
         let Ok(run) = waiting.lock().recv() else {
             return;
         };
-        // A panic drops the run, which has had no side effects. A sequencer notices that, and a
-        // Paxos round ends at its deadline.
-        let result = catch_unwind(AssertUnwindSafe(|| run.run()));
-        if result.is_ok_and(|result| done.send(result).is_err()) {
+        if done.send(run.run()).is_err() {
             return;
         }
     }
