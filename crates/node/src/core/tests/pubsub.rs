@@ -131,6 +131,8 @@ fn the_message_of_an_acknowledged_script_is_not_lost_silently_with_its_sequencer
         }
         trio.kill(first);
         wait(&mut trio, tag).unwrap();
+        // A message that only the publish clock has announced is awaited for a while.
+        trio.pass_ms(4_000);
         for node in [second, third] {
             let heard = trio.heard(node);
             gaps += usize::from(heard == ["(gap)"]);

@@ -7,6 +7,10 @@ use mds_exec::{Program, Script};
 use super::sequencer::{key, sequenced, text_of, wait};
 use super::*;
 
+/// A held run looks like one that waits for the disk, so it has to end before a handover is due.
+const SCRIPT_MS: u64 = 50;
+const TTL_MS: u64 = 40;
+
 /// A script on a key that needs a worker thread.
 fn long_script(key: &Bytes, text: &str) -> Op {
     let text = format!("{text} for _ = 1, 1200000 do end");
@@ -51,14 +55,14 @@ fn a_key_that_a_running_script_renews_is_not_read_as_absent() {
     for key in [key("lease"), "lease".into()] {
         for (text, expected) in cases {
             let (mut trio, _) = sequenced();
-            let put = trio.submit(1, put_for_ms(&trio, &key, 300), Default::default());
+            let put = trio.submit(1, put_for_ms(&trio, &key, TTL_MS), Default::default());
             wait(&mut trio, put).unwrap();
             hold_workers(&mut trio);
             let script = trio.submit(2, long_script(&key, text), Default::default());
-            trio.pass_ms(400);
+            trio.pass_ms(SCRIPT_MS);
             let get = || Op::Get { key: key.clone() };
             let reads = [1, 2, 3].map(|node| trio.submit(node, get(), Default::default()));
-            trio.pass_ms(50);
+            trio.run();
             release_workers(&mut trio);
             wait(&mut trio, script).unwrap();
             for read in reads {
@@ -75,7 +79,7 @@ fn a_ttl_does_not_run_while_its_write_waits_for_a_script() {
     trio.submit(second, long_script(&key("k"), ""), Default::default());
     let lock = Op::Update {
         keys: vec![key("lock")],
-        program: Program::builtin(["SET", "lock", "v", "NX", "PX", "300"]),
+        program: Program::builtin(["SET", "lock", "v", "NX", "PX", "40"]),
     };
     let lock = trio.submit(second, lock, Default::default());
     for (name, has_ttl) in [("relative", true), ("absolute", false)] {
@@ -83,9 +87,9 @@ fn a_ttl_does_not_run_while_its_write_waits_for_a_script() {
             has_ttl,
             ..RequestOptions::default()
         };
-        trio.submit(second, put_for_ms(&trio, &key(name), 300), options);
+        trio.submit(second, put_for_ms(&trio, &key(name), TTL_MS), options);
     }
-    trio.pass_ms(400);
+    trio.pass_ms(SCRIPT_MS);
     release_workers(&mut trio);
     assert_eq!(wait(&mut trio, lock).map(votes::reply_of), Ok(Reply::Ok));
     for (name, expected) in [("lock", "v"), ("relative", "v"), ("absolute", "Nil")] {
