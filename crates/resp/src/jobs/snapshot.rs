@@ -88,7 +88,8 @@ impl Snapshot {
             .is_some_and(|it| it.handler == Handler::Exists);
         Snapshot {
             program,
-            valueless: is_exists.then(ReadWindow::default),
+            // The record of a single key is kept, because later reads may follow this one.
+            valueless: (is_exists && keys.len() > 1).then(ReadWindow::default),
             is_evaluation_due: false,
             said: keys.len(),
             named: keys.len(),

@@ -204,3 +204,11 @@ fn exists_and_del_read_few_large_values_at_a_time() {
         }
     }
 }
+
+#[test]
+fn a_read_behind_exists_sees_the_whole_record() {
+    for mut client in [Client::before_sequencer(), Client::upgraded()] {
+        client.text("HSET h f v");
+        assert_eq!(client.text("EXISTS h h\r\nHLEN h"), ":2\r\n:1\r\n");
+    }
+}
