@@ -22,7 +22,7 @@ use bytes::{Buf, BytesMut};
 use mds_tls::{Mode, Session, Tls, handshake_turn, is_hello};
 use socket2::SockRef;
 use tokio::net::TcpStream;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
@@ -41,6 +41,9 @@ const KEPT_BYTES_MAX: usize = 1024 * 1024;
 /// So other tasks get to run after this many bytes.
 const BURST_BYTES_MAX: usize = 256 * 1024;
 
+/// The connections of a thread that continue a long reply between two polls of its sockets.
+const BURSTS_PER_POLL: usize = 2;
+
 /// Output that comes in shorter pieces is bounded by the turn that has produced it.
 const LONG_PIECE_BYTES: usize = 64 * 1024;
 
@@ -54,6 +57,8 @@ thread_local! {
     /// What a socket has just delivered. With a buffer of this size for each connection, every idle
     /// client and every short message would keep one.
     static RECEIVED: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
+
+    static BURSTS: Rc<Semaphore> = Rc::new(Semaphore::new(BURSTS_PER_POLL));
 }
 
 /// What the other side speaks.
@@ -232,13 +237,16 @@ impl Outlet {
         });
     }
 
-    /// Writes nothing until the other tasks have run and the socket has room. Then calls `again`.
+    /// Writes nothing until its next turn has come and the socket has room. Then calls `again`.
     fn pause(self: &Rc<Self>, again: impl FnOnce() + 'static) {
         self.is_blocked.set(true);
         self.burst_bytes.set(0);
         let outlet = self.clone();
         spawn_local(async move {
+            let bursts = BURSTS.with(Rc::clone);
+            let turn = bursts.acquire().await;
             tokio::task::yield_now().await;
+            drop(turn);
             outlet.await_room(again).await;
         });
     }

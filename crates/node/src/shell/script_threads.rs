@@ -71,14 +71,18 @@ const SLICE_NS: u64 = 200_000;
 pub(super) struct ScriptThreads {
     /// So many scripts that never end leave no room for one that would.
     threads: usize,
+    /// These leave half of the cores to the threads that serve requests.
+    front_threads: usize,
     queues: BTreeMap<Pool, Sender<Work>>,
     done: UnboundedSender<WorkDone>,
 }
 
 impl ScriptThreads {
     pub(super) fn new(threads: usize, done: UnboundedSender<WorkDone>) -> ScriptThreads {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         ScriptThreads {
             threads,
+            front_threads: (cores / 2).min(threads).max(1),
             queues: BTreeMap::new(),
             done,
         }
@@ -90,7 +94,7 @@ impl ScriptThreads {
         let (pool, threads) = match &run {
             Work::Round(_) => (Pool::Rounds, self.threads),
             Work::Sequence(run, _) => (Pool::Database(run.database()), 1),
-            Work::Front(_) => (Pool::Front, self.threads),
+            Work::Front(_) => (Pool::Front, self.front_threads),
         };
         let queue = self.queues.entry(pool);
         let queue = queue.or_insert_with(|| spawn(threads, &self.done));
