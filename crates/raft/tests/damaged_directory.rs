@@ -276,7 +276,9 @@ fn assert_refusal_is_sound(refusal: &Refusal, image: &Image, data: &Path, damage
     let is_repaired = matches!(refusal, Refusal::Repair(_)) || why.contains(NEWER);
     assert!(is_repaired || !is_of_store(damaged), "no repair: {why}");
     assert!(start(data, None).is_err(), "the second start serves");
-    let files = image.0.keys().filter(|it| is_of_store(it));
+    // An intact engine opens, and may compact its files.
+    let is_kept = |path: &Path| damaged.starts_with("engine") || !path.starts_with("engine");
+    let files = image.0.keys().filter(|it| is_of_store(it) && is_kept(it));
     for path in files.filter(|it| !it.starts_with(damaged)) {
         assert!(data.join(path).exists(), "{path:?} was deleted");
     }

@@ -48,7 +48,7 @@ use std::any::Any;
 use std::fs;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
@@ -71,7 +71,7 @@ use self::merge::Merger;
 use self::snapshot::FjallSnapshot;
 pub(super) use self::versions::is_created;
 use self::write_behind::WriteBehind;
-use super::directory::{sync_directory, sync_parent};
+use super::directory::{entries, sync_directory, sync_parent};
 use super::kind::EngineOptions;
 use super::reopen::Failure;
 use super::{Engine, EngineError, KeyRange, RunItem, RunOrder, Snapshot};
@@ -106,6 +106,7 @@ const VERSION_MAGIC: &[u8] = b"FJL";
 /// The number behind it that this fjall writes, the greatest that it reads.
 const VERSION_MAX: u8 = 3;
 const LOCK: &str = "lock";
+const FIRST_JOURNAL: &str = "0.jnl";
 const KEYSPACES_DIRECTORY: &str = "keyspaces";
 const TABLES_DIRECTORY: &str = "tables";
 const BLOBS_DIRECTORY: &str = "blobs";
@@ -206,7 +207,20 @@ impl FjallEngine {
         archives::check_all(&path.join(KEYSPACES_DIRECTORY))?;
         let free_bytes = Arc::new(|path: &Path| Ok(Capacity::of(path)?.free_bytes));
         let companion = Companion::new(Arc::new(sync_directory), free_bytes, options.reserve);
-        let (db, records) = unwound_read(|| open_database(path, options, &companion))?;
+        let was_created = is_created(path)?;
+        if was_created {
+            restore_empty_files(path)?;
+        }
+        let (db, records) = match unwound_read(|| open_database(path, options, &companion)) {
+            // fjall has sought a place before the start of a file.
+            Err(EngineError::Io(error))
+                if was_created && error.kind() == io::ErrorKind::InvalidInput =>
+            {
+                let what = format!("a file in {} is truncated ({error})", path.display());
+                return Err(EngineError::Corrupt(what));
+            }
+            opened => opened?,
+        };
         let health = Arc::new(Health::default());
         // The count is not durable. A purge leaves one run, so only further runs can hide values.
         let version = records.tree.current_version();
@@ -470,10 +484,6 @@ fn open_database(
     companion: &Companion,
 ) -> Result<(Database, Keyspace), EngineError> {
     fs::create_dir_all(path)?;
-    if path.join(VERSION_MARKER).try_exists()? && !path.join(LOCK).try_exists()? {
-        // fjall creates it only with the database.
-        fs::File::create(path.join(LOCK))?;
-    }
     let filter: Arc<dyn Factory> = Arc::new(companion.clone());
     let db = Database::builder(path)
         .worker_threads_unchecked(WORKER_THREADS)
@@ -496,6 +506,20 @@ fn open_database(
     sync_directory(path)?;
     sync_parent(path)?;
     Ok((db, records))
+}
+
+/// Creates the lock file and the journal again if they are missing. Neither holds data. Without a
+/// journal fjall would not recover its sequence number, and would hide all tables from scans.
+fn restore_empty_files(path: &Path) -> io::Result<()> {
+    let found = entries(path)?;
+    let is_journal = |file: &PathBuf| file.extension().is_some_and(|it| it == "jnl");
+    if !found.iter().any(is_journal) {
+        fs::File::create(path.join(FIRST_JOURNAL))?;
+    }
+    if !found.contains(&path.join(LOCK)) {
+        fs::File::create(path.join(LOCK))?;
+    }
+    Ok(())
 }
 
 /// Refuses what a later fjall has written: it would say no more than that it cannot read the
@@ -537,7 +561,7 @@ fn remove_unfinished_creation(path: &Path) -> Result<(), EngineError> {
         let is_leftover = if name == KEYSPACES_DIRECTORY {
             fs::read_dir(entry.path())?.next().is_none()
         } else {
-            name == VERSION_MARKER || name == LOCK || name == "0.jnl"
+            name == VERSION_MARKER || name == LOCK || name == FIRST_JOURNAL
         };
         if !is_leftover {
             return Err(EngineError::Corrupt(format!(

@@ -32,6 +32,7 @@ impl Trio {
         };
         store.settle(&[settlement]).unwrap();
         let removal = (engine_key(partition, Keyspace::Eventual, key), None);
+        assert!(node.engine.get(&removal.0).unwrap().is_some());
         node.engine.ingest(&mut [removal].into_iter()).unwrap();
         for number in 1..=3 {
             let core = &mut self.node(number).core;
@@ -225,6 +226,9 @@ fn a_fetch_believes_the_majority_about_a_settled_record() {
     for (lacking, expected) in [(&[0][..], "42"), (&[1], "42"), (&[1, 2], "1")] {
         let (mut trio, nodes) = sequenced();
         ask(&mut trio, nodes[0], command("SET k 41"));
+        // The next batch tells all replicas that this one is committed.
+        ask(&mut trio, nodes[0], command("INCR warm"));
+        trio.pass_ms(100);
         // It misses a batch, so it fetches every key once it is the sequencer.
         trio.kill(nodes[1]);
         ask(&mut trio, nodes[0], command("INCR missed"));

@@ -32,6 +32,11 @@ pub(super) fn check_all(database: &Path) -> Result<(), EngineError> {
         if is_first || has_current(keyspace)? || has_files(keyspace)? {
             check(keyspace)?;
         }
+        // fjall would open without the blob files, and panic at each value in them.
+        let blobs = keyspace.join(BLOBS_DIRECTORY);
+        if !keyspace.ends_with(META_KEYSPACE) && has_files(keyspace)? && !blobs.try_exists()? {
+            return Err(damaged(&blobs, "is missing"));
+        }
     }
     let meta = database.join(KEYSPACES_DIRECTORY).join(META_KEYSPACE);
     match keyspaces.is_empty() || keyspaces.contains(&meta) {
