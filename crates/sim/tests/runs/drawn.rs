@@ -57,3 +57,13 @@ fn expiry_and_eviction_go_on_beside_a_low_disk() {
     let expected = ["disk low", "cache filled and evicted"];
     check(Trial::OneSickNode, &[23], &expected);
 }
+
+/// N was lowered. A former replica kept a write intent, and rewrote its key every 1.5 s for ever.
+#[test]
+fn a_former_replica_forgets_its_write_intents() {
+    check(
+        Trial::RandomFaults,
+        &[1016],
+        &["n lowered", "all stores emptied"],
+    );
+}

@@ -441,7 +441,9 @@ impl Store {
     ) -> Result<(), StoreError> {
         let count = self.shared.options.partition_count;
         let is_its = |key: &[u8]| is_one(partition_of(key, count));
-        if !self.promises.iter().any(|(key, _)| is_its(key)) {
+        // An intent outlasts its promises, which end when its records are stored.
+        let has_intent = self.intents().iter().any(|(_, key)| is_its(key));
+        if !has_intent && !self.promises.iter().any(|(key, _)| is_its(key)) {
             return Ok(());
         }
         self.promises.retain(|key, _| !is_its(key));
