@@ -269,12 +269,15 @@ impl Core {
     }
 
     /// Which of these replicas to ask next: this node's own first, then in the order of the ring.
-    /// Slow ones come last.
+    /// Slow ones come last, and so do those that leave values to the others for lack of space.
     pub(super) fn preferred(&self, replicas: &Replicas, among: ReplicaSet) -> Option<usize> {
         let own = replicas.index_of(self.view.me);
         let own = own.filter(|&index| among.contains(index));
         let in_order = || own.into_iter().chain(among.iter());
-        let is_prompt = |index: &usize| !self.abilities.lags(replicas.nodes()[*index]);
+        let is_prompt = |index: &usize| {
+            let node = replicas.nodes()[*index];
+            !self.abilities.lags(node) && !self.disks.is_scarce(node)
+        };
         in_order().find(is_prompt).or_else(|| in_order().next())
     }
 

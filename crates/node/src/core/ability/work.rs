@@ -93,7 +93,7 @@ impl WorkMeter {
     fn reads_of(&mut self, query: &ReadQuery) -> Option<&mut Reads> {
         match query {
             ReadQuery::Get { .. } => Some(&mut self.reads[0]),
-            ReadQuery::Page { .. } => Some(&mut self.reads[1]),
+            ReadQuery::Page { .. } | ReadQuery::Keys(_) => Some(&mut self.reads[1]),
             _ => None,
         }
     }
