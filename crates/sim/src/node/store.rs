@@ -29,7 +29,7 @@ use mds_types::{ClusterId, IncarnationId, NodeId, PartitionId, Record, Version};
 use super::cuts::{Race, delay_of};
 use super::engine::EngineOnDisk;
 use super::{Origin, Process};
-use crate::deployment::{DISK_BYTES, RESERVE_BYTES};
+use crate::deployment::{DISK_BYTES, RESERVE_BYTES, Trial};
 use crate::env::Env;
 use crate::event::NodeEvent;
 use crate::faults::MILLISECOND_NS;
@@ -41,6 +41,10 @@ use crate::stalls;
 
 /// Small, so that a run goes through many segments and flushes.
 const SEGMENT_BYTES_MAX: usize = 24 * 1024;
+
+/// The room for promises is a part of a segment. Where progress is checked, it has to hold one for
+/// each key of the probes.
+const PROGRESS_SEGMENT_BYTES_MAX: usize = 4 * SEGMENT_BYTES_MAX;
 
 /// Little, so that it is used up and reserved anew in every segment.
 const LOG_RESERVE_BYTES: usize = 4 * 1024;
@@ -98,7 +102,10 @@ pub(super) fn options(
         partition_count: partitions,
         bucket_count: 8,
         fsync: FsyncPolicy::Always,
-        segment_bytes_max: SEGMENT_BYTES_MAX,
+        segment_bytes_max: match env.deployment.as_ref().map(|it| it.trial) {
+            Some(Trial::OneSickNode) => PROGRESS_SEGMENT_BYTES_MAX,
+            _ => SEGMENT_BYTES_MAX,
+        },
         log_reserve_bytes: LOG_RESERVE_BYTES,
         wipe_keys_max: WIPE_KEYS_MAX,
         search_rows_max: SEARCH_ROWS_MAX,
