@@ -382,7 +382,7 @@ impl Core {
             return Ok(());
         };
         match message {
-            Message::Ping(_) | Message::Pong(_) => {}
+            Message::Ping(_) | Message::Pong(_) | Message::PublishClock(_) => {}
             Message::ScriptText(_) | Message::Forward(_) | Message::Commands(_) => {
                 self.pulse.stir();
                 self.links.receive_scripts(link, &mut message)?;

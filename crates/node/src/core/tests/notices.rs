@@ -103,8 +103,9 @@ fn the_expiry_of_fields_is_told_once_and_on_time() {
     let mut trio = super::pages::with_small_pages();
     (1..=3).for_each(|node| trio.learn_of(node, mds_types::FeatureLevel::KNOWN));
     trio.tell(1, "KA");
-    // Garbage collection reports the first fields of a long hash, about a second later.
-    for (key, count, late_ms) in [("short", 1, 0), ("long", 40, 1_200)] {
+    // Garbage collection reports the first fields of a long hash, about a second later: after its
+    // delay, the rest of a batch interval of 250 ms, and a quiet tick of 250 ms at most.
+    for (key, count, late_ms) in [("short", 1, 0), ("long", 40, 1_400)] {
         for ttl_ms in [400, 3_000] {
             let pairs: String = (0..count).map(|it| format!(" {ttl_ms}-{it} v")).collect();
             let words = format!("HSETEX {key} PX {ttl_ms} FIELDS {count}{pairs}");
@@ -138,9 +139,13 @@ fn a_read_that_meets_a_dead_key_has_it_told() {
         trio.heard(1).is_empty(),
         "garbage collection is not due yet"
     );
-    assert_eq!(trio.get(2, "k"), Ok(None));
-    assert_eq!(trio.get(3, "k"), Ok(None));
-    trio.pass_ms(500);
+    for node in [2, 3] {
+        // The key has only just expired, so the read waits for a Paxos round.
+        let tag = trio.submit(node, get("k"), RequestOptions::default());
+        trio.pass_ms(100);
+        assert_eq!(trio.answer(tag).unwrap().map(value_of), Ok(None));
+    }
+    trio.pass_ms(300);
     assert_eq!(trio.heard(1), ["__keyevent@0__:expired k"]);
 }
 
