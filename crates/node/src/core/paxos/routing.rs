@@ -132,13 +132,19 @@ impl Proposer {
         if first.is_none_or(|first| *first == me) && ranking.reaches_live(me, replicas) {
             return false;
         }
-        if self.contention.is_contended(cx.now, key) {
+        let is_contended = self.contention.is_contended(cx.now, key);
+        if is_contended {
             // As long as this node writes the key, others may write it too.
             self.contention.note_race(cx.now, key);
         } else if !replicas.nodes().iter().any(is_missing) && !cx.abilities.lags(me) {
             return false;
         }
-        self.route(cx, submission());
+        let submission = submission();
+        if !is_contended && usize::from(submission.write_quorum) >= replicas.nodes().len() {
+            // It needs the impaired replica anyway, and from here its error has the retry token.
+            return false;
+        }
+        self.route(cx, submission);
         true
     }
 
