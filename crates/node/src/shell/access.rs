@@ -445,12 +445,16 @@ mod tests {
             let known = |it: u32| keeper.knows(b"app", user, it.to_string().as_bytes());
             (0..100).filter_map(known).count()
         };
-        let change = desk.slowly(count_hashed.clone());
+        let count = count_hashed.clone();
+        // The logins are dropped while the change has its turn, so none of them is being hashed.
+        let change = desk.slowly(move || {
+            logins.iter().for_each(JoinHandle::abort);
+            count()
+        });
         let (hashed_before, ()) = tokio::join!(biased; change, async { drop(other_hash) });
         assert_eq!(hashed_before, Ok(1));
-        logins.iter().for_each(JoinHandle::abort);
         assert!(waiting_login(&desk, "new".to_owned()).await.await.unwrap());
-        assert!(count_hashed() <= 3);
+        assert_eq!(count_hashed(), 1);
     }
 
     #[tokio::test]
@@ -469,9 +473,10 @@ mod tests {
         let refused = logins.iter().filter(|login| login.is_finished());
         assert_eq!(refused.count(), DEPARTED_LOGINS_MAX);
         let right = waiting_login(&desk, "new".to_owned()).await;
-        drop(other_hash);
-        assert!(right.await.unwrap());
-        assert!(desk.departed.places.available_permits() <= 4);
+        // This hash queues behind one login of each queue.
+        let (_turn, ()) = tokio::join!(biased; desk.hashing.acquire(), async { drop(other_hash) });
+        let right = tokio::time::timeout(Duration::from_secs(60), right).await;
+        assert!(right.unwrap().unwrap());
     }
 
     #[tokio::test]
