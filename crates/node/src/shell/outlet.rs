@@ -627,7 +627,8 @@ mod tests {
                 let hello = poll_fn(|cx| outlet.stream.poll_readable(cx));
                 hello.await.unwrap();
             }
-            for outlet in outlets.iter().cloned() {
+            for outlet in &outlets {
+                let outlet = Rc::clone(outlet);
                 spawn_local(async move { outlet.read_at_most(&mut BytesMut::new(), || 999).await });
             }
             its_client.write_all(b"PING").await.unwrap();
