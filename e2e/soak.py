@@ -9,7 +9,8 @@ expire, a cache, a trimmed stream, and collections that grow and drain. Every re
 The run has ten periods, each of which ends with a backup. All nodes are restarted in turn after the first three and
 after the last, so that a leak has seven periods in which to show. Disk, memory, files, CPU time per request and start
 time of the last period may be 1.3 times those of the first. No request may fail, and except during a restart, `status`
-may never warn. Runs of fewer than 3,500 epochs are too short to compare times: they only print them.
+may never warn. A run of fewer than 10,000 epochs only prints memory and times: its caches are still filling, and its
+times are too short to compare.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ EPOCH_MS = 100
 PERIODS = 10
 RESTARTED_AFTER = (1, 2, 3, PERIODS)
 GROWTH_MAX = 1.3
-TIMED_EPOCHS_MIN = 3_500
+LONG_RUN_EPOCHS = 10_000
 SAMPLE_EVERY_S = 0.5
 MIB = 1 << 20
 
@@ -49,12 +50,13 @@ class Figure:
     #: The figure moves by this much without any trend, because a WAL segment or a table comes or goes. Smaller values
     #: of the first period are compared as this one.
     least: float
-    is_time: bool = False
+    needs_long_run: bool = False
 
 
-DISK, MEMORY = Figure("disk MiB", least=8), Figure("memory MiB", least=32)
+DISK, MEMORY = Figure("disk MiB", least=8), Figure("memory MiB", least=0, needs_long_run=True)
 FILES, DESCRIPTORS = Figure("files", least=40), Figure("open files", least=40)
-CPU, START = Figure("CPU µs/request", least=0, is_time=True), Figure("start s", least=0, is_time=True)
+CPU = Figure("CPU µs/request", least=0, needs_long_run=True)
+START = Figure("start s", least=0, needs_long_run=True)
 FIGURES = (DISK, MEMORY, FILES, DESCRIPTORS, CPU, START)
 
 
@@ -221,7 +223,7 @@ def run(soak: Soak, epochs: int) -> None:
         print_row(str(soak.epoch()), [f"{figures[it]:.2f}" if it in figures else "" for it in FIGURES])
     growth = {it: periods[-1][it] / max(periods[0][it], it.least) for it in FIGURES}
     print_row("growth", [f"{growth[it]:.2f}" for it in FIGURES])
-    judged = [it for it in FIGURES if not it.is_time or epochs >= TIMED_EPOCHS_MIN]
+    judged = [it for it in FIGURES if not it.needs_long_run or epochs >= LONG_RUN_EPOCHS]
     if grown := [it.name for it in judged if growth[it] > GROWTH_MAX]:
         sys.exit(f"FAILED: more than {GROWTH_MAX} times the first period: {', '.join(grown)}")
     print(f"ok: {soak.load.requests:,} requests, none failed, and `status` never warned")

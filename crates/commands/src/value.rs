@@ -122,7 +122,8 @@ macro_rules! in_data {
             /// Whether it is a collection without elements: no key holds such a one.
             pub(crate) fn is_empty(&self) -> bool {
                 match self {
-                    Data::String(_) | Data::Paged(_) | Data::Closed(..) | Data::Unloaded(..) => false,
+                    Data::String(_) | Data::Paged(_) => false,
+                    Data::Closed(..) | Data::Unloaded(..) => false,
                     $(Data::$form(form) => form.is_empty(),)*
                 }
             }

@@ -185,7 +185,7 @@ pub(super) struct Conn {
     pub(super) output: Output,
     /// The size of its recent replies. It rises at once and falls slowly.
     pub(super) reply_bytes: usize,
-    /// The same for its recent commands.
+    /// The size of its recent commands. It rises at once and falls slowly.
     pub(super) command_bytes: usize,
     /// It is counted among the connections that share the [window](super::throttle).
     pub(super) has_share: bool,

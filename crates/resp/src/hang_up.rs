@@ -17,7 +17,8 @@ use super::slab::Key;
 /// A client that sends more than this behind a blocked command is closed.
 const BLOCKED_INPUT_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 
-/// A client that waits for the end of `CLIENT PAUSE`, or for its login, is not read from beyond this.
+/// A client that waits for the end of `CLIENT PAUSE`, or for its login, is not read from beyond
+/// this.
 const HELD_INPUT_BYTES_MAX: usize = 64 * 1024;
 
 impl Conn {

@@ -188,7 +188,7 @@ impl fmt::Display for Trouble {
                 reserve_bytes >> 20
             ),
             Trouble::DiskSlow => f.write_str(
-                "syncs or reads take more than 200 ms: requests that need this node's disk are slow",
+                "syncs or reads take more than 200 ms: requests that need this disk are slow",
             ),
             Trouble::DiskStalled => f.write_str(
                 "a sync or a read has not ended for 15 s: requests that need this node's disk fail",

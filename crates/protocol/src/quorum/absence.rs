@@ -163,8 +163,8 @@ mod tests {
 
     const NOW_MS: u64 = 1_000;
 
-    /// `v`: a value; `n`: a newer one of an epoch that is not settled; `t`: a tombstone of `v`; `e`:
-    /// an expired value; `-`: nothing.
+    /// `v`: a value; `n`: a newer one of an epoch that is not settled; `t`: a tombstone of `v`;
+    /// `e`: an expired value; `-`: nothing.
     fn record(name: char) -> Option<Record> {
         let (hlc, epoch) = match name {
             'v' | 'e' => (1, 1),

@@ -140,8 +140,8 @@ pub(crate) fn remove_durably(disk: &dyn Disk, path: &str) -> io::Result<()> {
 }
 
 /// Whether a read has failed because the stored bytes are lost. A drive reports a bad sector as
-/// `EIO`, and so do btrfs and ZFS for a bad checksum. ext4 and XFS have two more numbers for damaged
-/// metadata.
+/// `EIO`, and so do btrfs and ZFS for a bad checksum. ext4 and XFS have two more numbers for
+/// damaged metadata.
 pub(crate) fn is_media_error(error: &io::Error) -> bool {
     use libc::{EBADMSG, EIO, EUCLEAN};
     matches!(error.raw_os_error(), Some(EIO | EBADMSG | EUCLEAN))

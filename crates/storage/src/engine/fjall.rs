@@ -19,7 +19,8 @@
 //! settled, where one step of a worker's need not keep up with what was ingested.
 //! [`Engine::is_behind`] watches level 0. [`Engine::close`] drops the database on a thread and
 //! waits [`CLOSE_WAIT_MAX`] at most. A panic inside fjall comes out as an error. fjall trusts its
-//! files, so [`versions`] and [`archives`] check them first, and a panic in a read counts as damage.
+//! files, so [`versions`] and [`archives`] check them first, and a panic in a read counts as
+//! damage.
 //!
 //! After a failed ingestion or compaction reads go on (each block carries a checksum), and every
 //! further ingestion fails: with the same [`EngineError::shortage`] as long as that was all, else

@@ -1,9 +1,9 @@
 //! Records that a merge has replaced: the input of garbage collection and eviction.
 //!
-//! The caller learns the size of each replaced value. It gets the records that had an expiry or were
-//! collections, to keep its expiry index current and to find orphaned pages. The engine learns how
-//! many of its bytes tombstones supersede, so that it frees them without waiting for the tombstones
-//! to be collected.
+//! The caller learns the size of each replaced value. It gets the records that had an expiry or
+//! were collections, to keep its expiry index current and to find orphaned pages. The engine learns
+//! how many of its bytes tombstones supersede, so that it frees them without waiting for the
+//! tombstones to be collected.
 //!
 //! **Invariant**: once the tombstones of the active segment supersede [`flush_worthy_bytes`], the
 //! segment is cut [`CUT_DELAY_NS`] later, or as soon after that as the flusher allows.

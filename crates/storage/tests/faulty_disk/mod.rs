@@ -177,8 +177,8 @@ impl FaultyDisk {
         self.set(SYNCS_FAIL, fail.into());
     }
 
-    /// Makes the sector with this byte of a file unreadable, in place of any other. The caller keeps
-    /// the file open, so that no later file gets its inode.
+    /// Makes the sector with this byte of a file unreadable, in place of any other. The caller
+    /// keeps the file open, so that no later file gets its inode.
     pub(crate) fn set_bad_sector(&self, bad: Option<(&File, u64)>) {
         let inode = |file: &File| file.metadata().expect("an open file").ino();
         self.set(BAD_SECTOR, bad.map_or(0, |(_, offset)| offset));

@@ -12,7 +12,8 @@
 //! none. A write takes from it, is cut short where it ends (as a real one is), and fails with
 //! `ENOSPC` when there is none; new files and directories fail then as well. What is deleted gives
 //! no room back: on a full disk others are faster. **Slowness** is a pause before each sync.
-//! **Brokenness** is `EIO` from each sync. A **bad sector** is `EIO` from each read that includes it.
+//! **Brokenness** is `EIO` from each sync. A **bad sector** is `EIO` from each read that includes
+//! it.
 //!
 //! What it does not do: see raw system calls, io_uring or memory-mapped writes (the database uses
 //! none), or forget unsynced data; that is for simulated disks.

@@ -3,8 +3,8 @@
 //! A folder `format-N` beside this file is of the first version that wrote format N. It holds a lab
 //! of three nodes as one file, and for each of them a text that says all that its directory holds.
 //! Whatever comes later has to read the same there. [`make`] made it, from a build of that version.
-//! The folders that are named after a commit are of the same form, with all types, functions, users,
-//! Paxos promises and the state of sequencers: [`make_types`] made them.
+//! The folders that are named after a commit are of the same form, with all types, functions,
+//! users, Paxos promises and the state of sequencers: [`make_types`] made them.
 
 // Each test that shares it uses a part, and helpers may fail like the test itself.
 #![allow(dead_code, clippy::unwrap_used)]

@@ -10,8 +10,8 @@
 //! 1. No key is evicted from a database without a limit. A node that was away may know a limit that
 //!    has been removed, so it evicts only after it has been in contact with the leader for a while.
 //! 2. A key that was written after it was chosen stays ([`Eviction`]).
-//! 3. No write is refused because of a limit: the database exceeds it for a moment. If clients write
-//!    faster than the evictor deletes, backpressure delays their replies.
+//! 3. No write is refused because of a limit: the database exceeds it for a moment. If clients
+//!    write faster than the evictor deletes, backpressure delays their replies.
 //! 4. Memory is bounded by the node's budget. The budget affects which keys are evicted, but never
 //!    how many.
 
@@ -47,7 +47,7 @@ use reads::ReadTimes;
 /// How long a node has to be in contact with the leader before it evicts.
 const CONTACT_NS: u64 = 3_000_000_000;
 
-/// The same for the only member of a cluster, which cannot have missed a change. After a restart,
+/// [`CONTACT_NS`] for the only member, which cannot have missed a change. After a restart,
 /// this is the time in which clients show it their hot keys.
 const CONTACT_ALONE_NS: u64 = 1_000_000_000;
 

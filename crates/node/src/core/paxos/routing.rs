@@ -1,11 +1,12 @@
 //! Routing: which node proposes a command.
 //!
 //! All commands of a key go to its *distinguished proposer*, the first of the most
-//! [able](crate::core::ability) replicas in ring order. Keys that are used together are in one slot, so they have the same one. It runs one round
-//! on a key at a time, and batches the commands that arrive meanwhile ([`queue`]). A counter that
-//! is incremented through all nodes thus costs one round per batch, and one clock decides about
-//! expiry. This is only for speed: two nodes that both take the role are slow for a moment, but
-//! safe. The role can move to another replica ([`affinity`]).
+//! [able](crate::core::ability) replicas in ring order. Keys that are used together are in one
+//! slot, so they have the same one. It runs one round on a key at a time, and batches the commands
+//! that arrive meanwhile ([`queue`]). A counter that is incremented through all nodes thus costs
+//! one round per batch, and one clock decides about expiry. This is only for speed: two nodes that
+//! both take the role are slow for a moment, but safe. The role can move to another replica
+//! ([`affinity`]).
 //!
 //! A node that cannot reach a replica which the failure detector calls alive leaves the key to the
 //! nodes that can, if there are any. It could not resolve a write that others are about to

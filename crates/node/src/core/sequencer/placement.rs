@@ -4,7 +4,8 @@
 //!
 //! 1. a replica that is more [able](crate::core::ability) than its own node;
 //! 2. a replica without a gap;
-//! 3. for a database with a memory limit, the first able replica, which evicts and has to see the reads;
+//! 3. for a database with a memory limit, the first able replica, which evicts and has to see the
+//!    reads;
 //! 4. the replica that has nearly all the clients, so that their commands need no extra hop.
 //!
 //! It hands over between two batches, so no command is interrupted and no replica gets a gap. If

@@ -57,8 +57,8 @@ const FETCHES_BEFORE_GUESSING: u32 = 2;
 const FETCHES_MAX: u32 = 1_024;
 const FETCHING_NS_MAX: u64 = 2_000_000_000;
 
-pub(super) const TOO_MANY_FETCHES: &str = "the command reads too many keys one after the other while the \
-    sequencer is catching up; retry in a few seconds";
+pub(super) const TOO_MANY_FETCHES: &str = "the command reads too many keys one after the \
+    other while the sequencer is catching up; retry in a few seconds";
 
 /// Where a command came from.
 #[derive(Clone, Copy, Debug)]

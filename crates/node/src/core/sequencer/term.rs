@@ -372,8 +372,8 @@ impl Term {
         cx.wake_term();
     }
 
-    /// The worker thread has panicked, and the overlay is lost with the run. The commands of the run
-    /// fail, because one of them would probably do the same to the next term.
+    /// The worker thread has panicked, and the overlay is lost with the run. The commands of the
+    /// run fail, because one of them would probably do the same to the next term.
     fn on_run_lost(&mut self, cx: &mut Scope<'_>) {
         tracing::error!(
             database = cx.database,

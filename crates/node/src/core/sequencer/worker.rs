@@ -1,8 +1,8 @@
 //! What the data thread knows of a run that a worker thread has.
 //!
 //! A script may compute for seconds, but a read must not wait that long. So the worker counts its
-//! steps, and the count shows which of the two it does. It also shows a run that was dropped without
-//! a result, because its thread has panicked.
+//! steps, and the count shows which of the two it does. It also shows a run that was dropped
+//! without a result, because its thread has panicked.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

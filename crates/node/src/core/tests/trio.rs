@@ -31,7 +31,7 @@ pub(in super::super) struct TestNode {
     pub(in super::super) is_store_slow: bool,
     /// While there is this list, long runs wait in it.
     pub(in super::super) long_runs: Option<Vec<LongRun>>,
-    /// The same for the runs of sequencers.
+    /// While there is this list, the runs of sequencers wait in it.
     pub(in super::super) runs: Option<Vec<Run>>,
     /// How long the store takes for each group, and when it ends the current one.
     pub(in super::super) group_ms: u64,

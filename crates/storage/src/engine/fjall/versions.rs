@@ -1,8 +1,8 @@
 //! Checks the lists of tables before fjall opens them.
 //!
-//! Each keyspace is a directory with a version file `vN`, which lists its tables and blob files, and
-//! a file `current`, which names the version file. fjall deletes every file that is not listed, and
-//! a whole keyspace that has no `current`. It never compares the checksum in `current`, so one
+//! Each keyspace is a directory with a version file `vN`, which lists its tables and blob files,
+//! and a file `current`, which names the version file. fjall deletes every file that is not listed,
+//! and a whole keyspace that has no `current`. It never compares the checksum in `current`, so one
 //! flipped bit would delete the data.
 //!
 //! ```text

@@ -9,8 +9,8 @@
 //!
 //! 1. After the first count, each key is in the pool, or its range has a time that is not after the
 //!    key's last use.
-//! 2. A key is chosen if no other can be older. It is also chosen if it is the oldest in a pool that
-//!    is at least half full, and [`SAMPLES`] records have been read for it.
+//! 2. A key is chosen if no other can be older. It is also chosen if it is the oldest in a pool
+//!    that is at least half full, and [`SAMPLES`] records have been read for it.
 //! 3. So while new keys replace old ones, at most that many records are read for each evicted key,
 //!    however many tombstones the store has.
 
