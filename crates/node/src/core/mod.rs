@@ -625,9 +625,9 @@ impl Core {
         let pending = &self.pending;
         self.hedging.due.prune(|id| pending.contains(id));
         self.deadlines.prune(|id| pending.contains(id));
-        let mark = self.awaiting_mark.iter().map(|&(_, at_ns)| at_ns).min();
-        // With slow disks these writes may wait beyond their deadlines, so ticks check them.
-        let mark = mark.filter(|_| !self.abilities.is_any_lagging());
+        let waiting = self.awaiting_mark.iter();
+        // With slow disks, some of these writes may wait beyond their deadlines.
+        let mark = waiting.map(|it| self.unstamped_due_ns(it)).min();
         let sync = self.sync.due_ns();
         let late = self.turns.next_late_ns();
         let due = [

@@ -378,13 +378,16 @@ impl Core {
         }
     }
 
+    /// When a write that waits for the clock's mark is refused, given its deadline.
+    pub(super) fn unstamped_due_ns(&self, (write, at_ns): &(Unstamped, u64)) -> u64 {
+        let replicas = || self.replicas_of(write);
+        at_ns + self.ranking().request_grace_ns(write.tag(), replicas)
+    }
+
     /// Refuses the writes that wait for the clock's mark and are due by then.
     pub(super) fn refuse_unstamped(&mut self, now: Now, due_ns: u64) {
         let waiting = std::mem::take(&mut self.awaiting_mark);
-        let is_due = |(write, at_ns): &(Unstamped, u64)| {
-            let replicas = || self.replicas_of(write);
-            at_ns + self.ranking().request_grace_ns(write.tag(), replicas) <= due_ns
-        };
+        let is_due = |it: &(Unstamped, u64)| self.unstamped_due_ns(it) <= due_ns;
         let (due, rest): (Vec<_>, _) = waiting.into_iter().partition(is_due);
         self.awaiting_mark = rest;
         for (write, _) in due {

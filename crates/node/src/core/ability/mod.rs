@@ -110,10 +110,6 @@ impl Abilities {
         self.is_any_lagging = self.reports.values().any(Report::is_lagging);
     }
 
-    pub(super) fn is_any_lagging(&self) -> bool {
-        self.is_any_lagging
-    }
-
     /// Whether a node has reported that it is slow or not ready.
     pub(super) fn lags(&self, node: NodeId) -> bool {
         self.is_any_lagging && self.reports.get(&node).is_some_and(Report::is_lagging)
