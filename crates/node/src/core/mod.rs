@@ -821,7 +821,7 @@ impl Core {
         self.with_proposer(now, |proposer, cx| proposer.on_peer_lost(cx, peer));
         self.on_sequencer_lost(now, peer);
         self.on_cut_peer_lost(now, peer);
-        // This node may miss the peer's writes, so its blocked clients register anew.
+        // This node may miss the peer's writes, so its blocked clients register again.
         self.unblock(now, |it| it.unblock_prefix(&[]));
         for id in ids {
             match self.pending.get_mut(id) {

@@ -21,7 +21,7 @@ enum Stage {
     /// It asks the nodes for the key with this hash.
     Recall(u64),
     /// No node remembers that key, so the replicas search for it. If it is gone and so is its
-    /// tombstone, the partition begins anew: `SCAN` allows duplicates, but no gaps.
+    /// tombstone, the scan restarts the partition: `SCAN` allows duplicates, but no gaps.
     Search(u64),
     /// It reads keys.
     List,
