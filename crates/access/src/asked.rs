@@ -1,7 +1,7 @@
 //! What a command in its words is about to do.
 
 use bytes::Bytes;
-use mds_commands::database::DATABASE_COUNT;
+use mds_types::database::DATABASE_COUNT;
 use mds_commands::{Categories, Channels, Flags, Handler, Need, integer, sorts_by_pattern};
 
 use crate::catalog::CommandId;

@@ -9,7 +9,7 @@
 //! | the function libraries | `FUNCTION DUMP` to read, `FUNCTION RESTORE` to write |
 //! | a page | all keys: its name does not say which collection it belongs to |
 
-use mds_commands::database::{LIBRARIES, PREFIX_BYTES, database_of};
+use mds_types::database::{LIBRARIES, PREFIX_BYTES, database_of};
 use mds_commands::{Need, is_page};
 
 use crate::catalog::CommandId;
@@ -84,7 +84,7 @@ fn in_database(key: &[u8]) -> Object<'_> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use mds_commands::database::key_in;
+    use mds_types::database::key_in;
 
     use super::*;
     use crate::{Asked, User};

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::database::{DATABASE_COUNT, prefix};
+use mds_types::database::{DATABASE_COUNT, prefix};
 use mds_commands::{Flags, Need, glob};
 
 use crate::asked::{Asked, Databases};
-use crate::catalog::{self, CommandId};
+use crate::catalog::{CommandId, self};
 use crate::internal::{Naming, Object};
 use crate::password::Secret;
 
@@ -410,7 +410,7 @@ mod tests {
 
     /// Whether a user may read a key of a database by its internal name.
     fn may_get(user: &User, database: u8) -> bool {
-        let key = mds_commands::database::key_in(database, b"k");
+        let key = mds_types::database::key_in(database, b"k");
         let get = CommandId::named("GET").unwrap();
         user.check(&Asked::on_key(get, key)).is_ok()
     }

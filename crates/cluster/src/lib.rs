@@ -2,7 +2,7 @@
 //!
 //! The entry point is [`Control`]: a value that takes datagrams, messages and the time, and gives
 //! out datagrams, messages and a [`ClusterView`] whenever it changed. It owns no thread, no socket
-//! and no clock; the only I/O it does itself is on the [`mds_storage::Disk`] that it is given. So
+//! and no clock; the only I/O it does itself is on the [`mds_disk::Disk`] that it is given. So
 //! the deployed node and the simulator run the same code, Raft included:
 //!
 //! - [`mds_raft`]: what the cluster agrees on ([`state`]), and Raft, by which it does;

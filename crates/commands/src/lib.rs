@@ -16,7 +16,6 @@
 //! | `omitted.rs` | the families of commands that are left out |
 //! | `call.rs`, `args.rs`, `options.rs` | the arguments of one call |
 //! | `reply.rs`, `number/` | replies, and numbers as Redis parses and formats them |
-//! | `database.rs` | the numbered databases, as key prefixes |
 //! | `working_set.rs`, `value.rs` | the keys that commands work on, and their values |
 //! | `object.rs` | `OBJECT` and `MEMORY USAGE` |
 //! | `events.rs` | keyspace events |
@@ -34,7 +33,6 @@
 mod args;
 mod btree;
 mod call;
-pub mod database;
 mod dump;
 mod events;
 mod eviction;

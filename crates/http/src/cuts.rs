@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use mds_cluster::state::LastBackup;
 use mds_cluster::{ClusterView, RingRequest};
-use mds_commands::database::DATABASE_COUNT;
+use mds_types::database::DATABASE_COUNT;
 use mds_node::api::{Op, Outcome, RequestOptions};
 use mds_node::cut::{Cut, CutOp, CutOutcome, Token};
 use mds_node::shell;
@@ -21,8 +21,8 @@ use tokio::sync::SemaphorePermit;
 
 use super::access::Asker;
 use super::query::Query;
-use super::reply::{self, Refusal, bad_request};
-use super::{App, Shared, kv, load, scan, watch};
+use super::{reply, App, Shared, kv, load, scan, watch};
+use super::reply::{Refusal, bad_request};
 use crate::database::Reading;
 
 /// How long taking a cut, with all its attempts, or reading a page may take.

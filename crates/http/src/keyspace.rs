@@ -1,6 +1,6 @@
 //! The parameter `db`: which keys a request names.
 //!
-//! The keys of a numbered database are stored behind a prefix ([`mds_commands::database`]). With
+//! The keys of a numbered database are stored behind a prefix ([`mds_types::database`]). With
 //! `db`, requests and responses name them as the clients of that database do.
 
 use std::fmt;
@@ -9,10 +9,10 @@ use std::str::FromStr;
 use axum::http::StatusCode;
 use bytes::Bytes;
 use mds_access::{Asked, User};
-use mds_commands::database::{DATABASE_COUNT, LIBRARIES, database_of, key_in};
+use mds_types::database::{DATABASE_COUNT, LIBRARIES, database_of, key_in};
 
 use super::query::Query;
-use super::reply::{self, Refusal};
+use super::reply::{Refusal, self};
 
 /// The keys that one Redis connection sees.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

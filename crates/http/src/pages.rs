@@ -10,7 +10,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use mds_commands::database::{database_of, key_in};
+use mds_types::database::{database_of, key_in};
 use mds_commands::{Elements, Pages, elements_in_pages, string_length, string_part};
 use mds_node::api::{Op, Outcome, RequestError, RequestOptions};
 use mds_node::shell;

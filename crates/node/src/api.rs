@@ -96,7 +96,7 @@ pub enum Op {
     Update {
         /// The keys that it names, all in one slot, as they are stored.
         keys: Vec<Bytes>,
-        /// It names keys without the prefix of their [database](mds_commands::database).
+        /// It names keys without the prefix of their [database](mds_types::database).
         program: Program,
     },
     /// Answered, with nothing new, once a command may have left something at one of these keys, or

@@ -103,7 +103,7 @@ mod tests {
 
     use mds_storage::engine::MemoryEngine;
     use mds_storage::store::{Settlement, Store, StoreOptions};
-    use mds_storage::{Disk, FaultyDisk};
+    use mds_disk::{Disk, FaultyDisk};
     use mds_types::{Body, Hlc, NodeId, Record, Version};
 
     use super::*;

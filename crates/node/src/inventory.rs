@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_commands::database::{LIBRARIES, database_of};
+use mds_types::database::{LIBRARIES, database_of};
 use mds_commands::{bytes_in_pages, type_name};
 use mds_storage::pace::Pace;
 use mds_storage::store::{StoreError, StoreReader};
@@ -131,8 +131,8 @@ impl Inventory {
 mod tests {
     use std::sync::Arc;
 
-    use mds_commands::database::key_in;
-    use mds_storage::disk::FaultyDisk;
+    use mds_types::database::key_in;
+    use mds_disk::FaultyDisk;
     use mds_storage::engine::memory::MemoryEngine;
     use mds_storage::pace::Unpaced;
     use mds_storage::store::{Store, StoreOptions};

@@ -8,7 +8,7 @@
 //!    keys, those of tombstones too.
 
 use bytes::Bytes;
-use mds_commands::database::PREFIX_BYTES;
+use mds_types::database::PREFIX_BYTES;
 use mds_types::PartitionId;
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -594,7 +594,7 @@ mod tests {
     use mds_storage::engine::MemoryEngine;
     use mds_storage::pace::Unpaced;
     use mds_storage::store::{Settlement, Store, StoreOptions, WipeProgress};
-    use mds_storage::{Disk, FaultyDisk};
+    use mds_disk::{Disk, FaultyDisk};
 
     use super::*;
 

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use mds_operator::{manifests, run};
+
+use crate::{manifests, run};
 
 /// Runs MyDataStore clusters on Kubernetes.
 #[derive(Parser)]

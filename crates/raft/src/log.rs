@@ -14,7 +14,7 @@
 //!    ([`LogStore::sync`], called by the shell).
 //! 3. After a failed write or sync the log takes nothing more: what lies on the disk is unknown.
 //! 4. A torn end is cut off at start, for nothing in it was promised; damage before it is refused,
-//!    by name. Which is which [`mds_storage::frame`] knows, because frames say whether a sync lies
+//!    by name. Which is which [`mds_disk::frame`] knows, because frames say whether a sync lies
 //!    before them. A log that ends before its synced length is refused too.
 //! 5. What a start has read is durable before it is relied upon: the file is written afresh.
 
@@ -24,17 +24,17 @@ use std::io;
 use std::ops::RangeBounds;
 use std::sync::{Arc, Mutex};
 
-use mds_storage::datadir::{KEEP, RAFT_DIR};
-use mds_storage::frame::{End, FILE_HEADER_BYTES, FileHeader, FileKind, FrameEncoder, scan};
-use mds_storage::synced_length::{LogPosition, SyncedLength};
-use mds_storage::{Disk, DiskFile};
-use mds_types::NodeId;
+use mds_disk::datadir::{KEEP, RAFT_DIR};
+use mds_disk::frame::{End, FILE_HEADER_BYTES, FileHeader, FileKind, FrameEncoder, scan};
+use mds_disk::synced_length::{LogPosition, SyncedLength};
+use mds_disk::{Disk, DiskFile};
+use mds_types::{NodeId, planted};
 use mds_types::format::NEWER;
-use mds_types::planted;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::{Entry, LogId, TypeConfig, Vote};
 use crate::exec::lock;
@@ -43,7 +43,7 @@ use crate::state::Command;
 const NAME_PREFIX: &str = "log-";
 const TEMPORARY_SUFFIX: &str = ".tmp";
 
-/// The log's [synced length](mds_storage::synced_length).
+/// The log's [synced length](mds_disk::synced_length).
 const SYNCED_LENGTH: &str = "raft/synced";
 
 /// With the next vote the file is rewritten when it has grown beyond this, in bytes: votes without

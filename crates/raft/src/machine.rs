@@ -13,8 +13,8 @@
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use mds_storage::Disk;
-use mds_storage::datadir::RAFT_DIR;
+use mds_disk::Disk;
+use mds_disk::datadir::RAFT_DIR;
 use mds_types::format::NEWER;
 use openraft::entry::RaftPayload;
 use openraft::storage::{EntryResponder, RaftStateMachine};

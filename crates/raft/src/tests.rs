@@ -5,16 +5,14 @@ use std::io;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
-use mds_storage::datadir::RAFT_DIR;
-use mds_storage::{Disk, FaultyDisk};
+use mds_disk::datadir::RAFT_DIR;
+use mds_disk::{Disk, FaultyDisk};
 use mds_types::{Epoch, NodeId};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, IOFlushed, RaftLogStorage, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::vote::RaftLeaderId;
-use openraft::{
-    EntryPayload, LogState, OptionalSend, RaftLogReader, RaftSnapshotBuilder, StorageError,
-};
+use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader, RaftSnapshotBuilder, StorageError};
 use openraft_rt::AsyncRuntime;
 use proptest::prelude::*;
 

@@ -1,7 +1,7 @@
 //! A file that is replaced as a whole: either the old content or the new is found, never a mixture.
 //!
 //! For the control plane's snapshot and plans of birth. They are written like a
-//! [`DurableCell`](mds_storage::cell::DurableCell), and what a read returned is durable, as it is
+//! [`DurableCell`](mds_disk::cell::DurableCell), and what a read returned is durable, as it is
 //! there. Only the bytes differ, and stay as they are: nodes of all versions read them.
 //!
 //! ```text
@@ -10,7 +10,7 @@
 
 use std::io;
 
-use mds_storage::disk::{Disk, write_whole};
+use mds_disk::{Disk, write_whole};
 use mds_types::format::NEWER;
 use xxhash_rust::xxh3::xxh3_64;
 

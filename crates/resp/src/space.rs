@@ -1,11 +1,11 @@
 //! Which keys a connection sees, and what they are called in the cluster.
 //!
 //! On the Cluster port that is the whole cluster, as it is. On the single port it is one numbered
-//! database at a time ([`mds_commands::database`]). Commands and jobs know nothing of it: they name
+//! database at a time ([`mds_types::database`]). Commands and jobs know nothing of it: they name
 //! keys as their client does, and what they ask is translated on its way to the core and back.
 
 use bytes::Bytes;
-use mds_commands::database::{LIBRARIES, PREFIX_BYTES, client_key, database_of, key_in, prefix};
+use mds_types::database::{LIBRARIES, PREFIX_BYTES, client_key, database_of, key_in, prefix};
 use mds_node::api::{Op, Outcome, Survey};
 use mds_node::listing::CursorName;
 use mds_types::Record;

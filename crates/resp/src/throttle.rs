@@ -19,7 +19,7 @@
 
 use std::collections::VecDeque;
 
-use mds_commands::database::{DATABASE_COUNT, database_of};
+use mds_types::database::{DATABASE_COUNT, database_of};
 use mds_node::api::{FRONT_RESP, Load, Now, Op, Request, Submit, Tag};
 use mds_node::memory::LARGE_BYTES;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mds_storage::FaultyDisk;
+use mds_disk::FaultyDisk;
 
 use crate::deployment::DISK_BYTES;
 use crate::event::{Event, Undo};

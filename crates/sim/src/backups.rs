@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_commands::database::{client_key, database_of};
+use mds_types::database::{client_key, database_of};
 use mds_commands::{Pages, TreeName, elements_in_pages};
 use mds_node::api::{Op, Outcome, Request, RequestError, RequestOptions};
 use mds_node::cut::{Cut, CutOp, CutOutcome};

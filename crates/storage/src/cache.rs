@@ -26,12 +26,12 @@ mod shard;
 
 use std::collections::BTreeSet;
 
-use mds_types::planted;
-use mds_types::{PartitionId, Record};
+use mds_types::{planted, PartitionId, Record};
 use parking_lot::{Mutex, MutexGuard, RwLock};
+use mds_disk::prefetch;
 
 use self::shard::Shard;
-use crate::prefetch::{GROUP_KEYS, Hashes, prefetch};
+use crate::prefetch::{GROUP_KEYS, Hashes};
 use crate::table::{KeyHashing, Table};
 
 /// Default bound, bytes.

@@ -4,11 +4,10 @@ use std::io;
 use std::sync::Arc;
 
 use mds_types::DecodeError;
+use mds_disk::{is_media_error, Shortage};
+use mds_disk::frame::HeaderError;
 
-use crate::disk::is_media_error;
 use crate::engine::EngineError;
-use crate::frame::HeaderError;
-use crate::shortage::Shortage;
 
 /// Why the store refused or failed.
 #[derive(Debug, thiserror::Error)]

@@ -6,7 +6,7 @@
 //! bounded in bytes and age, dropped beyond that and counted; a damaged file costs the hints behind
 //! the damage, and never the start of the node.
 //!
-//! Each target has a directory of small segment files of [frames](crate::frame), delivered and
+//! Each target has a directory of small segment files of [frames](mds_disk::frame), delivered and
 //! removed from the front:
 //!
 //! ```text
@@ -34,11 +34,11 @@ use std::io;
 use std::sync::Arc;
 
 use mds_types::{NodeId, Record};
+use mds_disk::datadir::HINTS_DIR;
+use mds_disk::{Disk, DiskFile};
+use mds_disk::frame::FILE_HEADER_BYTES;
 
 use self::newest::Newest;
-use crate::datadir::HINTS_DIR;
-use crate::disk::{Disk, DiskFile};
-use crate::frame::FILE_HEADER_BYTES;
 
 /// A segment that has this many bytes is closed, and the next one begun; it is the unit in which
 /// the space of delivered hints is given back.

@@ -15,12 +15,12 @@
 //! write everything twice.
 
 use bytes::Bytes;
+use mds_disk::{Disk, DiskFile, Shortage, self};
+use mds_disk::frame::{End, FILE_HEADER_BYTES, FileHeader, FileKind, Frame, FrameEncoder, scan};
+use mds_disk::synced_length::LogPosition;
+use mds_disk::datadir::MANIFEST;
 
-use crate::disk::{self, Disk, DiskFile};
 use crate::error::StoreError;
-use crate::frame::{End, FILE_HEADER_BYTES, FileHeader, FileKind, Frame, FrameEncoder, scan};
-use crate::shortage::Shortage;
-use crate::synced_length::LogPosition;
 
 /// The directory of the segments.
 pub(crate) const LOG_DIR: &str = "log";
@@ -30,9 +30,8 @@ const SUFFIX: &str = ".log";
 /// Ends the names of files that are being written; those found at start-up are removed.
 pub(crate) const TEMPORARY_SUFFIX: &str = ".tmp";
 
-/// The store's manifest, and the WAL's [synced length](crate::synced_length). They have temporary
-/// names so that older releases, which would leave them outdated, delete them at startup.
-pub(crate) const MANIFEST: &str = "log/manifest.tmp";
+/// The WAL's [synced length](mds_disk::synced_length). It has a temporary name so that older releases,
+/// which would leave it outdated, delete it at startup.
 pub(crate) const SYNCED_LENGTH: &str = "log/synced.tmp";
 
 /// The kind of a frame that holds a record that won its merge; it is also the record's epoch row.
@@ -369,8 +368,9 @@ impl SegmentBytes {
 
 #[cfg(test)]
 mod tests {
+    use mds_disk::FaultyDisk;
+
     use super::*;
-    use crate::disk::FaultyDisk;
 
     fn disk() -> FaultyDisk {
         let disk = FaultyDisk::new(1);

@@ -15,7 +15,7 @@
 //!
 //! # Format
 //!
-//! Framed (see [`crate::frame`]): a META frame, ROWS frames of about 64 KiB, a FOOTER frame that
+//! Framed (see [`mds_disk::frame`]): a META frame, ROWS frames of about 64 KiB, a FOOTER frame that
 //! says where each ROWS frame begins and with which place, and a TRAILER frame of fixed length that
 //! says where the footer is, so that one partition or bucket is read without the rest.
 //!
@@ -34,9 +34,9 @@ use std::sync::Arc;
 
 use mds_types::{Epoch, Kind};
 use parking_lot::Mutex;
+use mds_disk::Disk;
 
 use self::format::{Meta, RunReader};
-use crate::disk::Disk;
 use crate::error::StoreError;
 use crate::ledger::Ledger;
 use crate::log::write_whole;

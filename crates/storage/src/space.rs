@@ -12,8 +12,7 @@
 //! 3. A disk counts as low until an eighth more than the reserve is free, so that its level does
 //!    not change with every write.
 
-use std::io;
-use std::path::Path;
+use mds_disk::Capacity;
 
 const MIB: u64 = 1024 * 1024;
 
@@ -27,32 +26,6 @@ const AUTOMATIC_BYTES_MAX: u64 = 2048 * MIB;
 /// Bounds of the tables that compaction writes.
 const TABLE_BYTES_MIN: u64 = 64 * 1024;
 const TABLE_BYTES_MAX: u64 = 64 * MIB;
-
-/// The size of a file system and its free space.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Capacity {
-    /// Bytes that this user may still write.
-    pub free_bytes: u64,
-    /// Bytes in all.
-    pub total_bytes: u64,
-}
-
-impl Capacity {
-    /// Measures the file system that holds `path`.
-    ///
-    /// # Errors
-    /// If the file system does not report its size.
-    pub fn of(path: &Path) -> io::Result<Capacity> {
-        let stats = rustix::fs::statvfs(path)?;
-        if stats.f_blocks == 0 {
-            return Err(io::ErrorKind::Unsupported.into());
-        }
-        Ok(Capacity {
-            free_bytes: stats.f_bavail.saturating_mul(stats.f_frsize),
-            total_bytes: stats.f_blocks.saturating_mul(stats.f_frsize),
-        })
-    }
-}
 
 /// How much of the reserve is left. Each level includes the restrictions of those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]

@@ -27,12 +27,13 @@ use bytes::Bytes;
 use mds_types::{Collection, DecodeError, Epoch, Kind, PartitionId, Record, Version};
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
+use mds_disk::prefetch;
 
 pub(crate) use self::order::PartitionKeys;
 use self::slots::Slots;
 use crate::epoch_index::Leaves;
 use crate::ledger::{NeededRows, PartitionLedger};
-use crate::prefetch::{GROUP_KEYS, Hashes, prefetch};
+use crate::prefetch::{GROUP_KEYS, Hashes};
 use crate::row::{IndexRow, Rank, sort_rows};
 
 /// The memory of a row besides its record: its entry, its place in the hash map, and the index row

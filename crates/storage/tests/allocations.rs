@@ -12,7 +12,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_storage::engine::MemoryEngine;
 use mds_storage::store::{FsyncPolicy, Store, StoreOptions};
-use mds_storage::{FaultyDisk, Lookup};
+use mds_disk::FaultyDisk;
+use mds_storage::Lookup;
 use mds_types::{Body, Epoch, Hlc, NodeId, Record, Version};
 
 const KEYS: u64 = 4_096;

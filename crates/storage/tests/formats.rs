@@ -11,10 +11,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_storage::datadir::{self, DataDir};
+use mds_disk::{datadir, Disk, FaultyDisk};
+use mds_disk::datadir::DataDir;
 use mds_storage::engine::MemoryEngine;
 use mds_storage::hints::{HintLimits, HintStore};
-use mds_storage::{Disk, Engine, FaultyDisk, Store, StoreOptions};
+use mds_storage::{Engine, Store, StoreOptions};
 use mds_types::{Body, ClusterId, Epoch, Hlc, IncarnationId, NodeId, Record, Version};
 use xxhash_rust::xxh3::xxh3_64;
 

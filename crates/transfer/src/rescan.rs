@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use mds_commands::database::client_key;
+use mds_types::database::client_key;
 
 use crate::builder::word;
 use crate::cluster::scan_keyspace;

@@ -10,7 +10,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use mds_commands::database::client_key;
+use mds_types::database::client_key;
 use mds_types::Record;
 use serde::Serialize;
 

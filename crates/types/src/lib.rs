@@ -9,6 +9,7 @@
 //! - [`record`]: the record, its version, the **merge law**, and its one binary form;
 //! - [`lineage`]: what votes have computed from what;
 //! - [`slot`]: which slot and partition a key belongs to (Redis Cluster's CRC16);
+//! - [`database`]: the numbered databases, as key prefixes;
 //! - [`topology`]: members, the agreed ring, and the configuration a cluster is born with;
 //! - [`ring`]: two rings in transition, and which one is written and read in which stage;
 //! - [`epochs`]: the floors that tie the order of epochs to that of versions;
@@ -19,6 +20,7 @@
 //! - [`mutation`]: planted bugs for the simulator, compiled into nothing else.
 
 pub mod census;
+pub mod database;
 pub mod epochs;
 pub mod features;
 pub mod format;

@@ -444,7 +444,7 @@ pub const fn is_on(_mutation: Mutation) -> bool {
 /// A place where a bug is planted. Reading the code, skip it: in a server it does nothing.
 ///
 /// ```
-/// use mds_types::planted;
+/// use crate::planted;
 ///
 /// // A value: the wrong one while the bug is switched on, else the right one.
 /// let needed = planted!(WriteQuorumShort => 1, else 2);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_raft::RaftTiming;
 use mds_raft::state::{Quorums, RingChange};
-use mds_storage::datadir::DataDirError;
+use mds_disk::datadir::DataDirError;
 use mds_types::{ClusterConfig, ClusterId, MemberInfo, NodeId, RequestId};
 use serde::{Deserialize, Serialize};
 

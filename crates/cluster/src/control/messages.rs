@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use mds_raft::Sender;
 use mds_raft::state::{ClusterState, Command, REMOVED, start_number_used};
-use mds_storage::datadir::KEEP;
+use mds_disk::datadir::KEEP;
 use mds_types::{ClusterId, NodeId};
 
 use super::detour::{draw_relays, number_asked, round_about};

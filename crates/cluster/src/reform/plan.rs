@@ -16,12 +16,9 @@ use std::io;
 use std::sync::Arc;
 
 use mds_raft::state::{ClusterState, encoded};
-use mds_raft::whole_file;
-use mds_raft::{
-    LogId, LogStore, Machine, OpenMode, SnapshotMeta, StoredMembership, TypeConfig, Vote,
-};
-use mds_storage::Disk;
-use mds_storage::datadir::{DataDir, RAFT_DIR};
+use mds_raft::{whole_file, LogId, LogStore, Machine, OpenMode, SnapshotMeta, StoredMembership, TypeConfig, Vote};
+use mds_disk::Disk;
+use mds_disk::datadir::{DataDir, RAFT_DIR};
 use mds_types::{ClusterId, NodeId};
 use openraft::Membership;
 use openraft::vote::RaftLeaderId;

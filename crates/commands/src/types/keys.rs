@@ -2,19 +2,17 @@
 
 use bytes::Bytes;
 use mds_types::{Collection, FeatureLevel};
+use mds_types::database::DATABASE_COUNT;
 
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome, count_of, flag};
-use crate::database::DATABASE_COUNT;
 use crate::spec::{Spec, commands};
 use crate::types::hash::Hash;
 use crate::types::list::List;
 use crate::types::set::Set;
 use crate::types::zset::SortedSet;
 use crate::value::{Data, Value};
-use crate::{
-    Args, Change, Flags, Places, Refusal, Reply, WorkingSet, integer, lookup, parse_double,
-};
+use crate::{Args, Change, Flags, Places, Refusal, Reply, WorkingSet, integer, lookup, parse_double};
 
 const NO_SUCH_KEY: &str = "ERR no such key";
 

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use mds_types::Collection;
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::slot::slot_of;
+use mds_types::database::{LIBRARIES, database_of};
 
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome, count_of};
-use crate::database::{LIBRARIES, database_of};
 use crate::options::SORT;
 use crate::spec::{Spec, commands};
 use crate::types::hash::Hash;

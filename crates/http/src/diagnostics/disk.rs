@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
-use mds_commands::database::{DATABASE_COUNT, prefix};
+use mds_types::database::{DATABASE_COUNT, prefix};
 use mds_types::slot::partition_of;
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use mds_commands::database::client_key;
+use mds_types::database::client_key;
 use mds_commands::{glob, type_name};
 use mds_types::Record;
 use mds_types::slot::partition_of;

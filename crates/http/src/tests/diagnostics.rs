@@ -3,10 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use mds_commands::database::prefix;
-use mds_node::activity::{
-    Activity, Clients, Connection, HotKey, HotKeys, KeyName, Latencies, SlowCommand,
-};
+use mds_types::database::prefix;
+use mds_node::activity::{Activity, Clients, Connection, HotKey, HotKeys, KeyName, Latencies, SlowCommand};
 use mds_node::api::Described;
 use mds_node::core::LatencyHistogram;
 use mds_node::inventory::{BigKey, Inventory, Totals};

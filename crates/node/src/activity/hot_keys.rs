@@ -207,7 +207,7 @@ impl HotKeySampler {
 
 #[cfg(test)]
 mod tests {
-    use mds_commands::database::key_in;
+    use mds_types::database::key_in;
 
     use super::*;
     use crate::activity::NAME_BYTES_MAX;

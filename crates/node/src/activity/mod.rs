@@ -5,7 +5,7 @@
 mod hot_keys;
 
 use bytes::Bytes;
-use mds_commands::database::{PREFIX_BYTES, database_of};
+use mds_types::database::{PREFIX_BYTES, database_of};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use self::hot_keys::{HotKey, HotKeySampler, HotKeys};

@@ -32,18 +32,16 @@
 
 use bytes::Bytes;
 use mds_commands::FieldTimes;
-use mds_commands::database::{client_key, database_of};
+use mds_types::database::{client_key, database_of};
 use mds_exec::{DATABASE_TIME_MAX, Program};
 use mds_protocol::quorum::{Outcome as Quorum, ReadQuorum, ReplicaSet, check_quorum};
 use mds_protocol::sequence::is_flushed;
-use mds_types::planted;
-use mds_types::{ClusterConfig, FeatureLevel, Hlc, NodeId, Record, TopologyVersion, Version};
+use mds_types::{planted, ClusterConfig, FeatureLevel, Hlc, NodeId, Record, TopologyVersion, Version};
 
 use super::exchange::{Encoded, Reading, ReplicaRequest};
 use super::loading::{before_any_expiry, is_loading};
 use super::paxos::{Caller, Operation, Submission, backoff_ns_max};
-use super::requests::OpKind;
-use super::requests::check_key;
+use super::requests::{OpKind, check_key};
 use super::sequencer::{Action, Command, Origin};
 use super::slab::Deadlines;
 use super::write::unavailable;

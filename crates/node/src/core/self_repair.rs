@@ -138,7 +138,7 @@ impl Core {
             let why = self.why_no_grant(now.mono_ns >= since_ns + GRANT_WAIT_NS)?;
             return Some(RepairStep::GiveUp(format!(
                 "{damage}. It cannot be repaired automatically, because {why}. {}",
-                mds_storage::datadir::KEEP
+                mds_disk::datadir::KEEP
             )));
         }
         let grant = view.repairs.grants.get(&view.me)?;

@@ -47,8 +47,8 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use mds_cluster::{Control, ControlConfig};
-use mds_storage::Disk;
-use mds_storage::datadir::{self, DirLock};
+use mds_disk::{Disk, datadir};
+use mds_disk::datadir::DirLock;
 use mds_storage::hints::HintLimits;
 use mds_storage::store::{StoreError, StoreOptions};
 use mds_tls::Tls;

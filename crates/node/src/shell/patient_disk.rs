@@ -14,7 +14,7 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use mds_storage::{Disk, DiskFile, Shortage};
+use mds_disk::{Disk, DiskFile, Shortage};
 use tokio::sync::watch;
 
 /// Between two tries.

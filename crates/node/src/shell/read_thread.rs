@@ -238,7 +238,7 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
-    use mds_storage::disk::FaultyDisk;
+    use mds_disk::FaultyDisk;
     use mds_storage::engine::memory::MemoryEngine;
     use mds_storage::store::{Store, StoreOptions};
     use mds_types::PartitionId;

@@ -4,14 +4,13 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_storage::Shortage;
+use mds_disk::Shortage;
 use mds_storage::hints::HintToken;
 use mds_storage::space::DiskSpace;
 use mds_storage::store::{Ledger, Prepare, PrepareReply, Previous, Purpose};
 use mds_types::{Epoch, EpochFloors, Hlc, NodeId, PartitionId, Record, Version};
 
-use super::{CacheChange, CacheWatch, Candidate, garbage};
-use super::{LedgerOrder, PinDone, PinOp, SequenceDone, SequenceOp};
+use super::{CacheChange, CacheWatch, Candidate, garbage, LedgerOrder, PinDone, PinOp, SequenceDone, SequenceOp};
 use crate::core::LinkId;
 
 /// Who waits for an answer of the store.

@@ -115,7 +115,8 @@ mod tests {
     use bytes::Bytes;
     use mds_storage::engine::MemoryEngine;
     use mds_storage::hints::{HintLimits, HintStore};
-    use mds_storage::{Disk, FaultyDisk, Store, StoreOptions};
+    use mds_disk::{Disk, FaultyDisk};
+    use mds_storage::{Store, StoreOptions};
     use mds_types::{Body, Epoch, Hlc, Version};
 
     use super::*;

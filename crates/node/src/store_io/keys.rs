@@ -1,7 +1,7 @@
 //! A replica's part in a [listing of keys](crate::listing).
 
 use bytes::Bytes;
-use mds_commands::database::database_of;
+use mds_types::database::database_of;
 use mds_storage::store::{KeyPage, KeySpan, StoreError, StoreReader};
 use mds_types::{Epoch, PartitionId, Record};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::database::{before_keys, prefix, slot_of_database};
+use mds_types::database::{before_keys, prefix, slot_of_database};
 use mds_protocol::sequence::{Acceptor, Batch, Commits};
 use mds_storage::store::{Applied, Merged, Purpose, SequenceRefusal, Store, StoreError};
 use mds_types::{TopologyVersion, Version};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use mds_commands::Reply;
-use mds_commands::database::DATABASE_COUNT;
+use mds_types::database::DATABASE_COUNT;
 use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_types::PartitionId;
 

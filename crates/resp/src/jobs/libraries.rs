@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_access::User;
-use mds_commands::database::LIBRARIES;
+use mds_types::database::LIBRARIES;
 use mds_commands::{OUT_OF_SPACE, Reply};
 use mds_exec::{Libraries, Policy, Program, Script, Transaction, Watched};
 use mds_node::api::{Now, Op, Outcome, RequestError};

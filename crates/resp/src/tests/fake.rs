@@ -10,7 +10,7 @@ use bytes::Bytes;
 use mds_access::password::sha256_hex;
 use mds_access::{Secret, User, Users};
 use mds_cluster::{ClusterView, MemberStage, MemberView, PeerView, Standing};
-use mds_commands::database::{client_key, database_of, key_in};
+use mds_types::database::{client_key, database_of, key_in};
 use mds_commands::{Found, Published, Reply, WorkingSet};
 use mds_exec::Program;
 use mds_node::api::{Events, Load, Now, Op, Outcome, Request, RequestError, Submit, Survey, Tag};
@@ -19,10 +19,7 @@ use mds_node::listing::{Goal, KeyListing, hash_bits, key_hash};
 use mds_node::wire::Publish;
 use mds_protocol::Placement;
 use mds_types::slot::partition_of;
-use mds_types::{
-    Body, Census, ClusterConfig, ClusterId, Epoch, Hlc, IncarnationId, MemberInfo, NodeId, Record,
-    Topology, TopologyMember, TopologyVersion, Version,
-};
+use mds_types::{Body, Census, ClusterConfig, ClusterId, Epoch, Hlc, IncarnationId, MemberInfo, NodeId, Record, Topology, TopologyMember, TopologyVersion, Version};
 
 pub(super) struct FakeCore {
     /// Nodes that are alive, but do not serve.

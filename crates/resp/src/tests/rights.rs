@@ -1,6 +1,6 @@
 //! Permissions that change while commands wait, and internal key names.
 
-use mds_commands::database::{LIBRARIES, key_in};
+use mds_types::database::{LIBRARIES, key_in};
 use mds_node::front::{Errand, ErrandDone};
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Client-side caching: what a client is told, and when.
 
-use mds_commands::database::key_in;
+use mds_types::database::key_in;
 use mds_commands::{Categories, Places};
 use mds_node::front::KeyChange;
 

@@ -29,15 +29,14 @@ mod usage;
 use std::net::TcpListener;
 use std::pin::pin;
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use mds_http::profile;
 use mds_node::front::Frontend;
-use mds_node::shell::{self, Node, NodeError, NodeHandle};
-use mds_storage::datadir;
-use mds_storage::open_files::{self, ClientShares};
+use mds_node::shell::{Node, NodeError, NodeHandle, self};
+use mds_disk::datadir;
+use mds_storage::open_files::{ClientShares, self};
 use mds_tls::Tls;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, watch};
@@ -51,8 +50,8 @@ pub(crate) use self::unused::is_unused;
 use self::rejoin::Rejoin;
 use crate::config::{Effective, NodeConfig, OnRemoved, OnStop};
 use crate::database::RunningNode;
-use crate::http::{self, App};
-use crate::memory;
+use crate::{http, memory};
+use crate::http::App;
 use crate::resp::{ClientSettings, RespFront, SentinelSettings};
 
 /// How often a running node is asked whether one of its threads has ended, which nothing else would

@@ -2,7 +2,7 @@
 //!
 //! With `on_removed = "rejoin"` a node ends its life as a member in two cases: the cluster has
 //! removed it, or it had left before it was started and its cluster has not forgotten it yet. The
-//! process then puts its data aside ([`mds_storage::datadir`]) and serves on as another node.
+//! process then puts its data aside ([`mds_disk::datadir`]) and serves on as another node.
 //!
 //! **Invariants.** Whoever leaves *while* it runs stays off the ring until it is started again: an
 //! administrator who has a node leave does not see it come back, unless the others have lost sight

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use mds_node::core::{RepairStep, salvage_order};
 use mds_node::shell::NodeHandle;
-use mds_storage::RealDisk;
+use mds_disk::RealDisk;
 use mds_storage::store::salvage;
 
 use super::{End, ServeError};

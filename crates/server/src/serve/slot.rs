@@ -8,11 +8,12 @@
 //! **Invariant.** A slot belongs to one process at a time: it holds `N.lock`, beside the directory,
 //! until it ends, however it ends.
 
-use std::fs::{self, File, TryLockError};
-use std::io::{self, Write};
+use std::{fs, io};
+use std::fs::{File, TryLockError};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use mds_storage::datadir;
+use mds_disk::datadir;
 
 /// Stands for the number in `data_dir`.
 pub(crate) const SLOT: &str = "{slot}";

@@ -12,15 +12,15 @@
 
 use std::net::Ipv4Addr;
 
-use mds_storage::datadir::{self, DirLock};
+use mds_disk::datadir::{DirLock, self};
 use mds_types::NodeId;
 
-use super::home::{self, Stored};
-use super::probe;
+use super::{home, probe};
+use super::home::Stored;
 use super::role::Request;
 use crate::config::{ConfigValue, Effective, TlsMode};
-use crate::output::{self, Failure};
-use crate::serve;
+use crate::{output, serve};
+use crate::output::Failure;
 
 /// Empties the data directory if the request is for another cluster, and the stored one is unused.
 /// Returns what the directory contains then.

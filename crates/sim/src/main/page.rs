@@ -1,14 +1,15 @@
 //! Runs for the lab on a node's page: events as lines of JSON, of a play or of an ordinary run.
 
 use std::fs::File;
-use std::io::{self, BufWriter, Write};
+use std::io::{BufWriter, Write, self};
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use mds_sim::faults::MILLISECOND_NS;
-use mds_sim::play::{self, Event, Focus, Layer, Play};
+
+use crate::faults::MILLISECOND_NS;
+use crate::play::{Event, Focus, Layer, Play, self};
 
 /// A page shows so much of a run, at most, milliseconds: it keeps all of it.
 const PAGE_MS_MAX: u64 = 60_000;

@@ -15,7 +15,7 @@
 //! was before takes its place before anybody has heard of that start.
 
 use mds_storage::engine::{Engine, MemoryEngine};
-use mds_storage::{Disk, FaultyDisk, datadir};
+use mds_disk::{Disk, FaultyDisk, datadir};
 
 use super::{Machine, Origin, Process};
 use crate::env::Env;

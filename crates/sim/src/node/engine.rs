@@ -15,7 +15,7 @@ use std::sync::Mutex;
 use bytes::Bytes;
 use mds_storage::engine::{Engine, EngineError, KeyRange, MemoryEngine, RunItem, Snapshot};
 use mds_storage::store::Flusher;
-use mds_storage::{Disk, FaultyDisk};
+use mds_disk::{Disk, FaultyDisk};
 
 /// Where the engine's files would be.
 const DIRECTORY: &str = "engine";

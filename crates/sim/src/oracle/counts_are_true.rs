@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_commands::database::database_of;
+use mds_types::database::database_of;
 use mds_types::slot::partition_of;
 use mds_types::{Body, ClusterConfig, Record, Version};
 

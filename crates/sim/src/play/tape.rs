@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use mds_cluster::Overheard;
-use mds_commands::database::client_key;
+use mds_types::database::client_key;
 use mds_types::slot::partition_of;
 use mds_types::{Body, NodeId, PartitionId, Record, Version};
 

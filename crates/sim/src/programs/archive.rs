@@ -7,13 +7,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_commands::database::client_key;
+use mds_types::database::client_key;
 use mds_commands::is_marker;
 use mds_node::api::{Op, Outcome};
 use mds_node::cut::{CutOp, CutOutcome, Token};
-use mds_transfer::backup::{
-    Contents, Create, Cuts, Host, Repository, Retention, Sizes, prune, verify,
-};
+use mds_transfer::backup::{Contents, Create, Cuts, Host, Repository, Retention, Sizes, prune, verify};
 use mds_transfer::cut::{Cut, CutPartition, Source, Wanted};
 use mds_transfer::{Error, Page, Records, Result};
 use mds_types::{FeatureLevel, PartitionId, Record};
@@ -215,7 +213,7 @@ impl Cuts for Archive<'_> {
             token: token.to_string(),
             has_quorum: *has_quorum,
         };
-        let databases = 0..mds_commands::database::DATABASE_COUNT;
+        let databases = 0..mds_types::database::DATABASE_COUNT;
         Ok(Cut {
             id: cut.id.to_string(),
             at_ms: cut.at_ms,

@@ -6,7 +6,7 @@
 //! to fit into a serial order.
 
 use bytes::Bytes;
-use mds_commands::database::key_in;
+use mds_types::database::key_in;
 use mds_commands::{Found, WorkingSet};
 use mds_types::FeatureLevel;
 use mds_types::limits::VALUE_BYTES_MAX;

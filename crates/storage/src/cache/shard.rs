@@ -19,8 +19,7 @@ use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mds_types::PartitionId;
-
-use crate::prefetch::prefetch;
+use mds_disk::prefetch;
 
 /// The largest chunk. A record that a reader holds keeps its chunk in memory.
 const CHUNK_BYTES_MAX: usize = 32 * 1024;

@@ -46,24 +46,20 @@ mod versions;
 mod write_behind;
 
 use std::any::Any;
-use std::fs;
-use std::io;
+use std::{fs, io, thread};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc;
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use fjall::compaction::filter::Factory;
 use fjall::config::{BlockSizePolicy, PartitioningPolicy};
-use fjall::{
-    AbstractTree, Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions, LsmError,
-    Readable, Slice, UserKey, UserValue,
-};
+use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions, LsmError, Readable, Slice, UserKey, UserValue};
 use parking_lot::{Condvar, Mutex, RwLock};
+use mds_disk::Capacity;
 
 use self::compactor::Compactor;
 use self::companion::Companion;
@@ -78,7 +74,6 @@ use super::reopen::Failure;
 use super::{Engine, EngineError, KeyRange, RunItem, RunOrder, Snapshot};
 use crate::open_files;
 use crate::pace::Pace;
-use crate::space::Capacity;
 
 /// Threads of fjall's own: see above.
 const WORKER_THREADS: usize = 0;

@@ -4,9 +4,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::{fs, io};
 
+use mds_disk::datadir::{ENGINE_DIR, LOG_DIR};
+
 use super::directory::{entries, sync_directory};
 use super::{Engine, EngineError, EngineKind, EngineOptions, open_with};
-use crate::datadir::{ENGINE_DIR, LOG_DIR};
 use crate::store::salvage::Engines;
 
 const COPY_DIR: &str = "engine.copy";

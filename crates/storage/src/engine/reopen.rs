@@ -28,10 +28,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use mds_disk::Shortage;
 
 use super::{Engine, EngineError, KeyRange, RunItem, Snapshot};
 use crate::pace::Pace;
-use crate::shortage::Shortage;
 
 /// How long a reopening waits for calls that are running, and lets new ones wait behind it, before
 /// it is put off: a walk may take long.

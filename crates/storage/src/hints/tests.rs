@@ -3,9 +3,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use mds_types::{Body, Epoch, Hlc, Version};
 use proptest::prelude::*;
+use mds_disk::FaultyDisk;
 
 use super::*;
-use crate::disk::FaultyDisk;
 
 const A: NodeId = NodeId(0xa);
 const B: NodeId = NodeId(0xb);

@@ -14,7 +14,7 @@
 //! are one append, of which a crash may leave any part, so of the last two one is enough; a bad
 //! frame before them is damage, by which the file is refused.
 //!
-//! Before, the file was a [cell](crate::cell). One is read, and replaced.
+//! Before, the file was a [cell](mds_disk::cell). One is read, and replaced.
 
 use std::io;
 use std::sync::Arc;
@@ -22,22 +22,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_types::format::NEWER;
 use parking_lot::{Mutex, RwLock};
+use mds_disk::{cell, Disk, Shortage};
+use mds_disk::cell::{CellError, DurableCell};
+use mds_disk::frame::{End, FILE_HEADER_BYTES, FileHeader, FileKind, Frame, FrameEncoder, frame_at, scan};
+use mds_disk::synced_length::{LogPosition, SyncedLength};
 
 use super::{LEDGER_BYTES_MAX, Ledger};
-use crate::cell::{self, CellError, DurableCell};
-use crate::disk::Disk;
 use crate::error::StoreError;
-use crate::frame::{
-    End, FILE_HEADER_BYTES, FileHeader, FileKind, Frame, FrameEncoder, frame_at, scan,
-};
 use crate::log::{AppendError, FramedWriter};
-use crate::shortage::Shortage;
-use crate::synced_length::{LogPosition, SyncedLength};
 
 /// The file's name, in the data directory.
-pub(super) const LEDGER: &str = crate::datadir::EPOCHS;
+pub(super) const LEDGER: &str = mds_disk::datadir::EPOCHS;
 
-/// The ledger's [synced length](crate::synced_length).
+/// The ledger's [synced length](mds_disk::synced_length).
 const SYNCED_LENGTH: &str = "epochs.synced";
 
 /// Bytes of changes behind a whole ledger, at most.

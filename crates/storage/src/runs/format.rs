@@ -5,13 +5,11 @@ use std::io;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::{Digest, Epoch, Hlc, Kind, NodeId, PartitionId, Version};
+use mds_disk::{DiskFile, prefetch};
+use mds_disk::frame::{FILE_HEADER_BYTES, FRAME_HEADER_BYTES, FileHeader, FileKind, Frame, FrameEncoder, frame_at};
 
-use crate::disk::DiskFile;
 use crate::error::StoreError;
-use crate::frame::{
-    FILE_HEADER_BYTES, FRAME_HEADER_BYTES, FileHeader, FileKind, Frame, FrameEncoder, frame_at,
-};
-use crate::prefetch::{GROUP_KEYS, prefetch};
+use crate::prefetch::GROUP_KEYS;
 use crate::row::{IndexRow, Place, RowRange};
 
 /// A ROWS frame is closed when it reaches this many bytes. It then exceeds them by less than a row.

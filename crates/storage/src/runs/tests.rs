@@ -1,5 +1,5 @@
 use super::*;
-use crate::disk::FaultyDisk;
+use mds_disk::FaultyDisk;
 use crate::keys::bucket_of;
 use bytes::Bytes;
 use mds_types::{Digest, Hlc, Kind, NodeId, PartitionId, Version};

@@ -22,8 +22,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mds_types::planted;
-use mds_types::{DecodeError, Epoch, Kind, PartitionId, Record};
+use mds_types::{planted, DecodeError, Epoch, Kind, PartitionId, Record};
+use mds_disk::{prefetch, Shortage};
 
 use super::StoreError;
 use super::collect::Search;
@@ -34,10 +34,8 @@ use crate::keys::{Keyspace, engine_key};
 use crate::ledger::has_passed;
 use crate::log::LOG_DIR;
 use crate::pace::{Pace, Unpaced};
-use crate::prefetch::prefetch;
 use crate::row::sort_rows;
 use crate::runs::IndexRow;
-use crate::shortage::Shortage;
 use crate::table::Table;
 
 /// More room than a table's bytes that a flush wants to see after it found the disk full, in bytes:

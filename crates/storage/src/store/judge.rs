@@ -38,9 +38,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_types::limits::KEY_BYTES_MAX;
-use mds_types::planted;
+use mds_types::{planted, Body, Collection, Epoch, Hlc, Kind, PartitionId, Record, Version};
 use mds_types::slot::partition_of;
-use mds_types::{Body, Collection, Epoch, Hlc, Kind, PartitionId, Record, Version};
+use mds_disk::prefetch;
 
 use super::acceptor::intents::Intent;
 use super::shared::Shared;
@@ -49,7 +49,7 @@ use crate::cache::Ticket;
 use crate::epoch_index::IndexChange;
 use crate::keys::bucket_of;
 use crate::ledger::{Ledger, NeededRows, has_passed};
-use crate::prefetch::{GROUP_KEYS, prefetch};
+use crate::prefetch::GROUP_KEYS;
 use crate::row::{Rank, row_hash};
 use crate::table::{Entry, KeyHashing, is_collectable};
 

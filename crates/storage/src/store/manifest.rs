@@ -1,7 +1,7 @@
 //! The manifest: the oldest WAL segment and the run files that a store must find when it opens.
 //!
 //! Without it, a deleted segment would look flushed, and a deleted run file like an epoch without
-//! writes. The newest segment is vouched for by its [synced length](crate::synced_length).
+//! writes. The newest segment is vouched for by its [synced length](mds_disk::synced_length).
 //!
 //! ```text
 //! cell of: oldest segment 8 | (epoch 8 | segment 8)*
@@ -18,14 +18,13 @@ use std::io;
 
 use bytes::{Buf, BufMut};
 use mds_types::Epoch;
+use mds_disk::cell::{CellError, DurableCell, TEMPORARY_SUFFIX};
+use mds_disk::{Disk, remove_durably, Shortage};
+use mds_disk::datadir::MANIFEST;
 
 use super::StoreError;
 use super::shared::Shared;
-use crate::cell::{CellError, DurableCell, TEMPORARY_SUFFIX};
-use crate::disk::{Disk, remove_durably};
-use crate::log::MANIFEST;
 use crate::runs::RunInfo;
-use crate::shortage::Shortage;
 
 /// The files that a store has had.
 #[derive(PartialEq, Eq, Debug)]

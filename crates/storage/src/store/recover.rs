@@ -12,7 +12,7 @@
 //!    the end of that is lost, and it is written afresh and goes on as the active segment.
 //!
 //! The [manifest](super::manifest) tells whether the oldest segment or a run file is missing, and
-//! the [synced length](crate::synced_length) whether the end of the WAL is.
+//! the [synced length](mds_disk::synced_length) whether the end of the WAL is.
 //!
 //! The ledger is read first; it says which rows are void. A wipe that was cut short goes on when
 //! asked to (see the `wipe` module).
@@ -25,31 +25,28 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_types::format::NEWER;
-use mds_types::planted;
+use mds_types::{planted, DecodeError, Epoch, Record, Version};
 use mds_types::slot::partition_of;
-use mds_types::{DecodeError, Epoch, Record, Version};
+use mds_disk::{Disk, remove_durably};
+use mds_disk::frame::{End, Frame};
+use mds_disk::datadir::MANIFEST;
+use mds_disk::synced_length::{LogPosition, SyncedLength};
 
-use super::acceptor::history::{self, History};
-use super::acceptor::intents::{self, Intents};
-use super::acceptor::promises::{self, Promise, Promises};
+use super::acceptor::{history, intents, promises};
+use super::acceptor::history::History;
+use super::acceptor::intents::Intents;
+use super::acceptor::promises::{Promise, Promises};
 use super::manifest::Manifest;
-use super::replaced::{self, Replaced};
+use super::{replaced, Store, StoreError, StoreOptions, Tables};
+use super::replaced::Replaced;
 use super::sequence::Replay;
 use super::shared::Shared;
-use super::{Store, StoreError, StoreOptions, Tables};
-use crate::disk::{Disk, remove_durably};
 use crate::engine::Engine;
 use crate::epoch_index::EpochIndex;
-use crate::frame::{End, Frame};
 use crate::ledger::{Ledger, LedgerFile};
-use crate::log::{
-    BATCH_FRAME, FramedWriter, LOG_DIR, MANIFEST, PAST_FRAME, PROMISE_FRAME, RECORD_FRAME,
-    RELEASE_FRAME, REMOVAL_FRAME, ROW_FRAME, SEQUENCE_FRAME, SYNCED_LENGTH, SegmentBytes,
-    TIE_FRAME, list_segments, remove_temporaries, segment_path,
-};
+use crate::log::{BATCH_FRAME, FramedWriter, LOG_DIR, PAST_FRAME, PROMISE_FRAME, RECORD_FRAME, RELEASE_FRAME, REMOVAL_FRAME, ROW_FRAME, SEQUENCE_FRAME, SYNCED_LENGTH, SegmentBytes, TIE_FRAME, list_segments, remove_temporaries, segment_path};
 use crate::row::{RowAlone, take_alone};
 use crate::runs::{RUNS_DIR, Runs};
-use crate::synced_length::{LogPosition, SyncedLength};
 use crate::table::{KeyHashing, Table};
 
 /// The first segment of a store.

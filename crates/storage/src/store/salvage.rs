@@ -27,11 +27,11 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 use mds_types::format::NEWER;
 use mds_types::{Epoch, PartitionId, Record, TopologyVersion, planted};
+use mds_disk::cell::DurableCell;
+use mds_disk::datadir::{EPOCHS, LOG_DIR, RUNS_DIR};
+use mds_disk::Disk;
 
 use super::{Store, StoreError, StoreOptions};
-use crate::cell::DurableCell;
-use crate::datadir::{EPOCHS, LOG_DIR, RUNS_DIR};
-use crate::disk::Disk;
 use crate::engine::{Engine, EngineError, RunItem};
 use crate::keys::{ENGINE_KEY_PREFIX_BYTES, Keyspace, engine_range};
 use crate::ledger::LedgerFile;

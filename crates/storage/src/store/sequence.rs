@@ -24,10 +24,10 @@ use bytes::{Buf, BufMut, Bytes};
 use mds_protocol::sequence::{Acceptor, Batch, Commits};
 use mds_types::slot::{partition_of_slot, slot_of};
 use mds_types::{DecodeError, Epoch, Hlc, PartitionId, Record, TopologyVersion, Version, planted};
+use mds_disk::frame::FrameEncoder;
 
 use super::judge::What;
 use super::{Merged, PartitionState, Purpose, Store, StoreError, StoreReader};
-use crate::frame::FrameEncoder;
 use crate::ledger::has_passed;
 use crate::log::{BATCH_FRAME, SEQUENCE_FRAME};
 

@@ -1,19 +1,20 @@
 //! What writer, readers and flusher share.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use mds_types::slot::partition_of;
 use mds_types::{Epoch, PartitionId, Record};
 use parking_lot::{Mutex, RwLock};
+use mds_disk::Disk;
 
 use super::chores::Chores;
 use super::flush::Flushing;
 use super::skips::SkipCache;
 use super::{Merged, StoreError, StoreOptions, Tables};
 use crate::cache::{RecordCache, Ticket};
-use crate::disk::Disk;
 use crate::engine::Engine;
 use crate::keys::{Keyspace, with_engine_key};
 use crate::ledger::{ChangeError, Ledger, LedgerFile};

@@ -1,5 +1,5 @@
 use super::*;
-use crate::disk::FaultyDisk;
+use mds_disk::FaultyDisk;
 use crate::engine::memory::MemoryEngine;
 use crate::log::segment_path;
 use crate::runs::RowRange;
@@ -480,7 +480,7 @@ fn a_closed_store_leaves_an_empty_log_and_opens_the_same() {
         let files = bench.disk.files().into_iter();
         files.filter(|(path, _)| path.ends_with(".log")).collect()
     };
-    let header_bytes = crate::frame::FILE_HEADER_BYTES as u64;
+    let header_bytes = mds_disk::frame::FILE_HEADER_BYTES as u64;
     assert_eq!(logs(&bench), [(segment_path(2), header_bytes)]);
     for _ in 0..2 {
         let store = bench.open();
@@ -536,7 +536,7 @@ fn too_much_index_drops_the_oldest_closed_epochs() {
 #[test]
 fn real_files_and_the_default_engine_keep_everything_over_restarts() {
     let dir = tempfile::tempdir().unwrap();
-    let disk: Arc<dyn Disk> = Arc::new(crate::disk::RealDisk::new(dir.path().to_path_buf()));
+    let disk: Arc<dyn Disk> = Arc::new(mds_disk::RealDisk::new(dir.path().to_path_buf()));
     let options = StoreOptions {
         segment_bytes_max: 1_500,
         ..StoreOptions::default()
@@ -569,7 +569,7 @@ fn real_files_and_the_default_engine_keep_everything_over_restarts() {
 fn readers_never_see_time_go_back_while_tables_move() {
     use std::sync::atomic::{AtomicBool, Ordering};
     let dir = tempfile::tempdir().unwrap();
-    let disk: Arc<dyn Disk> = Arc::new(crate::disk::RealDisk::new(dir.path().to_path_buf()));
+    let disk: Arc<dyn Disk> = Arc::new(mds_disk::RealDisk::new(dir.path().to_path_buf()));
     let engine = MemoryEngine::new();
     let options = StoreOptions {
         segment_bytes_max: 2_000,

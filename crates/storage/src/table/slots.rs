@@ -5,7 +5,7 @@
 //!
 //! **Invariant**: at most half of the slots are in use, and none is ever freed.
 
-use crate::prefetch::prefetch;
+use mds_disk::prefetch;
 
 const EMPTY: u64 = 0;
 

@@ -22,10 +22,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mds_storage::datadir::{self, DataDir};
+use mds_disk::{datadir, Disk, RealDisk};
+use mds_disk::datadir::DataDir;
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::store::PartitionState;
-use mds_storage::{Disk, RealDisk, RowRange, Store, StoreOptions, engine};
+use mds_storage::{RowRange, Store, StoreOptions, engine};
 use mds_types::{Epoch, IncarnationId, Kind, PartitionId, Record};
 
 pub(crate) use pack::{PACK, pack, unpack};

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use mds_commands::database::{LIBRARIES, client_key, database_of};
+use mds_types::database::{LIBRARIES, client_key, database_of};
 use mds_commands::is_marker;
 use mds_types::{Collection, planted};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, NaiveDateTime};
-use mds_commands::database::DATABASE_COUNT;
+use mds_types::database::DATABASE_COUNT;
 use mds_types::limits::SLOT_COUNT;
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mds_commands::database::client_key;
+use mds_types::database::client_key;
 
 use super::create::keyspace_of;
 use super::manifest::name_of;

@@ -25,7 +25,7 @@ use std::collections::BTreeSet;
 
 use mds_raft::OpenMode;
 use mds_raft::state::ClusterState;
-use mds_storage::datadir::{KEEP, RAFT_DIR};
+use mds_disk::datadir::{KEEP, RAFT_DIR};
 use mds_types::{ClusterConfig, ClusterId, NodeId, planted};
 
 use super::api::ControlError;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_raft::RaftTiming;
-use mds_storage::FaultyDisk;
-use mds_storage::datadir::DataDir;
+use mds_disk::FaultyDisk;
+use mds_disk::datadir::DataDir;
 use mds_types::{ClusterConfig, IncarnationId, MemberInfo};
 use proptest::prelude::*;
 

@@ -1,6 +1,6 @@
 //! What happens to nodes of a cluster that lives.
 
-use mds_storage::FaultyDisk;
+use mds_disk::FaultyDisk;
 use mds_types::Epoch;
 
 use super::sim::{MS, SECOND, World, born, gather};
@@ -501,7 +501,7 @@ fn a_lost_raft_log_is_not_taken_for_a_new_one() {
     world.crash(0, false);
     for (path, _) in world.nodes[0].disk.files() {
         if path.starts_with("raft/log-") {
-            mds_storage::Disk::remove(&world.nodes[0].disk, &path).unwrap();
+            mds_disk::Disk::remove(&world.nodes[0].disk, &path).unwrap();
         }
     }
     world.start(0);
@@ -562,13 +562,13 @@ fn refusal(world: &World, node: usize) -> Option<String> {
 /// A copy that was taken while its node was stopped in order.
 fn copy_of(disk: &FaultyDisk) -> FaultyDisk {
     let copy = copy_in_use(disk);
-    mds_storage::datadir::note_closed(&copy).unwrap();
+    mds_disk::datadir::note_closed(&copy).unwrap();
     copy
 }
 
 /// The same bytes on another disk.
 fn copy_in_use(disk: &FaultyDisk) -> FaultyDisk {
-    use mds_storage::Disk;
+    use mds_disk::Disk;
     let copy = FaultyDisk::new(77);
     for (path, _) in disk.files() {
         if let Some((dir, _)) = path.rsplit_once('/') {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use mds_commands::TreeName;
-use mds_commands::database::{client_key, database_of, key_in};
+use mds_types::database::{client_key, database_of, key_in};
 use mds_protocol::quorum::{AbsenceRule, Answer, Needs};
 use mds_types::{Collection, Epoch, Record, planted};
 

@@ -1,15 +1,15 @@
 //! Connects the keyspace to the rest of the core.
 
 use bytes::Bytes;
-use mds_commands::database::database_of;
+use mds_types::database::database_of;
 use mds_commands::{Flags, Reply};
 use mds_types::Version;
 
 use super::blocking::BlockedClients;
 use super::{Context, Job, Keyspace};
 use crate::api::{Now, Op, Outcome, RequestError, Tag};
-use crate::core::Core;
-use crate::core::paxos::{self, Caller, Operation, Proposer, Submission};
+use crate::core::{Core, paxos};
+use crate::core::paxos::{Caller, Operation, Proposer, Submission};
 use crate::core::sequencer::{Action, Command, Origin};
 
 impl Core {

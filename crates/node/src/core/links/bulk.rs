@@ -9,10 +9,10 @@
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
-use mds_commands::database::DATABASE_COUNT;
+use mds_types::database::DATABASE_COUNT;
 use mds_types::limits::FRAME_BYTES_MAX;
 
-use crate::wire::{self, Message};
+use crate::wire::{Message, self};
 
 /// A message of this length is long.
 pub(in crate::core) const LONG_BYTES: usize = 256 * 1024;

@@ -13,7 +13,7 @@
 mod fence;
 
 use mds_cluster::ClusterView;
-use mds_commands::database::{DATABASE_COUNT, LIBRARIES, before_keys, database_of, prefix};
+use mds_types::database::{DATABASE_COUNT, LIBRARIES, before_keys, database_of, prefix};
 use mds_exec::Program;
 use mds_types::slot::partition_of;
 use mds_types::{PartitionId, planted};

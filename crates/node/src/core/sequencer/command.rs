@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use mds_commands::Reply;
-use mds_commands::database::database_of;
+use mds_types::database::database_of;
 use mds_exec::{Maintenance, Program};
 use mds_types::{FeatureLevel, Record, Version};
 

@@ -7,7 +7,7 @@
 //! **Invariant**: while it counts, its partial sum is that of the current keys up to its cursor.
 
 use bytes::Bytes;
-use mds_commands::database::before_keys;
+use mds_types::database::before_keys;
 
 /// The pause between two steps of a count.
 const STEP_PAUSE_NS: u64 = 5_000_000;
@@ -111,7 +111,7 @@ impl KeyCount {
 
 #[cfg(test)]
 mod tests {
-    use mds_commands::database::key_in;
+    use mds_types::database::key_in;
 
     use super::*;
 

@@ -8,7 +8,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use mds_commands::PageCache;
-use mds_commands::database::prefix;
+use mds_types::database::prefix;
 use mds_protocol::quorum::ReplicaSet;
 use mds_protocol::sequence::Batch;
 use mds_storage::store::{Ledger, PartitionLedger};
@@ -21,7 +21,7 @@ use crate::core::paxos::Context;
 use crate::core::rings::Replicas;
 use crate::memory::Pressure;
 use crate::store_io::ReplyTo;
-use crate::wire::{self, Message, SequenceReply, SequenceRequest};
+use crate::wire::{Message, SequenceReply, SequenceRequest, self};
 
 /// A search for the sequencer.
 pub(super) struct Search {

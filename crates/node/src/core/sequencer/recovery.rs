@@ -16,7 +16,7 @@
 
 use std::collections::BTreeMap;
 
-use mds_commands::database::prefix;
+use mds_types::database::prefix;
 use mds_protocol::sequence::Acceptor;
 use mds_types::{Hlc, NodeId, RingUse, Version};
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use mds_commands::Reply;
-use mds_commands::database::DATABASE_COUNT;
+use mds_types::database::DATABASE_COUNT;
 use mds_protocol::quorum::check_quorum;
 use mds_types::{FeatureLevel, planted};
 

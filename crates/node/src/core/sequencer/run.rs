@@ -23,7 +23,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::database::{client_key, prefix, slot_of_database};
+use mds_types::database::{client_key, prefix, slot_of_database};
 use mds_commands::{Growth, PageCache, Published, Reply};
 use mds_exec::{Environment, Program};
 use mds_protocol::sequence::is_key;

@@ -5,7 +5,7 @@
 //! **Invariant**: it ends with the exact number or with an error, never with an estimate.
 
 use mds_commands::Reply;
-use mds_commands::database::prefix;
+use mds_types::database::prefix;
 
 use super::command::Answer;
 use super::{Action, Command, Origin};

@@ -3,7 +3,7 @@
 //! **Invariant**: the outputs of a call into a role are delivered in order, right after that call.
 
 use bytes::Bytes;
-use mds_commands::database::{DATABASE_COUNT, database_of, prefix};
+use mds_types::database::{DATABASE_COUNT, database_of, prefix};
 use mds_protocol::sequence::BatchId;
 use mds_types::{Epoch, NodeId, PartitionId, Version};
 

@@ -1,7 +1,7 @@
 //! The queue of the clients that are blocked on a key, through three cores.
 
 use mds_commands::Reply;
-use mds_commands::database::client_key;
+use mds_types::database::client_key;
 use mds_exec::Program;
 
 use super::sequencer::{key, sequenced, wait};

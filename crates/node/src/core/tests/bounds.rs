@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::atomic::AtomicU64;
 
-use mds_commands::database::key_in;
+use mds_types::database::key_in;
 use mds_exec::Program;
 use mds_types::FeatureLevel;
 

@@ -102,7 +102,7 @@ fn a_node_that_has_stamped_in_another_century_is_not_ready() {
     trio.kill(1);
     let century_us = 100 * 365 * 86_400 * 1_000_000;
     let mark = Hlc::from_physical_us(trio.now.wall_us + century_us);
-    mds_storage::datadir::write_hlc_mark(&trio.node(1).disk, mark).unwrap();
+    mds_disk::datadir::write_hlc_mark(&trio.node(1).disk, mark).unwrap();
     trio.restart(1);
     trio.revive(1);
     trio.pass_ms(2_500);

@@ -1,6 +1,6 @@
 //! Cuts of three cores. Functions that return a number count what a backup must not show.
 
-use mds_commands::database::{client_key, key_in};
+use mds_types::database::{client_key, key_in};
 use mds_exec::{Program, Transaction};
 use mds_storage::store::Settlement;
 use mds_types::mutation::Mutation;

@@ -116,7 +116,7 @@ fn a_command_with_confirmed_drafts_is_done_once_whenever_its_node_is_lost() {
 #[test]
 fn in_a_database_nothing_is_popped_for_a_node_that_stands_still() {
     let mut trio = before_sequencer();
-    let key = mds_commands::database::key_in(0, b"jobs");
+    let key = mds_types::database::key_in(0, b"jobs");
     let on_jobs = |words: &'static str| Op::Update {
         keys: vec![key.clone()],
         program: Program::builtin(words.split(' ')),

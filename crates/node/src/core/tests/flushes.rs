@@ -1,7 +1,7 @@
 //! `FLUSHDB` and `DBSIZE` as single steps of a database's order. Functions that return a number
 //! count what clients must not see.
 
-use mds_commands::database::database_of;
+use mds_types::database::database_of;
 use mds_storage::pace::Unpaced;
 
 use super::sequencer::{STEPS_MAX, ask, command, key, replicas, sequenced, text_of, wait};

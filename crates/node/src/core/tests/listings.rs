@@ -1,6 +1,6 @@
 //! Listings of keys over replicas that differ, and cursors that move between nodes.
 
-use mds_commands::database::client_key;
+use mds_types::database::client_key;
 
 use super::sequencer::{key, sequenced, wait};
 use super::*;

@@ -1,6 +1,6 @@
 //! The order and the completeness of published messages, through three cores.
 
-use mds_commands::database::client_key;
+use mds_types::database::client_key;
 use mds_exec::Script;
 
 use super::sequencer::{STEPS_MAX, key, sequenced, wait};

@@ -1,7 +1,7 @@
 //! Expiry beside a command that takes long, through three cores.
 
 use mds_commands::Reply;
-use mds_commands::database::client_key;
+use mds_types::database::client_key;
 use mds_exec::{Program, Script};
 
 use super::sequencer::{key, sequenced, text_of, wait};

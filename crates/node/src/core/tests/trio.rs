@@ -6,14 +6,11 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use mds_cluster::{MemberStage, MemberView};
-use mds_storage::disk::FaultyDisk;
+use mds_disk::FaultyDisk;
 use mds_storage::engine::memory::MemoryEngine;
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::store::{Store, StoreOptions, StoreReader};
-use mds_types::{
-    ClusterConfig, ClusterId, FeatureLevel, IncarnationId, MemberInfo, Record, Ring, Rings,
-    Topology, TopologyMember, TopologyVersion, Version,
-};
+use mds_types::{ClusterConfig, ClusterId, FeatureLevel, IncarnationId, MemberInfo, Record, Ring, Rings, Topology, TopologyMember, TopologyVersion, Version};
 
 use super::super::*;
 use crate::api::{FRONT_HTTP, Op, RequestOptions};
@@ -225,7 +222,7 @@ impl Trio {
         };
         for node in (1..=3).map(id) {
             let disk = FaultyDisk::new(node.0);
-            let shared: Arc<dyn mds_storage::Disk> = Arc::new(disk.clone());
+            let shared: Arc<dyn mds_disk::Disk> = Arc::new(disk.clone());
             let options = StoreOptions {
                 partition_count: 8,
                 // What an engine shows is seen at once, also by tests that tamper with it.
@@ -338,7 +335,7 @@ impl Trio {
     /// A new process on a node's directory. It has no connections yet.
     pub(in super::super) fn restart(&mut self, number: u64) {
         let node = self.node(number);
-        let mark = mds_storage::datadir::read_hlc_mark(&node.disk)
+        let mark = mds_disk::datadir::read_hlc_mark(&node.disk)
             .unwrap()
             .unwrap_or_default();
         node.core = Core::new(CoreConfig::default(), view_of(id(number)), mark);
@@ -498,7 +495,7 @@ impl Trio {
     ) -> Result<Version, RequestError> {
         let tag = self.submit(number, put(key, value), RequestOptions::default());
         // The first write of a database waits for the takeover.
-        let is_sequenced = mds_commands::database::database_of(key.as_bytes()).is_some();
+        let is_sequenced = mds_types::database::database_of(key.as_bytes()).is_some();
         let mut answer = self.answer(tag);
         for _ in (0..100).take_while(|_| is_sequenced) {
             if answer.is_none() {

@@ -13,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use mds_commands::database::database_of;
+use mds_types::database::database_of;
 use mds_types::{FeatureLevel, NodeId};
 
 use crate::core::LinkId;

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use mds_commands::database::client_key;
+use mds_types::database::client_key;
 use mds_commands::is_page;
 use mds_protocol::sequence::Header;
 use mds_types::{Epoch, Hlc, Version, planted};

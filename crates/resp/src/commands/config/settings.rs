@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use mds_commands::database::DATABASE_COUNT;
+use mds_types::database::DATABASE_COUNT;
 use mds_commands::{Events, integer};
 
 use super::eviction::{POLICIES, maxmemory};

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use mds_commands::database::{LIBRARIES, prefix};
+use mds_types::database::{LIBRARIES, prefix};
 use mds_transfer::backup::Cuts;
 use mds_transfer::cut::Wanted;
 use mds_transfer::{Cluster, Error, Keyspace, Page, Pinned, Pins, Records, Result, wire};

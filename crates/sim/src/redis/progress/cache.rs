@@ -2,7 +2,7 @@
 //! its limit, and at least as many keys as Redis would keep in that much memory.
 
 use mds_cluster::{AdminRequest, RingRequest};
-use mds_commands::database::DATABASE_COUNT;
+use mds_types::database::DATABASE_COUNT;
 use mds_types::RequestId;
 
 use super::super::reply::Reply;

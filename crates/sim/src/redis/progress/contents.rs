@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use mds_commands::database::{LIBRARIES, client_key, database_of};
+use mds_types::database::{LIBRARIES, client_key, database_of};
 use mds_types::{Collection, Epoch, Kind, Record};
 
 use super::super::reply::Reply;

@@ -9,12 +9,12 @@ use std::{fs, io};
 use fjall::{AbstractTree, Database, Keyspace, LsmError, SeqNo};
 use lsm_tree::compaction::Leveled;
 use parking_lot::Mutex;
+use mds_disk::is_media_error;
 
 use super::companion::Companion;
 use super::lookup::Lookups;
 use super::write_behind::numbers_in;
 use super::{BLOBS_DIRECTORY, EngineError, TABLES_DIRECTORY, versions};
-use crate::disk::is_media_error;
 
 /// The tables in level 0 at which it is merged down: as a rule, and while it is small.
 const L0_TABLES: u8 = 4;

@@ -2,18 +2,17 @@
 //! iterators that cannot outlive it. No unsafe code of the engine lies outside this file.
 
 use std::ffi::{CStr, CString, c_char, c_int};
-use std::io;
+use std::{io, ptr};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::ptr;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use mds_disk::Shortage;
 
 use super::ffi;
 use crate::engine::EngineError;
 use crate::open_files;
-use crate::shortage::Shortage;
 
 /// Bytes of the memtable; a full one becomes a level 0 table.
 const WRITE_BUFFER_BYTES: usize = 16 * 1024 * 1024;

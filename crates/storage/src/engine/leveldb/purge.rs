@@ -7,16 +7,17 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
+use std::thread::{JoinHandle, self};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, RwLock};
+use mds_disk::Capacity;
 
 use super::super::EngineError;
 use super::super::purging::{pause_for, pause_on_low_disk};
 use super::directory_bytes;
 use super::handle::Handle;
-use crate::space::{Capacity, Reserve};
+use crate::space::Reserve;
 
 /// A piece has about so many bytes.
 const PIECE_BYTES: u64 = 256 * 1024 * 1024;

@@ -25,9 +25,9 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::{DecodeError, Epoch, Hlc, NodeId, Version, planted};
+use mds_disk::frame::FRAME_HEADER_BYTES;
 
 use super::Prepare;
-use crate::frame::FRAME_HEADER_BYTES;
 use crate::table::KeyHashing;
 
 /// Marks the first format of both frames.

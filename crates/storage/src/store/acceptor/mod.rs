@@ -22,11 +22,11 @@ use bytes::Bytes;
 use mds_types::limits::FRAME_BYTES_MAX;
 use mds_types::slot::partition_of;
 use mds_types::{Descent, Epoch, Hlc, PartitionId, Record, Version, planted};
+use mds_disk::frame::{FRAME_HEADER_BYTES, FrameEncoder};
 
 use self::intents::{Intent, Intents};
 use self::promises::Promise;
 use super::{FsyncPolicy, Merged, PartitionState, Purpose, Store, StoreError, judge};
-use crate::frame::{FRAME_HEADER_BYTES, FrameEncoder};
 use crate::ledger::has_passed;
 use crate::log::{FramedWriter, PAST_FRAME, PROMISE_FRAME, RELEASE_FRAME, TIE_FRAME};
 use crate::prefetch::GROUP_KEYS;

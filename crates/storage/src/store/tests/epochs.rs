@@ -431,7 +431,7 @@ fn many_empty_partitions_are_wiped_at_once() {
 #[test]
 fn collection_and_wipes_on_the_default_engine() {
     let dir = tempfile::tempdir().unwrap();
-    let disk: Arc<dyn Disk> = Arc::new(crate::disk::RealDisk::new(dir.path().to_path_buf()));
+    let disk: Arc<dyn Disk> = Arc::new(mds_disk::RealDisk::new(dir.path().to_path_buf()));
     let options = StoreOptions {
         partition_count: 2,
         ..StoreOptions::default()

@@ -1,13 +1,14 @@
 //! Salvage of a damaged engine, WAL and ledger, with a power loss at each step. Functions that
 //! return a number count stores that claim a partition of which they have lost a part.
 
+use mds_disk::RealDisk;
+use mds_disk::frame::FILE_HEADER_BYTES;
+
 use super::epochs::flush;
 use super::*;
-use crate::disk::RealDisk;
 use crate::engine::{EngineKind, EngineOptions, EnginesOnDisk};
-use crate::frame::FILE_HEADER_BYTES;
 use crate::space::Reserve;
-use crate::store::salvage::{self, Engines, Order, Salvage};
+use crate::store::salvage::{Engines, Order, Salvage, self};
 
 const ORDER: Order = Order {
     grant: 7,

@@ -17,7 +17,7 @@
 #[cfg(test)]
 mod tests;
 
-use mds_commands::database::before_keys;
+use mds_types::database::before_keys;
 use mds_types::Hlc;
 
 use super::KEYS_PER_EVENT;

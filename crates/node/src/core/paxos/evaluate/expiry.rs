@@ -5,7 +5,7 @@
 //! their keys may be evicted. So are databases with a sequencer, whose writes all reach a majority.
 
 use mds_cluster::ClusterView;
-use mds_commands::database::{client_key, database_of};
+use mds_types::database::{client_key, database_of};
 use mds_protocol::quorum::Outcome;
 use mds_types::FeatureLevel;
 

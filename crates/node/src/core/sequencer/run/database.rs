@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use mds_commands::Reply;
-use mds_commands::database::before_keys;
+use mds_types::database::before_keys;
 use mds_types::{Body, Record};
 
 use super::source::COUNT_STEP_RECORDS;

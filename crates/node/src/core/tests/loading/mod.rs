@@ -3,7 +3,7 @@
 
 mod nodes;
 
-use mds_commands::database::before_keys;
+use mds_types::database::before_keys;
 use mds_commands::{Events, Reply, marker_key};
 use mds_exec::{LoadBatch, Program};
 use mds_transfer::{Error, Importer, Keyspace, Mapping, Plan, Rules, Session, Stage};

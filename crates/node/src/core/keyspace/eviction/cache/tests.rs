@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use mds_commands::database::key_in;
+use mds_types::database::key_in;
 use mds_types::{NodeId, Version};
 
 use super::*;

@@ -27,7 +27,7 @@ use bytes::{Buf, BufMut};
 
 use super::{DataDir, DataDirError};
 use crate::cell::DurableCell;
-use crate::disk::Disk;
+use crate::Disk;
 
 /// Where the directory is in use, or was last. A cell.
 pub const PLACE: &str = "place";
@@ -192,7 +192,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::disk::FaultyDisk;
+    use crate::FaultyDisk;
 
     const FILE: SystemFile = SystemFile {
         system: 1,

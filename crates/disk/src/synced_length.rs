@@ -19,7 +19,7 @@ use std::io;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::disk::{Disk, DiskFile};
+use crate::{Disk, DiskFile};
 
 const ENTRY_BYTES: usize = 24;
 
@@ -130,14 +130,14 @@ impl SyncedLength {
     /// If the disk fails. The old entries may still be found then.
     pub fn forget(&mut self, disk: &dyn Disk) -> io::Result<()> {
         (self.file, self.last) = (None, None);
-        crate::disk::remove_durably(disk, self.path)
+        crate::remove_durably(disk, self.path)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::FaultyDisk;
+    use crate::FaultyDisk;
 
     const PATH: &str = "synced";
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::disk::{FaultyDisk, RealDisk};
+use crate::{FaultyDisk, RealDisk};
 use proptest::prelude::*;
 
 const ME: IncarnationId = IncarnationId(0x1111_2222_3333_4444_5555_6666_7777_8888);

@@ -33,12 +33,12 @@ pub const fn prefix(database: u8) -> [u8; PREFIX_BYTES] {
 
 /// The slot of a database's keys.
 pub fn slot_of_database(database: u8) -> u16 {
-    mds_types::slot::slot_of(&prefix(database))
+    crate::slot::slot_of(&prefix(database))
 }
 
 /// The stored key for a client's key.
 pub fn key_in(database: u8, key: &[u8]) -> Bytes {
-    let database = mds_types::planted!(DatabasesMixed => database & !1, else database);
+    let database = crate::planted!(DatabasesMixed => database & !1, else database);
     let mut inner = BytesMut::with_capacity(PREFIX_BYTES + key.len());
     inner.put_slice(&prefix(database));
     inner.put_slice(key);
@@ -72,8 +72,7 @@ pub fn client_key(key: &Bytes) -> Bytes {
 mod tests {
     use std::collections::BTreeSet;
 
-    use mds_types::slot::{partition_of, slot_of};
-
+    use crate::slot::{partition_of, slot_of};
     use super::*;
 
     #[test]

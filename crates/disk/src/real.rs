@@ -8,10 +8,10 @@
 //! file is to be opened and there is no other way.
 //!
 //! What it does not do: retry what has failed. A failed sync is reported once
-//! and means that the file must not be used any more (see the contract in [`crate::disk`]).
+//! and means that the file must not be used any more (see the contract in the [crate] documentation).
 
-use std::fs::{self, File, OpenOptions};
-use std::io;
+use std::{fs, io};
+use std::fs::{File, OpenOptions};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Component, Path, PathBuf};
@@ -19,10 +19,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::direct::{self, DirectTail};
-use super::{Disk, DiskFile};
-use crate::shortage::{Shortage, retold};
-use crate::space::Capacity;
+use super::{direct, Disk, DiskFile};
+use super::direct::DirectTail;
+use crate::{Shortage, Capacity};
+use crate::shortage::retold;
 
 /// Descriptors kept back for the log, the ledger, hints and Raft, which each open one or two at a
 /// time.

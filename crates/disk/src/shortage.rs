@@ -4,10 +4,9 @@
 //! nothing is broken. Whoever meets a shortage leaves everything as it was and tries again later;
 //! whoever took it for a broken disk would stop a healthy node until somebody starts it again.
 
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 
-use crate::disk::is_media_error;
+use crate::is_media_error;
 
 /// What there was too little of.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,7 +59,7 @@ impl Shortage {
     }
 
     /// The same shortage, told in other words.
-    pub(crate) fn told(self, text: impl Into<String>) -> io::Error {
+    pub fn told(self, text: impl Into<String>) -> io::Error {
         let kind = match self {
             Shortage::Room => io::ErrorKind::StorageFull,
             Shortage::Memory => io::ErrorKind::OutOfMemory,

@@ -30,7 +30,7 @@ use parking_lot::Mutex;
 
 use self::image::{Inode, Names, Node, parent};
 use super::{Disk, DiskFile};
-use crate::space::Capacity;
+use crate::Capacity;
 
 /// Counts of operations since the disk was made, failed ones included.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

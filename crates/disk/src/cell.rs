@@ -28,7 +28,7 @@ use bytes::{Buf, BufMut};
 use mds_types::format::{NEWER, is_rotten};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::disk::{Disk, write_whole};
+use crate::{Disk, write_whole};
 
 /// Bytes of a cell's payload, at most, unless it was made for more
 /// ([`DurableCell::with_bytes_max`]); more is refused. Cells are rewritten whole.
@@ -38,7 +38,7 @@ pub const CELL_BYTES_MAX: usize = 64 * 1024;
 pub const TEMPORARY_SUFFIX: &str = ".new";
 
 /// What a cell begins with.
-pub(crate) const MAGIC: &[u8; 4] = b"MDSC";
+pub const MAGIC: &[u8; 4] = b"MDSC";
 const FORMAT_1: u8 = 1;
 /// Bytes that the checksum is not over: itself.
 const CHECKSUM_AT: usize = 4 + 1 + 4;
@@ -214,7 +214,7 @@ fn checksum_of(header: &[u8], payload: &[u8]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::{FaultyDisk, RealDisk};
+    use crate::{FaultyDisk, RealDisk};
     use proptest::prelude::*;
 
     fn cell() -> DurableCell {

@@ -16,15 +16,14 @@
 //! 3. The latest one that was put aside is kept. Those before it are deleted, or a node that comes
 //!    and goes would fill its disk.
 
-use std::fs;
-use std::io;
+use std::{fs, io};
 use std::path::{Path, PathBuf};
 
 use mds_types::NodeId;
 
 use super::{DataDirError, IDENTITY, Identity, LOCK, LOST_AND_FOUND};
 use crate::cell::{DurableCell, TEMPORARY_SUFFIX};
-use crate::disk::{Disk, RealDisk};
+use crate::{Disk, RealDisk};
 
 /// The note that this directory's node was removed. A cell.
 const REMOVED: &str = "REMOVED";

@@ -1,6 +1,7 @@
-//! The disk, as the log, run files and small state files see it.
+//! Files that survive crashes, for the store and for Raft: the [`Disk`] interface, log [`frame`]s,
+//! small state files ([`cell`]) and the data directory ([`datadir`]).
 //!
-//! A deliberately small interface, so that a faulty disk in memory can stand in for the real one:
+//! [`Disk`] is deliberately small, so that a faulty disk in memory can stand in for the real one:
 //! append-only files, explicit syncs, atomic rename. Paths are relative to the data directory,
 //! `/`-separated, never contain `..`.
 //!
@@ -10,16 +11,49 @@
 //! known about the unsynced bytes of that file: the caller must stop using it (fsync failures are
 //! not retryable: Rebello et al., *Can Applications Recover from fsync Failures?*, ATC 2020).
 
+pub mod cell;
+pub mod datadir;
 mod direct;
 pub mod faulty;
+pub mod frame;
+mod prefetch;
 pub mod real;
+mod shortage;
+pub mod synced_length;
 
 use std::io;
-
-use crate::space::Capacity;
+use std::path::Path;
 
 pub use faulty::FaultyDisk;
+pub use prefetch::prefetch;
 pub use real::RealDisk;
+pub use shortage::Shortage;
+
+/// The size of a file system and its free space.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Capacity {
+    /// Bytes that this user may still write.
+    pub free_bytes: u64,
+    /// Bytes in all.
+    pub total_bytes: u64,
+}
+
+impl Capacity {
+    /// Measures the file system that holds `path`.
+    ///
+    /// # Errors
+    /// If the file system does not report its size.
+    pub fn of(path: &Path) -> io::Result<Capacity> {
+        let stats = rustix::fs::statvfs(path)?;
+        if stats.f_blocks == 0 {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        Ok(Capacity {
+            free_bytes: stats.f_bavail.saturating_mul(stats.f_frsize),
+            total_bytes: stats.f_blocks.saturating_mul(stats.f_frsize),
+        })
+    }
+}
 
 /// A directory of append-only files.
 pub trait Disk: Send + Sync + 'static {
@@ -132,7 +166,7 @@ pub fn write_whole(
 }
 
 /// Removes a file if it exists, and syncs its directory.
-pub(crate) fn remove_durably(disk: &dyn Disk, path: &str) -> io::Result<()> {
+pub fn remove_durably(disk: &dyn Disk, path: &str) -> io::Result<()> {
     match disk.remove(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => disk.sync_dir(path.rsplit_once('/').map_or("", |(dir, _)| dir)),
@@ -142,7 +176,7 @@ pub(crate) fn remove_durably(disk: &dyn Disk, path: &str) -> io::Result<()> {
 /// Whether a read has failed because the stored bytes are lost. A drive reports a bad sector as
 /// `EIO`, and so do btrfs and ZFS for a bad checksum. ext4 and XFS have two more numbers for
 /// damaged metadata.
-pub(crate) fn is_media_error(error: &io::Error) -> bool {
+pub fn is_media_error(error: &io::Error) -> bool {
     use libc::{EBADMSG, EIO, EUCLEAN};
     matches!(error.raw_os_error(), Some(EIO | EBADMSG | EUCLEAN))
         || error.kind() == io::ErrorKind::InvalidData

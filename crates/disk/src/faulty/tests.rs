@@ -11,7 +11,7 @@ fn disk_with(path: &str, bytes: &[u8]) -> (FaultyDisk, Box<dyn DiskFile>) {
 
 #[test]
 fn keeps_the_contract_of_a_disk() {
-    crate::disk::tests::conformance(&FaultyDisk::new(1));
+    crate::tests::conformance(&FaultyDisk::new(1));
 }
 
 #[test]

@@ -21,8 +21,8 @@
 mod place;
 mod removed;
 
-use std::fs::{self, File, TryLockError};
-use std::io;
+use std::{fs, io};
+use std::fs::{File, TryLockError};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub use self::place::{PLACE, Place, SystemFile, note_closed};
 use self::removed::ASIDE_PREFIX;
 pub use self::removed::{is_inhabited, note_removal, set_aside_removed};
 use crate::cell::{CellError, DurableCell, TEMPORARY_SUFFIX};
-use crate::disk::Disk;
+use crate::Disk;
 
 /// The identity: format, engine, incarnation, cluster. A cell.
 pub const IDENTITY: &str = "IDENTITY";
@@ -355,7 +355,7 @@ impl DataDir {
             return Ok(mark);
         }
         // Releases without a manifest wrote the first mark only when they needed it.
-        if self.disk.open(crate::log::MANIFEST).is_ok() {
+        if self.disk.open(MANIFEST).is_ok() {
             return Err(DataDirError::Damaged(format!("{HLC} is missing")));
         }
         write_hlc_mark(&*self.disk, Hlc::default())?;
