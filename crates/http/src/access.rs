@@ -25,7 +25,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use mds_access::{Asked, CommandId, User};
 use mds_node::front::{Errand, ErrandDone, ErrandError};
-use mds_node::shell::PROTECTED;
+use mds_runtime::PROTECTED;
 use tokio::sync::oneshot;
 
 use super::keyspace::Keyspace;

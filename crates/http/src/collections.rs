@@ -5,7 +5,6 @@
 
 use bytes::Bytes;
 use mds_commands::{Elements, bytes_in_pages, elements, string_length};
-use mds_node::shell;
 use mds_types::{Body, Collection, Record};
 use serde_json::{Map, Number, Value};
 
@@ -23,7 +22,7 @@ pub(super) fn value_bytes(record: &Record) -> u64 {
 
 /// The number of elements, if the record holds a collection.
 pub(super) fn length(record: &Record) -> Option<u64> {
-    let now_ms = shell::now().wall_ms();
+    let now_ms = mds_runtime::now().wall_ms();
     let length = match elements(record.collection()?, record.value()?, now_ms)? {
         Elements::Many(count) => count,
         Elements::Fields(fields) => fields.len(),

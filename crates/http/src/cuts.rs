@@ -13,7 +13,6 @@ use mds_cluster::{ClusterView, RingRequest};
 use mds_types::database::DATABASE_COUNT;
 use mds_node::api::{Op, Outcome, RequestOptions};
 use mds_node::cut::{Cut, CutOp, CutOutcome, Token};
-use mds_node::shell;
 use mds_transfer::{Page, cut, wire};
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::{FeatureLevel, PartitionId, Record, RequestId};
@@ -276,7 +275,7 @@ pub(super) async fn note(State(app): Shared, body: Bytes) -> Response {
         };
         backup.check().map_err(bad_request)?;
         let at_ms = backup.at_ms;
-        if at_ms > shell::now().wall_ms() + AHEAD_MS_MAX {
+        if at_ms > mds_runtime::now().wall_ms() + AHEAD_MS_MAX {
             return Err(bad_request("at_ms is in the future of this node's clock"));
         }
         // A leader of an older version could not even read the request.

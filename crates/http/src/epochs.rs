@@ -16,7 +16,6 @@ use axum::response::Response;
 use mds_cluster::ClusterView;
 use mds_node::core::Copying;
 use mds_node::epoch_set::{EpochSet, Found};
-use mds_node::shell;
 use mds_types::{Epoch, PartitionId};
 
 use super::bodies::{
@@ -44,7 +43,7 @@ pub(super) async fn epochs(State(app): Shared, RawQuery(query): RawQuery) -> Res
     match app.database.epochs(limit) {
         Some(report) => reply::json(
             StatusCode::OK,
-            &body(&view, &report, shell::now().wall_ms()),
+            &body(&view, &report, mds_runtime::now().wall_ms()),
         ),
         None => reply::error(
             StatusCode::SERVICE_UNAVAILABLE,

@@ -23,7 +23,6 @@ use axum::response::Response;
 use bytes::Bytes;
 use mds_commands::type_name;
 use mds_node::api::{Op, Outcome, RequestError, RequestOptions, Stamp};
-use mds_node::shell;
 use mds_types::Version;
 use mds_types::limits::{KEY_BYTES_MAX, REPLICAS_MAX};
 use tokio::sync::SemaphorePermit;
@@ -332,7 +331,7 @@ fn expiry(query: &Query, options: &RequestOptions) -> Result<Option<u64>, Refusa
              ttl_ms counts from now, so it would make this a different write",
         )),
         (Some(ttl_ms), None) => {
-            let at_ms = shell::now().wall_ms().checked_add(ttl_ms);
+            let at_ms = mds_runtime::now().wall_ms().checked_add(ttl_ms);
             at_ms
                 .map(Some)
                 .ok_or_else(|| bad_request("ttl_ms is too far in the future"))

@@ -98,7 +98,6 @@ use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::{delete, get, post, put};
 use mds_node::api::{Op, Outcome, Request as DataRequest, RequestError, RequestOptions};
-use mds_node::shell;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -157,7 +156,7 @@ impl App {
             metrics: metrics::Metrics::new(Arc::clone(&database)),
             names: names::Names::of(&settings),
             watch: watch::Watch::new(look_every),
-            started_ms: shell::now().wall_ms(),
+            started_ms: mds_runtime::now().wall_ms(),
             database,
             settings,
         });

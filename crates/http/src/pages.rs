@@ -13,7 +13,6 @@ use futures_util::{StreamExt as _, stream};
 use mds_types::database::{database_of, key_in};
 use mds_commands::{Elements, Pages, elements_in_pages, string_length, string_part};
 use mds_node::api::{Op, Outcome, RequestError, RequestOptions};
-use mds_node::shell;
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{Collection, Record, Version};
 use serde_json::Value;
@@ -124,7 +123,7 @@ impl Reader {
     /// `None` if a page does not belong to the record.
     async fn show(&mut self, kind: Collection, record: Bytes) -> Result<Option<Shown>, AskError> {
         if kind != Collection::String {
-            let now_ms = shell::now().wall_ms();
+            let now_ms = mds_runtime::now().wall_ms();
             let elements = self.load(|pages| elements_in_pages(kind, &record, now_ms, pages));
             let document = elements.await?.map(collections::document);
             return Ok(document.map(|document| Shown::Collection(kind, document)));

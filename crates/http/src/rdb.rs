@@ -19,7 +19,7 @@ use bytes::{Bytes, BytesMut};
 use mds_node::core::Trouble;
 use mds_node::cut::{CutOp, CutOutcome, Token};
 use mds_node::front::RdbOptions;
-use mds_node::shell::RdbCalls;
+use mds_runtime::RdbCalls;
 use mds_transfer::cut::Cut;
 use mds_transfer::export::{Export, check_open};
 use mds_transfer::rdb::{Dialect, Writer};

@@ -1,7 +1,7 @@
 //! What an administrator decides about this front-end.
 
 use mds_node::memory::Memory;
-use mds_node::shell::Protection;
+use mds_runtime::Protection;
 use mds_types::MemberInfo;
 use mds_types::limits::VALUE_BYTES_MAX;
 

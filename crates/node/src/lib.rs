@@ -16,8 +16,7 @@
 //! - [`listing`]: requests for keys without values, and cursors;
 //! - [`memory`]: the memory limit, and what follows from it;
 //! - [`digest`]: what a replica holds, in a few numbers;
-//! - [`epoch_set`]: what a replica has of one epoch of a partition, to compare by eye;
-//! - [`shell`]: threads, sockets and files around it all.
+//! - [`epoch_set`]: what a replica has of one epoch of a partition, to compare by eye.
 
 pub mod activity;
 pub mod api;
@@ -30,7 +29,6 @@ pub mod handshake;
 pub mod inventory;
 pub mod listing;
 pub mod memory;
-pub mod shell;
 pub mod store_io;
 pub mod sync_io;
 pub mod wire;

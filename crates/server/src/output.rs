@@ -6,7 +6,6 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
 use comfy_table::{ContentArrangement, Table, presets};
-use mds_node::shell;
 use serde::Serialize;
 
 /// Why a command ends without its result, and with which exit code.
@@ -137,7 +136,7 @@ pub(crate) fn columns() -> Option<u16> {
 /// How long ago a moment was, in words. It is given in milliseconds since 1970, by the clock of
 /// whoever noted it.
 pub(crate) fn ago(moment_ms: u64) -> String {
-    let now_ms = shell::now().wall_ms();
+    let now_ms = mds_runtime::now().wall_ms();
     format!("{} ago", for_long(now_ms.saturating_sub(moment_ms)))
 }
 

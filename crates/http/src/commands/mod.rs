@@ -22,16 +22,16 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::BytesMut;
 use mds_node::front::Caller;
-use mds_node::shell::{Pipeline, PipelineOutput};
+use mds_runtime::{Pipeline, PipelineOutput};
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 use super::access::Asker;
 use super::keyspace::Keyspace;
 use super::query::Query;
-use super::reply::{self, Refusal, bad_request};
+use super::{reply, App, AskError, Shared, kv, limits};
+use super::reply::{Refusal, bad_request};
 use super::server::Peer;
-use super::{App, AskError, Shared, kv, limits};
 
 pub(super) const PATH: &str = "/v1/commands";
 

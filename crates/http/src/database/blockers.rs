@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use mds_cluster::TransitionView;
 use mds_cluster::state::Blocker;
-use mds_node::shell::{self, NodeHandle};
+use mds_runtime::NodeHandle;
 
 /// What was seen to be waited for, and since when. Bounded by the member list.
 #[derive(Clone, Default)]
@@ -34,7 +34,7 @@ impl BlockedSince {
     /// Follows a node's view for as long as the node runs.
     pub(super) async fn follow(self, mut handle: NodeHandle) {
         loop {
-            self.note(&handle.view().transition, shell::now().wall_ms());
+            self.note(&handle.view().transition, mds_runtime::now().wall_ms());
             if !handle.view_changed().await {
                 return;
             }

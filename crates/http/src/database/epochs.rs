@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use mds_node::core::CLOSED_BEHIND;
-use mds_node::shell::{self, NodeHandle};
+use mds_runtime::NodeHandle;
 use mds_storage::RunInfo;
 use mds_storage::store::{Ledger, PartitionLedger, PartitionState};
 use mds_types::{Epoch, NodeId};
@@ -218,7 +218,7 @@ impl EpochTimes {
     /// Follows a node's view for as long as the node runs.
     pub(super) async fn follow(self, mut handle: NodeHandle) {
         loop {
-            self.note(handle.view().epoch, shell::now().wall_ms());
+            self.note(handle.view().epoch, mds_runtime::now().wall_ms());
             if !handle.view_changed().await {
                 return;
             }

@@ -10,10 +10,7 @@ use bytes::{Bytes, BytesMut};
 use mds_access::Users;
 use mds_cluster::reform::{NamedNode, Outlook, Survivor};
 use mds_cluster::state::{Blocker, Quorums};
-use mds_cluster::{
-    ClusterView, MemberStage, MemberView, PeerView, RequestFate, RingRequest, Standing,
-    TransitionView,
-};
+use mds_cluster::{ClusterView, MemberStage, MemberView, PeerView, RequestFate, RingRequest, Standing, TransitionView};
 use mds_commands::{Found, WorkingSet};
 use mds_exec::Program;
 use mds_node::activity::{Activity, Topic};
@@ -21,15 +18,12 @@ use mds_node::api::{Described, Holding, Op, Outcome, Request, RequestError, Surv
 use mds_node::core::{Condition, Copying, CoreStats, SyncReport};
 use mds_node::epoch_set::EpochSet;
 use mds_node::front::{Caller, Errand, ErrandDone, ErrandError};
-use mds_node::shell::{Count, Inquiries, NodeStats, Pipeline, PipelineOutput, Recount};
+use mds_runtime::{Count, Inquiries, NodeStats, Pipeline, PipelineOutput, Recount};
 use mds_node::wire::TracedRequest;
 use mds_protocol::Placement;
 use mds_storage::store::StoreStats;
 use mds_types::slot::partition_of;
-use mds_types::{
-    Body, Census, ClusterConfig, ClusterId, Epoch, Hlc, IncarnationId, MemberInfo, NodeId,
-    PartitionId, Record, RequestId, RingStage, Topology, TopologyMember, TopologyVersion, Version,
-};
+use mds_types::{Body, Census, ClusterConfig, ClusterId, Epoch, Hlc, IncarnationId, MemberInfo, NodeId, PartitionId, Record, RequestId, RingStage, Topology, TopologyMember, TopologyVersion, Version};
 use tokio::sync::mpsc;
 
 use super::samples::node_samples;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use mds_node::inventory::Totals;
-use mds_node::shell::{Count, Recount};
+use mds_runtime::{Count, Recount};
 use serde::{Deserialize, Serialize};
 
 use super::Member;

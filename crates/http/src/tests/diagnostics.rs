@@ -8,7 +8,7 @@ use mds_node::activity::{Activity, Clients, Connection, HotKey, HotKeys, KeyName
 use mds_node::api::Described;
 use mds_node::core::LatencyHistogram;
 use mds_node::inventory::{BigKey, Inventory, Totals};
-use mds_node::shell::{Count, Progress};
+use mds_runtime::{Count, Progress};
 use mds_types::PartitionId;
 use mds_types::slot::partition_of;
 

@@ -40,7 +40,7 @@ use futures_util::stream;
 use mds_access::{Asked, CommandId, User};
 use mds_health::Layout;
 use mds_node::api::{Op, Outcome, Request, RequestOptions, Survey};
-use mds_node::shell::{Inquiries, now};
+use mds_runtime::{Inquiries, now};
 use serde_json::{Map, Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Interval, MissedTickBehavior};

@@ -6,7 +6,6 @@ use std::sync::{Arc, PoisonError};
 use mds_cluster::ClusterView;
 use mds_health::{Answer, Health, Layout, Report};
 use mds_node::api::{Described, Outcome, Survey};
-use mds_node::shell;
 use mds_types::NodeId;
 use serde_json::Value;
 
@@ -74,7 +73,7 @@ impl Surveyor {
             // This node is on its way up or down: it speaks for itself alone.
             _ => Vec::new(),
         };
-        let (view, at_ms) = (app.database.view(), shell::now().wall_ms());
+        let (view, at_ms) = (app.database.view(), mds_runtime::now().wall_ms());
         let mut before = std::mem::take(&mut self.said);
         let own = Said::new(&view, view.me, 0, app.watch.portrait(app, at_ms));
         self.said.insert(view.me, own);

@@ -11,7 +11,6 @@ use mds_bench::{
     Arrivals, Distribution, Login, Named, Pace, Plan, Protocol, Report, Target, Until, Verify,
     Workload, svg, table,
 };
-use mds_node::shell;
 use mds_types::limits::VALUE_BYTES_MAX;
 
 use crate::client;
@@ -241,7 +240,7 @@ pub(super) fn bench(args: &BenchArgs) -> Result<ExitCode, Failure> {
             .map(|text| text.split_whitespace().map(str::to_owned).collect())
             .collect(),
     };
-    let report = mds_bench::run(plan, named, shell::now().wall_ms())
+    let report = mds_bench::run(plan, named, mds_runtime::now().wall_ms())
         .map_err(|error| Failure::unavailable(error.to_string()))?;
     match args.json {
         true => output::json(&report)?,
@@ -410,7 +409,7 @@ fn targets(texts: &[String], login: &client::Login) -> Result<(Protocol, Vec<Tar
 
 /// A number that no other run has: of the clock and this process.
 fn unique() -> u64 {
-    let text = format!("{} {}", shell::now().wall_us, std::process::id());
+    let text = format!("{} {}", mds_runtime::now().wall_us, std::process::id());
     xxhash_rust::xxh3::xxh3_64(text.as_bytes())
 }
 

@@ -10,11 +10,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use mds_node::shell::{self, random_bytes};
+use mds_runtime::random_bytes;
 use mds_tls::authority::{Authority, Signed, SigningError, Term};
 use mds_tls::seal;
 
-use crate::output::{self, Failure};
+use crate::output::{Failure, self};
 
 const AUTHORITY_FILE: &str = "ca.crt";
 const AUTHORITY_KEY_FILE: &str = "ca.key";
@@ -88,7 +88,7 @@ pub(super) fn cert(args: &CertArgs) -> Result<ExitCode, Failure> {
 impl Place {
     fn term(&self) -> Term {
         Term {
-            from: Duration::from_micros(shell::now().wall_us),
+            from: Duration::from_micros(mds_runtime::now().wall_us),
             holds: Duration::from_secs(24 * 60 * 60) * u32::from(self.days),
         }
     }

@@ -8,7 +8,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use mds_node::shell;
 use serde::Serialize;
 
 use super::NodeArgs;
@@ -265,7 +264,7 @@ fn awaited(member: &AwaitedBody) -> String {
         false => &member.name,
     };
     let dead = if member.alive { "" } else { " (dead)" };
-    let waited_ms = shell::now().wall_ms().saturating_sub(member.since_ms);
+    let waited_ms = mds_runtime::now().wall_ms().saturating_sub(member.since_ms);
     format!("{name} for {}{dead}", output::for_long(waited_ms))
 }
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use mds_node::shell::random_bytes;
+use mds_runtime::random_bytes;
 use ureq::http::{Method, StatusCode};
 
 use super::{Call, Client};

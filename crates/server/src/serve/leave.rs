@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mds_cluster::{AdminError, AdminRequest, ClusterView, RingRequest};
-use mds_node::shell::NodeHandle;
+use mds_runtime::NodeHandle;
 use mds_types::{RequestId, RingStage};
 use tokio::time::Instant;
 

@@ -1,7 +1,7 @@
 //! Logs the feature level in force, and whether this node's configuration holds it there.
 
 use mds_cluster::Standing;
-use mds_node::shell::NodeHandle;
+use mds_runtime::NodeHandle;
 use mds_types::FeatureLevel;
 
 use crate::config::NodeConfig;

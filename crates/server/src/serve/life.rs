@@ -4,7 +4,7 @@
 //! cluster, who came and went, who leads, and when the ring changed.
 
 use mds_cluster::{ClusterView, MemberStage, Standing};
-use mds_node::shell::NodeHandle;
+use mds_runtime::NodeHandle;
 use mds_types::NodeId;
 
 use super::supervisor;

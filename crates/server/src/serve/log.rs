@@ -15,12 +15,13 @@ use crate::config::{LogFormat, NodeConfig};
 /// The parts that meet a full or damaged disk again with every request. `log` is the target of the
 /// storage engine's libraries.
 const LIMITED: &[&str] = &[
+    "mds_disk",
     "mds_storage",
     "mds_node::store_io",
     "mds_node::sync_io",
-    "mds_node::shell::patient_disk",
-    "mds_node::shell::read_thread",
-    "mds_node::shell::store_thread",
+    "mds_runtime::retrying_disk",
+    "mds_runtime::read_thread",
+    "mds_runtime::store_thread",
     "log",
 ];
 

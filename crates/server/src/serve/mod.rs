@@ -34,7 +34,7 @@ use std::time::{Duration, Instant};
 
 use mds_http::profile;
 use mds_node::front::Frontend;
-use mds_node::shell::{Node, NodeError, NodeHandle, self};
+use mds_runtime::{Node, NodeError, NodeHandle, self};
 use mds_disk::datadir;
 use mds_storage::open_files::{ClientShares, self};
 use mds_tls::Tls;

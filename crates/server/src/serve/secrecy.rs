@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mds_cluster::ClusterView;
-use mds_node::shell::{NodeHandle, Protection, random_bytes};
+use mds_runtime::{NodeHandle, Protection, random_bytes};
 use mds_tls::{Files, Keyring, Mode, Seal, Tls, TlsError, Token, token};
 
 use super::ServeError;

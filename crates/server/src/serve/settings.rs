@@ -5,7 +5,6 @@ use std::time::Duration;
 use mds_cluster::control::ControlConfig;
 use mds_cluster::{GossipTiming, RaftTiming, RingMode};
 use mds_node::core::{CoreConfig, GcConfig};
-use mds_node::shell;
 use mds_storage::hints::HintLimits;
 use mds_storage::store::{FsyncPolicy as StoreFsync, StoreOptions};
 use mds_tls::Tls;
@@ -17,13 +16,13 @@ use crate::resp::ClientSettings;
 const ELECTION_SPREAD: u64 = 2;
 
 /// The node's settings. `seed` is entropy for gossip and Raft.
-pub(super) fn of(config: &NodeConfig, seed: u64) -> shell::NodeConfig {
+pub(super) fn of(config: &NodeConfig, seed: u64) -> mds_runtime::NodeConfig {
     let value_bytes_max = size(config.value_bytes_max);
     let hedge_us_max = u64::from(config.hedge_delay_max_ms) * 1_000;
     let core = CoreConfig::default();
     let memory = crate::memory::of(config);
     let budget = *memory.budget();
-    shell::NodeConfig {
+    mds_runtime::NodeConfig {
         data_dir: config.data_dir.clone(),
         engine: config.engine.to_string(),
         store: StoreOptions {
@@ -89,7 +88,7 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> shell::NodeConfig {
         single_listen_extra: config.single_listen_extra.clone(),
         may_open: tokio::sync::watch::channel(true).1,
         clients_max: config.resp_connections_max as usize,
-        io_threads: (config.io_threads).map_or_else(shell::default_io_threads, |it| it as usize),
+        io_threads: (config.io_threads).map_or_else(mds_runtime::default_io_threads, |it| it as usize),
         roams: false,
         moved_from: config.moved_from.clone(),
         // What is in files is read when the node starts.

@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::process::ExitCode;
 
-use mds_node::shell::NodeHandle;
+use mds_runtime::NodeHandle;
 use tokio::sync::watch;
 
 /// A task that runs beside a node. An error stops the node.

@@ -14,7 +14,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 const POLL: Duration = Duration::from_millis(10);
 
-/// Whether the node's cluster [is unused](mds_node::shell::NodeHandle::is_unused). The node must
+/// Whether the node's cluster [is unused](mds_runtime::NodeHandle::is_unused). The node must
 /// never have had peers.
 pub(crate) fn is_unused(mut effective: Effective) -> Result<bool, ServeError> {
     memory::fit(&mut effective, memory::container_limit());

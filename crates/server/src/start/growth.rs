@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use mds_cluster::state::{Quorums, RingChange};
 use mds_cluster::{AdminRequest, ClusterView, MemberStage, RingRequest, Standing};
-use mds_node::shell::{NodeHandle, random_bytes};
+use mds_runtime::{NodeHandle, random_bytes};
 use mds_types::{ClusterConfig, RequestId, RingStage};
 
 /// The pause between two looks at the cluster.

@@ -14,7 +14,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mds_node::shell::random_bytes;
+use mds_runtime::random_bytes;
 use mds_disk::{datadir, RealDisk};
 use mds_disk::datadir::{DataDir, DirLock};
 use mds_tls::Token;

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use mds_cluster::{AdminError, AdminRequest, ClusterView, Standing};
-use mds_node::shell::NodeHandle;
+use mds_runtime::NodeHandle;
 use mds_types::{ClusterConfig, FeatureLevel, RingStage};
 
-use super::home::{self, Membership};
+use super::{home, banner, growth};
+use super::home::Membership;
 use super::role::Role;
 use super::setup::ClusterSetup;
-use super::{banner, growth};
 use crate::config::NodeConfig;
 use crate::output;
 use crate::serve::ClientGate;

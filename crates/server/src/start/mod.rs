@@ -35,7 +35,7 @@ use std::io::IsTerminal;
 use std::path::Path;
 use std::process::ExitCode;
 
-use mds_node::shell::random_bytes;
+use mds_runtime::random_bytes;
 use mds_tls::Token;
 
 pub(crate) use self::args::{StartArgs, TOKEN_VARIABLE, TokenArgs, wrap_directives};
@@ -47,8 +47,9 @@ use self::launch::Launch;
 use self::role::{Request, Role};
 use crate::client::environment;
 use crate::config::{ConfigFlags, ConfigValue, Effective, NodeConfig, Origin, TlsMode, unquoted};
-use crate::output::{self, Failure};
-use crate::serve::{self, Exit, Startup};
+use crate::{output, serve};
+use crate::output::Failure;
+use crate::serve::{Exit, Startup};
 
 /// Checks complete settings, and reports those that have no effect.
 pub(crate) type Check = fn(&Effective, &ConfigFlags) -> Result<(), Failure>;

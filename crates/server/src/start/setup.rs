@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mds_access::DEFAULT;
 use mds_cluster::ClusterView;
 use mds_node::front::{Errand, ErrandError};
-use mds_node::shell::NodeHandle;
+use mds_runtime::NodeHandle;
 
 /// The databases of the single-Redis port.
 const DATABASES: u8 = 16;

@@ -16,7 +16,7 @@ mod view;
 
 use mds_cluster::ClusterView;
 use mds_node::core::{Condition, SyncReport};
-use mds_node::shell::{self, NodeStats};
+use mds_runtime::NodeStats;
 
 use self::core::core_samples;
 use self::epochs::{ledger_samples, sync_samples};
@@ -54,7 +54,7 @@ pub(super) fn node_samples(
     }
     samples.extend(sync_samples(sync));
     if let Some(report) = epochs {
-        samples.extend(ledger_samples(report, view, shell::now().wall_ms()));
+        samples.extend(ledger_samples(report, view, mds_runtime::now().wall_ms()));
     }
     samples.extend(transition_samples(view));
     samples.extend(view_samples(view));

@@ -104,7 +104,7 @@ fn note_coverage(count: &CountBody, missing: &[MissingBody]) -> bool {
     if counted < all {
         output::note(format!("only {counted} of {all} partitions are counted"));
     }
-    let now_ms = mds_node::shell::now().wall_ms();
+    let now_ms = mds_runtime::now().wall_ms();
     let is_old = |at_ms: &u64| now_ms.saturating_sub(*at_ms) > OLD_COUNT_MS;
     if let Some(at_ms) = count.counted_at_ms.filter(is_old) {
         output::note(format!("this count began {}", output::ago(at_ms)));

@@ -148,7 +148,7 @@ impl ImportArgs {
                 .map(|(_, it)| it)
                 .collect(),
             replaces: self.replace,
-            seed: mds_node::shell::now().wall_us ^ u64::from(std::process::id()) << 40,
+            seed: mds_runtime::now().wall_us ^ u64::from(std::process::id()) << 40,
             scope: None,
         }
     }

@@ -164,5 +164,5 @@ impl Cluster for Node {
 }
 
 pub(super) fn now_ms() -> u64 {
-    mds_node::shell::now().wall_ms()
+    mds_runtime::now().wall_ms()
 }

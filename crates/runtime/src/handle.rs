@@ -13,6 +13,13 @@ use mds_types::{Epoch, NodeId, PartitionId};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
+use mds_node::activity::{Activity, Topic};
+use mds_node::api::{Outcome, Request, RequestError};
+use mds_node::core::{Condition, CoreStats, SyncReport, Trouble};
+use mds_node::digest::{PartitionDigest, digest};
+use mds_node::epoch_set::{EpochSet, epoch_set};
+use mds_node::front::{Errand, ErrandDone, ErrandError};
+use mds_node::memory::{Memory, MemoryReport};
 
 use super::access::AccessDesk;
 use super::data_loop::{ActivityCall, Call, Health, LeaveCall};
@@ -20,13 +27,6 @@ use super::pipelines::{Pipeline, PipelineCall, PipelineOutput};
 use super::rdb::RdbCalls;
 use super::usage::{Count, Recount, UsageMeter};
 use super::{clock, control_loop};
-use crate::activity::{Activity, Topic};
-use crate::api::{Outcome, Request, RequestError};
-use crate::core::{Condition, CoreStats, SyncReport, Trouble};
-use crate::digest::{PartitionDigest, digest};
-use crate::epoch_set::{EpochSet, epoch_set};
-use crate::front::{Errand, ErrandDone, ErrandError};
-use crate::memory::{Memory, MemoryReport};
 
 /// The data thread judges its condition several times a second: silent for so long, it is stuck.
 /// Nanoseconds.
@@ -179,7 +179,7 @@ impl NodeHandle {
     }
 
     /// What the process has to do for the repair of a damaged store.
-    pub fn repair_step(&self) -> Option<crate::core::RepairStep> {
+    pub fn repair_step(&self) -> Option<mds_node::core::RepairStep> {
         self.health.lock().repair_step.clone()
     }
 

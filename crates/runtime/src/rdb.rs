@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio::sync::mpsc;
+use mds_node::front::RdbOptions;
 
 use super::backlog::Piece;
 use super::clients::hear_out;
 use super::clock;
 use super::data_loop::DataLoop;
 use super::socket::Socket;
-use crate::front::RdbOptions;
 
 /// How often a socket that is full is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(5);

@@ -16,13 +16,13 @@ use mds_tls::Session;
 use mds_types::NodeId;
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
+use mds_node::core::{Direction, LinkId};
 
 use super::data_loop::DataLoop;
 use super::io_threads::Party;
-use super::outlet::Outlet;
+use crate::shared_socket::Outlet;
 use super::socket::Socket;
 use super::{clock, transport};
-use crate::core::{Direction, LinkId};
 
 /// An accepted link on which nothing moves for this long is closed: diallers ping every second.
 const SILENCE_MAX_NS: u64 = 10_000_000_000;

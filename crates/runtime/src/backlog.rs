@@ -7,8 +7,7 @@
 use std::collections::VecDeque;
 
 use bytes::BytesMut;
-
-use crate::front::UnencodedOutput;
+use mds_node::front::UnencodedOutput;
 
 /// Pieces are joined up to this length, so that many small replies do not keep a buffer each.
 const JOINED_BYTES_MAX: usize = 16 * 1024;

@@ -15,11 +15,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpSocket, UnixListener, UnixSocket};
+use mds_node::core::{Condition, Trouble};
 
 use super::data_loop::DataLoop;
-use super::unix_socket::{self, SocketFile};
-use super::{NodeError, clients, clock};
-use crate::core::{Condition, Trouble};
+use super::{unix_socket, NodeError, clients, clock};
+use super::unix_socket::SocketFile;
 
 /// The port opens after this long at the latest, so that whoever asks a node that does not get well
 /// hears why.

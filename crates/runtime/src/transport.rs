@@ -1,5 +1,5 @@
 //! Connections between nodes: dialling, accepting, and carrying the handshake, whose words are in
-//! [`handshake`](crate::handshake).
+//! [`handshake`](mds_node::handshake).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,12 +12,10 @@ use mds_tls::{Mode, Stream, Tls};
 use mds_types::NodeId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use mds_node::handshake::{Answer, Channel, FIRST_FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT, HelloMaker, Pauses, check};
+use mds_node::wire::{WireError, self};
 
 use super::peers::Start;
-use crate::handshake::{
-    Answer, Channel, FIRST_FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT, HelloMaker, Pauses, check,
-};
-use crate::wire::{self, WireError};
 
 /// A connection whose other side neither acknowledges bytes nor probes for this long is broken.
 pub(super) const PEER_SILENCE_MAX: Duration = Duration::from_secs(3);

@@ -5,15 +5,14 @@ use std::rc::Rc;
 
 use bytes::BytesMut;
 use mds_types::NodeId;
+use mds_node::api::{FRONT_HTTP, MachineTime, Now, Outcome, RequestError, Tag};
+use mds_node::core::{Core, Driver, Inquiry, LinkId, LongRun, Run};
+use mds_node::front::ChangeReport;
+use mds_node::store_io::{ReadQuery, StoreBatch, Ticket, read_in_memory};
+use mds_node::wire::{News, Publish};
 
-use super::data_loop::DataLoop;
-use super::data_loop::OpenStore;
+use super::data_loop::{DataLoop, OpenStore};
 use super::script_threads::Work;
-use crate::api::{FRONT_HTTP, MachineTime, Now, Outcome, RequestError, Tag};
-use crate::core::{Core, Driver, Inquiry, LinkId, LongRun, Run};
-use crate::front::ChangeReport;
-use crate::store_io::{ReadQuery, StoreBatch, Ticket, read_in_memory};
-use crate::wire::{News, Publish};
 
 /// Where the core's outputs go: sockets, the store's threads, and who asked.
 pub(super) struct Outputs<'a>(pub(super) &'a Rc<DataLoop>);

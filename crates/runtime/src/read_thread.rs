@@ -17,9 +17,9 @@ use mds_storage::store::{StoreError, StoreReader};
 use mds_types::Record;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
+use mds_node::store_io::{GarbageQuery, ReadAnswer, ReadQuery, Ticket, read};
 
-use super::courtesy::{Courtesy, RequestThreads};
-use crate::store_io::{GarbageQuery, ReadAnswer, ReadQuery, Ticket, read};
+use crate::throttle::{Courtesy, RequestThreads};
 
 /// Questions that wait for the threads, at most; further ones are refused, and their coordinators
 /// ask another replica.
@@ -242,9 +242,9 @@ mod tests {
     use mds_storage::engine::memory::MemoryEngine;
     use mds_storage::store::{Store, StoreOptions};
     use mds_types::PartitionId;
+    use mds_node::store_io::ReplyTo;
 
     use super::*;
-    use crate::store_io::ReplyTo;
 
     fn question(id: u64, query: ReadQuery) -> Question {
         let ticket = Ticket {

@@ -4,13 +4,13 @@ use std::ops::Deref;
 use std::rc::Rc;
 
 use bytes::BytesMut;
+use mds_node::front::Layout;
+use mds_node::memory::{Memory, Pressure};
 
 use super::backlog::Piece;
 use super::io_threads::{IoThreads, Party, Remote};
-use super::outlet::Outlet;
+use crate::shared_socket::Outlet;
 use super::signals::Signals;
-use crate::front::Layout;
-use crate::memory::{Memory, Pressure};
 
 /// Bytes read from a client at a time while memory is short. The rest waits in its socket.
 const READ_BYTES_UNDER_PRESSURE: usize = 2 * 1024;

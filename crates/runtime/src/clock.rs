@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use crate::api::{MachineTime, Now};
+use mds_node::api::{MachineTime, Now};
 
 static START: OnceLock<Instant> = OnceLock::new();
 

@@ -13,10 +13,10 @@ use mds_disk::Shortage;
 use mds_storage::store::{Flusher, StoreError, StoreReader};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use mds_node::store_io::{Flushed, StoreBatch, StoreDone, StoreIo, StoreQueue, flush};
 
 use super::clock;
-use super::courtesy::{Courtesy, RequestThreads};
-use crate::store_io::{Flushed, StoreBatch, StoreDone, StoreIo, StoreQueue, flush};
+use crate::throttle::{Courtesy, RequestThreads};
 
 /// How long a merge waits for the flusher to make room before it is refused.
 const FLUSH_WAIT_MAX: Duration = Duration::from_millis(1_500);

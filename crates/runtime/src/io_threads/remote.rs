@@ -8,12 +8,12 @@ use std::task::Poll;
 
 use bytes::BytesMut;
 use tokio::sync::oneshot;
+use mds_node::front::Layout;
 
 use super::super::backlog::Piece;
 use super::super::clock;
 use super::super::signals::Signals;
 use super::{Chunk, Event, Order, Thread, Windows};
-use crate::front::Layout;
 
 /// A connection on an I/O thread. Its methods are those of a [`Socket`](super::super::socket).
 pub(in crate::shell) struct Remote {

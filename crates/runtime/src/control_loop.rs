@@ -19,12 +19,12 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::task::spawn_local;
+use mds_node::core::RingReport;
+use mds_node::handshake::{Channel, HelloMaker};
+use mds_node::wire;
 
 use super::peers::AcceptedPeer;
 use super::{clock, transport};
-use crate::core::RingReport;
-use crate::handshake::{Channel, HelloMaker};
-use crate::wire;
 
 /// Messages that wait for one peer, at most; further ones are dropped (Raft repeats them).
 const OUTBOX_MESSAGES_MAX: usize = 256;

@@ -6,10 +6,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::{LocalSet, spawn_local};
+use mds_node::front::UnencodedOutput;
 
 use super::super::socket::Socket;
 use super::*;
-use crate::front::UnencodedOutput;
 
 const CLIENT: Party = Party::Client(|bytes| Layout(vec![bytes.len() as u32]));
 

@@ -17,10 +17,10 @@ use mds_storage::pace::Pace as _;
 use mds_storage::store::StoreReader;
 use mds_types::PartitionId;
 use tokio::sync::watch;
+use mds_node::inventory::Inventory;
 
 use super::clock;
-use super::courtesy::{Courtesy, RequestThreads};
-use crate::inventory::Inventory;
+use crate::throttle::{Courtesy, RequestThreads};
 
 /// The next count is due after this many times the duration of the last one.
 const REST_TIMES: u64 = 20;

@@ -17,11 +17,11 @@ use mds_storage::store::salvage::{Engines, Salvage};
 use mds_types::{ClusterId, IncarnationId, NodeId};
 use tokio::runtime::Builder;
 use tokio::sync::{oneshot, watch};
+use mds_node::store_io::{StoreIo, row_seed};
 
-use super::courtesy::RequestThreads;
+use crate::throttle::RequestThreads;
 use super::data_loop::{AttachedStore, Opening};
 use super::{NodeConfig, NodeError, StoreThread, store_thread};
-use crate::store_io::{StoreIo, row_seed};
 
 pub(super) struct Opened {
     pub(super) disk: Arc<dyn Disk>,

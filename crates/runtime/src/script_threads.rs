@@ -14,11 +14,11 @@ use std::time::Duration;
 use mds_storage::store::StoreReader;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
+use mds_node::api::MachineTime;
+use mds_node::core::{Core, LongRun, LongRunDone, Run, RunDone};
+use mds_node::front::{Frontend, Task, TaskResult};
 
 use super::clock;
-use crate::api::MachineTime;
-use crate::core::{Core, LongRun, LongRunDone, Run, RunDone};
-use crate::front::{Frontend, Task, TaskResult};
 
 /// Commands that take too long for the data thread, or have to read the disk.
 pub(super) enum Work {

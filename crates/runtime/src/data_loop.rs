@@ -27,30 +27,28 @@ use mds_types::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet, spawn_local};
+use mds_node::activity::{Activity, Topic};
+use mds_node::api::{FRONT_HTTP, MachineTime, Outcome, Request, RequestError, Tag};
+use mds_node::core::{Condition, Core, CoreStats, Driver as _, Inquiry, LinkId, RingReport, SyncReport};
+use mds_node::front::Frontend;
+use mds_node::handshake::HelloMaker;
+use mds_node::memory::Memory;
+use mds_node::store_io::StoreBatch;
 
 use super::access::AccessDesk;
 use super::clients::Client;
-use super::clock;
-use super::courtesy::{RequestThreads, processor_time};
-use super::doors::{ClientPort, door_task};
+use super::{clock, peers, pipelines};
+use crate::throttle::{RequestThreads, processor_time};
+use crate::listener::{ClientPort, door_task};
 use super::io_threads::IoThreads;
 use super::outputs::Outputs;
-use super::peers::{self, AcceptedPeer, OpenLink};
-use super::pipelines::{self, PipelineCall};
+use super::peers::{AcceptedPeer, OpenLink};
+use super::pipelines::PipelineCall;
 use super::protection::Protection;
 use super::read_thread::{AnswerQueue, ReadThreads};
 use super::script_threads::{ScriptThreads, WorkDone};
 use super::socket::Socket;
 use super::store_thread::DoneQueue;
-use crate::activity::{Activity, Topic};
-use crate::api::{FRONT_HTTP, MachineTime, Outcome, Request, RequestError, Tag};
-use crate::core::{
-    Condition, Core, CoreStats, Driver as _, Inquiry, LinkId, RingReport, SyncReport,
-};
-use crate::front::Frontend;
-use crate::handshake::HelloMaker;
-use crate::memory::Memory;
-use crate::store_io::StoreBatch;
 
 /// A stopping node waits this long for what is in flight; what is then unanswered is answered as
 /// unknown or not ready. Less than HTTP takes to drain, so that its callers hear it too.
@@ -154,7 +152,7 @@ pub(super) struct Health {
     pub(super) stopped: Option<String>,
     /// Why not everything can be done, though reads go on.
     pub(super) hindrance: Option<String>,
-    pub(super) repair_step: Option<crate::core::RepairStep>,
+    pub(super) repair_step: Option<mds_node::core::RepairStep>,
     pub(super) reason_to_exit: Option<String>,
 }
 

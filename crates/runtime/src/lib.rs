@@ -19,15 +19,15 @@ mod clients;
 mod clock;
 mod connection;
 mod control_loop;
-mod courtesy;
+mod throttle;
 mod data_loop;
 mod directory;
-mod doors;
+mod listener;
 mod handle;
 mod io_threads;
-mod outlet;
+mod shared_socket;
 mod outputs;
-mod patient_disk;
+mod retrying_disk;
 mod peers;
 mod pipelines;
 mod protection;
@@ -57,6 +57,9 @@ use parking_lot::Mutex;
 use tokio::runtime::Builder;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::LocalSet;
+use mds_node::core::{Core, CoreConfig};
+use mds_node::front::Frontend;
+use mds_node::handshake::HelloMaker;
 
 pub use clock::now;
 pub use directory::random_bytes;
@@ -67,15 +70,12 @@ pub use protection::{PROTECTED, Protection};
 pub use rdb::RdbCalls;
 pub use usage::{Count, Progress, Recount};
 
-use crate::core::{Core, CoreConfig};
-use crate::front::Frontend;
-use crate::handshake::HelloMaker;
 use access::AccessDesk;
-use courtesy::RequestThreads;
+use crate::throttle::RequestThreads;
 use data_loop::{DataLoopParts, Health};
 use directory::{StoreOpener, open_directory};
-use doors::{ClientPort, Service};
-use patient_disk::Patience;
+use crate::listener::{ClientPort, Service};
+use crate::retrying_disk::Patience;
 
 /// Calls of other threads (HTTP) that wait for the data thread, at most.
 const CALLS_MAX: usize = 4_096;

@@ -28,10 +28,10 @@ use mds_cluster::state::USER_CHANGED;
 use mds_cluster::{AdminError, AdminRequest, ClusterView};
 use mds_types::{FeatureLevel, RequestId};
 use tokio::sync::{Semaphore, mpsc, watch};
+use mds_node::front::{Errand, ErrandDone, ErrandError};
 
 use super::control_loop::AdminCall;
 use super::directory::random_bytes;
-use crate::front::{Errand, ErrandDone, ErrandError};
 
 /// The waiting logins of clients that seem to have left, at most. Further ones are refused.
 const DEPARTED_LOGINS_MAX: usize = 64;

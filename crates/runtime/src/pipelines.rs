@@ -14,10 +14,10 @@ use std::rc::Rc;
 
 use bytes::BytesMut;
 use tokio::sync::{Notify, mpsc};
+use mds_node::front::{Caller, Layout};
 
 use super::clients::first_client_id;
 use super::data_loop::DataLoop;
-use crate::front::{Caller, Layout};
 
 /// Commands to run on one connection.
 #[derive(Debug)]

@@ -4,7 +4,7 @@
 //! **A client that does not take its replies** is not read from either, as a rule: it is slow, and
 //! gets no more than it takes. But many clients write a whole pipeline before they read its first
 //! reply, and would wait for ever. They are told from slow ones by taking nothing at all: of that
-//! the front-end hears ([`Frontend::on_untaken`](crate::front::Frontend::on_untaken)), and it reads
+//! the front-end hears ([`Frontend::on_untaken`](mds_node::front::Frontend::on_untaken)), and it reads
 //! on, within its bounds.
 //!
 //! **A client that closes its sending side** still gets the replies to its commands. It cannot be
@@ -29,19 +29,19 @@ use mds_types::NodeId;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
+use mds_node::api::Submit as _;
+use mds_node::front::{Endpoint, Errand, Frontend, Layout};
 
 use super::backlog::Piece;
 use super::clock;
 use super::connection::Connection;
 use super::data_loop::DataLoop;
-use super::doors::{Listener, Service};
+use crate::listener::{Listener, Service};
 use super::io_threads::Party;
-use super::outlet::Outlet;
+use crate::shared_socket::Outlet;
 use super::protection::PROTECTED;
 use super::script_threads::Work;
 use super::socket::{Socket, read_bytes_max};
-use crate::api::Submit as _;
-use crate::front::{Endpoint, Errand, Frontend, Layout};
 
 /// How often a client that has much to take is looked at.
 const TAKING_LOOK_EVERY: Duration = Duration::from_millis(10);

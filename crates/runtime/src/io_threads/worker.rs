@@ -9,13 +9,13 @@ use std::time::Duration;
 use bytes::BytesMut;
 use foldhash::HashMap;
 use tokio::task::spawn_local;
+use mds_node::front::Layout;
+use mds_node::memory::Memory;
 
-use super::super::outlet::{Detached, Outlet};
+use crate::shared_socket::{Detached, Outlet};
 use super::super::socket::read_bytes_max;
 use super::mailbox::{Mailbox, Outbox};
 use super::{Chunk, Event, Order, Party, Windows};
-use crate::front::Layout;
-use crate::memory::Memory;
 
 /// Output that has counted as sent gets this long to leave after the end of its connection.
 const LINGER_MAX: Duration = Duration::from_secs(5);

@@ -28,16 +28,16 @@ use std::thread::JoinHandle;
 
 use bytes::BytesMut;
 use tokio::sync::oneshot;
+use mds_node::core::Slab;
+use mds_node::front::{Layout, LayoutParser};
+use mds_node::memory::Memory;
 
 use self::mailbox::{Mailbox, Outbox};
 pub(super) use self::remote::Remote;
 use super::backlog::Piece;
 use super::clock;
-use super::courtesy::RequestThreads;
-use super::outlet::{Detached, Outlet};
-use crate::core::Slab;
-use crate::front::{Layout, LayoutParser};
-use crate::memory::Memory;
+use crate::throttle::RequestThreads;
+use crate::shared_socket::{Detached, Outlet};
 
 /// The data thread and the store thread each get a core before an I/O thread does.
 const RESERVED_CORES: usize = 2;
