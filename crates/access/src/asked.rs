@@ -1,8 +1,8 @@
 //! What a command in its words is about to do.
 
 use bytes::Bytes;
-use mds_types::database::DATABASE_COUNT;
 use mds_commands::{Categories, Channels, Flags, Handler, Need, integer, sorts_by_pattern};
+use mds_types::database::DATABASE_COUNT;
 
 use crate::catalog::CommandId;
 use crate::internal::Naming;

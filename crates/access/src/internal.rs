@@ -9,8 +9,8 @@
 //! | the function libraries | `FUNCTION DUMP` to read, `FUNCTION RESTORE` to write |
 //! | a page | all keys: its name does not say which collection it belongs to |
 
-use mds_types::database::{LIBRARIES, PREFIX_BYTES, database_of};
 use mds_commands::{Need, is_page};
+use mds_types::database::{LIBRARIES, PREFIX_BYTES, database_of};
 
 use crate::catalog::CommandId;
 

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_types::database::{DATABASE_COUNT, prefix};
 use mds_commands::{Flags, Need, glob};
+use mds_types::database::{DATABASE_COUNT, prefix};
 
 use crate::asked::{Asked, Databases};
-use crate::catalog::{CommandId, self};
+use crate::catalog::{self, CommandId};
 use crate::internal::{Naming, Object};
 use crate::password::Secret;
 

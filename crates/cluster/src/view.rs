@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mds_access::Users;
 use mds_raft::Chain;
 use mds_raft::state::{Access, Blocker, ClusterState, GOES_OVER, Obstacle, REMOVED, RequestFate};
 pub use mds_raft::state::{MemberStage, MemberView};
@@ -42,9 +41,7 @@ pub struct ClusterView {
     pub floors: Arc<EpochFloors>,
     /// What all members know, so that it may be used.
     pub level: FeatureLevel,
-    /// Who may do what.
-    pub users: Arc<Users>,
-    /// What is agreed on about that, as it was agreed on.
+    /// The users and their rules, as text.
     pub access: Arc<Access>,
     /// Bytes that databases may hold, by their numbers: these are caches.
     pub bounds: BTreeMap<u8, u64>,
@@ -200,7 +197,6 @@ impl ClusterView {
             rings: Arc::default(),
             floors: Arc::default(),
             level: FeatureLevel::default(),
-            users: Arc::default(),
             access: Arc::default(),
             bounds: BTreeMap::new(),
             load: None,

@@ -21,11 +21,11 @@
 mod place;
 mod removed;
 
-use std::{fs, io};
 use std::fs::{File, TryLockError};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use bytes::{Buf, BufMut, Bytes};
 use mds_types::format::NEWER;
@@ -34,8 +34,8 @@ use mds_types::{ClusterId, Hlc, IncarnationId, NodeId};
 pub use self::place::{PLACE, Place, SystemFile, note_closed};
 use self::removed::ASIDE_PREFIX;
 pub use self::removed::{is_inhabited, note_removal, set_aside_removed};
-use crate::cell::{CellError, DurableCell, TEMPORARY_SUFFIX};
 use crate::Disk;
+use crate::cell::{CellError, DurableCell, TEMPORARY_SUFFIX};
 
 /// The identity: format, engine, incarnation, cluster. A cell.
 pub const IDENTITY: &str = "IDENTITY";
@@ -59,6 +59,10 @@ pub const RUNS_DIR: &str = "runs";
 pub const ENGINE_DIR: &str = "engine";
 /// Raft's log and vote.
 pub const RAFT_DIR: &str = "raft";
+
+/// The store's manifest. It has a temporary name so that older releases, which would leave it
+/// outdated, delete it at startup.
+pub const MANIFEST: &str = "log/manifest.tmp";
 /// Hints for absent nodes, a directory for each.
 pub const HINTS_DIR: &str = "hints";
 

@@ -8,21 +8,22 @@
 //! file is to be opened and there is no other way.
 //!
 //! What it does not do: retry what has failed. A failed sync is reported once
-//! and means that the file must not be used any more (see the contract in the [crate] documentation).
+//! and means that the file must not be used any more (see the contract in the [crate]
+//! documentation).
 
-use std::{fs, io};
 use std::fs::{File, OpenOptions};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use parking_lot::Mutex;
 
-use super::{direct, Disk, DiskFile};
 use super::direct::DirectTail;
-use crate::{Shortage, Capacity};
+use super::{Disk, DiskFile, direct};
 use crate::shortage::retold;
+use crate::{Capacity, Shortage};
 
 /// Descriptors kept back for the log, the ledger, hints and Raft, which each open one or two at a
 /// time.

@@ -11,8 +11,11 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use mds_commands::{
+    Events, Found, Growth, PageCache, Published, Reply, Sizes, Source, Stored, WorkingSet,
+    is_in_pages,
+};
 use mds_types::database::{client_key, database_of, key_in};
-use mds_commands::{Events, Found, Growth, PageCache, Published, Reply, Sizes, Source, Stored, WorkingSet, is_in_pages};
 use mds_types::{FeatureLevel, Record, Version};
 
 use crate::{Allowance, Program};

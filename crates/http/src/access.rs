@@ -25,7 +25,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use mds_access::{Asked, CommandId, User};
 use mds_node::front::{Errand, ErrandDone, ErrandError};
-use mds_runtime::PROTECTED;
+use mds_runtime::{PROTECTED, users_of};
 use tokio::sync::oneshot;
 
 use super::keyspace::Keyspace;
@@ -50,9 +50,9 @@ impl Asker {
         if self.from.is_some_and(is_refused) {
             return None;
         }
-        let now = view.users.find(self.user.name.as_bytes())?;
+        let now = users_of(&view).find(self.user.name.as_bytes())?.clone();
         let is_let_in = now.is_on && (now.is_without_password || !self.user.is_without_password);
-        is_let_in.then(|| now.clone())
+        is_let_in.then_some(now)
     }
 }
 
@@ -159,13 +159,14 @@ async fn who(app: &App, headers: &HeaderMap, peer: Option<&Peer>) -> Result<Arc<
     // Until there are users, such a header was meant for somebody on the way.
     let given = given.filter(|_| !view.access.users.is_empty());
     let Some(given) = given else {
+        let users = users_of(&view);
         let subject = peer.and_then(|peer| peer.subject.as_ref());
-        let user = subject.and_then(|name| view.users.find(name.as_bytes()));
+        let user = subject.and_then(|name| users.find(name.as_bytes()));
         if let Some(user) = user.filter(|user| user.is_on) {
             return Ok(user.clone());
         }
-        return match view.users.is_open() {
-            true => Ok(view.users.default_user().clone()),
+        return match users.is_open() {
+            true => Ok(users.default_user().clone()),
             false => Err(Stranger::Unknown),
         };
     };

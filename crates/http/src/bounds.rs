@@ -4,8 +4,8 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
-use mds_types::database::DATABASE_COUNT;
 use mds_node::front::Errand;
+use mds_types::database::DATABASE_COUNT;
 use serde::{Deserialize, Serialize};
 
 use super::{Shared, reply};

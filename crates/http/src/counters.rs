@@ -8,15 +8,15 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
-use mds_types::database::client_key;
 use mds_commands::{LongDouble, OUT_OF_SPACE, Reply, integer};
 use mds_exec::Program;
 use mds_node::api::{Op, Outcome};
+use mds_types::database::client_key;
 
 use super::guarded::without_code;
 use super::kv::{IDEMPOTENCY_KEY, asked};
-use super::{reply, App, Shared};
 use super::reply::{Refusal, bad_request};
+use super::{App, Shared, reply};
 
 pub(super) const PATH: &str = "/v1/incr/";
 

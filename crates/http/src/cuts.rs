@@ -10,18 +10,19 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use mds_cluster::state::LastBackup;
 use mds_cluster::{ClusterView, RingRequest};
-use mds_types::database::DATABASE_COUNT;
 use mds_node::api::{Op, Outcome, RequestOptions};
 use mds_node::cut::{Cut, CutOp, CutOutcome, Token};
+use mds_runtime::users_of;
 use mds_transfer::{Page, cut, wire};
+use mds_types::database::DATABASE_COUNT;
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::{FeatureLevel, PartitionId, Record, RequestId};
 use tokio::sync::SemaphorePermit;
 
 use super::access::Asker;
 use super::query::Query;
-use super::{reply, App, Shared, kv, load, scan, watch};
 use super::reply::{Refusal, bad_request};
+use super::{App, Shared, kv, load, reply, scan, watch};
 use crate::database::Reading;
 
 /// How long taking a cut, with all its attempts, or reading a page may take.
@@ -76,12 +77,15 @@ pub(super) async fn ask(app: &App, op: CutOp) -> Result<CutOutcome, Refusal> {
 pub(super) async fn source(State(app): Shared, Extension(asker): Extension<Asker>) -> Response {
     let source = |partition_count| {
         let view = app.database.view();
-        let users = view.users.iter();
+        let users = users_of(&view);
         let source = cut::Source {
             cluster: view.cluster.to_string(),
             level: view.level.0,
             partition_count,
-            users: users.map(|it| (it.name.clone(), it.describe())).collect(),
+            users: users
+                .iter()
+                .map(|it| (it.name.clone(), it.describe()))
+                .collect(),
             bounds: view.bounds.clone(),
             bytes_estimate: bytes_estimate(&app, &view),
         };

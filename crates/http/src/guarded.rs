@@ -9,14 +9,14 @@ use axum::http::header::{HeaderName, IF_MATCH, IF_NONE_MATCH};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
-use mds_types::database::client_key;
 use mds_commands::{OUT_OF_SPACE, Reply};
 use mds_exec::Program;
 use mds_node::api::{Op, Outcome, RequestOptions};
+use mds_types::database::client_key;
 
-use super::{App, reply};
 use super::kv::{put_version, version_token, written};
 use super::reply::{Refusal, bad_request};
+use super::{App, reply};
 
 /// What has to be so for a write, as words of a command.
 pub(super) type Conditions = Vec<Bytes>;

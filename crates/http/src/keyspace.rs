@@ -12,7 +12,7 @@ use mds_access::{Asked, User};
 use mds_types::database::{DATABASE_COUNT, LIBRARIES, database_of, key_in};
 
 use super::query::Query;
-use super::reply::{Refusal, self};
+use super::reply::{self, Refusal};
 
 /// The keys that one Redis connection sees.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

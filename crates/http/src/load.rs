@@ -13,17 +13,17 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use mds_cluster::state::Load;
 use mds_cluster::{ClusterView, RingRequest};
-use mds_types::database::DATABASE_COUNT;
 use mds_commands::marker_key;
 use mds_exec::{Loaded, Program};
 use mds_node::api::{Op, Outcome, RequestError, RequestOptions};
 use mds_transfer::wire;
+use mds_types::database::DATABASE_COUNT;
 use mds_types::{FeatureLevel, RequestId};
 
 use super::access::Asker;
 use super::query::Query;
-use super::{reply, App, AskError, Keyspace, Shared, kv, scan};
 use super::reply::{Refusal, bad_request};
+use super::{App, AskError, Keyspace, Shared, kv, reply, scan};
 
 /// The batches of one request that run at the same time.
 const BATCHES_IN_FLIGHT: usize = 64;

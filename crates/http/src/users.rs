@@ -9,6 +9,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use mds_access::User;
 use mds_node::front::{Errand, ErrandDone, ErrandError};
+use mds_runtime::users_of;
 use serde::{Deserialize, Serialize};
 
 use super::{App, Shared, reply};
@@ -49,12 +50,15 @@ impl UserBody {
 
 pub(super) async fn list(State(app): Shared) -> Response {
     let view = app.database.view();
-    let users = view.users.iter().map(|user| UserBody::of(user)).collect();
+    let users = users_of(&view)
+        .iter()
+        .map(|user| UserBody::of(user))
+        .collect();
     reply::json(StatusCode::OK, &UsersBody { users })
 }
 
 pub(super) async fn show(State(app): Shared, Path(name): Path<String>) -> Response {
-    match app.database.view().users.find(name.as_bytes()) {
+    match users_of(&app.database.view()).find(name.as_bytes()) {
         Some(user) => reply::json(StatusCode::OK, &UserBody::of(user)),
         None => no_such_user(&name),
     }
@@ -90,7 +94,7 @@ async fn changed(app: &App, errand: Errand) -> Response {
     let name = String::from_utf8_lossy(&name).into_owned();
     match app.database.run_errand(errand).await {
         Ok(ErrandDone::Deleted(0)) => no_such_user(&name),
-        Ok(_) => match app.database.view().users.find(name.as_bytes()) {
+        Ok(_) => match users_of(&app.database.view()).find(name.as_bytes()) {
             Some(user) => reply::json(StatusCode::OK, &UserBody::of(user)),
             None => reply::json(StatusCode::OK, &serde_json::json!({ "deleted": name })),
         },

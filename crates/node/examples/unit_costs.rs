@@ -16,15 +16,20 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
-use mds_node::{sync_io, wire};
+use mds_disk::{FaultyDisk, RealDisk};
 use mds_node::sync_io::{RootOf, SyncAnswer, SyncQuery};
-use mds_node::wire::{Message, RootItem, RootReply, Roots, RootsReply, Row, RowsReply, Status, Verdict};
+use mds_node::wire::{
+    Message, RootItem, RootReply, Roots, RootsReply, Row, RowsReply, Status, Verdict,
+};
+use mds_node::{sync_io, wire};
 use mds_protocol::Placement;
 use mds_storage::engine::MemoryEngine;
 use mds_storage::pace::Unpaced;
 use mds_storage::store::{Settlement, Store, StoreOptions};
-use mds_disk::{FaultyDisk, RealDisk};
-use mds_types::{Body, ClusterConfig, Epoch, Hlc, NodeId, PartitionId, Record, Topology, TopologyMember, TopologyVersion, Version};
+use mds_types::{
+    Body, ClusterConfig, Epoch, Hlc, NodeId, PartitionId, Record, Topology, TopologyMember,
+    TopologyVersion, Version,
+};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 

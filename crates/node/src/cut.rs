@@ -5,8 +5,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use bytes::{Buf, BufMut, Bytes};
-use mds_types::database::{LIBRARIES, database_of};
 use mds_protocol::quorum::REPLICAS_JOINT_MAX;
+use mds_types::database::{LIBRARIES, database_of};
 use mds_types::{DecodeError, NodeId, PartitionId, Record};
 
 /// A request about a cut.

@@ -101,9 +101,9 @@ fn of_ledger(ledger: &Ledger, partition: PartitionId, found: Found) -> EpochSet 
 mod tests {
     use std::sync::Arc;
 
+    use mds_disk::{Disk, FaultyDisk};
     use mds_storage::engine::MemoryEngine;
     use mds_storage::store::{Settlement, Store, StoreOptions};
-    use mds_disk::{Disk, FaultyDisk};
     use mds_types::{Body, Hlc, NodeId, Record, Version};
 
     use super::*;

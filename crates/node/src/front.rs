@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use mds_access::{User, Users};
+use mds_access::User;
+use mds_cluster::state::Access;
 use mds_types::NodeId;
 
 use crate::activity::{Activity, Topic};
@@ -300,8 +301,8 @@ pub trait Frontend {
     }
 
     /// Who may do what has changed.
-    fn on_users(&mut self, users: &Arc<Users>) {
-        let _ = users;
+    fn on_users(&mut self, access: &Arc<Access>) {
+        let _ = access;
     }
 
     /// A client has shown a certificate of the cluster's authority, made out to this name.

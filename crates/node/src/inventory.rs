@@ -9,10 +9,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_types::database::{LIBRARIES, database_of};
 use mds_commands::{bytes_in_pages, type_name};
 use mds_storage::pace::Pace;
 use mds_storage::store::{StoreError, StoreReader};
+use mds_types::database::{LIBRARIES, database_of};
 use mds_types::{PartitionId, Record};
 
 use crate::activity::KeyName;
@@ -131,11 +131,11 @@ impl Inventory {
 mod tests {
     use std::sync::Arc;
 
-    use mds_types::database::key_in;
     use mds_disk::FaultyDisk;
     use mds_storage::engine::memory::MemoryEngine;
     use mds_storage::pace::Unpaced;
     use mds_storage::store::{Store, StoreOptions};
+    use mds_types::database::key_in;
     use mds_types::{Body, Collection, Epoch, Hlc, NodeId, Version};
 
     use super::*;

@@ -8,8 +8,8 @@
 //!    keys, those of tombstones too.
 
 use bytes::Bytes;
-use mds_types::database::PREFIX_BYTES;
 use mds_types::PartitionId;
+use mds_types::database::PREFIX_BYTES;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Bits of a key's hash in a cursor, at most.

@@ -36,7 +36,10 @@ use std::sync::Arc;
 
 use mds_disk::{Disk, datadir};
 use mds_storage::hints::HintStore;
-use mds_storage::store::{Acceptors, Ledger, Merged, PartitionLedger, PartitionState, Prepare, PrepareReply, Purpose, Store, StoreError, WipeProgress};
+use mds_storage::store::{
+    Acceptors, Ledger, Merged, PartitionLedger, PartitionState, Prepare, PrepareReply, Purpose,
+    Store, StoreError, WipeProgress,
+};
 use mds_types::{ClusterId, Epoch, EpochFloors, Hlc, PartitionId, Record};
 
 pub use batch::{EndedVote, Merge, MergeResult, ReplyTo, StoreBatch, StoreDone, Ticket};

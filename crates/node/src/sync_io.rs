@@ -591,10 +591,10 @@ pub fn chain_up_to(
 mod tests {
     use std::sync::Arc;
 
+    use mds_disk::{Disk, FaultyDisk};
     use mds_storage::engine::MemoryEngine;
     use mds_storage::pace::Unpaced;
     use mds_storage::store::{Settlement, Store, StoreOptions, WipeProgress};
-    use mds_disk::{Disk, FaultyDisk};
 
     use super::*;
 

@@ -12,16 +12,21 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use mds_cluster::{ClusterView, MemberStage, MemberView, Standing};
+use mds_disk::{Disk, FaultyDisk};
 use mds_exec::Program;
-use mds_node::api::{FRONT_RESP, MachineTime, Now, Op, Outcome, Request, RequestError, RequestOptions, Tag};
+use mds_node::api::{
+    FRONT_RESP, MachineTime, Now, Op, Outcome, Request, RequestError, RequestOptions, Tag,
+};
 use mds_node::core::{Core, CoreConfig, Direction, Driver, LinkId};
 use mds_node::store_io::{ReadQuery, StoreBatch, StoreIo, Ticket, read};
 use mds_storage::engine::MemoryEngine;
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::pace::Unpaced;
 use mds_storage::store::{Store, StoreOptions, StoreReader};
-use mds_disk::{Disk, FaultyDisk};
-use mds_types::{ClusterConfig, ClusterId, Epoch, FeatureLevel, Hlc, IncarnationId, MemberInfo, NodeId, Ring, Rings, Topology, TopologyMember, TopologyVersion};
+use mds_types::{
+    ClusterConfig, ClusterId, Epoch, FeatureLevel, Hlc, IncarnationId, MemberInfo, NodeId, Ring,
+    Rings, Topology, TopologyMember, TopologyVersion,
+};
 
 const NODES: u64 = 3;
 const PARTITIONS: u16 = 8;

@@ -5,8 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-
-use crate::{manifests, run};
+use mds_operator::{manifests, run};
 
 /// Runs MyDataStore clusters on Kubernetes.
 #[derive(Parser)]

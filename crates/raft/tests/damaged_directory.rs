@@ -13,7 +13,7 @@ mod faulty_disk;
 mod released;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{File, self};
+use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -22,10 +22,10 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use faulty_disk::{FaultyDisk, home, on_a_faulty_disk};
+use mds_disk::datadir::{DataDir, Place};
+use mds_disk::{Disk, RealDisk, datadir};
 use mds_raft::exec::{Exec, lock};
 use mds_raft::{LogStore, Machine, OpenMode};
-use mds_disk::{datadir, Disk, RealDisk};
-use mds_disk::datadir::{DataDir, Place};
 use mds_storage::engine::{EngineKind, EngineOptions, EnginesOnDisk};
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::store::salvage::Engines;

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use mds_access::{Asked, CommandId, Denied, User, Users};
+use mds_cluster::state::Access;
 use mds_commands::Reply;
 use mds_node::api::{Now, Submit};
 use mds_node::front::{Errand, ErrandDone, ErrandError};
@@ -113,10 +114,12 @@ impl RespFront {
 
     /// Users have changed: connections have the rights that theirs has now, and those of users that
     /// are gone, or that may not hear any more what they listen to, are closed.
-    pub(super) fn take_users(&mut self, users: &Arc<Users>) {
-        if Arc::ptr_eq(&self.shared.users, users) {
+    pub(super) fn take_users(&mut self, access: &Arc<Access>) {
+        if Arc::ptr_eq(&self.shared.access, access) {
             return;
         }
+        let users = Arc::new(Users::new(&access.users));
+        self.shared.access = access.clone();
         self.shared.users = users.clone();
         let keys: Vec<Key> = self.by_id.values().copied().collect();
         for key in keys {

@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use mds_access::Users;
+use mds_cluster::state::Access;
 use mds_commands::Reply;
 use mds_node::activity::{Activity, Topic};
 use mds_node::api::{Now, Op, Outcome, Request, RequestError, RequestOptions, Submit, Tag};
@@ -44,7 +44,7 @@ use super::action::{Action, Then};
 use super::answer::Answer;
 use super::batch::{Batch, is_batched};
 use super::codec::Command;
-use super::commands::{self, Call, Shared};
+use super::commands::{Call, Shared};
 use super::conn::Conn;
 use super::connection_ids::ConnectionIds;
 use super::epilogue::Aside;
@@ -53,7 +53,6 @@ use super::failover::SentinelSettings;
 use super::hazards::Access;
 use super::jobs::Job;
 use super::long_reads::LongReads;
-use super::order;
 use super::pressure::HARMLESS_BYTES;
 use super::running::RunningJob;
 use super::series::{Joinable, Series};
@@ -62,6 +61,7 @@ use super::slab::{Key, Slab};
 use super::space::Space;
 use super::tally::{Begun, Tally};
 use super::usage::UsageGauge;
+use super::{commands, order};
 
 /// Whoever has to log in has so much time for it. More than people need who type.
 const LOGIN_WITHIN: Duration = Duration::from_secs(60);
@@ -660,7 +660,7 @@ impl Frontend for RespFront {
         (input, layout): (&mut BytesMut, Layout),
         core: &mut dyn Submit,
     ) {
-        self.take_users(&core.view().users);
+        self.take_users(&core.view().access);
         let Some(&key) = self.by_id.get(&conn) else {
             input.clear();
             return;
@@ -778,8 +778,8 @@ impl Frontend for RespFront {
         }
     }
 
-    fn on_users(&mut self, users: &Arc<Users>) {
-        self.take_users(users);
+    fn on_users(&mut self, access: &Arc<Access>) {
+        self.take_users(access);
     }
 
     /// Who has a certificate needs no password. One that names no user names nobody.

@@ -18,9 +18,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mds_commands::Reply;
-use mds_types::database::{LIBRARIES, client_key, database_of};
 use mds_node::api::{FRONT_RESP, Now, Tag};
 use mds_node::front::{ChangeReport, KeyChange};
+use mds_types::database::{LIBRARIES, client_key, database_of};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::conn::Conn;

@@ -5,10 +5,10 @@
 //! keys as their client does, and what they ask is translated on its way to the core and back.
 
 use bytes::Bytes;
-use mds_types::database::{LIBRARIES, PREFIX_BYTES, client_key, database_of, key_in, prefix};
 use mds_node::api::{Op, Outcome, Survey};
 use mds_node::listing::CursorName;
 use mds_types::Record;
+use mds_types::database::{LIBRARIES, PREFIX_BYTES, client_key, database_of, key_in, prefix};
 use mds_types::slot::partition_of;
 
 /// In front of the keys of all databases.

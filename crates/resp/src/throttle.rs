@@ -19,9 +19,9 @@
 
 use std::collections::VecDeque;
 
-use mds_types::database::{DATABASE_COUNT, database_of};
 use mds_node::api::{FRONT_RESP, Load, Now, Op, Request, Submit, Tag};
 use mds_node::memory::LARGE_BYTES;
+use mds_types::database::{DATABASE_COUNT, database_of};
 
 use super::conn::Conn;
 use super::slab::Key;

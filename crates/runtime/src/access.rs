@@ -26,12 +26,13 @@ use mds_access::{DEFAULT, Keeper, Secret, User};
 use mds_cluster::control::RingRequest;
 use mds_cluster::state::USER_CHANGED;
 use mds_cluster::{AdminError, AdminRequest, ClusterView};
+use mds_node::front::{Errand, ErrandDone, ErrandError};
 use mds_types::{FeatureLevel, RequestId};
 use tokio::sync::{Semaphore, mpsc, watch};
-use mds_node::front::{Errand, ErrandDone, ErrandError};
 
 use super::control_loop::AdminCall;
 use super::directory::random_bytes;
+use crate::users_of;
 
 /// The waiting logins of clients that seem to have left, at most. Further ones are refused.
 const DEPARTED_LOGINS_MAX: usize = 64;
@@ -67,7 +68,7 @@ impl Queue {
 
 /// Logs people in, and changes users.
 #[derive(Clone)]
-pub(super) struct AccessDesk {
+pub(super) struct Authenticator {
     view: watch::Receiver<Arc<ClusterView>>,
     admin: mpsc::Sender<AdminCall>,
     keeper: Arc<Keeper>,
@@ -78,12 +79,12 @@ pub(super) struct AccessDesk {
     failed: Arc<AtomicU64>,
 }
 
-impl AccessDesk {
+impl Authenticator {
     pub(super) fn new(
         view: watch::Receiver<Arc<ClusterView>>,
         admin: mpsc::Sender<AdminCall>,
-    ) -> std::io::Result<AccessDesk> {
-        Ok(AccessDesk {
+    ) -> std::io::Result<Authenticator> {
+        Ok(Authenticator {
             view,
             admin,
             keeper: Arc::new(Keeper::new(random_bytes()?)),
@@ -94,13 +95,13 @@ impl AccessDesk {
         })
     }
 
-    /// The same desk with another queue of logins, for the clients of another protocol.
-    pub(super) fn with_own_queue(&self) -> AccessDesk {
+    /// A copy with another queue of logins, for the clients of another protocol.
+    pub(super) fn with_own_queue(&self) -> Authenticator {
         self.with_queue(Queue::new(Semaphore::MAX_PERMITS))
     }
 
-    fn with_queue(&self, logins: Arc<Queue>) -> AccessDesk {
-        AccessDesk {
+    fn with_queue(&self, logins: Arc<Queue>) -> Authenticator {
+        Authenticator {
             logins,
             ..self.clone()
         }
@@ -170,7 +171,7 @@ impl AccessDesk {
     }
 
     async fn log_in(&self, name: &[u8], password: Bytes) -> Result<Arc<User>, ErrandError> {
-        let current = || self.view.borrow().users.find(name).cloned();
+        let current = || users_of(&self.view.borrow()).find(name).cloned();
         for _ in 0..TRIES_MAX {
             let user = current();
             let is_right = self.check(name, user.as_ref(), &password).await?;
@@ -239,8 +240,8 @@ impl AccessDesk {
                 None if view.level < FeatureLevel::USERS => return Ok(false),
                 None => None,
                 Some(words) => {
-                    let known = view.users.find(name.as_bytes());
-                    let user = known.map_or_else(|| User::new(name), |user| (**user).clone());
+                    let known = users_of(&view).find(name.as_bytes()).cloned();
+                    let user = known.map_or_else(|| User::new(name), Arc::unwrap_or_clone);
                     let salt = salt_of(&view.cluster.to_string(), name);
                     Some(self.changed(user, words.clone(), salt, view.level).await?)
                 }
@@ -362,7 +363,6 @@ fn text(word: &[u8]) -> Result<&str, ErrandError> {
 
 #[cfg(test)]
 mod tests {
-    use mds_access::Users;
     use mds_access::password::sha256_hex;
     use mds_cluster::AdminReply;
     use mds_types::{MemberInfo, NodeId};
@@ -376,7 +376,6 @@ mod tests {
         view.level = FeatureLevel::KNOWN;
         let users = &mut Arc::make_mut(&mut view.access).users;
         users.extend(line.map(|line| ("app".to_owned(), line.to_owned())));
-        view.users = Arc::new(Users::new(&view.access.users));
         Arc::new(view)
     }
 
@@ -395,21 +394,21 @@ mod tests {
     async fn a_login_goes_by_the_passwords_at_its_end() {
         for (password, is_right) in [("old", false), ("new", true)] {
             let (views, seen) = watch::channel(with_password("old"));
-            let desk = AccessDesk::new(seen, mpsc::channel(1).0).unwrap();
-            let other_login = desk.hashing.acquire().await;
+            let auth = Authenticator::new(seen, mpsc::channel(1).0).unwrap();
+            let other_login = auth.hashing.acquire().await;
             let change = async {
                 views.send_replace(with_password("new"));
                 drop(other_login);
             };
-            let (done, ()) = tokio::join!(biased; desk.log_in(b"app", password.into()), change);
+            let (done, ()) = tokio::join!(biased; auth.log_in(b"app", password.into()), change);
             assert_eq!(done.is_ok(), is_right, "{password}");
         }
     }
 
     /// Starts a login, and returns when it waits.
-    async fn waiting_login(desk: &AccessDesk, password: String) -> JoinHandle<bool> {
-        let desk = desk.clone();
-        let login = tokio::spawn(async move { desk.log_in(b"app", password.into()).await.is_ok() });
+    async fn waiting_login(auth: &Authenticator, password: String) -> JoinHandle<bool> {
+        let auth = auth.clone();
+        let login = tokio::spawn(async move { auth.log_in(b"app", password.into()).await.is_ok() });
         tokio::task::yield_now().await;
         login
     }
@@ -417,29 +416,32 @@ mod tests {
     #[tokio::test]
     async fn many_logins_with_an_old_password_do_not_lock_out_the_new_one() {
         let (_views, seen) = watch::channel(with_password("new"));
-        let desk = AccessDesk::new(seen, mpsc::channel(1).0).unwrap();
-        let other_hash = desk.hashing.acquire().await;
+        let auth = Authenticator::new(seen, mpsc::channel(1).0).unwrap();
+        let other_hash = auth.hashing.acquire().await;
         for _ in 0..2_000 {
-            waiting_login(&desk, "old".to_owned()).await;
+            waiting_login(&auth, "old".to_owned()).await;
         }
-        let right = waiting_login(&desk, "new".to_owned()).await;
+        let right = waiting_login(&auth, "new".to_owned()).await;
         drop(other_hash);
         assert!(right.await.unwrap());
-        let _other_hash = desk.hashing.acquire().await;
-        let (user, old) = (desk.view.borrow().users.find(b"app").cloned(), "old".into());
-        assert_eq!(desk.check(b"app", user.as_ref(), &old).await, Ok(false));
+        let _other_hash = auth.hashing.acquire().await;
+        let (user, old) = (
+            users_of(&auth.view.borrow()).find(b"app").cloned(),
+            "old".into(),
+        );
+        assert_eq!(auth.check(b"app", user.as_ref(), &old).await, Ok(false));
     }
 
     #[tokio::test]
     async fn a_change_passes_waiting_logins_and_dropped_ones_cost_no_hash() {
         let (_views, seen) = watch::channel(with_password("new"));
-        let desk = AccessDesk::new(seen, mpsc::channel(1).0).unwrap();
-        let other_hash = desk.hashing.acquire().await;
+        let auth = Authenticator::new(seen, mpsc::channel(1).0).unwrap();
+        let other_hash = auth.hashing.acquire().await;
         let mut logins = Vec::new();
         for number in 0..100 {
-            logins.push(waiting_login(&desk, number.to_string()).await);
+            logins.push(waiting_login(&auth, number.to_string()).await);
         }
-        let (keeper, user) = (desk.keeper.clone(), desk.view.borrow().users.clone());
+        let (keeper, user) = (auth.keeper.clone(), users_of(&auth.view.borrow()));
         let count_hashed = move || {
             let user = user.find(b"app").map(Arc::as_ref);
             let known = |it: u32| keeper.knows(b"app", user, it.to_string().as_bytes());
@@ -447,34 +449,34 @@ mod tests {
         };
         let count = count_hashed.clone();
         // The logins are dropped while the change has its turn, so none of them is being hashed.
-        let change = desk.slowly(move || {
+        let change = auth.slowly(move || {
             logins.iter().for_each(JoinHandle::abort);
             count()
         });
         let (hashed_before, ()) = tokio::join!(biased; change, async { drop(other_hash) });
         assert_eq!(hashed_before, Ok(1));
-        assert!(waiting_login(&desk, "new".to_owned()).await.await.unwrap());
+        assert!(waiting_login(&auth, "new".to_owned()).await.await.unwrap());
         assert_eq!(count_hashed(), 1);
     }
 
     #[tokio::test]
     async fn logins_of_clients_that_have_left_make_way() {
         let (_views, seen) = watch::channel(with_password("new"));
-        let desk = AccessDesk::new(seen, mpsc::channel(1).0).unwrap();
-        let other_hash = desk.hashing.acquire().await;
+        let auth = Authenticator::new(seen, mpsc::channel(1).0).unwrap();
+        let other_hash = auth.hashing.acquire().await;
         let mut logins = Vec::new();
         for number in 0..2 * DEPARTED_LOGINS_MAX {
             let (name, password) = (Bytes::from("app"), Bytes::from(number.to_string()));
-            let (desk, login) = (desk.clone(), Errand::LogIn { name, password });
-            let login = async move { desk.run_for_client(login, std::future::ready(())).await };
+            let (auth, login) = (auth.clone(), Errand::LogIn { name, password });
+            let login = async move { auth.run_for_client(login, std::future::ready(())).await };
             logins.push(tokio::spawn(login));
             tokio::task::yield_now().await;
         }
         let refused = logins.iter().filter(|login| login.is_finished());
         assert_eq!(refused.count(), DEPARTED_LOGINS_MAX);
-        let right = waiting_login(&desk, "new".to_owned()).await;
+        let right = waiting_login(&auth, "new".to_owned()).await;
         // This hash queues behind one login of each queue.
-        let (_turn, ()) = tokio::join!(biased; desk.hashing.acquire(), async { drop(other_hash) });
+        let (_turn, ()) = tokio::join!(biased; auth.hashing.acquire(), async { drop(other_hash) });
         let right = tokio::time::timeout(Duration::from_secs(60), right).await;
         assert!(right.unwrap().unwrap());
     }
@@ -483,7 +485,7 @@ mod tests {
     async fn a_user_that_this_node_has_not_seen_yet_is_deleted() {
         let (views, seen) = watch::channel(view(None));
         let (admin, mut calls) = mpsc::channel::<AdminCall>(1);
-        let desk = AccessDesk::new(seen, admin).unwrap();
+        let auth = Authenticator::new(seen, admin).unwrap();
         let leader = async {
             let (_, caller) = calls.recv().await.unwrap();
             let _ = caller.send(Err(AdminError::Refused(USER_CHANGED.to_owned())));
@@ -494,9 +496,9 @@ mod tests {
             std::future::pending::<()>().await;
         };
         tokio::select! {
-            deleted = desk.change("app", None) => assert!(deleted.unwrap()),
+            deleted = auth.change("app", None) => assert!(deleted.unwrap()),
             () = leader => {}
         }
-        assert!(views.borrow().users.find(b"app").is_none());
+        assert!(users_of(&views.borrow()).find(b"app").is_none());
     }
 }

@@ -4,8 +4,8 @@
 //! **A client that does not take its replies** is not read from either, as a rule: it is slow, and
 //! gets no more than it takes. But many clients write a whole pipeline before they read its first
 //! reply, and would wait for ever. They are told from slow ones by taking nothing at all: of that
-//! the front-end hears ([`Frontend::on_untaken`](mds_node::front::Frontend::on_untaken)), and it reads
-//! on, within its bounds.
+//! the front-end hears ([`Frontend::on_untaken`](mds_node::front::Frontend::on_untaken)), and it
+//! reads on, within its bounds.
 //!
 //! **A client that closes its sending side** still gets the replies to its commands. It cannot be
 //! told from a client that has left, so the front-end ends its blocking command. To see that end, a
@@ -25,23 +25,23 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use mds_cluster::ClusterView;
+use mds_node::api::Submit as _;
+use mds_node::front::{Endpoint, Errand, Frontend, Layout};
 use mds_types::NodeId;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
-use mds_node::api::Submit as _;
-use mds_node::front::{Endpoint, Errand, Frontend, Layout};
 
 use super::backlog::Piece;
 use super::clock;
 use super::connection::Connection;
 use super::data_loop::DataLoop;
-use crate::listener::{Listener, Service};
 use super::io_threads::Party;
-use crate::shared_socket::Outlet;
 use super::protection::PROTECTED;
 use super::script_threads::Work;
 use super::socket::{Socket, read_bytes_max};
+use crate::listener::{Listener, Service};
+use crate::shared_socket::SharedSocket;
 
 /// How often a client that has much to take is looked at.
 const TAKING_LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -175,12 +175,12 @@ impl DataLoop {
     /// has published it, which can be before this thread's task for views has run.
     pub(super) fn apply_users(&self) {
         let latest = self.view.borrow();
-        if Arc::ptr_eq(&latest.users, &self.core.borrow().view().users) {
+        if Arc::ptr_eq(&latest.access, &self.core.borrow().view().access) {
             return;
         }
         let view = latest.clone();
         drop(latest);
-        self.front.borrow_mut().on_users(&view.users);
+        self.front.borrow_mut().on_users(&view.access);
         self.core.borrow_mut().on_view(view);
     }
 
@@ -265,10 +265,10 @@ impl DataLoop {
                 if self.memory.is_limited() {
                     let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
                 }
-                Outlet::for_client(stream, &self.tls)
+                SharedSocket::for_client(stream, &self.tls)
             }
             // File permissions protect a Unix socket, so it never uses TLS.
-            unix => Outlet::new(unix),
+            unix => SharedSocket::new(unix),
         };
         let mut front = self.front.borrow_mut();
         let party = Party::Client(front.layout_parser());
@@ -379,7 +379,7 @@ pub(super) async fn accept_task(
 }
 
 async fn refuse(connection: Connection, why: &str) {
-    let socket = Socket::from(Outlet::new(connection));
+    let socket = Socket::from(SharedSocket::new(connection));
     socket.write(&mut BytesMut::from(why), || ());
     socket.finish();
     hear_out(&socket).await;

@@ -13,15 +13,15 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use mds_cluster::control::ControlConfig;
 use mds_cluster::{AdminError, AdminReply, AdminRequest, ClusterView, Control, Standing};
+use mds_node::core::RingReport;
+use mds_node::handshake::{Channel, HelloMaker};
+use mds_node::wire;
 use mds_tls::Tls;
 use mds_types::NodeId;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::task::spawn_local;
-use mds_node::core::RingReport;
-use mds_node::handshake::{Channel, HelloMaker};
-use mds_node::wire;
 
 use super::peers::AcceptedPeer;
 use super::{clock, transport};

@@ -20,6 +20,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mds_cluster::ClusterView;
+use mds_node::activity::{Activity, Topic};
+use mds_node::api::{FRONT_HTTP, MachineTime, Outcome, Request, RequestError, Tag};
+use mds_node::core::{
+    Condition, Core, CoreStats, Driver as _, Inquiry, LinkId, RingReport, SyncReport,
+};
+use mds_node::front::Frontend;
+use mds_node::handshake::HelloMaker;
+use mds_node::memory::Memory;
+use mds_node::store_io::StoreBatch;
 use mds_protocol::Placement;
 use mds_storage::store::{Ledger, StoreReader};
 use mds_tls::Tls;
@@ -27,19 +36,9 @@ use mds_types::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet, spawn_local};
-use mds_node::activity::{Activity, Topic};
-use mds_node::api::{FRONT_HTTP, MachineTime, Outcome, Request, RequestError, Tag};
-use mds_node::core::{Condition, Core, CoreStats, Driver as _, Inquiry, LinkId, RingReport, SyncReport};
-use mds_node::front::Frontend;
-use mds_node::handshake::HelloMaker;
-use mds_node::memory::Memory;
-use mds_node::store_io::StoreBatch;
 
-use super::access::AccessDesk;
+use super::access::Authenticator;
 use super::clients::Client;
-use super::{clock, peers, pipelines};
-use crate::throttle::{RequestThreads, processor_time};
-use crate::listener::{ClientPort, door_task};
 use super::io_threads::IoThreads;
 use super::outputs::Outputs;
 use super::peers::{AcceptedPeer, OpenLink};
@@ -49,6 +48,9 @@ use super::read_thread::{AnswerQueue, ReadThreads};
 use super::script_threads::{ScriptThreads, WorkDone};
 use super::socket::Socket;
 use super::store_thread::DoneQueue;
+use super::{clock, peers, pipelines};
+use crate::listener::{ClientPort, listener_task};
+use crate::throttle::{RequestThreads, processor_time};
 
 /// A stopping node waits this long for what is in flight; what is then unanswered is answered as
 /// unknown or not ready. Less than HTTP takes to drain, so that its callers hear it too.
@@ -116,7 +118,7 @@ pub(super) struct DataLoopParts {
     pub(super) peers: mpsc::Receiver<AcceptedPeer>,
     pub(super) view: watch::Receiver<Arc<ClusterView>>,
     pub(super) hello: HelloMaker,
-    pub(super) access: AccessDesk,
+    pub(super) access: Authenticator,
     pub(super) tls: Tls,
     pub(super) protection: Protection,
     pub(super) health: Arc<Mutex<Health>>,
@@ -188,7 +190,7 @@ pub(super) struct DataLoop {
     rearm: Notify,
     pub(super) view: watch::Receiver<Arc<ClusterView>>,
     pub(super) hello: HelloMaker,
-    pub(super) access: AccessDesk,
+    pub(super) access: Authenticator,
     pub(super) tls: Tls,
     pub(super) protection: Protection,
     pub(super) shutdown: Arc<Notify>,
@@ -254,7 +256,12 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
     essential.spawn_local(script_task(shared.clone(), runs_done));
     for port in parts.clients {
         let may_open = parts.may_open.clone();
-        essential.spawn_local(door_task(shared.clone(), port, parts.clients_max, may_open));
+        essential.spawn_local(listener_task(
+            shared.clone(),
+            port,
+            parts.clients_max,
+            may_open,
+        ));
     }
     drop(parts.may_open);
     shared.spawn(leave_task(shared.clone(), parts.leaving));
@@ -281,7 +288,7 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
             return Err(std::io::Error::other("a task of the data thread panicked"));
         }
     }
-    shared.close_doors();
+    shared.close_listeners();
     shared.drain().await;
     shared.io_threads.stop();
     // The store thread ends when the last sender of batches is gone, and the store closes when

@@ -6,22 +6,22 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
 use mds_cluster::ClusterView;
-use mds_types::database::{DATABASE_COUNT, slot_of_database};
-use mds_disk::{Disk, datadir, RealDisk};
 use mds_disk::datadir::{DataDir, DataDirError, DirLock, Place};
+use mds_disk::{Disk, RealDisk, datadir};
+use mds_node::store_io::{StoreIo, row_seed};
 use mds_storage::engine::{EngineKind, EngineOptions, EnginesOnDisk};
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::space::Reserve;
-use mds_storage::store::{salvage, Store, StoreOptions, StoreReader};
 use mds_storage::store::salvage::{Engines, Salvage};
+use mds_storage::store::{Store, StoreOptions, StoreReader, salvage};
+use mds_types::database::{DATABASE_COUNT, slot_of_database};
 use mds_types::{ClusterId, IncarnationId, NodeId};
 use tokio::runtime::Builder;
 use tokio::sync::{oneshot, watch};
-use mds_node::store_io::{StoreIo, row_seed};
 
-use crate::throttle::RequestThreads;
 use super::data_loop::{AttachedStore, Opening};
 use super::{NodeConfig, NodeError, StoreThread, store_thread};
+use crate::throttle::RequestThreads;
 
 pub(super) struct Opened {
     pub(super) disk: Arc<dyn Disk>,

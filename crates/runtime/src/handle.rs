@@ -6,13 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mds_cluster::{AdminError, AdminReply, AdminRequest, ClusterView};
-use mds_protocol::Placement;
-use mds_storage::RunInfo;
-use mds_storage::store::{Ledger, StoreReader, StoreStats};
-use mds_types::{Epoch, NodeId, PartitionId};
-use parking_lot::Mutex;
-use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{Notify, mpsc, oneshot, watch};
 use mds_node::activity::{Activity, Topic};
 use mds_node::api::{Outcome, Request, RequestError};
 use mds_node::core::{Condition, CoreStats, SyncReport, Trouble};
@@ -20,8 +13,15 @@ use mds_node::digest::{PartitionDigest, digest};
 use mds_node::epoch_set::{EpochSet, epoch_set};
 use mds_node::front::{Errand, ErrandDone, ErrandError};
 use mds_node::memory::{Memory, MemoryReport};
+use mds_protocol::Placement;
+use mds_storage::RunInfo;
+use mds_storage::store::{Ledger, StoreReader, StoreStats};
+use mds_types::{Epoch, NodeId, PartitionId};
+use parking_lot::Mutex;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 
-use super::access::AccessDesk;
+use super::access::Authenticator;
 use super::data_loop::{ActivityCall, Call, Health, LeaveCall};
 use super::pipelines::{Pipeline, PipelineCall, PipelineOutput};
 use super::rdb::RdbCalls;
@@ -45,7 +45,7 @@ pub struct NodeHandle {
     pub(super) health: Arc<Mutex<Health>>,
     pub(super) reader: Arc<OnceLock<StoreReader>>,
     pub(super) memory: Memory,
-    pub(super) access: AccessDesk,
+    pub(super) access: Authenticator,
     pub(super) inquiries: Arc<Mutex<Option<Inquiries>>>,
     pub(super) rdb_calls: Arc<Mutex<Option<RdbCalls>>>,
     pub(super) activity: mpsc::Sender<ActivityCall>,

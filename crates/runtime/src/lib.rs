@@ -1,4 +1,4 @@
-//! The shell: the threads, sockets and files that a real node has around its core.
+//! The runtime: the threads, sockets and files that a real node has around its core.
 //!
 //! | thread | owns | does |
 //! |---|---|---|
@@ -9,8 +9,8 @@
 //! | flush | the flusher | brings what the log holds into the engine |
 //! | control | gossip, Raft, the peer port | who is reachable, who is a member ([`control_loop`]) |
 //!
-//! [`Node::start`] opens the data directory, starts the threads and returns; [`NodeHandle`] is how
-//! the rest of the process (HTTP, signals) talks to them. Whatever ends a thread ends the node,
+//! [`Runtime::start`] opens the data directory, starts the threads and returns; [`NodeHandle`] is
+//! how the rest of the process (HTTP, signals) talks to them. Whatever ends a thread ends the node,
 //! with a reason.
 
 mod access;
@@ -19,27 +19,28 @@ mod clients;
 mod clock;
 mod connection;
 mod control_loop;
-mod throttle;
 mod data_loop;
 mod directory;
-mod listener;
 mod handle;
 mod io_threads;
-mod shared_socket;
+mod listener;
 mod outputs;
-mod retrying_disk;
 mod peers;
 mod pipelines;
 mod protection;
 mod rdb;
 mod read_thread;
+mod retrying_disk;
 mod script_threads;
+mod shared_socket;
 mod signals;
 mod socket;
 mod store_thread;
+mod throttle;
 mod transport;
 mod unix_socket;
 mod usage;
+mod users;
 
 use std::net::{TcpListener, UdpSocket};
 use std::path::PathBuf;
@@ -47,8 +48,11 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use mds_cluster::{Control, ControlConfig};
-use mds_disk::{Disk, datadir};
 use mds_disk::datadir::DirLock;
+use mds_disk::{Disk, datadir};
+use mds_node::core::{Core, CoreConfig};
+use mds_node::front::Frontend;
+use mds_node::handshake::HelloMaker;
 use mds_storage::hints::HintLimits;
 use mds_storage::store::{StoreError, StoreOptions};
 use mds_tls::Tls;
@@ -57,9 +61,6 @@ use parking_lot::Mutex;
 use tokio::runtime::Builder;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::LocalSet;
-use mds_node::core::{Core, CoreConfig};
-use mds_node::front::Frontend;
-use mds_node::handshake::HelloMaker;
 
 pub use clock::now;
 pub use directory::random_bytes;
@@ -69,13 +70,14 @@ pub use pipelines::{Pipeline, PipelineOutput};
 pub use protection::{PROTECTED, Protection};
 pub use rdb::RdbCalls;
 pub use usage::{Count, Progress, Recount};
+pub use users::users_of;
 
-use access::AccessDesk;
+use crate::listener::{ClientPort, Service};
+use crate::retrying_disk::RetryPolicy;
 use crate::throttle::RequestThreads;
+use access::Authenticator;
 use data_loop::{DataLoopParts, Health};
 use directory::{StoreOpener, open_directory};
-use crate::listener::{ClientPort, Service};
-use crate::retrying_disk::Patience;
 
 /// Calls of other threads (HTTP) that wait for the data thread, at most.
 const CALLS_MAX: usize = 4_096;
@@ -147,7 +149,7 @@ impl NodeError {
 }
 
 /// A running node.
-pub struct Node {
+pub struct Runtime {
     handle: NodeHandle,
     stop: watch::Sender<bool>,
     data: JoinHandle<std::io::Result<()>>,
@@ -163,7 +165,7 @@ pub struct Node {
 /// The thread that owns the store, once there is one.
 type StoreThread = Arc<Mutex<Option<JoinHandle<Result<(), StoreError>>>>>;
 
-impl Node {
+impl Runtime {
     /// Opens the data directory, binds the ports, and starts the threads. `front` makes the
     /// front-end for client connections, on the data thread.
     ///
@@ -173,7 +175,7 @@ impl Node {
     pub fn start(
         config: NodeConfig,
         front: Box<dyn FnOnce() -> Box<dyn Frontend> + Send>,
-    ) -> Result<Node, NodeError> {
+    ) -> Result<Runtime, NodeError> {
         let opened = open_directory(&config)?;
         let mut clients = vec![ClientPort::bind(Service::Cluster, &config.resp_listen)?];
         if !config.single_listen.is_empty() {
@@ -199,9 +201,9 @@ impl Node {
         let incarnation = opened.directory.identity().incarnation;
         let cluster = opened.directory.identity().cluster;
         let timer_grid_ns = control_loop::timer_grid_ns(&config.control);
-        let patience = Patience::default();
+        let retries = RetryPolicy::default();
         let mut control = Control::open(
-            patience.with(opened.disk.clone()),
+            retries.with(opened.disk.clone()),
             opened.directory,
             opened.boot,
             config.control,
@@ -215,7 +217,7 @@ impl Node {
         };
 
         let (stop, stopped) = watch::channel(false);
-        patience.last_until(stopped.clone());
+        retries.last_until(stopped.clone());
         let (leave_tx, leaving) = mpsc::channel(1);
         let shutdown = Arc::new(Notify::new());
         let (view_tx, view) = watch::channel(control.view().clone());
@@ -224,7 +226,7 @@ impl Node {
         let (pipelines_tx, pipelines) = mpsc::channel(CALLS_MAX);
         let (admin_tx, admin) = mpsc::channel(ADMIN_CALLS_MAX);
         let (reports_tx, reports) = watch::channel(None);
-        let access = AccessDesk::new(view.clone(), admin_tx.clone())
+        let access = Authenticator::new(view.clone(), admin_tx.clone())
             .map_err(|error| NodeError::new("cannot get random numbers", error))?;
         let (peers_tx, peers) = mpsc::channel(ACCEPTED_PEERS_MAX);
         let (inquiries_tx, inquiries) = mpsc::channel(INQUIRIES_MAX);
@@ -325,7 +327,7 @@ impl Node {
             activity: activity_tx,
             usage,
         };
-        Ok(Node {
+        Ok(Runtime {
             handle,
             stop,
             data,

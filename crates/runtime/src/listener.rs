@@ -14,12 +14,12 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpSocket, UnixListener, UnixSocket};
 use mds_node::core::{Condition, Trouble};
+use tokio::net::{TcpListener, TcpSocket, UnixListener, UnixSocket};
 
 use super::data_loop::DataLoop;
-use super::{unix_socket, NodeError, clients, clock};
 use super::unix_socket::SocketFile;
+use super::{NodeError, clients, clock, unix_socket};
 
 /// The port opens after this long at the latest, so that whoever asks a node that does not get well
 /// hears why.
@@ -152,9 +152,9 @@ fn lets_in(condition: &Condition, closed_for: Duration) -> bool {
     condition.is_ready() || is_unborn || closed_for >= CLOSED_MAX
 }
 
-/// Opens the port in its time, and lets clients in until the doors close. Returns only when that is
-/// not possible.
-pub(super) async fn door_task(
+/// Opens the port in its time, and lets clients in until the listeners close. Returns only when
+/// that is not possible.
+pub(super) async fn listener_task(
     shared: Rc<DataLoop>,
     port: ClientPort,
     clients_max: usize,
@@ -175,7 +175,7 @@ pub(super) async fn door_task(
     };
     tokio::select! {
         () = wait => {}
-        () = shared.doors_closed() => std::future::pending().await,
+        () = shared.listeners_closed() => std::future::pending().await,
     }
     let (addr, service) = (port.addr.clone(), port.service);
     match port.open() {
@@ -184,7 +184,7 @@ pub(super) async fn door_task(
             tracing::info!(resp = %addr, "accepting client connections");
             tokio::select! {
                 () = clients::accept_task(shared.clone(), (listener, service), clients_max) => {}
-                () = shared.doors_closed() => std::future::pending().await,
+                () = shared.listeners_closed() => std::future::pending().await,
             }
         }
         Err(error) => {
@@ -196,14 +196,14 @@ pub(super) async fn door_task(
 }
 
 impl DataLoop {
-    async fn doors_closed(&self) {
+    async fn listeners_closed(&self) {
         let mut closed = self.closed.subscribe();
         // An error means that the loop is gone, and so is the port.
         let _ = closed.wait_for(|is_closed| *is_closed).await;
     }
 
     /// Takes no more clients.
-    pub(super) fn close_doors(&self) {
+    pub(super) fn close_listeners(&self) {
         self.is_closed.set(true);
         self.closed.send_replace(true);
     }
@@ -227,7 +227,7 @@ impl DataLoop {
                 quiet_since = tokio::time::Instant::now();
             }
         }
-        self.close_doors();
+        self.close_listeners();
         self.let_idle_clients_go();
         let is_empty = || self.clients.borrow().is_empty();
         self.until(LAST_ANSWERS_MAX, is_empty).await;

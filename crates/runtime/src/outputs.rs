@@ -4,12 +4,12 @@
 use std::rc::Rc;
 
 use bytes::BytesMut;
-use mds_types::NodeId;
 use mds_node::api::{FRONT_HTTP, MachineTime, Now, Outcome, RequestError, Tag};
 use mds_node::core::{Core, Driver, Inquiry, LinkId, LongRun, Run};
 use mds_node::front::ChangeReport;
 use mds_node::store_io::{ReadQuery, StoreBatch, Ticket, read_in_memory};
 use mds_node::wire::{News, Publish};
+use mds_types::NodeId;
 
 use super::data_loop::{DataLoop, OpenStore};
 use super::script_threads::Work;

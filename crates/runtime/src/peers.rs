@@ -12,17 +12,17 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use mds_cluster::ClusterView;
+use mds_node::core::{Direction, LinkId};
 use mds_tls::Session;
 use mds_types::NodeId;
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
-use mds_node::core::{Direction, LinkId};
 
 use super::data_loop::DataLoop;
 use super::io_threads::Party;
-use crate::shared_socket::Outlet;
 use super::socket::Socket;
 use super::{clock, transport};
+use crate::shared_socket::SharedSocket;
 
 /// An accepted link on which nothing moves for this long is closed: diallers ping every second.
 const SILENCE_MAX_NS: u64 = 10_000_000_000;
@@ -85,7 +85,7 @@ async fn serve_link(
     (stream, session): (TcpStream, Option<Session>),
     mut input: BytesMut,
 ) {
-    let outlet = Outlet::for_node(stream, session, &mut input);
+    let outlet = SharedSocket::for_node(stream, session, &mut input);
     let Some(socket) = Socket::new(outlet, Party::Peer, &shared.io_threads) else {
         return;
     };
@@ -150,7 +150,7 @@ pub(super) async fn view_task(shared: Rc<DataLoop>, mut views: watch::Receiver<A
             }
         }
         shared.end_refused(&view);
-        shared.front.borrow_mut().on_users(&view.users);
+        shared.front.borrow_mut().on_users(&view.access);
         shared.core.borrow_mut().on_view(view);
         shared.schedule_flush();
         if views.changed().await.is_err() {
@@ -278,7 +278,7 @@ mod tests {
         let stream = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         stream.set_nonblocking(true).unwrap();
         OpenLink {
-            socket: Outlet::new(TcpStream::from_std(stream).unwrap()).into(),
+            socket: SharedSocket::new(TcpStream::from_std(stream).unwrap()).into(),
             peer,
             accepted_from,
         }

@@ -13,8 +13,8 @@
 use std::rc::Rc;
 
 use bytes::BytesMut;
-use tokio::sync::{Notify, mpsc};
 use mds_node::front::{Caller, Layout};
+use tokio::sync::{Notify, mpsc};
 
 use super::clients::first_client_id;
 use super::data_loop::DataLoop;

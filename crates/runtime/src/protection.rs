@@ -8,6 +8,8 @@ use std::net::IpAddr;
 
 use mds_cluster::ClusterView;
 
+use crate::users_of;
+
 /// What refused clients hear.
 pub const PROTECTED: &str = "this node is in protected mode: the default user has no password, so \
      the node accepts only clients on its own machine. Set a password (on that machine: \
@@ -34,7 +36,7 @@ impl Protection {
             Protection::On => true,
             Protection::Off => false,
         };
-        is_guarded && view.users.is_open() && !from.to_canonical().is_loopback()
+        is_guarded && users_of(view).is_open() && !from.to_canonical().is_loopback()
     }
 }
 
@@ -42,7 +44,6 @@ impl Protection {
 mod tests {
     use std::sync::Arc;
 
-    use mds_access::Users;
     use mds_cluster::state::Access;
     use mds_types::{MemberInfo, NodeId};
 
@@ -68,7 +69,8 @@ mod tests {
         for own in ["127.0.0.1", "127.1.2.3", "::1", "::ffff:127.0.0.1"] {
             assert!(!refused(Protection::On, &view, own), "{own}");
         }
-        view.users = Arc::new(Users::new([("default", "on ~* &* +@all")]));
+        let users = &mut Arc::make_mut(&mut view.access).users;
+        users.insert("default".into(), "on ~* &* +@all".into());
         assert!(!refused(Protection::On, &view, "192.0.2.1"));
     }
 }

@@ -9,8 +9,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tokio::sync::mpsc;
 use mds_node::front::RdbOptions;
+use tokio::sync::mpsc;
 
 use super::backlog::Piece;
 use super::clients::hear_out;

@@ -12,14 +12,14 @@ use std::sync::mpsc::{Receiver, Sender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use mds_node::store_io::{GarbageQuery, ReadAnswer, ReadQuery, Ticket, read};
 use mds_storage::pace::{Pace, Unpaced};
 use mds_storage::store::{StoreError, StoreReader};
 use mds_types::Record;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
-use mds_node::store_io::{GarbageQuery, ReadAnswer, ReadQuery, Ticket, read};
 
-use crate::throttle::{Courtesy, RequestThreads};
+use crate::throttle::{RequestThreads, Throttle};
 
 /// Questions that wait for the threads, at most; further ones are refused, and their coordinators
 /// ask another replica.
@@ -118,7 +118,7 @@ impl ReadThreads {
         requests: Arc<RequestThreads>,
     ) -> std::io::Result<ReadThreads> {
         let is_stopping = Arc::new(AtomicBool::new(false));
-        let courtesy = || Courtesy::new(WALK_PATIENCE, requests.clone(), is_stopping.clone());
+        let throttle = || Throttle::new(WALK_PATIENCE, requests.clone(), is_stopping.clone());
         let lane = |name: &str, pace: Box<dyn Pace>| {
             let (questions, asked) = std::sync::mpsc::channel();
             let (reader, answers) = (reader.clone(), answers.clone());
@@ -136,8 +136,8 @@ impl ReadThreads {
             keys: lane("mds-read", Box::new(Unpaced))?,
             scans: lane("mds-scan", Box::new(Unpaced))?,
             counts: lane("mds-count", Box::new(Unpaced))?,
-            walks: lane("mds-walk", Box::new(courtesy()))?,
-            pins: lane("mds-backup", Box::new(courtesy()))?,
+            walks: lane("mds-walk", Box::new(throttle()))?,
+            pins: lane("mds-backup", Box::new(throttle()))?,
             waiting: 0,
             answers,
             is_stopping,
@@ -239,10 +239,10 @@ mod tests {
 
     use bytes::Bytes;
     use mds_disk::FaultyDisk;
+    use mds_node::store_io::ReplyTo;
     use mds_storage::engine::memory::MemoryEngine;
     use mds_storage::store::{Store, StoreOptions};
     use mds_types::PartitionId;
-    use mds_node::store_io::ReplyTo;
 
     use super::*;
 

@@ -22,18 +22,18 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// Whether a shortage is waited out.
 #[derive(Clone, Default)]
-pub(super) struct Patience(Arc<OnceLock<watch::Receiver<bool>>>);
+pub(super) struct RetryPolicy(Arc<OnceLock<watch::Receiver<bool>>>);
 
-impl Patience {
+impl RetryPolicy {
     /// It is from now on, until this says that the node is to stop.
     pub(super) fn last_until(&self, stop: watch::Receiver<bool>) {
         self.0.get_or_init(|| stop);
     }
 
-    /// A disk that has this patience.
+    /// Wraps a disk so that it retries by this policy.
     pub(super) fn with(&self, disk: Arc<dyn Disk>) -> Arc<dyn Disk> {
-        let patience = self.clone();
-        Arc::new(PatientDisk { disk, patience })
+        let policy = self.clone();
+        Arc::new(RetryingDisk { disk, policy })
     }
 
     fn lasts(&self) -> bool {
@@ -60,43 +60,43 @@ impl Patience {
         &self,
         open: impl FnMut() -> io::Result<Box<dyn DiskFile>>,
     ) -> io::Result<Box<dyn DiskFile>> {
-        let (file, patience) = (self.retry(open)?, self.clone());
-        Ok(Box::new(PatientFile { file, patience }))
+        let (file, policy) = (self.retry(open)?, self.clone());
+        Ok(Box::new(RetryingFile { file, policy }))
     }
 }
 
-struct PatientDisk {
+struct RetryingDisk {
     disk: Arc<dyn Disk>,
-    patience: Patience,
+    policy: RetryPolicy,
 }
 
-impl Disk for PatientDisk {
+impl Disk for RetryingDisk {
     fn create(&self, path: &str) -> io::Result<Box<dyn DiskFile>> {
-        self.patience.file(|| self.disk.create(path))
+        self.policy.file(|| self.disk.create(path))
     }
 
     fn open(&self, path: &str) -> io::Result<Box<dyn DiskFile>> {
-        self.patience.file(|| self.disk.open(path))
+        self.policy.file(|| self.disk.open(path))
     }
 
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {
-        self.patience.retry(|| self.disk.read(path))
+        self.policy.retry(|| self.disk.read(path))
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<String>> {
-        self.patience.retry(|| self.disk.list(dir))
+        self.policy.retry(|| self.disk.list(dir))
     }
 
     fn create_dir(&self, dir: &str) -> io::Result<()> {
-        self.patience.retry(|| self.disk.create_dir(dir))
+        self.policy.retry(|| self.disk.create_dir(dir))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.patience.retry(|| self.disk.rename(from, to))
+        self.policy.retry(|| self.disk.rename(from, to))
     }
 
     fn remove(&self, path: &str) -> io::Result<()> {
-        self.patience.retry(|| self.disk.remove(path))
+        self.policy.retry(|| self.disk.remove(path))
     }
 
     fn sync_dir(&self, dir: &str) -> io::Result<()> {
@@ -104,22 +104,22 @@ impl Disk for PatientDisk {
     }
 }
 
-struct PatientFile {
+struct RetryingFile {
     file: Box<dyn DiskFile>,
-    patience: Patience,
+    policy: RetryPolicy,
 }
 
-impl DiskFile for PatientFile {
+impl DiskFile for RetryingFile {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let start = self.file.len()?;
-        self.patience.retry(|| {
+        self.policy.retry(|| {
             let written = self.file.len()? - start;
             self.file.append(&bytes[written as usize..])
         })
     }
 
     fn reserve(&mut self, bytes: u64) -> io::Result<()> {
-        self.patience.retry(|| self.file.reserve(bytes))
+        self.policy.retry(|| self.file.reserve(bytes))
     }
 
     fn sync(&mut self) -> io::Result<()> {
@@ -131,11 +131,11 @@ impl DiskFile for PatientFile {
     }
 
     fn truncate(&mut self, len: u64) -> io::Result<()> {
-        self.patience.retry(|| self.file.truncate(len))
+        self.policy.retry(|| self.file.truncate(len))
     }
 
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-        self.patience.retry(|| self.file.read_at(offset, buf))
+        self.policy.retry(|| self.file.read_at(offset, buf))
     }
 }
 
@@ -174,10 +174,10 @@ mod tests {
 
     #[test]
     fn an_append_goes_on_where_it_was_cut_short_as_long_as_the_node_runs() {
-        let (patience, (stop, stopped)) = (Patience::default(), watch::channel(false));
-        let mut file = patience.file(|| Ok(Box::new(Narrow(Vec::new())))).unwrap();
+        let (policy, (stop, stopped)) = (RetryPolicy::default(), watch::channel(false));
+        let mut file = policy.file(|| Ok(Box::new(Narrow(Vec::new())))).unwrap();
         assert!(file.append(b"abc").is_err(), "it starts");
-        patience.last_until(stopped);
+        policy.last_until(stopped);
         file.append(b"12345").unwrap();
         assert!(file.sync().is_err() && file.truncate(0).is_err());
         stop.send_replace(true);

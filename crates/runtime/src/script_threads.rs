@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SendError, Sender, channel};
 use std::time::Duration;
 
-use mds_storage::store::StoreReader;
-use parking_lot::Mutex;
-use tokio::sync::mpsc::UnboundedSender;
 use mds_node::api::MachineTime;
 use mds_node::core::{Core, LongRun, LongRunDone, Run, RunDone};
 use mds_node::front::{Frontend, Task, TaskResult};
+use mds_storage::store::StoreReader;
+use parking_lot::Mutex;
+use tokio::sync::mpsc::UnboundedSender;
 
 use super::clock;
 

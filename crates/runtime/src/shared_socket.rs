@@ -4,7 +4,7 @@
 //! waits until the socket takes more. What is encrypted is encrypted here: its owners see plain
 //! bytes only. Whether a client speaks TLS shows in its first byte.
 //!
-//! An outlet ends by itself once both sides have closed their sending halves. An outlet that has
+//! A socket ends by itself once both sides have closed their sending halves. A socket that has
 //! ended wakes both tasks, so that nothing holds on to the socket any longer and its descriptor is
 //! closed, however little the other side reads.
 
@@ -70,7 +70,7 @@ enum Speech {
 }
 
 /// A socket that is written to at the end of turns.
-pub(super) struct Outlet {
+pub(super) struct SharedSocket {
     stream: Connection,
     speech: RefCell<Speech>,
     pub(super) signals: Signals,
@@ -91,28 +91,28 @@ pub(super) struct Outlet {
     gone: Notify,
 }
 
-/// A new outlet on its way to another thread.
+/// A new socket on its way to another thread.
 pub(super) struct Detached(StdConnection, Speech);
 
 impl Detached {
-    pub(super) fn attach(self) -> std::io::Result<Outlet> {
-        Ok(Outlet::with(Connection::from_std(self.0)?, self.1))
+    pub(super) fn attach(self) -> std::io::Result<SharedSocket> {
+        Ok(SharedSocket::with(Connection::from_std(self.0)?, self.1))
     }
 }
 
-impl Outlet {
+impl SharedSocket {
     /// One that speaks plainly.
-    pub(super) fn new(stream: impl Into<Connection>) -> Outlet {
-        Outlet::with(stream.into(), Speech::Plain)
+    pub(super) fn new(stream: impl Into<Connection>) -> SharedSocket {
+        SharedSocket::with(stream.into(), Speech::Plain)
     }
 
     /// One for a client, who may speak TLS.
-    pub(super) fn for_client(stream: impl Into<Connection>, tls: &Tls) -> Outlet {
+    pub(super) fn for_client(stream: impl Into<Connection>, tls: &Tls) -> SharedSocket {
         let speech = match tls.for_clients() {
             Some(_) => Speech::Open(tls.clone()),
             None => Speech::Plain,
         };
-        Outlet::with(stream.into(), speech)
+        SharedSocket::with(stream.into(), speech)
     }
 
     /// One for another node, past its handshake. What came behind that is put behind `input`.
@@ -120,19 +120,19 @@ impl Outlet {
         stream: TcpStream,
         session: Option<Session>,
         input: &mut BytesMut,
-    ) -> Outlet {
+    ) -> SharedSocket {
         let Some(mut session) = session else {
-            return Outlet::new(stream);
+            return SharedSocket::new(stream);
         };
         // If it is broken, the next read says so.
         let _ = session.receive(&[], input);
-        Outlet::with(stream.into(), Speech::Encrypted(Box::new(session)))
+        SharedSocket::with(stream.into(), Speech::Encrypted(Box::new(session)))
     }
 
-    fn with(stream: Connection, speech: Speech) -> Outlet {
+    fn with(stream: Connection, speech: Speech) -> SharedSocket {
         // Fails only on a socket that is broken already; reading then says so.
         let _ = stream.tcp().map(|stream| stream.set_nodelay(true));
-        Outlet {
+        SharedSocket {
             stream,
             speech: RefCell::new(speech),
             signals: Signals::new(clock::mono_ns()),
@@ -147,7 +147,7 @@ impl Outlet {
         }
     }
 
-    /// Prepares a move to another thread. The outlet must not have been read or written.
+    /// Prepares a move to another thread. The socket must not have been read or written.
     pub(super) fn detach(self) -> std::io::Result<Detached> {
         Ok(Detached(self.stream.into_std()?, self.speech.into_inner()))
     }
@@ -217,12 +217,12 @@ impl Outlet {
             .saturating_sub(on_the_way(&self.stream))
     }
 
-    /// Queues output for [`Outlet::send`].
+    /// Queues output for [`SharedSocket::send`].
     pub(super) fn push(&self, piece: Piece) {
         self.backlog.borrow_mut().push(piece);
     }
 
-    /// Writes the queued output as [`Outlet::write`] does.
+    /// Writes the queued output as [`SharedSocket::write`] does.
     pub(super) fn send(self: &Rc<Self>, again: impl FnOnce() + Clone + 'static) {
         let mut backlog = self.backlog.borrow_mut();
         backlog.send(|piece| {
@@ -515,11 +515,11 @@ mod tests {
         LocalSet::new().block_on(&runtime, bounded).unwrap();
     }
 
-    async fn pair() -> (Rc<Outlet>, TcpStream) {
+    async fn pair() -> (Rc<SharedSocket>, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let other = TcpStream::connect(listener.local_addr().unwrap()).await;
         let (stream, _) = listener.accept().await.unwrap();
-        (Rc::new(Outlet::new(stream)), other.unwrap())
+        (Rc::new(SharedSocket::new(stream)), other.unwrap())
     }
 
     /// More than the buffers of two sockets take.
@@ -582,7 +582,7 @@ mod tests {
             let tls = encrypting();
             let (outlet, other) = pair().await;
             let stream = Rc::into_inner(outlet).unwrap().stream;
-            let outlet = Rc::new(Outlet::for_client(stream, &tls));
+            let outlet = Rc::new(SharedSocket::for_client(stream, &tls));
             let client = spawn_local(async move {
                 let mut client = mds_tls::connect(other, tls.to_nodes().unwrap())
                     .await
@@ -596,7 +596,7 @@ mod tests {
             assert!(outlet.read_at_most(&mut input, || READ_BYTES).await);
             assert_eq!(&input[..], b"PING");
             let out = Rc::new(RefCell::new(a_lot()));
-            fn go_on(outlet: Rc<Outlet>, out: Rc<RefCell<BytesMut>>) {
+            fn go_on(outlet: Rc<SharedSocket>, out: Rc<RefCell<BytesMut>>) {
                 let again = (outlet.clone(), out.clone());
                 outlet.write(&mut out.borrow_mut(), move || go_on(again.0, again.1));
                 if out.borrow().is_empty() {
@@ -619,7 +619,7 @@ mod tests {
             for _ in 0..100 {
                 let (outlet, other) = pair().await;
                 let stream = Rc::into_inner(outlet).unwrap().stream;
-                outlets.push(Rc::new(Outlet::for_client(stream, &tls)));
+                outlets.push(Rc::new(SharedSocket::for_client(stream, &tls)));
                 let connected = mds_tls::connect(other, tls.to_nodes().unwrap());
                 clients.push(spawn_local(connected));
             }
@@ -650,7 +650,7 @@ mod tests {
             for piece in all.chunks(LONG_PIECE_BYTES) {
                 outlet.push(Piece::Bytes(piece.into()));
             }
-            fn go_on(outlet: Rc<Outlet>) {
+            fn go_on(outlet: Rc<SharedSocket>) {
                 outlet.clone().send(move || go_on(outlet));
             }
             go_on(outlet.clone());
@@ -664,7 +664,7 @@ mod tests {
         on_a_thread_of_its_own(async {
             let (tls, (outlet, other)) = (encrypting(), pair().await);
             let stream = Rc::into_inner(outlet).unwrap().stream;
-            let outlet = Rc::new(Outlet::for_client(stream, &tls));
+            let outlet = Rc::new(SharedSocket::for_client(stream, &tls));
             let client = spawn_local(async move {
                 let client = mds_tls::connect(other, tls.to_nodes().unwrap()).await;
                 let (mut stream, session) = client.unwrap().into_parts();
@@ -693,7 +693,7 @@ mod tests {
         on_a_thread_of_its_own(async {
             let (outlet, mut other) = pair().await;
             let stream = Rc::into_inner(outlet).unwrap().stream;
-            let outlet = Rc::new(Outlet::for_client(stream, &encrypting()));
+            let outlet = Rc::new(SharedSocket::for_client(stream, &encrypting()));
             other.write_all(b"PING\r\n").await.unwrap();
             let mut input = BytesMut::new();
             assert!(!outlet.read_at_most(&mut input, || READ_BYTES).await && input.is_empty());
@@ -709,7 +709,7 @@ mod tests {
         on_a_thread_of_its_own(async {
             let (outlet, mut other) = pair().await;
             let out = Rc::new(std::cell::RefCell::new(a_lot()));
-            fn go_on(outlet: Rc<Outlet>, out: Rc<std::cell::RefCell<BytesMut>>) {
+            fn go_on(outlet: Rc<SharedSocket>, out: Rc<std::cell::RefCell<BytesMut>>) {
                 let again = (outlet.clone(), out.clone());
                 outlet.write(&mut out.borrow_mut(), move || go_on(again.0, again.1));
             }

@@ -9,8 +9,8 @@ use mds_node::memory::{Memory, Pressure};
 
 use super::backlog::Piece;
 use super::io_threads::{IoThreads, Party, Remote};
-use crate::shared_socket::Outlet;
 use super::signals::Signals;
+use crate::shared_socket::SharedSocket;
 
 /// Bytes read from a client at a time while memory is short. The rest waits in its socket.
 const READ_BYTES_UNDER_PRESSURE: usize = 2 * 1024;
@@ -27,14 +27,14 @@ pub(super) fn read_bytes_max(memory: &Memory) -> usize {
 #[derive(Clone)]
 pub(super) enum Socket {
     /// The data thread reads and writes it.
-    Local(Rc<Outlet>),
+    Local(Rc<SharedSocket>),
     /// An I/O thread does.
     Remote(Rc<Remote>),
 }
 
-impl From<Outlet> for Socket {
-    fn from(outlet: Outlet) -> Socket {
-        Socket::Local(Rc::new(outlet))
+impl From<SharedSocket> for Socket {
+    fn from(shared: SharedSocket) -> Socket {
+        Socket::Local(Rc::new(shared))
     }
 }
 
@@ -43,7 +43,7 @@ impl Deref for Socket {
 
     fn deref(&self) -> &Signals {
         match self {
-            Socket::Local(outlet) => &outlet.signals,
+            Socket::Local(shared) => &shared.signals,
             Socket::Remote(remote) => &remote.signals,
         }
     }
@@ -51,10 +51,10 @@ impl Deref for Socket {
 
 impl Socket {
     /// Gives a new connection to an I/O thread, if there are any. `None`: it has broken.
-    pub(super) fn new(outlet: Outlet, party: Party, threads: &IoThreads) -> Option<Socket> {
+    pub(super) fn new(shared: SharedSocket, party: Party, threads: &IoThreads) -> Option<Socket> {
         match threads.is_empty() {
-            true => Some(outlet.into()),
-            false => threads.adopt(outlet, party).map(Socket::Remote),
+            true => Some(shared.into()),
+            false => threads.adopt(shared, party).map(Socket::Remote),
         }
     }
 

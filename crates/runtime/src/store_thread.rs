@@ -10,13 +10,13 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use mds_disk::Shortage;
+use mds_node::store_io::{Flushed, StoreBatch, StoreDone, StoreIo, StoreQueue, flush};
 use mds_storage::store::{Flusher, StoreError, StoreReader};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use mds_node::store_io::{Flushed, StoreBatch, StoreDone, StoreIo, StoreQueue, flush};
 
 use super::clock;
-use crate::throttle::{Courtesy, RequestThreads};
+use crate::throttle::{RequestThreads, Throttle};
 
 /// How long a merge waits for the flusher to make room before it is refused.
 const FLUSH_WAIT_MAX: Duration = Duration::from_millis(1_500);
@@ -129,11 +129,11 @@ pub(super) fn spawn(
     let (flushed_tx, flushed) = std::sync::mpsc::sync_channel(1);
     let is_stopping = Arc::new(AtomicBool::new(false));
     // Nobody waits as long as the log has room: the flusher sees to that by itself.
-    let courtesy = Courtesy::new(FLUSH_PATIENCE, requests.clone(), is_stopping.clone());
-    flusher.set_pace(Arc::new(courtesy));
+    let throttle = Throttle::new(FLUSH_PATIENCE, requests.clone(), is_stopping.clone());
+    flusher.set_pace(Arc::new(throttle));
     // Compaction has too much work for long pauses.
-    let courtesy = Courtesy::new(Duration::ZERO, requests.clone(), is_stopping.clone());
-    flusher.set_compaction_pace(Arc::new(courtesy));
+    let throttle = Throttle::new(Duration::ZERO, requests.clone(), is_stopping.clone());
+    flusher.set_compaction_pace(Arc::new(throttle));
     let (flush_done, reader) = (done.clone(), io.store().reader());
     let flush_thread = std::thread::Builder::new()
         .name("mds-flush".to_owned())

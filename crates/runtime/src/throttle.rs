@@ -1,33 +1,18 @@
-//! How background threads give way to requests.
+//! Throttles background threads while requests wait for a processor.
 //!
-//! Flushing, verification, copying and searching come in bursts of a tenth of a second and more. On
-//! a machine with processors to spare they disturb nobody and should be quick. Where processors are
-//! scarce, each of a request's many short steps queues behind them: with three to five nodes on two
-//! processors a change of the ring made some requests 50 ms late.
+//! Flushing, verification, copying and searching run in bursts of 100 ms and more. On a machine
+//! with few cores, each short step of a request queues behind them.
 //!
-//! So a thread in the background looks after every [`SLICE`] of work how the threads fare that
-//! requests pass through: if they had to queue for a processor for a notable share of the time that
-//! they ran, it pauses for several times as long as it has worked. The kernel tells how long a
-//! thread has queued (`schedstat`); where it does not, nobody pauses. (To look at one's own
-//! queueing says little: who comes back from a pause is let in first, and it is the others who
-//! wait.)
+//! After every [`SLICE`] of work, a background thread reads from the kernel (`schedstat`) how long
+//! the request threads have waited for a processor. If that is a notable share of their run time,
+//! it pauses for [`GENTLE`] times as long as it has worked. Each task has a budget for such pauses,
+//! and then pauses only for [`FIRM`] times its work, so that it always makes progress.
 //!
-//! **Only if there are requests.** Those threads merge what other replicas send, too. Where nobody
-//! asks for anything, two nodes that repair each other would wait for each other's courtesy, with
-//! the processors idle.
+//! A thread does not pause if the node serves no requests, if the WAL is running out of room, if
+//! the node is stopping, or if the kernel has no such statistics.
 //!
-//! **How long** depends on who waits. Each thing that a thread does has a patience: until it is
-//! used up the thread pauses for [`GENTLE`] times its work, afterwards for [`FIRM`] times. Nobody
-//! waits for a flush as long as the log has room, so it has the patience of most of an epoch;
-//! another node waits for a walk, which has that of a second. So a thread's work never stands
-//! still, however busy the machine.
-//!
-//! Priorities would be simpler, and were tried: a thread that has made itself idle may not come
-//! back without privileges, so that a busy machine would starve its flusher; and niceness changes
-//! too little.
-//!
-//! What it does not do: pace what somebody waits for. The flusher does not pause when the log runs
-//! out of room, and nobody pauses once the node is to stop.
+//! Thread priorities would be simpler. But a thread cannot leave the idle class without privileges,
+//! so a busy machine would starve its flusher, and niceness changes too little.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -42,10 +27,10 @@ use rustix::time::{ClockId, clock_gettime};
 /// Work between two looks.
 const SLICE: Duration = Duration::from_micros(800);
 
-/// Who has patience left pauses for so many times its work.
+/// The ratio of pause to work while a task has budget left.
 const GENTLE: u32 = 24;
 
-/// Who has none left, for so many.
+/// The ratio after its budget is used up.
 const FIRM: u32 = 4;
 
 /// One pause at most, whatever took so long before it.
@@ -125,9 +110,9 @@ impl Times {
 
 /// The pace of one thread, which alone may use it.
 #[derive(Debug)]
-pub(super) struct Courtesy {
+pub(super) struct Throttle {
     /// Each thing that is done pauses gently for so long in all.
-    patience: Duration,
+    gentle_time: Duration,
     requests: Arc<RequestThreads>,
     /// Set when the node is to stop: whoever ends it waits for this thread.
     is_stopping: Arc<AtomicBool>,
@@ -159,15 +144,15 @@ impl State {
     }
 }
 
-impl Courtesy {
+impl Throttle {
     /// Of a thread that may pause gently for so long for each thing it does.
     pub(super) fn new(
-        patience: Duration,
+        gentle_time: Duration,
         requests: Arc<RequestThreads>,
         is_stopping: Arc<AtomicBool>,
-    ) -> Courtesy {
-        Courtesy {
-            patience,
+    ) -> Throttle {
+        Throttle {
+            gentle_time,
             requests,
             is_stopping,
             state: Mutex::default(),
@@ -175,7 +160,7 @@ impl Courtesy {
     }
 }
 
-impl Pace for Courtesy {
+impl Pace for Throttle {
     fn begin(&self) {
         self.state.lock().paused = Duration::ZERO;
     }
@@ -197,7 +182,7 @@ impl Pace for Courtesy {
         let meanwhile = requests.since(state.requests);
         state.requests = requests;
         if state.is_asked(&self.requests) && meanwhile.have_queued_notably() {
-            let is_gentle = state.paused < self.patience;
+            let is_gentle = state.paused < self.gentle_time;
             let pause = pause_after(worked, if is_gentle { GENTLE } else { FIRM });
             std::thread::sleep(pause);
             state.paused += pause;
@@ -257,7 +242,7 @@ mod tests {
     #[test]
     fn nobody_pauses_once_the_node_is_to_stop() {
         let is_stopping = Arc::new(AtomicBool::new(true));
-        let pace = Courtesy::new(Duration::MAX, Arc::default(), is_stopping);
+        let pace = Throttle::new(Duration::MAX, Arc::default(), is_stopping);
         pace.begin();
         pace.step();
         assert!(pace.state.lock().began.is_none(), "it has not even looked");

@@ -8,12 +8,14 @@ use std::time::Duration;
 use bytes::BytesMut;
 use mds_cluster::ClusterView;
 use mds_cluster::hello::Hello;
+use mds_node::handshake::{
+    Answer, Channel, FIRST_FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT, HelloMaker, Pauses, check,
+};
+use mds_node::wire::{self, WireError};
 use mds_tls::{Mode, Stream, Tls};
 use mds_types::NodeId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use mds_node::handshake::{Answer, Channel, FIRST_FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT, HelloMaker, Pauses, check};
-use mds_node::wire::{WireError, self};
 
 use super::peers::Start;
 

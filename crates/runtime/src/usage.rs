@@ -13,14 +13,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use mds_node::inventory::Inventory;
 use mds_storage::pace::Pace as _;
 use mds_storage::store::StoreReader;
 use mds_types::PartitionId;
 use tokio::sync::watch;
-use mds_node::inventory::Inventory;
 
 use super::clock;
-use crate::throttle::{Courtesy, RequestThreads};
+use crate::throttle::{RequestThreads, Throttle};
 
 /// The next count is due after this many times the duration of the last one.
 const REST_TIMES: u64 = 20;
@@ -132,7 +132,7 @@ impl UsageMeter {
     }
 
     fn read(&self, reader: &StoreReader, partitions: &[PartitionId]) {
-        let pace = Courtesy::new(PATIENCE, self.requests.clone(), Arc::default());
+        let pace = Throttle::new(PATIENCE, self.requests.clone(), Arc::default());
         pace.begin();
         let began = clock::now();
         let mut inventory = Inventory::default();

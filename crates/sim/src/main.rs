@@ -9,13 +9,13 @@ use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
 use clap::{Args as ClapArgs, Parser, Subcommand};
+use mds_sim::batch::{Stopwatch, cores as machine_cores, for_each_seed};
+use mds_sim::coverage::SEEDS_MIN;
+use mds_sim::faults::{Counts, LongFault, SECOND_NS};
+use mds_sim::rings::RingConfig;
+use mds_sim::{Coverage, Detail, Report, Settings, Trial, cores, run, shrink};
 use tracing_subscriber::EnvFilter;
 
-use crate::batch::{Stopwatch, cores as machine_cores, for_each_seed};
-use crate::coverage::SEEDS_MIN;
-use crate::faults::{Counts, LongFault, SECOND_NS};
-use crate::rings::RingConfig;
-use crate::{Coverage, Detail, Report, Settings, Trial, cores, run, shrink};
 use page::{PageArgs, perform, write};
 
 /// Nodes of a cluster, at least: below it no quorum survives the loss of one.
@@ -456,9 +456,8 @@ fn run_mutations(_start: u64, _seeds: u64, _only: &[String]) -> ExitCode {
 
 #[cfg(feature = "mutations")]
 fn run_mutations(start: u64, seeds: u64, only: &[String]) -> ExitCode {
+    use mds_sim::mutations::{hunt, settings_for};
     use mds_types::mutation::Mutation;
-
-    use crate::mutations::{hunt, settings_for};
 
     // A planted bug may panic, which is caught and counts; nobody needs to read it.
     std::panic::set_hook(Box::new(|_| {}));

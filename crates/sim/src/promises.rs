@@ -1,15 +1,15 @@
 //! The oracle's looks at all machines together: what clients were told against what lies on the
 //! quorums of the agreed rings, and how far closed epochs are settled.
 
-use mds_types::database::database_of;
 use mds_storage::store::PartitionState;
+use mds_types::database::database_of;
 use mds_types::slot::partition_of;
 use mds_types::{Epoch, NodeId, PartitionId};
 
 use crate::node::{Origin, Process};
-use crate::oracle::{quorums_are_held, settles_in_time};
 use crate::oracle::quorums_are_held::{Told, rings_of};
 use crate::oracle::settles_in_time::Settled;
+use crate::oracle::{quorums_are_held, settles_in_time};
 use crate::world::World;
 
 impl World {

@@ -17,9 +17,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use mds_storage::engine::{Engine, MemoryEngine, self};
-use mds_storage::store::{FsyncPolicy, Store, StoreOptions};
 use mds_disk::{Disk, DiskFile};
+use mds_storage::engine::{self, Engine, MemoryEngine};
+use mds_storage::store::{FsyncPolicy, Store, StoreOptions};
 use mds_types::{Body, Epoch, Hlc, NodeId, Record, Version};
 
 const KEYS: u64 = 50_000;

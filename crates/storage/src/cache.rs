@@ -26,9 +26,9 @@ mod shard;
 
 use std::collections::BTreeSet;
 
-use mds_types::{planted, PartitionId, Record};
-use parking_lot::{Mutex, MutexGuard, RwLock};
 use mds_disk::prefetch;
+use mds_types::{PartitionId, Record, planted};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use self::shard::Shard;
 use crate::prefetch::{GROUP_KEYS, Hashes};

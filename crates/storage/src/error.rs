@@ -3,9 +3,9 @@
 use std::io;
 use std::sync::Arc;
 
-use mds_types::DecodeError;
-use mds_disk::{is_media_error, Shortage};
 use mds_disk::frame::HeaderError;
+use mds_disk::{Shortage, is_media_error};
+use mds_types::DecodeError;
 
 use crate::engine::EngineError;
 

@@ -33,10 +33,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-use mds_types::{NodeId, Record};
 use mds_disk::datadir::HINTS_DIR;
-use mds_disk::{Disk, DiskFile};
 use mds_disk::frame::FILE_HEADER_BYTES;
+use mds_disk::{Disk, DiskFile};
+use mds_types::{NodeId, Record};
 
 use self::newest::Newest;
 

@@ -15,10 +15,10 @@
 //! write everything twice.
 
 use bytes::Bytes;
-use mds_disk::{Disk, DiskFile, Shortage, self};
+use mds_disk::datadir::MANIFEST;
 use mds_disk::frame::{End, FILE_HEADER_BYTES, FileHeader, FileKind, Frame, FrameEncoder, scan};
 use mds_disk::synced_length::LogPosition;
-use mds_disk::datadir::MANIFEST;
+use mds_disk::{Disk, DiskFile, Shortage};
 
 use crate::error::StoreError;
 
@@ -30,8 +30,8 @@ const SUFFIX: &str = ".log";
 /// Ends the names of files that are being written; those found at start-up are removed.
 pub(crate) const TEMPORARY_SUFFIX: &str = ".tmp";
 
-/// The WAL's [synced length](mds_disk::synced_length). It has a temporary name so that older releases,
-/// which would leave it outdated, delete it at startup.
+/// The WAL's [synced length](mds_disk::synced_length). It has a temporary name so that older
+/// releases, which would leave it outdated, delete it at startup.
 pub(crate) const SYNCED_LENGTH: &str = "log/synced.tmp";
 
 /// The kind of a frame that holds a record that won its merge; it is also the record's epoch row.
@@ -99,7 +99,7 @@ pub(crate) fn remove_temporaries(disk: &dyn Disk, dir: &str) -> Result<(), Store
     Ok(())
 }
 
-/// [`disk::write_whole`], leaving nothing behind when there was no room. The caller syncs the
+/// [`mds_disk::write_whole`], leaving nothing behind when there was no room. The caller syncs the
 /// directory.
 pub(crate) fn write_whole(
     disk: &dyn Disk,
@@ -107,7 +107,7 @@ pub(crate) fn write_whole(
     write: impl FnOnce(&mut dyn DiskFile) -> std::io::Result<()>,
 ) -> Result<Box<dyn DiskFile>, StoreError> {
     let temporary = format!("{path}{TEMPORARY_SUFFIX}");
-    disk::write_whole(disk, &temporary, path, write).map_err(|error| {
+    mds_disk::write_whole(disk, &temporary, path, write).map_err(|error| {
         if Shortage::of(&error).is_some() {
             // Leaves no half file to fill the disk; if this fails, start-up or the next try does
             // it.

@@ -32,9 +32,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::sync::Arc;
 
+use mds_disk::Disk;
 use mds_types::{Epoch, Kind};
 use parking_lot::Mutex;
-use mds_disk::Disk;
 
 use self::format::{Meta, RunReader};
 use crate::error::StoreError;

@@ -61,24 +61,27 @@ use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_types::limits::KEY_BYTES_MAX;
-use mds_types::{planted, Body, Epoch, Record, Version};
 use mds_disk::Disk;
 use mds_disk::frame::{FRAME_HEADER_BYTES, FrameEncoder};
 use mds_disk::synced_length::SyncedLength;
+use mds_types::limits::KEY_BYTES_MAX;
+use mds_types::{Body, Epoch, Record, Version, planted};
 
-use self::acceptor::{history, intents, promises};
 use self::acceptor::history::History;
 use self::acceptor::intents::{Intent, Intents};
 use self::acceptor::promises::{Promise, Promises};
+use self::acceptor::{history, intents, promises};
 use self::judge::{Accepted, Joint, Judged, What};
 use self::replaced::Replaced;
 use self::shared::{Counter, Shared};
 use crate::engine::Engine;
 use crate::epoch_index::EpochIndex;
-use crate::log::{AppendError, FramedWriter, PAST_FRAME, PROMISE_FRAME, RECORD_FRAME, REMOVAL_FRAME, ROW_FRAME, TIE_FRAME};
+use crate::log::{
+    AppendError, FramedWriter, PAST_FRAME, PROMISE_FRAME, RECORD_FRAME, REMOVAL_FRAME, ROW_FRAME,
+    TIE_FRAME,
+};
 use crate::prefetch::GROUP_KEYS;
-use crate::row::{IndexRow, Rank, self};
+use crate::row::{self, IndexRow, Rank};
 use crate::table::{Entry, Table};
 
 pub use self::acceptor::promises::PROMISES_MAX;
@@ -87,7 +90,11 @@ pub use self::collect::{Collected, Dead};
 pub use self::flush::Flusher;
 pub use self::listing::{KeyPage, KeySpan};
 pub use self::many::{KeyQuery, KeyState};
-pub use self::options::{BUCKET_COUNT, CACHE_BYTES_MAX, FROZEN_TABLES_MAX, FsyncPolicy, INDEX_BYTES_MAX, LOG_RESERVE_BYTES, RUN_BYTES_MAX, RUN_FILES_MAX, SEARCH_ROWS_MAX, SEGMENT_BYTES_MAX, StoreOptions, WIPE_KEYS_MAX};
+pub use self::options::{
+    BUCKET_COUNT, CACHE_BYTES_MAX, FROZEN_TABLES_MAX, FsyncPolicy, INDEX_BYTES_MAX,
+    LOG_RESERVE_BYTES, RUN_BYTES_MAX, RUN_FILES_MAX, SEARCH_ROWS_MAX, SEGMENT_BYTES_MAX,
+    StoreOptions, WIPE_KEYS_MAX,
+};
 pub use self::pin::{PageLimit, Pin, PinnedPage};
 pub use self::reader::{Lookup, StoreReader};
 pub use self::replaced::Previous;

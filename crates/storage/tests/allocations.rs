@@ -10,10 +10,10 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_storage::engine::MemoryEngine;
-use mds_storage::store::{FsyncPolicy, Store, StoreOptions};
 use mds_disk::FaultyDisk;
 use mds_storage::Lookup;
+use mds_storage::engine::MemoryEngine;
+use mds_storage::store::{FsyncPolicy, Store, StoreOptions};
 use mds_types::{Body, Epoch, Hlc, NodeId, Record, Version};
 
 const KEYS: u64 = 4_096;

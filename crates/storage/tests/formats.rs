@@ -11,8 +11,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_disk::{datadir, Disk, FaultyDisk};
 use mds_disk::datadir::DataDir;
+use mds_disk::{Disk, FaultyDisk, datadir};
 use mds_storage::engine::MemoryEngine;
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::{Engine, Store, StoreOptions};

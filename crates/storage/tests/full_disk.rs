@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use faulty_disk::{FaultyDisk, home, on_a_faulty_disk};
+use mds_disk::RealDisk;
 use mds_storage::engine::{EngineKind, EngineOptions, open_with};
 use mds_storage::{Engine, EngineError, Store, StoreError, StoreOptions};
-use mds_disk::RealDisk;
 use mds_types::{Body, Epoch, Hlc, NodeId, Record, Version};
 
 /// How often a run is handed over again before the test gives up.

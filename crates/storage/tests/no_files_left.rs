@@ -7,8 +7,8 @@ use std::fs::File;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_storage::engine::{EngineKind, EngineOptions, open_with};
 use mds_disk::{RealDisk, Shortage};
+use mds_storage::engine::{EngineKind, EngineOptions, open_with};
 use mds_storage::{Store, StoreError, StoreOptions};
 use mds_types::{Body, Epoch, Hlc, NodeId, Record, Version};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};

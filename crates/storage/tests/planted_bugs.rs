@@ -8,7 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_disk::FaultyDisk;
 use mds_storage::engine::MemoryEngine;
-use mds_storage::store::{FsyncPolicy, Merged, Prepare, PrepareReply, Purpose, Settlement, Store, StoreOptions};
+use mds_storage::store::{
+    FsyncPolicy, Merged, Prepare, PrepareReply, Purpose, Settlement, Store, StoreOptions,
+};
 use mds_types::mutation::{Mutation, assert_noticed, switch};
 use mds_types::{Body, Epoch, Hlc, NodeId, PartitionId, Record, Version};
 

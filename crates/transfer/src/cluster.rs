@@ -3,9 +3,9 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use mds_types::database::{LIBRARIES, database_of, key_in, prefix};
 use mds_exec::LoadBatch;
 use mds_types::Record;
+use mds_types::database::{LIBRARIES, database_of, key_in, prefix};
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::slot::partition_of;
 

@@ -10,8 +10,11 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use mds_commands::{
+    FieldTimes, Found, PageCache, Reply, WorkingSet, integer, key_expiry, libraries_of_dump,
+    parse_double, type_name,
+};
 use mds_types::database::{LIBRARIES, client_key, database_of};
-use mds_commands::{FieldTimes, Found, PageCache, Reply, WorkingSet, integer, key_expiry, libraries_of_dump, parse_double, type_name};
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{Body, Record};
 

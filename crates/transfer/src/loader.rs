@@ -18,9 +18,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use mds_types::database::client_key;
 use mds_commands::marker_key;
 use mds_exec::{LoadBatch, Program};
+use mds_types::database::client_key;
 use mds_types::planted;
 use mds_types::slot::{partition_of, slots_of};
 

@@ -10,8 +10,8 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use mds_types::database::client_key;
 use mds_types::Record;
+use mds_types::database::client_key;
 use serde::Serialize;
 
 use crate::cluster::{scan_keyspace, stored_key};

@@ -72,8 +72,8 @@ pub fn client_key(key: &Bytes) -> Bytes {
 mod tests {
     use std::collections::BTreeSet;
 
-    use crate::slot::{partition_of, slot_of};
     use super::*;
+    use crate::slot::{partition_of, slot_of};
 
     #[test]
     fn a_database_is_whole_in_one_slot_and_the_databases_are_spread() {

@@ -5,9 +5,9 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mds_disk::datadir::DataDirError;
 use mds_raft::RaftTiming;
 use mds_raft::state::{Quorums, RingChange};
-use mds_disk::datadir::DataDirError;
 use mds_types::{ClusterConfig, ClusterId, MemberInfo, NodeId, RequestId};
 use serde::{Deserialize, Serialize};
 

@@ -12,16 +12,16 @@
 
 use std::sync::Arc;
 
-use mds_raft::state::{ClusterState, GOES_OVER, NewMember};
-use mds_raft::{LogStore, Machine, OpenMode};
 use mds_disk::Disk;
 use mds_disk::datadir::{DataDir, note_start};
+use mds_raft::state::{ClusterState, GOES_OVER, NewMember};
+use mds_raft::{LogStore, Machine, OpenMode};
 use mds_types::random::SplitMix64;
 use mds_types::{ClusterId, NodeId, planted};
 
 use super::api::{AdminError, AdminReply, ControlConfig, ControlCounters, ControlError};
 use super::consensus::Consensus;
-use crate::gossip::{Gossip, self};
+use crate::gossip::{self, Gossip};
 use crate::outbox::Outbox;
 use crate::view::{MemberStage, Standing};
 use crate::wire::Body;

@@ -4,9 +4,9 @@
 //! directory and its copy each has to hear its own verdict.
 
 use bytes::Bytes;
+use mds_disk::datadir::KEEP;
 use mds_raft::Sender;
 use mds_raft::state::{ClusterState, Command, REMOVED, start_number_used};
-use mds_disk::datadir::KEEP;
 use mds_types::{ClusterId, NodeId};
 
 use super::detour::{draw_relays, number_asked, round_about};

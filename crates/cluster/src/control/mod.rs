@@ -59,14 +59,17 @@ mod watch;
 pub(crate) use birth::{BirthPlan, Word, forget_birth};
 pub(crate) use voters::first_voters;
 
-pub use api::{AdminError, AdminReply, AdminRequest, ControlConfig, ControlCounters, ControlError, ControlOutputs, RingMode, RingRequest};
+pub use api::{
+    AdminError, AdminReply, AdminRequest, ControlConfig, ControlCounters, ControlError,
+    ControlOutputs, RingMode, RingRequest,
+};
 
 use std::io;
 use std::sync::Arc;
 
-use mds_raft::state::check_info;
 use mds_disk::Disk;
 use mds_disk::datadir::DataDir;
+use mds_raft::state::check_info;
 use mds_types::{Epoch, FeatureLevel, NodeId, TopologyVersion};
 
 use crate::gossip;

@@ -8,8 +8,6 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use mds_access::Users;
-
 use super::local::LocalNode;
 use crate::view::{ClusterView, RaftStatus, Standing, TransitionView};
 
@@ -77,10 +75,6 @@ impl Shown {
             view.last_backup = state.last_backup.clone();
             view.repairs = state.repairs.clone();
             view.access = kept(&self.view.access, Cow::Borrowed(&state.access));
-            view.users = match Arc::ptr_eq(&view.access, &self.view.access) {
-                true => self.view.users.clone(),
-                false => Arc::new(Users::new(&state.access.users)),
-            };
             view.members = state.members.clone();
             view.transition = TransitionView::of(state);
             view.rings = kept(&self.view.rings, Cow::Owned(state.rings()));

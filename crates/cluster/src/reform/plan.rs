@@ -15,10 +15,13 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-use mds_raft::state::{ClusterState, encoded};
-use mds_raft::{whole_file, LogId, LogStore, Machine, OpenMode, SnapshotMeta, StoredMembership, TypeConfig, Vote};
 use mds_disk::Disk;
 use mds_disk::datadir::{DataDir, RAFT_DIR};
+use mds_raft::state::{ClusterState, encoded};
+use mds_raft::{
+    LogId, LogStore, Machine, OpenMode, SnapshotMeta, StoredMembership, TypeConfig, Vote,
+    whole_file,
+};
 use mds_types::{ClusterId, NodeId};
 use openraft::Membership;
 use openraft::vote::RaftLeaderId;

@@ -1,8 +1,8 @@
 //! Commands on keys of any type, and on several strings.
 
 use bytes::Bytes;
-use mds_types::{Collection, FeatureLevel};
 use mds_types::database::DATABASE_COUNT;
+use mds_types::{Collection, FeatureLevel};
 
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome, count_of, flag};
@@ -12,7 +12,9 @@ use crate::types::list::List;
 use crate::types::set::Set;
 use crate::types::zset::SortedSet;
 use crate::value::{Data, Value};
-use crate::{Args, Change, Flags, Places, Refusal, Reply, WorkingSet, integer, lookup, parse_double};
+use crate::{
+    Args, Change, Flags, Places, Refusal, Reply, WorkingSet, integer, lookup, parse_double,
+};
 
 const NO_SUCH_KEY: &str = "ERR no such key";
 

@@ -7,9 +7,9 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 use mds_types::Collection;
+use mds_types::database::{LIBRARIES, database_of};
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::slot::slot_of;
-use mds_types::database::{LIBRARIES, database_of};
 
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome, count_of};

@@ -26,8 +26,8 @@
 use bytes::{Buf, BufMut};
 
 use super::{DataDir, DataDirError};
-use crate::cell::DurableCell;
 use crate::Disk;
+use crate::cell::DurableCell;
 
 /// Where the directory is in use, or was last. A cell.
 pub const PLACE: &str = "place";

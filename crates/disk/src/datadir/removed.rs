@@ -16,8 +16,8 @@
 //! 3. The latest one that was put aside is kept. Those before it are deleted, or a node that comes
 //!    and goes would fill its disk.
 
-use std::{fs, io};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use mds_types::NodeId;
 

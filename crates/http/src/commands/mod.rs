@@ -29,9 +29,9 @@ use tokio::time::{Instant, timeout_at};
 use super::access::Asker;
 use super::keyspace::Keyspace;
 use super::query::Query;
-use super::{reply, App, AskError, Shared, kv, limits};
 use super::reply::{Refusal, bad_request};
 use super::server::Peer;
+use super::{App, AskError, Shared, kv, limits, reply};
 
 pub(super) const PATH: &str = "/v1/commands";
 

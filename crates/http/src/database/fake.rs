@@ -7,10 +7,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 
 use bytes::{Bytes, BytesMut};
-use mds_access::Users;
 use mds_cluster::reform::{NamedNode, Outlook, Survivor};
 use mds_cluster::state::{Blocker, Quorums};
-use mds_cluster::{ClusterView, MemberStage, MemberView, PeerView, RequestFate, RingRequest, Standing, TransitionView};
+use mds_cluster::{
+    ClusterView, MemberStage, MemberView, PeerView, RequestFate, RingRequest, Standing,
+    TransitionView,
+};
 use mds_commands::{Found, WorkingSet};
 use mds_exec::Program;
 use mds_node::activity::{Activity, Topic};
@@ -18,12 +20,15 @@ use mds_node::api::{Described, Holding, Op, Outcome, Request, RequestError, Surv
 use mds_node::core::{Condition, Copying, CoreStats, SyncReport};
 use mds_node::epoch_set::EpochSet;
 use mds_node::front::{Caller, Errand, ErrandDone, ErrandError};
-use mds_runtime::{Count, Inquiries, NodeStats, Pipeline, PipelineOutput, Recount};
 use mds_node::wire::TracedRequest;
 use mds_protocol::Placement;
+use mds_runtime::{Count, Inquiries, NodeStats, Pipeline, PipelineOutput, Recount, users_of};
 use mds_storage::store::StoreStats;
 use mds_types::slot::partition_of;
-use mds_types::{Body, Census, ClusterConfig, ClusterId, Epoch, Hlc, IncarnationId, MemberInfo, NodeId, PartitionId, Record, RequestId, RingStage, Topology, TopologyMember, TopologyVersion, Version};
+use mds_types::{
+    Body, Census, ClusterConfig, ClusterId, Epoch, Hlc, IncarnationId, MemberInfo, NodeId,
+    PartitionId, Record, RequestId, RingStage, Topology, TopologyMember, TopologyVersion, Version,
+};
 use tokio::sync::mpsc;
 
 use super::samples::node_samples;
@@ -427,7 +432,7 @@ impl Database for FakeDatabase {
         let mut access = (*state.view.access).clone();
         let done = match errand {
             Errand::LogIn { name, password } => {
-                let user = state.view.users.find(&name).cloned();
+                let user = users_of(&state.view).find(&name).cloned();
                 let user = user.filter(|_| password == "secret");
                 let done = user.map(ErrandDone::LoggedIn);
                 let done = done.ok_or(ErrandError::WrongPassword);
@@ -459,7 +464,6 @@ impl Database for FakeDatabase {
             Errand::DrawPassword { .. } => ErrandDone::Drawn("4".to_owned()),
         };
         let view = Arc::make_mut(&mut state.view);
-        view.users = Arc::new(Users::new(&access.users));
         view.access = Arc::new(access);
         Box::pin(std::future::ready(Ok(done)))
     }

@@ -24,8 +24,8 @@ use mds_node::api::{Outcome, Request, RequestError};
 use mds_node::core::{Condition, Copying};
 use mds_node::epoch_set::EpochSet;
 use mds_node::front::{Errand, ErrandDone, ErrandError};
-use mds_runtime::{Count, Inquiries, Pipeline, PipelineOutput, Recount};
 use mds_protocol::Placement;
+use mds_runtime::{Count, Inquiries, Pipeline, PipelineOutput, Recount};
 use mds_types::{ClusterConfig, ClusterId, Epoch, NodeId, PartitionId, RequestId};
 use serde::{Deserialize, Serialize};
 

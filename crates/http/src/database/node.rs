@@ -4,23 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mds_cluster::{control, ClusterView, RingRequest, Standing, TransitionView};
 use mds_cluster::control::{AdminReply, AdminRequest};
 use mds_cluster::state::Blocker;
+use mds_cluster::{ClusterView, RingRequest, Standing, TransitionView, control};
 use mds_node::activity::{Activity, Topic};
 use mds_node::api::{Outcome, Request, RequestError};
 use mds_node::core::{Condition, Copying};
 use mds_node::epoch_set::EpochSet;
 use mds_node::front::{Errand, ErrandDone, ErrandError};
-use mds_runtime::{Count, Inquiries, NodeHandle, Pipeline, PipelineOutput, Recount};
 use mds_protocol::Placement;
+use mds_runtime::{Count, Inquiries, NodeHandle, Pipeline, PipelineOutput, Recount};
 use mds_types::{Epoch, NodeId, PartitionId, RequestId};
 use tokio::sync::Notify;
 
 use super::blockers::BlockedSince;
-use super::{epochs, AdminError, Answer, Database, Init, PartitionDigest, Reformed, Sample};
 use super::epochs::{EpochTimes, EpochsReport};
 use super::samples::node_samples;
+use super::{AdminError, Answer, Database, Init, PartitionDigest, Reformed, Sample, epochs};
 
 /// How long `init` waits until gossip has found as many nodes as it is to form the ring of.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use mds_types::database::client_key;
 use mds_commands::{glob, type_name};
 use mds_types::Record;
+use mds_types::database::client_key;
 use mds_types::slot::partition_of;
 
 use crate::keyspace::Keyspace;

@@ -18,9 +18,9 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
 use mds_access::{Asked, CommandId, Naming, Need, User};
-use mds_types::database::{client_key, database_of, prefix};
 use mds_commands::type_name;
 use mds_node::api::{Op, Outcome, RequestOptions};
+use mds_types::database::{client_key, database_of, prefix};
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::{PartitionId, Record};
 use tokio::time::Instant;
@@ -31,8 +31,8 @@ use super::bodies::{PageBody, RecordBody};
 use super::keyspace::Keyspace;
 use super::pages::{Reader, Shown};
 use super::query::Query;
-use super::{reply, App, Shared, collections, key, kv, limits};
 use super::reply::{Refusal, bad_request};
+use super::{App, Shared, collections, key, kv, limits, reply};
 
 pub(super) async fn scan(
     State(app): Shared,

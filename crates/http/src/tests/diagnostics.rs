@@ -3,13 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use mds_types::database::prefix;
-use mds_node::activity::{Activity, Clients, Connection, HotKey, HotKeys, KeyName, Latencies, SlowCommand};
+use mds_node::activity::{
+    Activity, Clients, Connection, HotKey, HotKeys, KeyName, Latencies, SlowCommand,
+};
 use mds_node::api::Described;
 use mds_node::core::LatencyHistogram;
 use mds_node::inventory::{BigKey, Inventory, Totals};
 use mds_runtime::{Count, Progress};
 use mds_types::PartitionId;
+use mds_types::database::prefix;
 use mds_types::slot::partition_of;
 
 use super::*;

@@ -5,8 +5,8 @@
 //! seem to lie before it was sent: whoever draws the events lines the nodes up.
 
 use mds_cluster::ClusterView;
-use mds_types::database::{client_key, database_of};
 use mds_node::wire::{Status, TracedOp, TracedRecord, TracedReplica, TracedRequest};
+use mds_types::database::{client_key, database_of};
 use mds_types::{Hlc, NodeId, Version};
 use serde_json::{Map, Value, json};
 

@@ -10,8 +10,8 @@
 //! Below feature level 13 replicas send whole records and tombstones, and nothing is unconfirmed.
 
 use bytes::Bytes;
-use mds_types::database::database_of;
 use mds_protocol::quorum::{AbsenceRule, Shortfall};
+use mds_types::database::database_of;
 use mds_types::{FeatureLevel, Record};
 
 use super::exchange::{ReplicaPage, ReplicaRequest};

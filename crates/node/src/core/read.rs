@@ -32,11 +32,13 @@
 
 use bytes::Bytes;
 use mds_commands::FieldTimes;
-use mds_types::database::{client_key, database_of};
 use mds_exec::{DATABASE_TIME_MAX, Program};
 use mds_protocol::quorum::{Outcome as Quorum, ReadQuorum, ReplicaSet, check_quorum};
 use mds_protocol::sequence::is_flushed;
-use mds_types::{planted, ClusterConfig, FeatureLevel, Hlc, NodeId, Record, TopologyVersion, Version};
+use mds_types::database::{client_key, database_of};
+use mds_types::{
+    ClusterConfig, FeatureLevel, Hlc, NodeId, Record, TopologyVersion, Version, planted,
+};
 
 use super::exchange::{Encoded, Reading, ReplicaRequest};
 use super::loading::{before_any_expiry, is_loading};

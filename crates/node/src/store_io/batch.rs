@@ -10,7 +10,10 @@ use mds_storage::space::DiskSpace;
 use mds_storage::store::{Ledger, Prepare, PrepareReply, Previous, Purpose};
 use mds_types::{Epoch, EpochFloors, Hlc, NodeId, PartitionId, Record, Version};
 
-use super::{CacheChange, CacheWatch, Candidate, garbage, LedgerOrder, PinDone, PinOp, SequenceDone, SequenceOp};
+use super::{
+    CacheChange, CacheWatch, Candidate, LedgerOrder, PinDone, PinOp, SequenceDone, SequenceOp,
+    garbage,
+};
 use crate::core::LinkId;
 
 /// Who waits for an answer of the store.

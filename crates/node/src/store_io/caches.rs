@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 use mds_commands::bytes_in_pages;
-use mds_types::database::{database_of, prefix};
 use mds_protocol::sequence::is_key;
 use mds_storage::store::{Previous, StoreError, StoreReader};
+use mds_types::database::{database_of, prefix};
 use mds_types::{Hlc, Record, Version};
 
 use super::PAGE_BYTES_MAX;

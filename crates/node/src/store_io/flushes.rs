@@ -1,8 +1,8 @@
 //! The flushes of the databases in a partition, as one or several replicas know them.
 
-use mds_types::database::{DATABASE_COUNT, database_of, prefix, slot_of_database};
 use mds_protocol::sequence::is_flushed;
 use mds_storage::store::StoreReader;
+use mds_types::database::{DATABASE_COUNT, database_of, prefix, slot_of_database};
 use mds_types::{Hlc, PartitionId, Record};
 
 /// The timestamp of the last flush of each database, by its number. Trailing zeros are left out.

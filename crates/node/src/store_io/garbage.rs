@@ -3,9 +3,9 @@
 //! All results are candidates. The replica may be stale, so only a vote decides what is deleted.
 
 use bytes::Bytes;
-use mds_types::database::{client_key, database_of, key_in};
 use mds_commands::{FieldTimes, OrphanList, Sweep, TreeName, is_in_pages};
 use mds_storage::store::{Purpose, StoreError, StoreReader};
+use mds_types::database::{client_key, database_of, key_in};
 use mds_types::{Collection, PartitionId, Record};
 
 use super::Flushes;

@@ -113,9 +113,9 @@ mod tests {
     use std::sync::Arc;
 
     use bytes::Bytes;
+    use mds_disk::{Disk, FaultyDisk};
     use mds_storage::engine::MemoryEngine;
     use mds_storage::hints::{HintLimits, HintStore};
-    use mds_disk::{Disk, FaultyDisk};
     use mds_storage::{Store, StoreOptions};
     use mds_types::{Body, Epoch, Hlc, Version};
 

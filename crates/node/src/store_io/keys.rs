@@ -1,8 +1,8 @@
 //! A replica's part in a [listing of keys](crate::listing).
 
 use bytes::Bytes;
-use mds_types::database::database_of;
 use mds_storage::store::{KeyPage, KeySpan, StoreError, StoreReader};
+use mds_types::database::database_of;
 use mds_types::{Epoch, PartitionId, Record};
 
 use super::{Flushes, PAGE_BYTES_MAX};

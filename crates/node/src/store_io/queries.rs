@@ -1,18 +1,18 @@
 //! Questions for the store's reader, which any thread may answer.
 
 use bytes::Bytes;
-use mds_types::database::{LIBRARIES, before_keys, database_of, prefix, slot_of_database};
 use mds_protocol::sequence::{Commits, is_key};
 use mds_storage::pace::Pace;
 use mds_storage::store::{KeyQuery, KeyState, StoreError, StoreReader};
+use mds_types::database::{LIBRARIES, before_keys, database_of, prefix, slot_of_database};
 use mds_types::{Census, Epoch, Hlc, PartitionId, Record, planted};
 
-use super::{caches, garbage, keys, pins, Flushes, Ticket};
 use super::caches::{CachePage, CacheQuery};
 use super::garbage::{GarbageAnswer, GarbageQuery};
 use super::keys::{KeysAnswer, KeysQuery};
 use super::pins::{PinAnswer, PinQuery};
-use crate::sync_io::{SyncAnswer, SyncQuery, self};
+use super::{Flushes, Ticket, caches, garbage, keys, pins};
+use crate::sync_io::{self, SyncAnswer, SyncQuery};
 
 /// Bytes of records in one page of a scan, at most (but always one record).
 pub const PAGE_BYTES_MAX: usize = 1024 * 1024;

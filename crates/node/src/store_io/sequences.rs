@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_types::database::{before_keys, prefix, slot_of_database};
 use mds_protocol::sequence::{Acceptor, Batch, Commits};
 use mds_storage::store::{Applied, Merged, Purpose, SequenceRefusal, Store, StoreError};
+use mds_types::database::{before_keys, prefix, slot_of_database};
 use mds_types::{TopologyVersion, Version};
 
 use super::{StoreDone, StoreIo, Ticket, is_passing};

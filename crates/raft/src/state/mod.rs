@@ -36,7 +36,10 @@ use std::sync::Arc;
 
 use mds_disk::datadir::KEEP;
 use mds_types::limits::{MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX};
-use mds_types::{planted, ClusterConfig, ClusterId, Epoch, EpochFloors, FeatureLevel, Hlc, IncarnationId, MemberInfo, NodeId, Ring, RingStage, Rings, Topology, TopologyMember, TopologyVersion};
+use mds_types::{
+    ClusterConfig, ClusterId, Epoch, EpochFloors, FeatureLevel, Hlc, IncarnationId, MemberInfo,
+    NodeId, Ring, RingStage, Rings, Topology, TopologyMember, TopologyVersion, planted,
+};
 use serde::{Deserialize, Serialize};
 
 pub use access::{Access, USER_BYTES_MAX, USER_CHANGED, USER_NAME_BYTES_MAX, USERS_MAX};
@@ -46,8 +49,12 @@ pub use encoding::{StateDecodeError, encoded};
 pub use load::{LOAD_CHANGED, LOAD_NOTE_BYTES_MAX, Load};
 pub use member::{MemberStage, MemberView};
 pub use past::{EPOCHS_SKIPPED, FORMER_MAX, Past};
-pub use repair::{Damage, Grant, Obstacle, REPAIR_INTERVAL_MS, Repair, RepairStage, Repairs, StoreReport};
-pub use transition::{Blocker, REMOVED_MAX, REQUESTS_MAX, RequestFate, RequestRecord, Transition, WaitsFor};
+pub use repair::{
+    Damage, Grant, Obstacle, REPAIR_INTERVAL_MS, Repair, RepairStage, Repairs, StoreReport,
+};
+pub use transition::{
+    Blocker, REMOVED_MAX, REQUESTS_MAX, RequestFate, RequestRecord, Transition, WaitsFor,
+};
 
 /// The epoch a cluster is born in.
 pub const FIRST_EPOCH: Epoch = Epoch(1);

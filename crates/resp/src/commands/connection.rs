@@ -3,13 +3,16 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use mds_types::database::DATABASE_COUNT;
 use mds_commands::{Args, Reply, integer};
 use mds_node::wire::News;
 use mds_types::FeatureLevel;
+use mds_types::database::DATABASE_COUNT;
 
 use super::channels::{forget_listener, is_bare_listener};
-use super::{Action, Answer, Call, Conn, NO_CLUSTER, NOT_AN_INTEGER, Planned, REDIS_VERSION, SYNTAX_ERROR, acl, clients, ok, reply, tracking};
+use super::{
+    Action, Answer, Call, Conn, NO_CLUSTER, NOT_AN_INTEGER, Planned, REDIS_VERSION, SYNTAX_ERROR,
+    acl, clients, ok, reply, tracking,
+};
 use crate::action::AfterErrand;
 use crate::conn::{Consistency, Replies};
 use crate::reply::Protocol;

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use mds_types::database::DATABASE_COUNT;
 use mds_commands::{Args, Handler, Spec};
+use mds_types::database::DATABASE_COUNT;
 use mds_types::{FeatureLevel, PartitionId};
 
-use super::{Action, Call, Planned, SYNTAX_ERROR, Then, acl, gather_reads, gather_writes, keyed, read};
+use super::{
+    Action, Call, Planned, SYNTAX_ERROR, Then, acl, gather_reads, gather_writes, keyed, read,
+};
 use crate::cursors::Position;
 use crate::jobs::{GatherKind, Job, RandomKey, Scan, Walk, WalkKind};
 

@@ -45,6 +45,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use mds_access::Users;
 use mds_cluster::ClusterView;
+use mds_cluster::state::Access;
 use mds_commands::{
     Args, Flags, NOT_AN_INTEGER, OUT_OF_MEMORY, Reply, SYNTAX_ERROR, Spec, all, find_public,
     wrong_number,
@@ -55,9 +56,8 @@ use mds_node::api::{Change, Now, Op, Submit};
 use mds_node::front::KEEPALIVE;
 use mds_node::memory::{Memory, Pressure};
 use mds_node::wire::News;
-use mds_types::NodeId;
-use mds_types::TopologyVersion;
 use mds_types::random::SplitMix64;
+use mds_types::{NodeId, TopologyVersion};
 
 use super::action::{Action, Then};
 use super::answer::Answer;
@@ -153,6 +153,8 @@ pub(super) struct Shared {
     pub(super) random: SplitMix64,
     /// Who may do what.
     pub(super) users: Arc<Users>,
+    /// The text that `users` was parsed from.
+    pub(super) access: Arc<Access>,
     pub(super) refusals: Refusals,
     /// See [`share_bits`], and the ring that it is of.
     pub(super) own_share: (TopologyVersion, f32),
@@ -227,6 +229,7 @@ impl Shared {
             tuning: Tuning::default(),
             random: SplitMix64::new(seed),
             users: Arc::default(),
+            access: Arc::default(),
             refusals: Refusals::default(),
             own_share: (TopologyVersion(0), 0.0),
             map: Map::default(),

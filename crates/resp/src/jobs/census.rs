@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use mds_commands::Reply;
-use mds_types::database::DATABASE_COUNT;
 use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_types::PartitionId;
+use mds_types::database::DATABASE_COUNT;
 
 use super::walk::WALK_IN_FLIGHT_MAX;
 use crate::census::{Keyspace, WAIT_MAX};

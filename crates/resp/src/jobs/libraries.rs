@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_access::User;
-use mds_types::database::LIBRARIES;
 use mds_commands::{OUT_OF_SPACE, Reply};
 use mds_exec::{Libraries, Policy, Program, Script, Transaction, Watched};
 use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_types::FeatureLevel;
+use mds_types::database::LIBRARIES;
 
 use super::snapshot::Snapshot;
 use super::{Asking, failed, unexpected};

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use mds_access::password::sha256_hex;
 use mds_access::{Secret, User, Users};
 use mds_cluster::{ClusterView, MemberStage, MemberView, PeerView, Standing};
-use mds_types::database::{client_key, database_of, key_in};
 use mds_commands::{Found, Published, Reply, WorkingSet};
 use mds_exec::Program;
 use mds_node::api::{Events, Load, Now, Op, Outcome, Request, RequestError, Submit, Survey, Tag};
@@ -18,8 +17,12 @@ use mds_node::front::{Errand, ErrandDone, ErrandError, KeyChange};
 use mds_node::listing::{Goal, KeyListing, hash_bits, key_hash};
 use mds_node::wire::Publish;
 use mds_protocol::Placement;
+use mds_types::database::{client_key, database_of, key_in};
 use mds_types::slot::partition_of;
-use mds_types::{Body, Census, ClusterConfig, ClusterId, Epoch, Hlc, IncarnationId, MemberInfo, NodeId, Record, Topology, TopologyMember, TopologyVersion, Version};
+use mds_types::{
+    Body, Census, ClusterConfig, ClusterId, Epoch, Hlc, IncarnationId, MemberInfo, NodeId, Record,
+    Topology, TopologyMember, TopologyVersion, Version,
+};
 
 pub(super) struct FakeCore {
     /// Nodes that are alive, but do not serve.
@@ -53,10 +56,11 @@ impl FakeCore {
     pub(super) fn run_errand(&mut self, errand: Errand) -> Result<ErrandDone, ErrandError> {
         let text = |word: &Bytes| String::from_utf8(word.to_vec()).unwrap();
         let view = Arc::make_mut(&mut self.view);
+        let users = Users::new(&view.access.users);
         let agreed = &mut Arc::make_mut(&mut view.access).users;
         let done = match errand {
             Errand::LogIn { name, password } => {
-                let user = view.users.find(&name).cloned();
+                let user = users.find(&name).cloned();
                 let is_right = user.as_ref().is_some_and(|user| {
                     let secret = Secret::quick(&sha256_hex(&password), [1; 16]);
                     user.is_on && (user.is_without_password || user.passwords.contains(&secret))
@@ -68,7 +72,7 @@ impl FakeCore {
             }
             Errand::SetUser { name, words } => {
                 let name = text(&name);
-                let known = view.users.find(name.as_bytes());
+                let known = users.find(name.as_bytes());
                 let mut user = known.map_or_else(|| User::new(&name), |user| (**user).clone());
                 let words: Vec<String> = words.iter().map(text).collect();
                 let words: Vec<&str> = words.iter().map(String::as_str).collect();
@@ -94,7 +98,6 @@ impl FakeCore {
             }
             Errand::DrawPassword { bits } => ErrandDone::Drawn("4".repeat(bits.div_ceil(4))),
         };
-        view.users = Arc::new(Users::new(&*agreed));
         Ok(done)
     }
 }

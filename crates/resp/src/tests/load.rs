@@ -4,8 +4,8 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 use mds_commands::WorkingSet;
-use mds_types::database::key_in;
 use mds_node::api::{Load, Op};
+use mds_types::database::key_in;
 use mds_types::random::SplitMix64;
 use mds_types::{Epoch, Record, Version};
 

@@ -1,7 +1,7 @@
 //! Permissions that change while commands wait, and internal key names.
 
-use mds_types::database::{LIBRARIES, key_in};
 use mds_node::front::{Errand, ErrandDone};
+use mds_types::database::{LIBRARIES, key_in};
 
 use super::*;
 
@@ -156,7 +156,7 @@ fn a_user_that_is_deleted_during_its_login_is_not_logged_in() {
     assert!(matches!(done, Ok(ErrandDone::LoggedIn(_))));
     let names = vec!["u".into()];
     core.run_errand(Errand::DeleteUsers { names }).unwrap();
-    front.on_users(&core.view.users);
+    front.on_users(&core.view.access);
     front.on_errand(client.now, number, done, core);
     assert!(client.received().starts_with("-WRONGPASS"));
 }

@@ -1,8 +1,8 @@
 //! Client-side caching: what a client is told, and when.
 
-use mds_types::database::key_in;
 use mds_commands::{Categories, Places};
 use mds_node::front::KeyChange;
+use mds_types::database::key_in;
 
 use super::*;
 

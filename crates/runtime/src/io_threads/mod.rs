@@ -27,17 +27,17 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use bytes::BytesMut;
-use tokio::sync::oneshot;
 use mds_node::core::Slab;
 use mds_node::front::{Layout, LayoutParser};
 use mds_node::memory::Memory;
+use tokio::sync::oneshot;
 
 use self::mailbox::{Mailbox, Outbox};
 pub(super) use self::remote::Remote;
 use super::backlog::Piece;
 use super::clock;
+use crate::shared_socket::{Detached, SharedSocket};
 use crate::throttle::RequestThreads;
-use crate::shared_socket::{Detached, Outlet};
 
 /// The data thread and the store thread each get a core before an I/O thread does.
 const RESERVED_CORES: usize = 2;
@@ -83,7 +83,7 @@ enum Order {
     Send(Piece, u64),
     /// The input that the data thread has consumed.
     Consumed(u64),
-    /// Asks for [`Outlet::taken_bytes`].
+    /// Asks for [`SharedSocket::taken_bytes`].
     Probe(oneshot::Sender<u64>),
     /// No more output follows.
     Finish,
@@ -161,7 +161,7 @@ impl IoThreads {
     }
 
     /// Hands a new connection to the thread that has fewest. If that fails, it is closed.
-    pub(super) fn adopt(&self, outlet: Outlet, party: Party) -> Option<Rc<Remote>> {
+    pub(super) fn adopt(&self, outlet: SharedSocket, party: Party) -> Option<Rc<Remote>> {
         let thread = self.threads.iter().min_by_key(|it| it.connections.get())?;
         let detached = outlet.detach().ok()?;
         let remote = Rc::new(Remote::new(thread.clone(), party.windows()));

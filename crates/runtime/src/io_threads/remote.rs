@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::task::Poll;
 
 use bytes::BytesMut;
-use tokio::sync::oneshot;
 use mds_node::front::Layout;
+use tokio::sync::oneshot;
 
 use super::super::backlog::Piece;
 use super::super::clock;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use mds_node::front::UnencodedOutput;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::{LocalSet, spawn_local};
-use mds_node::front::UnencodedOutput;
 
 use super::super::socket::Socket;
 use super::*;
@@ -31,7 +31,7 @@ fn with_threads(test: impl AsyncFnOnce(&IoThreads)) {
 async fn connect(threads: &IoThreads, party: Party) -> (Socket, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let other = TcpStream::connect(listener.local_addr().unwrap()).await;
-    let outlet = Outlet::new(listener.accept().await.unwrap().0);
+    let outlet = SharedSocket::new(listener.accept().await.unwrap().0);
     (Socket::new(outlet, party, threads).unwrap(), other.unwrap())
 }
 

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use foldhash::HashMap;
-use tokio::task::spawn_local;
 use mds_node::front::Layout;
 use mds_node::memory::Memory;
+use tokio::task::spawn_local;
 
-use crate::shared_socket::{Detached, Outlet};
 use super::super::socket::read_bytes_max;
 use super::mailbox::{Mailbox, Outbox};
 use super::{Chunk, Event, Order, Party, Windows};
+use crate::shared_socket::{Detached, SharedSocket};
 
 /// Output that has counted as sent gets this long to leave after the end of its connection.
 const LINGER_MAX: Duration = Duration::from_secs(5);
@@ -30,7 +30,7 @@ struct Worker {
 struct Served {
     id: u64,
     worker: Rc<Worker>,
-    outlet: Rc<Outlet>,
+    outlet: Rc<SharedSocket>,
     windows: Windows,
     consumed: Cell<u64>,
     /// The output that has arrived, and what the data thread knows to be sent.

@@ -14,7 +14,7 @@ use mds_runtime::random_bytes;
 use mds_tls::authority::{Authority, Signed, SigningError, Term};
 use mds_tls::seal;
 
-use crate::output::{Failure, self};
+use crate::output::{self, Failure};
 
 const AUTHORITY_FILE: &str = "ca.crt";
 const AUTHORITY_KEY_FILE: &str = "ca.key";

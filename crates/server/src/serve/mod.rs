@@ -32,11 +32,11 @@ use std::process::ExitCode;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
+use mds_disk::datadir;
 use mds_http::profile;
 use mds_node::front::Frontend;
-use mds_runtime::{Node, NodeError, NodeHandle, self};
-use mds_disk::datadir;
-use mds_storage::open_files::{ClientShares, self};
+use mds_runtime::{NodeError, NodeHandle, Runtime};
+use mds_storage::open_files::{self, ClientShares};
 use mds_tls::Tls;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, watch};
@@ -50,9 +50,9 @@ pub(crate) use self::unused::is_unused;
 use self::rejoin::Rejoin;
 use crate::config::{Effective, NodeConfig, OnRemoved, OnStop};
 use crate::database::RunningNode;
-use crate::{http, memory};
 use crate::http::App;
 use crate::resp::{ClientSettings, RespFront, SentinelSettings};
+use crate::{http, memory};
 
 /// How often a running node is asked whether one of its threads has ended, which nothing else would
 /// tell.
@@ -162,7 +162,7 @@ enum Ended {
 }
 
 /// Runs a node until it is told to stop, cannot go on, or is to make room for another. Whether its
-/// directory `roams`: see [`shell::NodeConfig`].
+/// directory `roams`: see [`mds_runtime::NodeConfig`].
 fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<Ended, ServeError> {
     let config = &effective.config;
     tracing::info!(
@@ -332,9 +332,9 @@ fn start(
     clients: ClientShares,
     tls: Tls,
     may_open: watch::Receiver<bool>,
-) -> Result<Node, ServeError> {
+) -> Result<Runtime, ServeError> {
     let no_entropy = |error| ServeError::new("cannot read /dev/urandom", error);
-    let settings = shell::NodeConfig {
+    let settings = mds_runtime::NodeConfig {
         roams,
         clients_max: clients.resp as usize,
         tls,
@@ -356,7 +356,7 @@ fn start(
         Box::new(front.with_memory(memory).with_sentinel(sentinel)) as Box<dyn Frontend>
     };
     let front = Box::new(front);
-    Node::start(settings, front).map_err(|error| ServeError(error.to_string()))
+    Runtime::start(settings, front).map_err(|error| ServeError(error.to_string()))
 }
 
 /// How many clients there may be, so that the store and the other nodes always find a file to open.
@@ -379,7 +379,7 @@ fn share_open_files(config: &NodeConfig) -> ClientShares {
 }
 
 fn entropy() -> std::io::Result<u64> {
-    shell::random_bytes().map(u64::from_le_bytes)
+    mds_runtime::random_bytes().map(u64::from_le_bytes)
 }
 
 fn bind_http(config: &NodeConfig) -> Result<TcpListener, ServeError> {
@@ -419,7 +419,7 @@ enum End {
 /// Waits for a signal or a failure.
 async fn wait_for_end(
     mut signals: Signals,
-    node: &Node,
+    node: &Runtime,
     handle: &NodeHandle,
     (leaving, notice): (Option<Leaving>, Duration),
     (mut rejoin, mut repair): (Rejoin, repair::RepairSteps),
@@ -494,7 +494,7 @@ impl Leaving {
         if config.on_stop == OnStop::Stay {
             return Ok(None);
         }
-        let request = shell::random_bytes().map(u128::from_le_bytes);
+        let request = mds_runtime::random_bytes().map(u128::from_le_bytes);
         let request =
             request.map_err(|error| ServeError::new("cannot read /dev/urandom", error))?;
         let timeout = Duration::from_millis(config.leave_timeout_ms);
@@ -532,7 +532,7 @@ struct Stopping {
 
 impl Stopping {
     /// Tells the node's threads to end. Does not wait.
-    fn begin(node: Node) -> Result<Stopping, ServeError> {
+    fn begin(node: Runtime) -> Result<Stopping, ServeError> {
         let (done, result) = mpsc::channel();
         let stopping = std::thread::Builder::new()
             .name("mds-stop".to_owned())

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mds_cluster::ClusterView;
-use mds_runtime::{NodeHandle, Protection, random_bytes};
+use mds_runtime::{NodeHandle, Protection, random_bytes, users_of};
 use mds_tls::{Files, Keyring, Mode, Seal, Tls, TlsError, Token, token};
 
 use super::ServeError;
@@ -182,7 +182,7 @@ fn openness(config: &NodeConfig, view: &ClusterView) -> Option<String> {
     let outside = for_clients.find(|addr| !addr.ip().is_loopback());
     let stranger = [192, 0, 2, 1].into();
     if let Some(addr) = outside
-        && view.users.is_open()
+        && users_of(view).is_open()
         && !protection(config).refuses(view, stranger)
     {
         return Some(format!(

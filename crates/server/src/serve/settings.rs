@@ -88,7 +88,8 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> mds_runtime::NodeConfig {
         single_listen_extra: config.single_listen_extra.clone(),
         may_open: tokio::sync::watch::channel(true).1,
         clients_max: config.resp_connections_max as usize,
-        io_threads: (config.io_threads).map_or_else(mds_runtime::default_io_threads, |it| it as usize),
+        io_threads: (config.io_threads)
+            .map_or_else(mds_runtime::default_io_threads, |it| it as usize),
         roams: false,
         moved_from: config.moved_from.clone(),
         // What is in files is read when the node starts.

@@ -8,10 +8,10 @@
 //! **Invariant.** A slot belongs to one process at a time: it holds `N.lock`, beside the directory,
 //! until it ends, however it ends.
 
-use std::{fs, io};
 use std::fs::{File, TryLockError};
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use mds_disk::datadir;
 

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use mds_cluster::ClusterView;
+use mds_runtime::users_of;
 use mds_types::ClusterConfig;
 
 use super::addresses::{host_of, host_port, is_loopback};
@@ -18,7 +19,7 @@ pub(super) fn ready(config: &NodeConfig, view: &ClusterView) -> String {
     } else {
         "s"
     };
-    let is_open = view.users.is_open();
+    let is_open = users_of(view).is_open();
     let login = if is_open { "" } else { ":PASSWORD@" };
     let mut text = "MyDataStore is ready.\n\n".to_owned();
     let mut line = |label: &str, value: String| {
@@ -121,7 +122,6 @@ pub(super) fn invitation(config: &NodeConfig, members: usize, token: Option<&str
 mod tests {
     use std::sync::Arc;
 
-    use mds_access::Users;
     use mds_types::NodeId;
 
     use super::*;
@@ -145,7 +145,8 @@ mod tests {
         );
         assert!(plain.contains("http://127.0.0.1:8101/\n"), "{plain}");
         config.tls_clients = TlsMode::Required;
-        view.users = Arc::new(Users::new([("default", "on ~* +@all")]));
+        let users = &mut Arc::make_mut(&mut view.access).users;
+        users.insert("default".into(), "on ~* +@all".into());
         let secure = ready(&config, &view);
         assert!(
             secure.contains("=rediss://:PASSWORD@127.0.0.1:6379"),

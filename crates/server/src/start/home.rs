@@ -6,17 +6,17 @@
 //! 1. The token is durable before the node first uses the network, and only its owner can read it.
 //! 2. A node that was told to join has that on disk before its token. It never creates a cluster.
 
-use std::{fs, io};
 use std::fs::File;
 use std::io::Write;
 use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
-use mds_runtime::random_bytes;
-use mds_disk::{datadir, RealDisk};
 use mds_disk::datadir::{DataDir, DirLock};
+use mds_disk::{RealDisk, datadir};
+use mds_runtime::random_bytes;
 use mds_tls::Token;
 use mds_types::{IncarnationId, NodeId};
 use serde::{Deserialize, Serialize};

@@ -7,10 +7,10 @@ use mds_cluster::{AdminError, AdminRequest, ClusterView, Standing};
 use mds_runtime::NodeHandle;
 use mds_types::{ClusterConfig, FeatureLevel, RingStage};
 
-use super::{home, banner, growth};
 use super::home::Membership;
 use super::role::Role;
 use super::setup::ClusterSetup;
+use super::{banner, growth, home};
 use crate::config::NodeConfig;
 use crate::output;
 use crate::serve::ClientGate;

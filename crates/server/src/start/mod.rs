@@ -47,9 +47,9 @@ use self::launch::Launch;
 use self::role::{Request, Role};
 use crate::client::environment;
 use crate::config::{ConfigFlags, ConfigValue, Effective, NodeConfig, Origin, TlsMode, unquoted};
-use crate::{output, serve};
 use crate::output::Failure;
 use crate::serve::{Exit, Startup};
+use crate::{output, serve};
 
 /// Checks complete settings, and reports those that have no effect.
 pub(crate) type Check = fn(&Effective, &ConfigFlags) -> Result<(), Failure>;

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mds_access::DEFAULT;
 use mds_cluster::ClusterView;
 use mds_node::front::{Errand, ErrandError};
-use mds_runtime::NodeHandle;
+use mds_runtime::{NodeHandle, users_of};
 
 /// The databases of the single-Redis port.
 const DATABASES: u8 = 16;
@@ -40,9 +40,11 @@ impl ClusterSetup {
             rules.insert(0, "reset".to_owned());
         }
         let rule = match self.password.as_deref() {
-            Some("") if view.users.is_open() || self.users.contains_key(DEFAULT) => None,
+            Some("") if users_of(view).is_open() || self.users.contains_key(DEFAULT) => None,
             Some("") => is_alone.then(|| "nopass".to_owned()),
-            Some(password) => (is_alone || view.users.is_open()).then(|| format!(">{password}")),
+            Some(password) => {
+                (is_alone || users_of(view).is_open()).then(|| format!(">{password}"))
+            }
             None => None,
         };
         if let Some(rule) = rule {
@@ -113,7 +115,6 @@ impl ClusterSetup {
 mod tests {
     use std::sync::Arc;
 
-    use mds_access::Users;
     use mds_cluster::{MemberStage, MemberView};
     use mds_types::{IncarnationId, MemberInfo, NodeId};
 
@@ -135,7 +136,6 @@ mod tests {
         if has_password {
             let users = &mut Arc::make_mut(&mut view.access).users;
             users.insert(DEFAULT.to_owned(), "on ~* +@all".to_owned());
-            view.users = Arc::new(Users::new(&view.access.users));
         }
         Some(setup.user_changes(&view).get(DEFAULT)?.join(" "))
     }

@@ -12,15 +12,15 @@
 
 use std::net::Ipv4Addr;
 
-use mds_disk::datadir::{DirLock, self};
+use mds_disk::datadir::{self, DirLock};
 use mds_types::NodeId;
 
-use super::{home, probe};
 use super::home::Stored;
 use super::role::Request;
+use super::{home, probe};
 use crate::config::{ConfigValue, Effective, TlsMode};
-use crate::{output, serve};
 use crate::output::Failure;
+use crate::{output, serve};
 
 /// Empties the data directory if the request is for another cluster, and the stored one is unused.
 /// Returns what the directory contains then.

@@ -1,7 +1,7 @@
 //! Runs for the lab on a node's page: events as lines of JSON, of a play or of an ordinary run.
 
 use std::fs::File;
-use std::io::{BufWriter, Write, self};
+use std::io::{self, BufWriter, Write};
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use clap::Args;
 
 use crate::faults::MILLISECOND_NS;
-use crate::play::{Event, Focus, Layer, Play, self};
+use crate::play::{self, Event, Focus, Layer, Play};
 
 /// A page shows so much of a run, at most, milliseconds: it keeps all of it.
 const PAGE_MS_MAX: u64 = 60_000;

@@ -14,8 +14,8 @@
 //! of the one file. If a tail was cut, the disk has lost what it had promised: the directory as it
 //! was before takes its place before anybody has heard of that start.
 
-use mds_storage::engine::{Engine, MemoryEngine};
 use mds_disk::{Disk, FaultyDisk, datadir};
+use mds_storage::engine::{Engine, MemoryEngine};
 
 use super::{Machine, Origin, Process};
 use crate::env::Env;

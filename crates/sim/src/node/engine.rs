@@ -13,9 +13,9 @@ use std::io;
 use std::sync::Mutex;
 
 use bytes::Bytes;
+use mds_disk::{Disk, FaultyDisk};
 use mds_storage::engine::{Engine, EngineError, KeyRange, MemoryEngine, RunItem, Snapshot};
 use mds_storage::store::Flusher;
-use mds_disk::{Disk, FaultyDisk};
 
 /// Where the engine's files would be.
 const DIRECTORY: &str = "engine";

@@ -24,9 +24,9 @@ mod words;
 use std::sync::Arc;
 
 use mds_cluster::{Control, ControlConfig, GossipTiming, RaftTiming, RingMode};
-use mds_node::core::Core;
-use mds_disk::{datadir, Disk, FaultyDisk};
 use mds_disk::datadir::DataDir;
+use mds_disk::{Disk, FaultyDisk, datadir};
+use mds_node::core::Core;
 use mds_storage::engine::MemoryEngine;
 use mds_types::slot::partition_of;
 use mds_types::{FeatureLevel, IncarnationId, MemberInfo, NodeId, PartitionId};

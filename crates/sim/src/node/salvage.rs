@@ -4,15 +4,15 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_types::database::{DATABASE_COUNT, slot_of_database};
-use mds_node::core::{RepairStep, salvage_order};
 use mds_disk::datadir::{EPOCHS, LOG_DIR, RUNS_DIR};
-use mds_storage::engine::MemoryEngine;
 use mds_disk::frame::{FILE_HEADER_BYTES, FileHeader, FileKind, scan};
-use mds_storage::space::Reserve;
-use mds_storage::store::salvage::{Engines, Salvage, self};
 use mds_disk::{Disk, FaultyDisk};
+use mds_node::core::{RepairStep, salvage_order};
+use mds_storage::engine::MemoryEngine;
+use mds_storage::space::Reserve;
+use mds_storage::store::salvage::{self, Engines, Salvage};
 use mds_storage::{Engine, EngineError, StoreOptions};
+use mds_types::database::{DATABASE_COUNT, slot_of_database};
 
 use super::engine::EngineOnDisk;
 use super::{Machine, Process};

@@ -9,14 +9,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mds_disk::{Disk, FaultyDisk};
 use mds_node::core::ScrubStats;
-use mds_node::store_io::{Begun, Flushed, LedgerOrder, MergeResult, SequenceStep, StoreBatch, StoreDone, StoreIo, StoreQueue, flush, row_seed};
+use mds_node::store_io::{
+    Begun, Flushed, LedgerOrder, MergeResult, SequenceStep, StoreBatch, StoreDone, StoreIo,
+    StoreQueue, flush, row_seed,
+};
 use mds_node::sync_io::RootOf;
 use mds_storage::engine::MemoryEngine;
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::space::Reserve;
-use mds_storage::store::{Flusher, FsyncPolicy, Ledger, PartitionState, RUN_FILES_MAX, Store, StoreError, StoreOptions, StoreReader};
-use mds_disk::{Disk, FaultyDisk};
+use mds_storage::store::{
+    Flusher, FsyncPolicy, Ledger, PartitionState, RUN_FILES_MAX, Store, StoreError, StoreOptions,
+    StoreReader,
+};
 use mds_types::slot::partition_of;
 use mds_types::{ClusterId, IncarnationId, NodeId, PartitionId, Record, Version};
 
@@ -27,9 +33,9 @@ use crate::deployment::{DISK_BYTES, RESERVE_BYTES, Trial};
 use crate::env::Env;
 use crate::event::NodeEvent;
 use crate::faults::MILLISECOND_NS;
-use crate::oracle::{arrivals, closed_takes_nothing, settled_takes_nothing};
 use crate::oracle::settled_is_equal::Held;
 use crate::oracle::settled_is_final::SettledIsFinal;
+use crate::oracle::{arrivals, closed_takes_nothing, settled_takes_nothing};
 use crate::stalls;
 
 /// Small, so that a run goes through many segments and flushes.

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use mds_types::database::{DATABASE_COUNT, key_in};
 use mds_types::ClusterConfig;
+use mds_types::database::{DATABASE_COUNT, key_in};
 
-use super::act::{Act, self};
+use super::act::{self, Act};
 use super::event::Layer;
 use crate::faults::SECOND_NS;
 

@@ -7,13 +7,15 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_types::database::client_key;
 use mds_commands::is_marker;
 use mds_node::api::{Op, Outcome};
 use mds_node::cut::{CutOp, CutOutcome, Token};
-use mds_transfer::backup::{Contents, Create, Cuts, Host, Repository, Retention, Sizes, prune, verify};
+use mds_transfer::backup::{
+    Contents, Create, Cuts, Host, Repository, Retention, Sizes, prune, verify,
+};
 use mds_transfer::cut::{Cut, CutPartition, Source, Wanted};
 use mds_transfer::{Error, Page, Records, Result};
+use mds_types::database::client_key;
 use mds_types::{FeatureLevel, PartitionId, Record};
 
 use super::Link;

@@ -15,11 +15,13 @@ use bytes::Bytes;
 use mds_cluster::state::Load;
 use mds_cluster::{AdminRequest, RingRequest};
 use mds_commands::Reply;
-use mds_types::database::{DATABASE_COUNT, key_in};
 use mds_exec::{LoadBatch, Loaded, Program};
 use mds_node::api::{Op, Outcome};
-use mds_transfer::{wire, Cluster, Error, Importer, Keyspace, Mapping, Page, Plan, Result, Rules, Session, Stage};
 use mds_transfer::wire::{Change, State};
+use mds_transfer::{
+    Cluster, Error, Importer, Keyspace, Mapping, Page, Plan, Result, Rules, Session, Stage, wire,
+};
+use mds_types::database::{DATABASE_COUNT, key_in};
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{PartitionId, Record, RequestId};
 

@@ -6,9 +6,9 @@
 //! to fit into a serial order.
 
 use bytes::Bytes;
-use mds_types::database::key_in;
 use mds_commands::{Found, WorkingSet};
 use mds_types::FeatureLevel;
+use mds_types::database::key_in;
 use mds_types::limits::VALUE_BYTES_MAX;
 
 use super::clients::TIMEOUT_NS;

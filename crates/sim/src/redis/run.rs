@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use mds_types::database::key_in;
 use mds_types::Collection;
+use mds_types::database::key_in;
 use mds_types::limits::CLOCK_SKEW_US_MAX;
 
 use super::history::{Ending, Group, Operation, Port, Request};

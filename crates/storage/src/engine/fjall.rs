@@ -46,20 +46,23 @@ mod versions;
 mod write_behind;
 
 use std::any::Any;
-use std::{fs, io, thread};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, mpsc};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+use std::{fs, io, thread};
 
 use bytes::Bytes;
 use fjall::compaction::filter::Factory;
 use fjall::config::{BlockSizePolicy, PartitioningPolicy};
-use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions, LsmError, Readable, Slice, UserKey, UserValue};
-use parking_lot::{Condvar, Mutex, RwLock};
+use fjall::{
+    AbstractTree, Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions, LsmError,
+    Readable, Slice, UserKey, UserValue,
+};
 use mds_disk::Capacity;
+use parking_lot::{Condvar, Mutex, RwLock};
 
 use self::compactor::Compactor;
 use self::companion::Companion;

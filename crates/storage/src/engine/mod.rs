@@ -44,13 +44,15 @@ pub(crate) mod conformance;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mds_disk::{Shortage, is_media_error};
 use mds_types::format::NEWER;
-use mds_disk::{is_media_error, Shortage};
 
 use crate::pace::Pace;
 
 pub use self::fjall::FjallEngine;
-pub use self::kind::{CACHE_BYTES_DEFAULT, EngineKind, EngineOptions, UnknownEngine, open, open_with};
+pub use self::kind::{
+    CACHE_BYTES_DEFAULT, EngineKind, EngineOptions, UnknownEngine, open, open_with,
+};
 #[cfg(feature = "engine-leveldb")]
 pub use self::leveldb::LevelDbEngine;
 pub use self::memory::MemoryEngine;

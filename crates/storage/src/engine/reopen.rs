@@ -27,8 +27,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use mds_disk::Shortage;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use super::{Engine, EngineError, KeyRange, RunItem, Snapshot};
 use crate::pace::Pace;

@@ -3,10 +3,16 @@
 use std::io;
 
 use bytes::{Buf, BufMut, Bytes};
+use mds_disk::frame::{
+    End, FILE_HEADER_BYTES, FRAME_HEADER_BYTES, FileHeader, FileKind, FrameEncoder, HeaderError,
+    frame_at, scan,
+};
 use mds_types::{NodeId, Record};
-use mds_disk::frame::{End, FILE_HEADER_BYTES, FRAME_HEADER_BYTES, FileHeader, FileKind, FrameEncoder, HeaderError, frame_at, scan};
 
-use super::{Active, HINT_FRAME, Hint, HintError, HintStore, HintToken, SEGMENT_BYTES, SEGMENT_SUFFIX, Segment, Target, parse_hex, segment_path, target_dir};
+use super::{
+    Active, HINT_FRAME, Hint, HintError, HintStore, HintToken, SEGMENT_BYTES, SEGMENT_SUFFIX,
+    Segment, Target, parse_hex, segment_path, target_dir,
+};
 
 impl HintStore {
     /// Reads what an earlier process left for a target.

@@ -1,9 +1,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use mds_disk::FaultyDisk;
 use mds_types::{Body, Epoch, Hlc, Version};
 use proptest::prelude::*;
-use mds_disk::FaultyDisk;
 
 use super::*;
 

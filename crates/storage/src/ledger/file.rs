@@ -20,12 +20,14 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mds_disk::cell::{CellError, DurableCell};
+use mds_disk::frame::{
+    End, FILE_HEADER_BYTES, FileHeader, FileKind, Frame, FrameEncoder, frame_at, scan,
+};
+use mds_disk::synced_length::{LogPosition, SyncedLength};
+use mds_disk::{Disk, Shortage, cell};
 use mds_types::format::NEWER;
 use parking_lot::{Mutex, RwLock};
-use mds_disk::{cell, Disk, Shortage};
-use mds_disk::cell::{CellError, DurableCell};
-use mds_disk::frame::{End, FILE_HEADER_BYTES, FileHeader, FileKind, Frame, FrameEncoder, frame_at, scan};
-use mds_disk::synced_length::{LogPosition, SyncedLength};
 
 use super::{LEDGER_BYTES_MAX, Ledger};
 use crate::error::StoreError;

@@ -1,8 +1,8 @@
 use super::file::LEDGER;
 use super::*;
+use crate::error::StoreError;
 use mds_disk::cell::DurableCell;
 use mds_disk::{Disk, FaultyDisk};
-use crate::error::StoreError;
 use proptest::prelude::*;
 
 const PARTITIONS: u16 = 4;
@@ -160,7 +160,12 @@ fn a_ledger_of_the_format_before_is_read() {
     cell.write(&disk, &ledger.encode()).unwrap();
     for _ in 0..2 {
         assert_eq!(*open(&disk, false).unwrap().get(), ledger);
-        assert!(!disk.read(LEDGER).unwrap().starts_with(mds_disk::cell::MAGIC));
+        assert!(
+            !disk
+                .read(LEDGER)
+                .unwrap()
+                .starts_with(mds_disk::cell::MAGIC)
+        );
     }
 }
 

@@ -1,7 +1,7 @@
 use super::*;
-use mds_disk::FaultyDisk;
 use crate::keys::bucket_of;
 use bytes::Bytes;
+use mds_disk::FaultyDisk;
 use mds_types::{Digest, Hlc, Kind, NodeId, PartitionId, Version};
 use proptest::prelude::*;
 

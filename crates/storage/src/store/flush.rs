@@ -22,8 +22,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mds_types::{planted, DecodeError, Epoch, Kind, PartitionId, Record};
-use mds_disk::{prefetch, Shortage};
+use mds_disk::{Shortage, prefetch};
+use mds_types::{DecodeError, Epoch, Kind, PartitionId, Record, planted};
 
 use super::StoreError;
 use super::collect::Search;

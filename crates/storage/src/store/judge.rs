@@ -37,10 +37,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_types::limits::KEY_BYTES_MAX;
-use mds_types::{planted, Body, Collection, Epoch, Hlc, Kind, PartitionId, Record, Version};
-use mds_types::slot::partition_of;
 use mds_disk::prefetch;
+use mds_types::limits::KEY_BYTES_MAX;
+use mds_types::slot::partition_of;
+use mds_types::{Body, Collection, Epoch, Hlc, Kind, PartitionId, Record, Version, planted};
 
 use super::acceptor::intents::Intent;
 use super::shared::Shared;

@@ -17,10 +17,10 @@
 use std::io;
 
 use bytes::{Buf, BufMut};
-use mds_types::Epoch;
 use mds_disk::cell::{CellError, DurableCell, TEMPORARY_SUFFIX};
-use mds_disk::{Disk, remove_durably, Shortage};
 use mds_disk::datadir::MANIFEST;
+use mds_disk::{Disk, Shortage, remove_durably};
+use mds_types::Epoch;
 
 use super::StoreError;
 use super::shared::Shared;

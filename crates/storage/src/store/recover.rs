@@ -24,27 +24,31 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_types::format::NEWER;
-use mds_types::{planted, DecodeError, Epoch, Record, Version};
-use mds_types::slot::partition_of;
-use mds_disk::{Disk, remove_durably};
-use mds_disk::frame::{End, Frame};
 use mds_disk::datadir::MANIFEST;
+use mds_disk::frame::{End, Frame};
 use mds_disk::synced_length::{LogPosition, SyncedLength};
+use mds_disk::{Disk, remove_durably};
+use mds_types::format::NEWER;
+use mds_types::slot::partition_of;
+use mds_types::{DecodeError, Epoch, Record, Version, planted};
 
-use super::acceptor::{history, intents, promises};
 use super::acceptor::history::History;
 use super::acceptor::intents::Intents;
 use super::acceptor::promises::{Promise, Promises};
+use super::acceptor::{history, intents, promises};
 use super::manifest::Manifest;
-use super::{replaced, Store, StoreError, StoreOptions, Tables};
 use super::replaced::Replaced;
 use super::sequence::Replay;
 use super::shared::Shared;
+use super::{Store, StoreError, StoreOptions, Tables, replaced};
 use crate::engine::Engine;
 use crate::epoch_index::EpochIndex;
 use crate::ledger::{Ledger, LedgerFile};
-use crate::log::{BATCH_FRAME, FramedWriter, LOG_DIR, PAST_FRAME, PROMISE_FRAME, RECORD_FRAME, RELEASE_FRAME, REMOVAL_FRAME, ROW_FRAME, SEQUENCE_FRAME, SYNCED_LENGTH, SegmentBytes, TIE_FRAME, list_segments, remove_temporaries, segment_path};
+use crate::log::{
+    BATCH_FRAME, FramedWriter, LOG_DIR, PAST_FRAME, PROMISE_FRAME, RECORD_FRAME, RELEASE_FRAME,
+    REMOVAL_FRAME, ROW_FRAME, SEQUENCE_FRAME, SYNCED_LENGTH, SegmentBytes, TIE_FRAME,
+    list_segments, remove_temporaries, segment_path,
+};
 use crate::row::{RowAlone, take_alone};
 use crate::runs::{RUNS_DIR, Runs};
 use crate::table::{KeyHashing, Table};

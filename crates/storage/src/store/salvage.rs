@@ -25,11 +25,11 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use mds_types::format::NEWER;
-use mds_types::{Epoch, PartitionId, Record, TopologyVersion, planted};
+use mds_disk::Disk;
 use mds_disk::cell::DurableCell;
 use mds_disk::datadir::{EPOCHS, LOG_DIR, RUNS_DIR};
-use mds_disk::Disk;
+use mds_types::format::NEWER;
+use mds_types::{Epoch, PartitionId, Record, TopologyVersion, planted};
 
 use super::{Store, StoreError, StoreOptions};
 use crate::engine::{Engine, EngineError, RunItem};

@@ -21,10 +21,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
+use mds_disk::frame::FrameEncoder;
 use mds_protocol::sequence::{Acceptor, Batch, Commits};
 use mds_types::slot::{partition_of_slot, slot_of};
 use mds_types::{DecodeError, Epoch, Hlc, PartitionId, Record, TopologyVersion, Version, planted};
-use mds_disk::frame::FrameEncoder;
 
 use super::judge::What;
 use super::{Merged, PartitionState, Purpose, Store, StoreError, StoreReader};

@@ -5,10 +5,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use mds_disk::Disk;
 use mds_types::slot::partition_of;
 use mds_types::{Epoch, PartitionId, Record};
 use parking_lot::{Mutex, RwLock};
-use mds_disk::Disk;
 
 use super::chores::Chores;
 use super::flush::Flushing;

@@ -1,9 +1,9 @@
 use super::*;
-use mds_disk::FaultyDisk;
 use crate::engine::memory::MemoryEngine;
 use crate::log::segment_path;
 use crate::runs::RowRange;
 use bytes::Bytes;
+use mds_disk::FaultyDisk;
 use mds_types::slot::partition_of;
 use mds_types::{Body, Collection, Hlc, NodeId, PartitionId, Version};
 

@@ -22,8 +22,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mds_disk::{datadir, Disk, RealDisk};
 use mds_disk::datadir::DataDir;
+use mds_disk::{Disk, RealDisk, datadir};
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::store::PartitionState;
 use mds_storage::{RowRange, Store, StoreOptions, engine};

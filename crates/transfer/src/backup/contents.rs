@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::ops::Range;
 
 use bytes::Bytes;
-use mds_types::database::{LIBRARIES, PREFIX_BYTES, client_key, database_of, prefix};
 use mds_commands::libraries_of_dump;
+use mds_types::database::{LIBRARIES, PREFIX_BYTES, client_key, database_of, prefix};
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::slot::partition_of;
 use mds_types::{Body, Collection, FeatureLevel, Record};

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use mds_types::database::{LIBRARIES, client_key, database_of};
 use mds_commands::is_marker;
+use mds_types::database::{LIBRARIES, client_key, database_of};
 use mds_types::{Collection, planted};
 
 use super::data_file::{Summary, Writer};

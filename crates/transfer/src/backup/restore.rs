@@ -15,8 +15,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use mds_types::database::{LIBRARIES, client_key};
 use mds_commands::is_in_pages;
+use mds_types::database::{LIBRARIES, client_key};
 use mds_types::slot::{slot_of, tag_of_slot};
 use mds_types::{Body, Record};
 
@@ -27,7 +27,10 @@ use crate::cut::Source;
 use crate::error::refuse;
 use crate::export::Reader;
 use crate::value::Text;
-use crate::{COMMANDS_FORMAT, Cluster, Key, Keyspace, Loader, Mapping, Piece, Plan, Result, Rules, Scope, Session, Sink, Stage};
+use crate::{
+    COMMANDS_FORMAT, Cluster, Key, Keyspace, Loader, Mapping, Piece, Plan, Result, Rules, Scope,
+    Session, Sink, Stage,
+};
 
 /// Changes whenever the same backup would give other commands.
 const RESTORE_FORMAT: u32 = 1;

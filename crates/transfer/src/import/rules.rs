@@ -1,8 +1,8 @@
 //! Where the keys of a source go, and which of them cannot be held.
 
 use bytes::Bytes;
-use mds_types::database::{DATABASE_COUNT, LIBRARIES, PREFIX_BYTES, database_of};
 use mds_commands::{is_marker, is_page};
+use mds_types::database::{DATABASE_COUNT, LIBRARIES, PREFIX_BYTES, database_of};
 use mds_types::limits::{KEY_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 

@@ -23,9 +23,9 @@ mod plan;
 
 use std::collections::BTreeSet;
 
+use mds_disk::datadir::{KEEP, RAFT_DIR};
 use mds_raft::OpenMode;
 use mds_raft::state::ClusterState;
-use mds_disk::datadir::{KEEP, RAFT_DIR};
 use mds_types::{ClusterConfig, ClusterId, NodeId, planted};
 
 use super::api::ControlError;

@@ -2,10 +2,10 @@
 
 use std::io;
 
-use mds_raft::state::NewMember;
-use mds_raft::whole_file;
 use mds_disk::Disk;
 use mds_disk::datadir::RAFT_DIR;
+use mds_raft::state::NewMember;
+use mds_raft::whole_file;
 use mds_types::format::NEWER;
 use mds_types::{ClusterConfig, ClusterId, NodeId};
 use serde::{Deserialize, Serialize};

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_raft::RaftTiming;
 use mds_disk::FaultyDisk;
 use mds_disk::datadir::DataDir;
+use mds_raft::RaftTiming;
 use mds_types::{ClusterConfig, IncarnationId, MemberInfo};
 use proptest::prelude::*;
 

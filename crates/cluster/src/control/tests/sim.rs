@@ -4,16 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mds_disk::FaultyDisk;
+use mds_disk::datadir::{DataDir, Place};
 use mds_raft::RaftTiming;
 use mds_raft::exec::lock;
 use mds_raft::state::ClusterState;
-use mds_disk::FaultyDisk;
-use mds_disk::datadir::{DataDir, Place};
 use mds_types::random::SplitMix64;
-use mds_types::{ClusterConfig, ClusterId, FeatureLevel, IncarnationId, MemberInfo, NodeId, RequestId, RingStage, TopologyVersion};
+use mds_types::{
+    ClusterConfig, ClusterId, FeatureLevel, IncarnationId, MemberInfo, NodeId, RequestId,
+    RingStage, TopologyVersion,
+};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::control::{AdminError, AdminReply, AdminRequest, Control, ControlConfig, ControlError, RingMode, RingRequest};
+use crate::control::{
+    AdminError, AdminReply, AdminRequest, Control, ControlConfig, ControlError, RingMode,
+    RingRequest,
+};
 use crate::gossip::GossipTiming;
 use crate::view::{ClusterView, RaftRole, Standing};
 

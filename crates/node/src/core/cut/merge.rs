@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use mds_commands::TreeName;
-use mds_types::database::{client_key, database_of, key_in};
 use mds_protocol::quorum::{AbsenceRule, Answer, Needs};
+use mds_types::database::{client_key, database_of, key_in};
 use mds_types::{Collection, Epoch, Record, planted};
 
 use crate::api::RequestError;

@@ -6,17 +6,19 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use mds_types::database::{DATABASE_COUNT, slot_of_database};
 use mds_protocol::sequence::{Batch, Header};
 use mds_storage::space::DiskLevel;
 use mds_storage::store::{Ledger, PartitionState, Pin};
+use mds_types::database::{DATABASE_COUNT, slot_of_database};
 use mds_types::slot::partition_of_slot;
 use mds_types::{PartitionId, TopologyVersion, planted};
 
 use super::{Core, HOLD_MS_MAX, NS_PER_MS, OPERATIONS_MAX, PIN_IDLE_MS_MAX, PINS_MAX};
 use crate::api::Now;
 use crate::memory::Pressure;
-use crate::store_io::{PinDone, PinOp, PinQuery, ReadAnswer, ReadQuery, ReplyTo, SharedPin, StoreBatch, Ticket};
+use crate::store_io::{
+    PinDone, PinOp, PinQuery, ReadAnswer, ReadQuery, ReplyTo, SharedPin, StoreBatch, Ticket,
+};
 use crate::wire::{CutReply, CutRequest, CutStep, PinnedAcceptor, Status};
 
 /// After a pin could not be read, other replicas are preferred for so long.

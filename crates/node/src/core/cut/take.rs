@@ -6,14 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mds_types::database::{DATABASE_COUNT, slot_of_database};
 use mds_protocol::sequence::Acceptor;
+use mds_types::database::{DATABASE_COUNT, slot_of_database};
 use mds_types::slot::partition_of_slot;
 use mds_types::{NodeId, PartitionId, RingUse, TopologyVersion, planted};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{plan, Core, Event, HOLD_MS_MAX, NS_PER_MS, PINS_MAX, Progress, request};
 use super::plan::Choice;
+use super::{Core, Event, HOLD_MS_MAX, NS_PER_MS, PINS_MAX, Progress, plan, request};
 use crate::api::{Now, RequestError};
 use crate::cut::{Cut, CutOutcome, Keyspaces, Member, Token};
 use crate::store_io::Flushes;

@@ -18,8 +18,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use mds_types::database::{client_key, database_of};
 use mds_commands::{Change, Events, FieldTimes, Published, is_in_pages};
+use mds_types::database::{client_key, database_of};
 use mds_types::slot::partition_of;
 use mds_types::{FeatureLevel, NodeId, Record, Version};
 

@@ -25,10 +25,10 @@ mod size;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_types::database::{client_key, database_of, prefix};
 use mds_commands::{Eviction, Reply};
 use mds_exec::Maintenance;
 use mds_storage::store::PartitionState;
+use mds_types::database::{client_key, database_of, prefix};
 use mds_types::{FeatureLevel, Hlc};
 
 use super::gc::Flow;

@@ -31,16 +31,18 @@ mod scans;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_types::database::{client_key, database_of, prefix};
 use mds_commands::{Expiry, OrphanList, Reply};
 use mds_exec::Maintenance;
+use mds_types::database::{client_key, database_of, prefix};
 use mds_types::slot::slot_of;
 use mds_types::{FeatureLevel, PartitionId};
 
 use super::{Context, Job};
 use crate::core::loading::holds_load;
 use crate::core::paxos::{Caller, Completion, is_evictable};
-use crate::store_io::{Candidate, Cost, GarbageAnswer, GarbageQuery, ReadAnswer, ReadQuery, ReplyTo, Ticket};
+use crate::store_io::{
+    Candidate, Cost, GarbageAnswer, GarbageQuery, ReadAnswer, ReadQuery, ReplyTo, Ticket,
+};
 use backpressure::Controller;
 pub(super) use backpressure::{DelayedReplies, Flow};
 use index::{ExpiryIndex, PageQueue};

@@ -1,16 +1,16 @@
 //! Connects the keyspace to the rest of the core.
 
 use bytes::Bytes;
-use mds_types::database::database_of;
 use mds_commands::{Flags, Reply};
 use mds_types::Version;
+use mds_types::database::database_of;
 
 use super::blocking::BlockedClients;
 use super::{Context, Job, Keyspace};
 use crate::api::{Now, Op, Outcome, RequestError, Tag};
-use crate::core::{Core, paxos};
 use crate::core::paxos::{Caller, Operation, Proposer, Submission};
 use crate::core::sequencer::{Action, Command, Origin};
+use crate::core::{Core, paxos};
 
 impl Core {
     /// Calls a part of the keyspace, and submits its jobs to the proposer or a sequencer.

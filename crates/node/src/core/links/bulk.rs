@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use mds_types::database::DATABASE_COUNT;
 use mds_types::limits::FRAME_BYTES_MAX;
 
-use crate::wire::{Message, self};
+use crate::wire::{self, Message};
 
 /// A message of this length is long.
 pub(in crate::core) const LONG_BYTES: usize = 256 * 1024;

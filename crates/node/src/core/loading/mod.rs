@@ -13,8 +13,8 @@
 mod fence;
 
 use mds_cluster::ClusterView;
-use mds_types::database::{DATABASE_COUNT, LIBRARIES, before_keys, database_of, prefix};
 use mds_exec::Program;
+use mds_types::database::{DATABASE_COUNT, LIBRARIES, before_keys, database_of, prefix};
 use mds_types::slot::partition_of;
 use mds_types::{PartitionId, planted};
 

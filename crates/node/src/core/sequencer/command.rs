@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use mds_commands::Reply;
-use mds_types::database::database_of;
 use mds_exec::{Maintenance, Program};
+use mds_types::database::database_of;
 use mds_types::{FeatureLevel, Record, Version};
 
 use super::run::TOO_MANY_FETCHES;

@@ -55,9 +55,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use mds_cluster::ClusterView;
-use mds_types::database::{DATABASE_COUNT, database_of, slot_of_database};
 use mds_protocol::sequence::Acceptor;
 use mds_storage::store::{Acceptors, Ledger};
+use mds_types::database::{DATABASE_COUNT, database_of, slot_of_database};
 use mds_types::{Epoch, FeatureLevel, NodeId, TopologyVersion, Version};
 
 pub(super) use command::{Action, Command, Origin};

@@ -8,10 +8,10 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use mds_commands::PageCache;
-use mds_types::database::prefix;
 use mds_protocol::quorum::ReplicaSet;
 use mds_protocol::sequence::Batch;
 use mds_storage::store::{Ledger, PartitionLedger};
+use mds_types::database::prefix;
 use mds_types::{Epoch, Hlc, NodeId, PartitionId, Version};
 
 use super::command::{Answer, Command, Origin, answer_from_wire, answer_to_wire};
@@ -21,7 +21,7 @@ use crate::core::paxos::Context;
 use crate::core::rings::Replicas;
 use crate::memory::Pressure;
 use crate::store_io::ReplyTo;
-use crate::wire::{Message, SequenceReply, SequenceRequest, self};
+use crate::wire::{self, Message, SequenceReply, SequenceRequest};
 
 /// A search for the sequencer.
 pub(super) struct Search {

@@ -16,8 +16,8 @@
 
 use std::collections::BTreeMap;
 
-use mds_types::database::prefix;
 use mds_protocol::sequence::Acceptor;
+use mds_types::database::prefix;
 use mds_types::{Hlc, NodeId, RingUse, Version};
 
 use super::post::Scope;

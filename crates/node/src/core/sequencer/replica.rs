@@ -15,11 +15,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_types::database::{database_of, prefix};
 use mds_protocol::sequence::{Acceptor, Batch, BatchId, Commits};
 use mds_storage::store::{PartitionState, SequenceRefusal};
+use mds_types::database::{database_of, prefix};
 use mds_types::limits::VALUE_BYTES_MAX;
-use mds_types::{Body, Collection, Epoch, FeatureLevel, Hlc, NodeId, Record, RingStage, RingUse, TopologyVersion, Version, planted};
+use mds_types::{
+    Body, Collection, Epoch, FeatureLevel, Hlc, NodeId, Record, RingStage, RingUse,
+    TopologyVersion, Version, planted,
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::post::{Output, Scope};
@@ -27,7 +30,9 @@ use crate::core::anti_entropy::is_moving;
 use crate::core::exchange::encode;
 use crate::core::replica::is_key;
 use crate::memory::LARGE_BYTES;
-use crate::store_io::{ReadAnswer, ReadQuery, ReplyTo, SequenceDone, SequenceOp, SequenceStep, Ticket};
+use crate::store_io::{
+    ReadAnswer, ReadQuery, ReplyTo, SequenceDone, SequenceOp, SequenceStep, Ticket,
+};
 use crate::wire::{SequenceReply, SequenceRequest, Status, Step};
 
 /// A replica asks for a new batch after its last one has been pending for this long, and repeats

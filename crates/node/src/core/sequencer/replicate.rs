@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_commands::Published;
-use mds_types::database::prefix;
 use mds_protocol::quorum::{Needs, ReplicaSet};
 use mds_protocol::sequence::Batch;
+use mds_types::database::prefix;
 use mds_types::{Epoch, FeatureLevel, planted};
 
 use super::command::{Action, Command};

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use mds_commands::Reply;
-use mds_types::database::DATABASE_COUNT;
 use mds_protocol::quorum::check_quorum;
+use mds_types::database::DATABASE_COUNT;
 use mds_types::{FeatureLevel, planted};
 
 use super::sizes::SizeRequest;

@@ -23,11 +23,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_types::database::{client_key, prefix, slot_of_database};
 use mds_commands::{Growth, PageCache, Published, Reply};
 use mds_exec::{Environment, Program};
 use mds_protocol::sequence::is_key;
 use mds_storage::store::StoreReader;
+use mds_types::database::{client_key, prefix, slot_of_database};
 use mds_types::{Body, Collection, Epoch, Hlc, NodeId, Record, Version, planted};
 
 use super::command::{Action, Answer, Command, Done, answer_to_wire};

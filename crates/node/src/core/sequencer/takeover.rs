@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use mds_types::database::prefix;
 use mds_protocol::quorum::ReplicaSet;
 use mds_protocol::sequence::{Acceptor, Takeover};
+use mds_types::database::prefix;
 use mds_types::{Epoch, FeatureLevel, NodeId, Version, planted};
 
 use super::overlay::Overlay;
@@ -20,7 +20,7 @@ use super::sessions::Sessions;
 use super::term::{End, NOT_SERVING, Phase, Term};
 use crate::api::RequestError;
 use crate::core::paxos::backoff_ns_max;
-use crate::core::upgrade::first_batch::{Leftovers, self};
+use crate::core::upgrade::first_batch::{self, Leftovers};
 use crate::core::write::unavailable;
 use crate::wire::{SequenceReply, Status, Step};
 

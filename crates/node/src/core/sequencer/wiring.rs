@@ -3,8 +3,8 @@
 //! **Invariant**: the outputs of a call into a role are delivered in order, right after that call.
 
 use bytes::Bytes;
-use mds_types::database::{DATABASE_COUNT, database_of, prefix};
 use mds_protocol::sequence::BatchId;
+use mds_types::database::{DATABASE_COUNT, database_of, prefix};
 use mds_types::{Epoch, NodeId, PartitionId, Version};
 
 use super::command::{Answer, COMMAND_BYTES_MAX, Done};

@@ -1,8 +1,8 @@
 //! The queue of the clients that are blocked on a key, through three cores.
 
 use mds_commands::Reply;
-use mds_types::database::client_key;
 use mds_exec::Program;
+use mds_types::database::client_key;
 
 use super::sequencer::{key, sequenced, wait};
 use super::*;

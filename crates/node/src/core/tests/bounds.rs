@@ -3,9 +3,9 @@
 use std::ops::Range;
 use std::sync::atomic::AtomicU64;
 
-use mds_types::database::key_in;
 use mds_exec::Program;
 use mds_types::FeatureLevel;
+use mds_types::database::key_in;
 
 use super::collections::knowing_all;
 use super::sequencer::wait;

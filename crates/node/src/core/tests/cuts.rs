@@ -1,8 +1,8 @@
 //! Cuts of three cores. Functions that return a number count what a backup must not show.
 
-use mds_types::database::{client_key, key_in};
 use mds_exec::{Program, Transaction};
 use mds_storage::store::Settlement;
+use mds_types::database::{client_key, key_in};
 use mds_types::mutation::Mutation;
 #[cfg(feature = "mutations")]
 use mds_types::mutation::assert_noticed;

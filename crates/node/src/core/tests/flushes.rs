@@ -1,8 +1,8 @@
 //! `FLUSHDB` and `DBSIZE` as single steps of a database's order. Functions that return a number
 //! count what clients must not see.
 
-use mds_types::database::database_of;
 use mds_storage::pace::Unpaced;
+use mds_types::database::database_of;
 
 use super::sequencer::{STEPS_MAX, ask, command, key, replicas, sequenced, text_of, wait};
 use super::*;

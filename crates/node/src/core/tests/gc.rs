@@ -1,8 +1,8 @@
 //! Garbage collection through three cores, with its default timings.
 
 use mds_commands::Reply;
-use mds_types::database::{client_key, key_in};
 use mds_exec::Program;
+use mds_types::database::{client_key, key_in};
 use mds_types::slot::slot_of;
 use mds_types::{Body, FeatureLevel};
 

@@ -1,7 +1,7 @@
 //! The order and the completeness of published messages, through three cores.
 
-use mds_types::database::client_key;
 use mds_exec::Script;
+use mds_types::database::client_key;
 
 use super::sequencer::{STEPS_MAX, key, sequenced, wait};
 use super::*;

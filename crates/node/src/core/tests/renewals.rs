@@ -1,8 +1,8 @@
 //! Expiry beside a command that takes long, through three cores.
 
 use mds_commands::Reply;
-use mds_types::database::client_key;
 use mds_exec::{Program, Script};
+use mds_types::database::client_key;
 
 use super::sequencer::{key, sequenced, text_of, wait};
 use super::*;

@@ -2,8 +2,8 @@
 //! a number count what clients must not see.
 
 use mds_commands::Reply;
-use mds_types::database::key_in;
 use mds_exec::{Program, Transaction};
+use mds_types::database::key_in;
 use mds_types::limits::FRAME_BYTES_MAX;
 
 use super::*;

@@ -10,7 +10,10 @@ use mds_disk::FaultyDisk;
 use mds_storage::engine::memory::MemoryEngine;
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::store::{Store, StoreOptions, StoreReader};
-use mds_types::{ClusterConfig, ClusterId, FeatureLevel, IncarnationId, MemberInfo, Record, Ring, Rings, Topology, TopologyMember, TopologyVersion, Version};
+use mds_types::{
+    ClusterConfig, ClusterId, FeatureLevel, IncarnationId, MemberInfo, Record, Ring, Rings,
+    Topology, TopologyMember, TopologyVersion, Version,
+};
 
 use super::super::*;
 use crate::api::{FRONT_HTTP, Op, RequestOptions};

@@ -9,9 +9,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use mds_types::database::client_key;
 use mds_commands::is_page;
 use mds_protocol::sequence::Header;
+use mds_types::database::client_key;
 use mds_types::{Epoch, Hlc, Version, planted};
 
 use crate::wire::SequenceReply;

@@ -3,8 +3,8 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use mds_types::database::DATABASE_COUNT;
 use mds_commands::{Events, integer};
+use mds_types::database::DATABASE_COUNT;
 
 use super::eviction::{POLICIES, maxmemory};
 use super::{Call, Change, PASSWORD, Shared};

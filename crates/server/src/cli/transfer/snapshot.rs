@@ -3,11 +3,11 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use mds_types::database::{LIBRARIES, prefix};
 use mds_transfer::backup::Cuts;
 use mds_transfer::cut::Wanted;
 use mds_transfer::{Cluster, Error, Keyspace, Page, Pinned, Pins, Records, Result, wire};
 use mds_types::Record;
+use mds_types::database::{LIBRARIES, prefix};
 use mds_types::slot::partition_of;
 use ureq::http::Method;
 

@@ -2,8 +2,8 @@
 //! its limit, and at least as many keys as Redis would keep in that much memory.
 
 use mds_cluster::{AdminRequest, RingRequest};
-use mds_types::database::DATABASE_COUNT;
 use mds_types::RequestId;
+use mds_types::database::DATABASE_COUNT;
 
 use super::super::reply::Reply;
 use super::contents::live_keys;

@@ -8,8 +8,8 @@ use std::{fs, io};
 
 use fjall::{AbstractTree, Database, Keyspace, LsmError, SeqNo};
 use lsm_tree::compaction::Leveled;
-use parking_lot::Mutex;
 use mds_disk::is_media_error;
+use parking_lot::Mutex;
 
 use super::companion::Companion;
 use super::lookup::Lookups;

@@ -2,13 +2,13 @@
 //! iterators that cannot outlive it. No unsafe code of the engine lies outside this file.
 
 use std::ffi::{CStr, CString, c_char, c_int};
-use std::{io, ptr};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::{io, ptr};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use mds_disk::Shortage;
+use parking_lot::Mutex;
 
 use super::ffi;
 use crate::engine::EngineError;

@@ -7,11 +7,11 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::thread::{JoinHandle, self};
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use parking_lot::{Condvar, Mutex, RwLock};
 use mds_disk::Capacity;
+use parking_lot::{Condvar, Mutex, RwLock};
 
 use super::super::EngineError;
 use super::super::purging::{pause_for, pause_on_low_disk};

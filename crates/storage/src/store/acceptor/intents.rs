@@ -23,9 +23,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
+use mds_disk::frame::FRAME_HEADER_BYTES;
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::{DecodeError, Epoch, Hlc, NodeId, Version, planted};
-use mds_disk::frame::FRAME_HEADER_BYTES;
 
 use super::Prepare;
 use crate::table::KeyHashing;

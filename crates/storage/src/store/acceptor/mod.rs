@@ -19,10 +19,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mds_disk::frame::{FRAME_HEADER_BYTES, FrameEncoder};
 use mds_types::limits::FRAME_BYTES_MAX;
 use mds_types::slot::partition_of;
 use mds_types::{Descent, Epoch, Hlc, PartitionId, Record, Version, planted};
-use mds_disk::frame::{FRAME_HEADER_BYTES, FrameEncoder};
 
 use self::intents::{Intent, Intents};
 use self::promises::Promise;

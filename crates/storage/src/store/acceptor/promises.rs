@@ -16,9 +16,9 @@
 use std::collections::HashMap;
 
 use bytes::{Buf, BufMut, Bytes};
+use mds_disk::frame::FRAME_HEADER_BYTES;
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::{DecodeError, Epoch, Hlc, NodeId, Version};
-use mds_disk::frame::FRAME_HEADER_BYTES;
 
 use crate::table::KeyHashing;
 

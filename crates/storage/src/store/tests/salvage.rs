@@ -8,7 +8,7 @@ use super::epochs::flush;
 use super::*;
 use crate::engine::{EngineKind, EngineOptions, EnginesOnDisk};
 use crate::space::Reserve;
-use crate::store::salvage::{Engines, Order, Salvage, self};
+use crate::store::salvage::{self, Engines, Order, Salvage};
 
 const ORDER: Order = Order {
     grant: 7,

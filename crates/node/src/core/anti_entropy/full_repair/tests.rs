@@ -1,7 +1,7 @@
 //! Three cores of which some have lost their epoch index.
 
-use mds_storage::store::PartitionLedger;
 use mds_disk::{Disk, FaultyDisk};
+use mds_storage::store::PartitionLedger;
 use mds_types::{ClusterConfig, Ring, Rings, Topology};
 
 use super::super::super::trio::{Trio, id};

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_commands::Reply;
-use mds_types::database::{DATABASE_COUNT, key_in, slot_of_database};
+use mds_disk::Disk;
 use mds_exec::Program;
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::space::Reserve;
-use mds_storage::store::salvage::{Order, Salvage, self};
-use mds_disk::Disk;
+use mds_storage::store::salvage::{self, Order, Salvage};
 use mds_storage::{Store, StoreOptions};
 use mds_types::TopologyVersion;
+use mds_types::database::{DATABASE_COUNT, key_in, slot_of_database};
 
 use super::*;
 use crate::api::{Op, Outcome, RequestOptions};

@@ -17,8 +17,8 @@
 #[cfg(test)]
 mod tests;
 
-use mds_types::database::before_keys;
 use mds_types::Hlc;
+use mds_types::database::before_keys;
 
 use super::KEYS_PER_EVENT;
 use super::page::PageRead;

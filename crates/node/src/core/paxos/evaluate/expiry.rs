@@ -5,9 +5,9 @@
 //! their keys may be evicted. So are databases with a sequencer, whose writes all reach a majority.
 
 use mds_cluster::ClusterView;
-use mds_types::database::{client_key, database_of};
 use mds_protocol::quorum::Outcome;
 use mds_types::FeatureLevel;
+use mds_types::database::{client_key, database_of};
 
 use super::{Context, Maintenance, Operation, Program, Queued, Round};
 use crate::core::paxos::round::Phase;

@@ -19,9 +19,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_types::database::client_key;
 use mds_commands::{Growth, PageCache, Stored, is_in_pages};
 use mds_exec::{Allowance, Effects, Environment, Execution};
+use mds_types::database::client_key;
 use mds_types::slot::slot_of;
 use mds_types::{Body, FeatureLevel, Record, Version, planted};
 
@@ -35,7 +35,7 @@ use crate::memory::Memory;
 
 pub(super) use dry_run::DryRun;
 pub(in crate::core) use expiry::is_evictable;
-pub(super) use mds_commands::{Reply, Events, Published};
+pub(super) use mds_commands::{Events, Published, Reply};
 pub(super) use mds_exec::{Maintenance, Program};
 pub(in crate::core) use worker::script_bytes;
 pub use worker::{LongRun, LongRunDone};

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
-use mds_types::database::{PREFIX_BYTES, key_in, prefix};
 use mds_commands::{Found, is_page};
 use mds_protocol::sequence::{is_flushed, is_key};
 use mds_storage::store::{Lookup, StoreReader};
+use mds_types::database::{PREFIX_BYTES, key_in, prefix};
 use mds_types::{Body, Hlc, Record, Version};
 
 use super::super::count::{KeyCount, Step};

@@ -3,10 +3,10 @@
 
 mod nodes;
 
-use mds_types::database::before_keys;
 use mds_commands::{Events, Reply, marker_key};
 use mds_exec::{LoadBatch, Program};
 use mds_transfer::{Error, Importer, Keyspace, Mapping, Plan, Rules, Session, Stage};
+use mds_types::database::before_keys;
 use mds_types::random::SplitMix64;
 use mds_types::slot::{partition_of, slot_of};
 

@@ -3,10 +3,10 @@
 use std::sync::{Mutex, MutexGuard};
 
 use mds_cluster::state::Load;
-use mds_types::database::key_in;
 use mds_exec::{LoadBatch, Loaded, Program};
-use mds_transfer::{wire, Cluster, Error, Keyspace, Page, Result};
 use mds_transfer::wire::{Change, State};
+use mds_transfer::{Cluster, Error, Keyspace, Page, Result, wire};
+use mds_types::database::key_in;
 use mds_types::random::SplitMix64;
 use mds_types::{FeatureLevel, Record};
 

@@ -1,0 +1,22 @@
+//! The users of a cluster view. The control plane knows their rules only as text.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use mds_access::Users;
+use mds_cluster::ClusterView;
+use mds_cluster::state::Access;
+
+/// The parsed users of `view`. Each thread parses them once for each change.
+pub fn users_of(view: &ClusterView) -> Arc<Users> {
+    thread_local! {
+        static LATEST: RefCell<(Arc<Access>, Arc<Users>)> = RefCell::default();
+    }
+    LATEST.with_borrow_mut(|(access, users)| {
+        if !Arc::ptr_eq(access, &view.access) {
+            *access = view.access.clone();
+            *users = Arc::new(Users::new(&access.users));
+        }
+        users.clone()
+    })
+}
