@@ -23,6 +23,7 @@
 //! | `marker.rs` | how far an import has come |
 //! | `btree/`, `fields.rs`, `part.rs` | long collections |
 //! | `record.rs` | short collections from a backup |
+//! | [`rdb`] | values in the RDB format |
 //! | `dump/`, `rebuild.rs`, `show.rs` | `DUMP`, `RESTORE`, and values for the HTTP API |
 //!
 //! Replies and errors are those of Redis 7.2, with two deliberate differences:
@@ -46,6 +47,7 @@ mod object;
 mod omitted;
 mod options;
 mod part;
+pub mod rdb;
 mod rebuild;
 mod record;
 mod reply;
@@ -64,7 +66,7 @@ use std::borrow::Cow;
 
 pub use args::{Args, NOT_AN_INTEGER, SYNTAX_ERROR, wrong_number};
 pub use btree::pages::{OrphanList, PageCache, Sizes, Sweep, TreeName, is_in_pages, is_page};
-pub use dump::{dump_of_libraries, libraries_of_dump, rdb};
+pub use dump::{dump_of_libraries, libraries_of_dump};
 pub use events::{Change, Events};
 pub use eviction::Eviction;
 pub use expiry::Expiry;

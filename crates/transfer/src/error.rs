@@ -3,6 +3,8 @@
 use std::fmt::Display;
 use std::io;
 
+use mds_commands::rdb;
+
 /// Why a transfer stops, by what the user can do about it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Error {
@@ -37,6 +39,15 @@ impl Error {
 impl From<io::Error> for Error {
     fn from(error: io::Error) -> Error {
         Error::Unavailable(error.to_string())
+    }
+}
+
+impl From<rdb::Error> for Error {
+    fn from(error: rdb::Error) -> Error {
+        match error {
+            rdb::Error::Io(error) => error.into(),
+            error => Error::Input(error.to_string()),
+        }
     }
 }
 

@@ -5,7 +5,7 @@
 //!
 //! | Module | Content |
 //! |---|---|
-//! | `value.rs`, `obstacle.rs` | keys in pieces, and what cannot be held |
+//! | `value.rs`, `obstacle.rs` | keys, sinks, and what cannot be held |
 //! | [`rdb`], [`json_lines`], [`aof`], [`file`](mod@file) | the file formats |
 //! | [`redis`] | a running Redis: as a source, as a master, as a target |
 //! | `import/` | keys and replayed commands become the commands of a load |

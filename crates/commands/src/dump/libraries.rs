@@ -2,23 +2,18 @@
 
 use bytes::Bytes;
 
-use super::raw::Reader;
-use super::{FORMAT_OF_STREAMS, footed, unfooted};
+use super::{TOO_LONG, refusal, without_footer};
 use crate::Refusal;
-use crate::dump::raw::Writer;
-
-/// What stands before the text of a library.
-const LIBRARY: u8 = 245;
+use crate::rdb::{COMMON_VERSION, Input, LIBRARY, put_string, with_footer};
 
 /// What `FUNCTION DUMP` answers for libraries with these texts.
 pub fn dump_of_libraries<'a>(texts: impl Iterator<Item = &'a Bytes>) -> Bytes {
-    let mut out = Writer::default();
+    let mut out = Vec::new();
     for text in texts {
-        out.byte(LIBRARY);
-        out.string(text);
+        out.push(LIBRARY);
+        put_string(&mut out, text);
     }
-    // Libraries came with the same version.
-    footed(out, FORMAT_OF_STREAMS)
+    with_footer(out, COMMON_VERSION)
 }
 
 /// The texts of the libraries in a dump, which are no longer than so many bytes.
@@ -26,13 +21,17 @@ pub fn dump_of_libraries<'a>(texts: impl Iterator<Item = &'a Bytes>) -> Bytes {
 /// # Errors
 /// It is no such dump, or a damaged one.
 pub fn libraries_of_dump(dump: &Bytes, bytes_max: usize) -> Result<Vec<Bytes>, Refusal> {
-    let mut reader = Reader::new(unfooted(dump)?, bytes_max);
-    let mut texts = Vec::new();
-    while !reader.is_at_end() {
-        if reader.byte()? != LIBRARY {
+    let (_, mut rest) = without_footer(dump)?;
+    let length = rest.len() as u64;
+    let (mut input, mut texts) = (Input::of_dump(&mut rest, bytes_max), Vec::new());
+    while input.offset < length {
+        if input.byte().map_err(refusal)? != LIBRARY {
             return Err("ERR given type is not a function".into());
         }
-        texts.push(reader.string()?);
+        texts.push(input.string().map_err(refusal)?);
     }
-    Ok(texts)
+    match input.is_oversized {
+        true => Err(TOO_LONG.into()),
+        false => Ok(texts),
+    }
 }

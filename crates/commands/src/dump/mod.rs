@@ -1,7 +1,4 @@
-//! `DUMP` and `RESTORE`: Redis' serialization of values.
-//!
-//! A dump is a type byte, the value as in an RDB file, a two-byte format version, and a CRC-64 of
-//! all that. Both numbers are little-endian.
+//! `DUMP` and `RESTORE`: Redis' serialization of values, in the [RDB format](crate::rdb).
 //!
 //! `RESTORE` reads all types that Redis 4 to 8.8 and Valkey 9.1 write for the data types that exist
 //! here, and refuses the others by name. `DUMP` writes the most widely known ones: a count followed
@@ -9,293 +6,230 @@
 
 mod hash;
 mod libraries;
-pub(crate) mod packed;
-pub(crate) mod raw;
-pub mod rdb;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use mds_types::Collection;
 use mds_types::limits::VALUE_BYTES_MAX;
 
 pub use self::libraries::{dump_of_libraries, libraries_of_dump};
-use self::raw::{BAD_DATA, Reader, TOO_LONG, Writer};
-use self::rdb::{CHECKSUM, form, module_type_name};
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome};
+use crate::rdb::{
+    self, Input, Kind, NEW_STREAMS_VERSION, Piece, VALKEY_VERSION, form, module_type_name,
+    put_length, put_string, with_footer,
+};
 use crate::spec::{Spec, commands};
 use crate::types::hash::Hash;
 use crate::types::list::List;
 use crate::types::set::Set;
-use crate::types::stream::dumped::Layout;
 use crate::types::stream::{Stream, dumped as stream};
 use crate::types::zset::SortedSet;
 use crate::value::{Form, Value};
-use crate::{Args, Change, Refusal, Reply, WorkingSet, double_text, parse_double};
+use crate::{Args, Change, Refusal, Reply, WorkingSet, double_text};
 
-/// The version and the checksum.
-const FOOTER_BYTES: usize = 10;
+pub(crate) const BAD_DATA: &str = "ERR Bad data format";
+const TOO_LONG: &str = "ERR the value would be longer than the limit";
 
-/// The oldest format version that has everything except the features below. Redis rejects a dump
-/// with a version newer than its own.
-const FORMAT: u16 = 6;
-/// The first version with binary scores.
-const FORMAT_OF_SCORES: u16 = 8;
-/// The first version with function libraries and a stream's `entries-added`.
-const FORMAT_OF_STREAMS: u16 = 10;
-/// The first version with hash fields that expire.
-const FORMAT_OF_FIELD_EXPIRY: u16 = 12;
-/// The first version with a stream's released entries.
-const FORMAT_OF_RELEASED: u16 = 14;
-/// Valkey 9 counts its versions from here. Its types above 21 differ from those of Redis.
-const FORMAT_OF_VALKEY: u16 = 80;
+/// The format version of a dump that needs no newer one. Redis rejects a dump with a version newer
+/// than its own.
+const OLDEST_VERSION: u16 = 6;
+/// The first format version with binary scores.
+const BINARY_SCORES_VERSION: u16 = 8;
 
 fn dump(call: &mut Call<'_>) -> Outcome {
     let Some(value) = call.db.value(call.word(1)) else {
         return Ok(Reply::Nil);
     };
-    let (mut out, mut format) = (Writer::default(), FORMAT);
+    let (mut out, mut version) = (Vec::new(), OLDEST_VERSION);
     match value.data.collection() {
         None | Some(Collection::String) => {
-            out.byte(form::STRING);
-            out.string(&call.db.whole_string(call.word(1))?.unwrap_or_default());
+            out.push(form::STRING);
+            put_string(
+                &mut out,
+                &call.db.whole_string(call.word(1))?.unwrap_or_default(),
+            );
         }
         Some(Collection::List) => {
             let list = call.see::<List>(1)?.cloned().unwrap_or_default();
-            out.strings(form::LIST, &list.into_elements());
+            put_strings(&mut out, form::LIST, &list.into_elements());
         }
         Some(Collection::Set) => {
             let set = call.see::<Set>(1)?;
             let members = set.iter().flat_map(|set| set.members()).cloned();
-            out.strings(form::SET, &members.collect::<Vec<_>>());
+            put_strings(&mut out, form::SET, &members.collect::<Vec<_>>());
         }
         Some(Collection::Hash) => {
             if let Some(hash) = call.see::<Hash>(1)? {
-                format = hash::write(hash, &mut out);
+                version = hash::write(hash, &mut out);
             }
         }
         Some(Collection::SortedSet) => {
             let set = call.see::<SortedSet>(1)?.cloned().unwrap_or_default();
             let members = set.into_members();
-            format = FORMAT_OF_SCORES;
-            out.byte(form::SORTED_SET);
-            out.length(members.len() as u64);
+            version = BINARY_SCORES_VERSION;
+            out.push(form::SORTED_SET);
+            put_length(&mut out, members.len() as u64);
             for (member, score) in &members {
-                out.string(member);
-                out.bytes(&score.to_le_bytes());
+                put_string(&mut out, member);
+                out.extend(score.to_le_bytes());
             }
         }
         Some(Collection::Stream) => {
             let now_ms = call.db.now_ms();
             if let Some(stream) = call.see::<Stream>(1)? {
-                // The oldest type that loses nothing.
-                let (form, layout);
-                (format, form, layout) = match stream.has_new_state() {
-                    true => (
-                        FORMAT_OF_RELEASED,
-                        form::STREAM_WITH_RELEASED,
-                        Layout::WithReleased,
-                    ),
-                    false => (FORMAT_OF_STREAMS, form::STREAM_COUNTED, Layout::Counted),
-                };
-                out.byte(form);
-                stream::write(stream, layout, now_ms, &mut out);
+                version = stream::write(stream, now_ms, &mut out);
             }
         }
         Some(Collection::Page) => return Err(crate::WRONG_TYPE.into()),
     }
-    Ok(Reply::Bulk(footed(out, format)))
+    Ok(Reply::Bulk(with_footer(out, version)))
 }
 
 /// The dump of a stream without its entries, which are read in ranges if they are many.
 fn stream_state(call: &mut Call<'_>) -> Outcome {
-    let (mut out, now_ms) = (Writer::default(), call.db.now_ms());
+    let (mut out, now_ms) = (Vec::new(), call.db.now_ms());
     let Some(stream) = call.see::<Stream>(1)? else {
         return Ok(Reply::Nil);
     };
-    out.byte(form::STREAM_WITH_RELEASED);
     stream::write_without_entries(stream, now_ms, &mut out);
-    Ok(Reply::Bulk(footed(out, FORMAT_OF_RELEASED)))
+    Ok(Reply::Bulk(with_footer(out, NEW_STREAMS_VERSION)))
 }
 
-/// Appends the version and the checksum.
-fn footed(mut out: Writer, format: u16) -> Bytes {
-    out.bytes(&format.to_le_bytes());
-    let checksum = CHECKSUM.checksum(out.written());
-    out.bytes(&checksum.to_le_bytes());
-    out.into_bytes()
+fn put_strings(out: &mut Vec<u8>, form: u8, strings: &[Bytes]) {
+    out.push(form);
+    put_length(out, strings.len() as u64);
+    strings.iter().for_each(|string| put_string(out, string));
 }
 
-/// Verifies and removes the footer.
-fn unfooted(dump: &Bytes) -> Result<Bytes, Refusal> {
-    const WRONG: &str = "ERR DUMP payload version or checksum are wrong";
-    let checked = dump.len().checked_sub(8).ok_or(WRONG)?;
-    let length = dump.len().checked_sub(FOOTER_BYTES).ok_or(WRONG)?;
-    match CHECKSUM.checksum(&dump[..checked]).to_le_bytes() == dump[checked..] {
-        true => Ok(dump.slice(..length)),
-        false => Err(WRONG.into()),
+/// Verifies the checksum, and returns the format version and the content.
+fn without_footer(dump: &[u8]) -> Result<(u16, &[u8]), Refusal> {
+    rdb::without_footer(dump).ok_or("ERR DUMP payload version or checksum are wrong".into())
+}
+
+/// The reply to a dump that cannot be decoded.
+fn refusal(error: rdb::Error) -> Refusal {
+    match error {
+        rdb::Error::TooLong => TOO_LONG.into(),
+        _ => BAD_DATA.into(),
     }
 }
 
-/// The content of a dump.
-enum Dumped {
-    String(Bytes),
-    Stream(Stream),
-    /// A hash whose fields may have an expiry.
-    Hash(Vec<hash::Field>),
-    /// A command that builds the collection, its arguments, and the number of elements, which must
-    /// be distinct.
-    Made(&'static str, Vec<Bytes>, usize),
+/// The decoded value of a dump.
+struct Dumped {
+    form: u8,
+    kind: Kind,
+    /// The number of its pieces.
+    count: usize,
+    /// The pieces of a stream, or of a hash with expiring fields.
+    pieces: Vec<Piece>,
+    /// Any other value, as the arguments of the command that builds it.
+    words: Vec<Bytes>,
 }
 
 impl Dumped {
-    fn read(dump: &Bytes, bytes_max: usize) -> Result<Dumped, Refusal> {
-        let mut reader = Reader::new(unfooted(dump)?, bytes_max);
-        let format = (&dump[dump.len() - FOOTER_BYTES..]).get_u16_le();
-        let dumped = Dumped::take(&mut reader, format)?;
-        match reader.is_at_end() {
+    fn read(dump: &[u8], bytes_max: usize) -> Result<Dumped, Refusal> {
+        let (version, mut rest) = without_footer(dump)?;
+        let mut input = Input::of_dump(&mut rest, bytes_max);
+        let form = input.byte().map_err(refusal)?;
+        let Some(kind) = Kind::of(form, version) else {
+            return Err(unsupported(&type_name(&mut input, form, version)?));
+        };
+        let mut dumped = Dumped {
+            form,
+            kind,
+            count: 0,
+            pieces: Vec::new(),
+            words: Vec::new(),
+        };
+        rdb::read_value(&mut input, form, version, &mut |piece| dumped.add(piece))
+            .map_err(refusal)?;
+        if input.is_oversized {
+            return Err(TOO_LONG.into());
+        }
+        match rest.is_empty() && dumped.count > 0 {
             true => Ok(dumped),
             false => Err(BAD_DATA.into()),
         }
     }
 
-    fn take(reader: &mut Reader, format: u16) -> Result<Dumped, Refusal> {
-        let form = reader.byte()?;
-        let made = |command, parts: usize, words: Vec<Bytes>| {
-            let is_whole = !words.is_empty() && words.len().is_multiple_of(parts);
-            let elements = words.len() / parts;
-            let made = Dumped::Made(command, words, elements);
-            is_whole.then_some(made).ok_or(Refusal::from(BAD_DATA))
-        };
-        match form {
-            form::VALKEY_HASH_WITH_EXPIRY if format >= FORMAT_OF_VALKEY => {
-                Ok(Dumped::Hash(hash::read_valkey(reader)?))
+    fn add(&mut self, piece: Piece) -> Result<(), rdb::Error> {
+        self.count += 1;
+        match piece {
+            Piece::Bytes(word) | Piece::Element(word) => self.words.push(word),
+            Piece::Field(name, value, _) if self.kind == Kind::Hash => {
+                self.words.extend([name, value])
             }
-            form::VALKEY_HASH_WITH_EXPIRY.. if format >= FORMAT_OF_VALKEY => {
-                Err(unknown_type(form, format))
+            Piece::Member(_, score) if score.is_nan() => {
+                return Err(rdb::Error::Damaged("a score"));
             }
-            form::HASH_WITH_TIMES
-            | form::HASH_LISTPACK_WITH_TIMES
-            | form::HASH_WITH_EXPIRY
-            | form::HASH_LISTPACK_WITH_EXPIRY => Ok(Dumped::Hash(hash::read(reader, form)?)),
-            form::STRING => Ok(Dumped::String(reader.string()?)),
-            form::LIST => made("RPUSH", 1, reader.strings(1)?),
-            form::SET => made("SADD", 1, reader.strings(1)?),
-            form::HASH => made("HSET", 2, reader.strings(2)?),
-            form::SORTED_SET | form::SORTED_SET_OF_TEXT => {
-                let mut words = Vec::new();
-                for _ in 0..reader.length()? {
-                    let member = reader.string()?;
-                    let score = match form {
-                        form::SORTED_SET => f64::from_le_bytes(reader.number()?),
-                        _ => reader.score()?,
-                    };
-                    words.extend([score_word(score)?, member]);
-                }
-                made("ZADD", 2, words)
-            }
-            form::LIST_PACKED => made("RPUSH", 1, packed::ziplist(&reader.string()?)?),
-            form::LIST_OF_PACKED => {
-                let mut elements = Vec::new();
-                for _ in 0..reader.length()? {
-                    elements.append(&mut packed::ziplist(&reader.string()?)?);
-                }
-                made("RPUSH", 1, elements)
-            }
-            form::LIST_OF_LISTPACK => {
-                let mut elements = Vec::new();
-                for _ in 0..reader.length()? {
-                    match reader.length()? {
-                        1 => elements.push(reader.string()?),
-                        2 => elements.append(&mut packed::listpack(&reader.string()?)?),
-                        _ => return Err(BAD_DATA.into()),
-                    }
-                }
-                made("RPUSH", 1, elements)
-            }
-            form::SET_OF_NUMBERS => made("SADD", 1, packed::intset(&reader.string()?)?),
-            form::SET_LISTPACK => made("SADD", 1, packed::listpack(&reader.string()?)?),
-            form::HASH_PACKED => made("HSET", 2, packed::ziplist(&reader.string()?)?),
-            form::HASH_LISTPACK => made("HSET", 2, packed::listpack(&reader.string()?)?),
-            form::SORTED_SET_PACKED | form::SORTED_SET_LISTPACK => {
-                let packed = reader.string()?;
-                let mut words = match form {
-                    form::SORTED_SET_PACKED => packed::ziplist(&packed)?,
-                    _ => packed::listpack(&packed)?,
-                };
-                // A dump has the member before its score.
-                for pair in words.chunks_exact_mut(2) {
-                    pair.swap(0, 1);
-                    pair[0] = score_word(parse_double(&pair[0]).ok_or(BAD_DATA)?)?;
-                }
-                made("ZADD", 2, words)
-            }
-            form::STREAM => Dumped::stream(reader, Layout::First),
-            form::STREAM_COUNTED => Dumped::stream(reader, Layout::Counted),
-            form::STREAM_WITH_TIMES => Dumped::stream(reader, Layout::WithTimes),
-            form::STREAM_WITH_PRODUCERS => Dumped::stream(reader, Layout::WithProducers),
-            form::STREAM_WITH_RELEASED => Dumped::stream(reader, Layout::WithReleased),
-            form::MODULE | form::MODULE_UNTAGGED => {
-                let name = module_type_name(reader.length()?);
-                Err(unsupported(&format!("a value of the module type {name}")))
-            }
-            form::ARRAY => Err(unsupported("an array")),
-            form::HASH_ZIPMAP => Err(unsupported("a hash in the zipmap encoding of Redis 2.4")),
-            form::KEY_METADATA => Err(unsupported("key metadata of a module")),
-            _ => Err(unknown_type(form, format)),
+            Piece::Member(member, score) => self.words.extend([double_text(score).into(), member]),
+            Piece::Field(..) | Piece::Entry(..) | Piece::State(_) => self.pieces.push(piece),
         }
-    }
-
-    fn stream(reader: &mut Reader, layout: Layout) -> Result<Dumped, Refusal> {
-        stream::read(reader, layout).map(Dumped::Stream)
+        Ok(())
     }
 
     /// Replaces the value at a key.
     fn put(self, db: &mut WorkingSet, key: &Bytes) -> Result<(), Refusal> {
-        match self {
-            Dumped::String(bytes) => {
+        let command = match self.kind {
+            Kind::String => {
+                let bytes = match <[Bytes; 1]>::try_from(self.words) {
+                    Ok([whole]) => whole,
+                    Err(parts) => parts.concat().into(),
+                };
                 let value = Value {
                     data: db.string_data(bytes)?,
                     expires_at_ms: None,
                 };
                 db.replace(key, Some(value));
+                return Ok(());
             }
-            Dumped::Stream(stream) => {
-                // A dump has field names once for many entries, so it can be far smaller. No Paxos
-                // round stores this much; refuse it before its pages are built.
-                if stream.bytes() > 2 * VALUE_BYTES_MAX {
-                    return Err(db.over_limit(TOO_LONG));
-                }
-                if stream.has_new_state() {
-                    let what = "RESTORE of a stream with idempotent producers or released entries";
-                    db.require(mds_types::FeatureLevel::REDIS_7_4, what)?;
-                }
-                db.put(key, stream);
-            }
-            Dumped::Hash(fields) => hash::put(db, key, fields)?,
-            Dumped::Made(command, words, elements) => {
-                let made = db.rebuild(key, command, words)?;
-                if made != Reply::length(elements) {
-                    return Err(BAD_DATA.into());
-                }
-            }
+            Kind::Stream => return put_stream(db, key, stream::restore(self.pieces, self.form)?),
+            Kind::ExpiringHash => return hash::put(db, key, self.pieces),
+            Kind::List => "RPUSH",
+            Kind::Set => "SADD",
+            Kind::Hash => "HSET",
+            Kind::SortedSet => "ZADD",
+        };
+        // The command adds fewer elements if one occurs twice.
+        let elements = Reply::length(self.count);
+        match db.rebuild(key, command, self.words)? == elements {
+            true => Ok(()),
+            false => Err(BAD_DATA.into()),
         }
-        Ok(())
     }
+}
+
+fn put_stream(db: &mut WorkingSet, key: &Bytes, stream: Stream) -> Result<(), Refusal> {
+    // A dump has field names once for many entries, so it can be far smaller. No Paxos round stores
+    // this much; refuse it before its pages are built.
+    if stream.bytes() > 2 * VALUE_BYTES_MAX {
+        return Err(db.over_limit(TOO_LONG));
+    }
+    if stream.has_new_state() {
+        let what = "RESTORE of a stream with idempotent producers or released entries";
+        db.require(mds_types::FeatureLevel::REDIS_7_4, what)?;
+    }
+    db.put(key, stream);
+    Ok(())
+}
+
+/// Names a type that has no [`Kind`].
+fn type_name(input: &mut Input<'_>, form: u8, version: u16) -> Result<String, Refusal> {
+    let is_redis = version < VALKEY_VERSION;
+    Ok(match form {
+        form::MODULE | form::MODULE_UNTAGGED => {
+            let name = module_type_name(input.length().map_err(refusal)?);
+            format!("a value of the module type {name}")
+        }
+        form::HASH_ZIPMAP => "a hash in the zipmap encoding of Redis 2.4".to_owned(),
+        form::ARRAY if is_redis => "an array".to_owned(),
+        form::KEY_METADATA if is_redis => "key metadata of a module".to_owned(),
+        _ => format!("a value of type {form} of RDB version {version}"),
+    })
 }
 
 fn unsupported(content: &str) -> Refusal {
     format!("ERR the DUMP payload holds {content}, which MyDataStore does not support").into()
-}
-
-fn unknown_type(form: u8, format: u16) -> Refusal {
-    unsupported(&format!("a value of type {form} of RDB version {format}"))
-}
-
-fn score_word(score: f64) -> Result<Bytes, Refusal> {
-    match score.is_nan() {
-        true => Err(BAD_DATA.into()),
-        false => Ok(double_text(score).into()),
-    }
 }
 
 /// The options of `RESTORE`.
@@ -387,6 +321,8 @@ mod tests {
     use super::*;
 
     use mds_types::random::SplitMix64;
+
+    use crate::rdb::{CHECKSUM, FOOTER_BYTES};
 
     #[test]
     fn the_checksum_is_that_of_redis() {

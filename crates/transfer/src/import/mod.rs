@@ -21,7 +21,7 @@ use mds_types::limits::VALUE_BYTES_MAX;
 pub use self::rules::{Mapping, Rules};
 use crate::builder::{Builder, Command};
 use crate::error::{bad_input, refuse, shown};
-use crate::value::Id;
+use crate::value::{Id, check_state};
 use crate::{Key, Keyspace, Kind, Loader, Obstacle, Piece, Result, Sink, Skip};
 
 /// The obstacles of one kind that a survey names.
@@ -159,7 +159,7 @@ impl Open {
                 self.last_entry = *id;
                 Ok(())
             }
-            Piece::State(state) => state.check(self.last_entry),
+            Piece::State(state) => check_state(state, self.last_entry),
             _ => Ok(()),
         }
     }

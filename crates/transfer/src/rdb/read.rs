@@ -1,27 +1,20 @@
-//! Reads the items of a file, and values of all types.
+//! Reads the items of a file, and hands their values to a sink.
 
 use std::io::BufRead;
 
-use bytes::Bytes;
-use mds_commands::rdb::{CHECKSUM, form, intset, listpack, module_type_name, ziplist};
-use mds_commands::{Refusal, integer, parse_double};
+use mds_commands::rdb::{
+    self, HELD_BYTES_MAX, Input, VALKEY_VERSION, form, module_type_name, read_value,
+};
 
-use super::input::{HELD_BYTES_MAX, Input};
-use super::{VALKEY_VERSION, code, header, stream};
+use super::{code, header};
 use crate::error::{bad_input, shown};
-use crate::{Error, Key, Kind, Obstacle, Piece, Result, Sink, Skip};
+use crate::{Error, Key, Kind, Obstacle, Result, Sink, Skip};
 
 /// The first version whose files end with a checksum.
 const CHECKSUM_VERSION: u16 = 5;
 
-/// The version and the checksum behind a dump.
-const FOOTER_BYTES: usize = 10;
-
-/// Takes a packed string apart.
-type Unpack = fn(&Bytes) -> std::result::Result<Vec<Bytes>, Refusal>;
-
-pub(super) struct Reader<'a> {
-    pub(super) input: Input<'a>,
+struct Reader<'a> {
+    input: Input<'a>,
     sink: &'a mut dyn Sink,
     version: u16,
 }
@@ -29,7 +22,7 @@ pub(super) struct Reader<'a> {
 /// Reads a file up to its checksum, and returns its length.
 pub(crate) fn read(bytes: &mut dyn BufRead, sink: &mut dyn Sink) -> Result<u64> {
     let mut reader = Reader {
-        input: Input::new(bytes),
+        input: Input::of_file(bytes),
         sink,
         version: 0,
     };
@@ -41,13 +34,8 @@ pub(crate) fn read(bytes: &mut dyn BufRead, sink: &mut dyn Sink) -> Result<u64> 
 
 /// Checks the footer of a payload of `DUMP`, and returns its version and the rest.
 pub(crate) fn version_of_dump(dump: &[u8]) -> Result<(u16, &[u8])> {
-    match dump.split_last_chunk::<FOOTER_BYTES>() {
-        Some((value, [low, high, checksum @ ..]))
-            if !value.is_empty()
-                && CHECKSUM.checksum(&dump[..value.len() + 2]).to_le_bytes() == *checksum =>
-        {
-            Ok((u16::from_le_bytes([*low, *high]), value))
-        }
+    match rdb::without_footer(dump) {
+        Some((version, value @ [_, ..])) => Ok((version, value)),
         _ => bad_input("the payload of DUMP has a wrong checksum"),
     }
 }
@@ -56,17 +44,16 @@ pub(crate) fn version_of_dump(dump: &[u8]) -> Result<(u16, &[u8])> {
 pub(crate) fn read_dump(dump: &[u8], key: Key, sink: &mut dyn Sink) -> Result<()> {
     let (version, mut value) = version_of_dump(dump)?;
     let mut reader = Reader {
-        input: Input::new(&mut value),
+        input: Input::of_dump(&mut value, usize::MAX),
         sink,
         version,
     };
     let form = reader.input.byte()?;
-    reader.check_type(form)?;
     reader.value(form, key)
 }
 
-pub(super) fn damaged<T>(what: &str) -> Result<T> {
-    bad_input(format!("the data is damaged: {what} is not valid"))
+fn damaged<T>(part: &'static str) -> Result<T> {
+    Err(rdb::Error::Damaged(part).into())
 }
 
 impl Reader<'_> {
@@ -105,7 +92,7 @@ impl Reader<'_> {
                     })?;
                 }
                 form => {
-                    self.check_type(form)?;
+                    self.kind_of(form)?;
                     self.input.is_oversized = false;
                     let key = Key {
                         database,
@@ -129,182 +116,55 @@ impl Reader<'_> {
         match u64::from_le_bytes(self.input.array()?) {
             // With `rdbchecksum no`.
             0 => Ok(()),
-            stored if stored == computed => Ok(()),
+            stored if Some(stored) == computed => Ok(()),
             _ => bad_input("the checksum is wrong: the file is damaged"),
         }
     }
 
-    /// Refuses a type whose end cannot be found.
-    fn check_type(&self, form: u8) -> Result<()> {
-        let last = match self.version >= VALKEY_VERSION {
-            true => form::VALKEY_HASH_WITH_EXPIRY,
-            false => form::ARRAY,
-        };
-        if form <= last && !matches!(form, form::MODULE_UNTAGGED | 8 | form::HASH_ZIPMAP) {
-            return Ok(());
+    /// The kind of a value, or `None` if it can only be skipped. Refuses a type whose end cannot be
+    /// found.
+    fn kind_of(&self, form: u8) -> Result<Option<Kind>> {
+        match (Kind::of(form, self.version), form) {
+            (Some(kind), _) => Ok(Some(kind)),
+            (None, form::MODULE) => Ok(None),
+            (None, form::ARRAY) if self.version < VALKEY_VERSION => Ok(None),
+            (None, _) => bad_input(format!(
+                "type or opcode {form} of the format {} is unknown: the data is damaged, or from a \
+                 version of Redis or Valkey that this one cannot read",
+                header(self.version)
+            )),
         }
-        bad_input(format!(
-            "type or opcode {form} of the format {} is unknown: the data is damaged, or from a \
-             version of Redis or Valkey that this one cannot read",
-            header(self.version)
-        ))
     }
 
+    /// Reads a value of the type `form`. `key.kind` is ignored.
     fn value(&mut self, form: u8, key: Key) -> Result<()> {
         let obstacle = |kind, why| Obstacle {
             kind,
             key: Some((key.database, key.name.clone())),
             why,
         };
-        let kind = match form {
-            form::MODULE => {
-                let why = format!("its value has the module type {}", self.skip_module()?);
-                return self.sink.obstacle(obstacle(Skip::Modules, why));
-            }
-            form::ARRAY => {
+        let Some(kind) = self.kind_of(form)? else {
+            if form == form::ARRAY {
                 self.skip_array()?;
                 let why = "its value is an array".to_owned();
                 return self.sink.obstacle(obstacle(Skip::Arrays, why));
             }
-            form::STRING => Kind::String,
-            form::LIST | form::LIST_PACKED | form::LIST_OF_PACKED | form::LIST_OF_LISTPACK => {
-                Kind::List
-            }
-            form::SET | form::SET_OF_NUMBERS | form::SET_LISTPACK => Kind::Set,
-            form::HASH | form::HASH_PACKED | form::HASH_LISTPACK => Kind::Hash,
-            form::HASH_WITH_TIMES..=form::HASH_LISTPACK_WITH_EXPIRY => Kind::ExpiringHash,
-            form::SORTED_SET_OF_TEXT
-            | form::SORTED_SET
-            | form::SORTED_SET_PACKED
-            | form::SORTED_SET_LISTPACK => Kind::SortedSet,
-            _ => Kind::Stream,
+            let why = format!("its value has the module type {}", self.skip_module()?);
+            return self.sink.obstacle(obstacle(Skip::Modules, why));
         };
         self.sink.begin(&Key {
             kind,
             ..key.clone()
         })?;
-        self.pieces(form)?;
+        read_value(&mut self.input, form, self.version, &mut |piece| {
+            self.sink.piece(piece)
+        })?;
         if !self.input.is_oversized {
             return self.sink.end();
         }
         self.sink.discard()?;
         let why = format!("it has an element of more than {HELD_BYTES_MAX} bytes");
         self.sink.obstacle(obstacle(Skip::Limits, why))
-    }
-
-    pub(super) fn emit(&mut self, piece: Piece) -> Result<()> {
-        match self.input.is_oversized {
-            true => Ok(()),
-            false => self.sink.piece(piece),
-        }
-    }
-
-    /// Reads a count, and calls `read` so often.
-    pub(super) fn each(&mut self, mut read: impl FnMut(&mut Self) -> Result<()>) -> Result<()> {
-        (0..self.input.length()?).try_for_each(|_| read(self))
-    }
-
-    fn pieces(&mut self, form: u8) -> Result<()> {
-        let element = |[it]: &[Bytes; 1]| Some(Piece::Element(it.clone()));
-        let field =
-            |[name, value]: &[Bytes; 2]| Some(Piece::Field(name.clone(), value.clone(), None));
-        let member =
-            |[name, score]: &[Bytes; 2]| Some(Piece::Member(name.clone(), parse_double(score)?));
-        match form {
-            form::STRING => {
-                let sink = &mut *self.sink;
-                self.input
-                    .pieces(&mut |piece| sink.piece(Piece::Bytes(piece)))
-            }
-            form::LIST | form::SET => self.each(Self::element),
-            form::HASH => self.each(|it| {
-                let (name, value) = (it.input.string()?, it.input.string()?);
-                it.emit(Piece::Field(name, value, None))
-            }),
-            form::SORTED_SET | form::SORTED_SET_OF_TEXT => self.each(|it| {
-                let (name, score) = (it.input.string()?, it.score(form)?);
-                it.emit(Piece::Member(name, score))
-            }),
-            form::LIST_PACKED => self.packed(ziplist, element),
-            form::LIST_OF_PACKED => self.each(|it| it.packed(ziplist, element)),
-            form::LIST_OF_LISTPACK => self.each(|it| match it.input.length()? {
-                1 => it.element(),
-                2 => it.packed(listpack, element),
-                _ => damaged("a node of a list"),
-            }),
-            form::SET_OF_NUMBERS => self.packed(intset, element),
-            form::SET_LISTPACK => self.packed(listpack, element),
-            form::HASH_PACKED => self.packed(ziplist, field),
-            form::HASH_LISTPACK => self.packed(listpack, field),
-            form::SORTED_SET_PACKED => self.packed(ziplist, member),
-            form::SORTED_SET_LISTPACK => self.packed(listpack, member),
-            form::HASH_WITH_TIMES..=form::HASH_LISTPACK_WITH_EXPIRY => self.expiring_hash(form),
-            _ => stream::read(self, form),
-        }
-    }
-
-    fn element(&mut self) -> Result<()> {
-        let element = self.input.string()?;
-        self.emit(Piece::Element(element))
-    }
-
-    fn score(&mut self, form: u8) -> Result<f64> {
-        if form == form::SORTED_SET {
-            return Ok(f64::from_le_bytes(self.input.array()?));
-        }
-        match self.input.byte()? {
-            253 => None,
-            254 => Some(f64::INFINITY),
-            255 => Some(f64::NEG_INFINITY),
-            length => parse_double(&self.input.short(length)?),
-        }
-        .map_or_else(|| damaged("a score"), Ok)
-    }
-
-    /// Reads one packed string, in which each piece takes `N` elements.
-    fn packed<const N: usize>(
-        &mut self,
-        unpack: Unpack,
-        piece: impl Fn(&[Bytes; N]) -> Option<Piece>,
-    ) -> Result<()> {
-        let packed = self.input.string()?;
-        if self.input.is_oversized {
-            return Ok(());
-        }
-        let elements = unpack(&packed).or_else(|_| damaged("a packed collection"))?;
-        let (groups, []) = elements.as_chunks() else {
-            return damaged("a packed collection");
-        };
-        groups.iter().try_for_each(|group| match piece(group) {
-            Some(piece) => self.emit(piece),
-            None => damaged("a packed number"),
-        })
-    }
-
-    fn expiring_hash(&mut self, form: u8) -> Result<()> {
-        if self.version >= VALKEY_VERSION {
-            return self.each(|it| {
-                let (name, value) = (it.input.string()?, it.input.string()?);
-                let at_ms = it.input.time()?;
-                it.emit(Piece::Field(name, value, at_ms))
-            });
-        }
-        let first_ms = match form >= form::HASH_WITH_EXPIRY {
-            true => u64::from_le_bytes(self.input.array()?),
-            false => 1,
-        };
-        if matches!(form, form::HASH_WITH_TIMES | form::HASH_WITH_EXPIRY) {
-            return self.each(|it| {
-                let distance = it.input.length()?.checked_sub(1);
-                let (name, value) = (it.input.string()?, it.input.string()?);
-                let at_ms = distance.map(|ms| first_ms.saturating_add(ms));
-                it.emit(Piece::Field(name, value, at_ms))
-            });
-        }
-        self.packed(listpack, |[name, value, expiry]| {
-            let at_ms = Some(u64::try_from(integer(expiry)?).ok()?).filter(|ms| *ms > 0);
-            Some(Piece::Field(name.clone(), value.clone(), at_ms))
-        })
     }
 
     /// Passes over a module's ID and its tagged parts, and returns the name of its type.
@@ -329,8 +189,8 @@ impl Reader<'_> {
         let (count, cursors) = (input.length()?, input.length()?);
         input.skip_lengths(cursors)?;
         (0..count).try_for_each(|_| match (input.length()?, input.length()?) {
-            (_, 0 | 3) => input.skip_string(),
-            (_, 1 | 2) => input.array::<8>().map(drop),
+            (_, 0 | 3) => Ok(input.skip_string()?),
+            (_, 1 | 2) => Ok(input.array::<8>().map(drop)?),
             _ => damaged("an array"),
         })
     }

@@ -6,21 +6,18 @@
 use std::io::{Cursor, SeekFrom};
 
 use bytes::Bytes;
-use mds_commands::rdb::{CHECKSUM, form, node_of_entries};
+use mds_commands::rdb::{
+    CHECKSUM, COMMON_VERSION, FIELD_EXPIRY_VERSION, NEW_STREAMS_VERSION, NODE_ENTRIES,
+    VALKEY_VERSION, form, put_node, put_state, with_footer,
+};
 
-use super::{VALKEY_VERSION, code, header, put_length, put_string, stream};
+use super::{code, header, put_length, put_string};
 use crate::error::{refuse, shown};
 use crate::output::{Output, Storage};
 use crate::value::Id;
 use crate::{Key, Kind, Piece, Result, Sink};
 
-/// The version of Redis 7.0, which all later versions of Redis and Valkey read.
-const COMMON_VERSION: u16 = 10;
-const FIELD_EXPIRY_VERSION: u16 = 12;
-const NEW_STREAMS_VERSION: u16 = 14;
-
-/// The entries and bytes at which a node of a stream is full, as in Redis.
-const NODE_ENTRIES: usize = 100;
+/// The bytes at which a node of a stream is full, as in Redis.
 const NODE_BYTES: usize = 4 * 1024;
 
 /// Which server must read what the common version cannot hold.
@@ -44,7 +41,7 @@ struct Value {
     /// The entries of a stream: their number, the first ID, and those of the open node.
     length: u64,
     first: Option<Id>,
-    node: Vec<(u128, Vec<Bytes>)>,
+    node: Vec<(Id, Vec<Bytes>)>,
     node_bytes: usize,
 }
 
@@ -122,7 +119,7 @@ impl Value {
             }
             Piece::Entry(id, fields) => {
                 self.first.get_or_insert(id);
-                self.node.push((id.0, fields));
+                self.node.push((id, fields));
                 self.node_bytes += bytes;
                 self.length += 1;
                 if self.node.len() == NODE_ENTRIES || self.node_bytes >= NODE_BYTES {
@@ -131,7 +128,8 @@ impl Value {
             }
             Piece::State(state) => {
                 self.close_node(out);
-                stream::write_state(out, &state, self.length, self.first.unwrap_or_default());
+                let first = self.first.unwrap_or_default();
+                put_state(out, &state, self.length, first, state.is_new());
                 if state.is_new() && self.dialect == Dialect::Valkey {
                     return refuse(
                         "Valkey cannot hold a stream with idempotent producers or released entries",
@@ -147,9 +145,8 @@ impl Value {
     }
 
     fn close_node(&mut self, out: &mut Vec<u8>) {
-        if let Some((first, _)) = self.node.first() {
-            put_string(out, &first.to_be_bytes());
-            put_string(out, &node_of_entries(std::mem::take(&mut self.node)));
+        if !self.node.is_empty() {
+            put_node(out, &std::mem::take(&mut self.node));
             (self.count, self.node_bytes) = (self.count + 1, 0);
         }
     }
@@ -282,9 +279,6 @@ impl DumpWriter {
 
     pub(crate) fn finish(mut self) -> Result<Bytes> {
         let version = self.value.end(&mut self.out)?;
-        let mut dump = self.out.finish()?.into_inner();
-        dump.extend(version.to_le_bytes());
-        dump.extend(CHECKSUM.checksum(&dump).to_le_bytes());
-        Ok(dump.into())
+        Ok(with_footer(self.out.finish()?.into_inner(), version))
     }
 }

@@ -11,25 +11,7 @@
 
 use bytes::{Buf, Bytes};
 
-use super::raw::BAD_DATA;
-use crate::Refusal;
-
 const END: u8 = 0xff;
-
-/// The elements of a listpack. Numbers are written out.
-pub fn listpack(bytes: &Bytes) -> Result<Vec<Bytes>, Refusal> {
-    read_listpack(bytes.clone()).ok_or(BAD_DATA.into())
-}
-
-/// The elements of a ziplist.
-pub fn ziplist(bytes: &Bytes) -> Result<Vec<Bytes>, Refusal> {
-    read_ziplist(bytes.clone()).ok_or(BAD_DATA.into())
-}
-
-/// The numbers of an intset, written out.
-pub fn intset(bytes: &Bytes) -> Result<Vec<Bytes>, Refusal> {
-    read_intset(bytes.clone()).ok_or(BAD_DATA.into())
-}
 
 fn take(rest: &mut Bytes, length: usize) -> Option<Bytes> {
     (length <= rest.len()).then(|| rest.split_to(length))
@@ -78,7 +60,8 @@ fn skip_length_behind(rest: &mut Bytes, length: usize) -> Option<()> {
     length_behind(length, bytes).eq(found).then_some(())
 }
 
-fn read_listpack(mut rest: Bytes) -> Option<Vec<Bytes>> {
+/// The elements of a listpack. Numbers are written out.
+pub(super) fn listpack(mut rest: Bytes) -> Option<Vec<Bytes>> {
     let all = rest.len();
     let is_whole = rest.try_get_u32_le().ok()? as usize == all;
     let said = rest.try_get_u16_le().ok()?;
@@ -118,7 +101,8 @@ fn read_listpack(mut rest: Bytes) -> Option<Vec<Bytes>> {
     }
 }
 
-fn read_ziplist(mut rest: Bytes) -> Option<Vec<Bytes>> {
+/// The elements of a ziplist.
+pub(super) fn ziplist(mut rest: Bytes) -> Option<Vec<Bytes>> {
     let all = rest.len();
     let is_whole = rest.try_get_u32_le().ok()? as usize == all;
     rest.try_get_u32_le().ok()?;
@@ -157,7 +141,8 @@ fn read_ziplist(mut rest: Bytes) -> Option<Vec<Bytes>> {
     }
 }
 
-fn read_intset(mut rest: Bytes) -> Option<Vec<Bytes>> {
+/// The numbers of an intset, written out.
+pub(super) fn intset(mut rest: Bytes) -> Option<Vec<Bytes>> {
     let bytes = rest.try_get_u32_le().ok()? as usize;
     let count = rest.try_get_u32_le().ok()? as usize;
     let is_right = [2, 4, 8].contains(&bytes) && bytes.checked_mul(count) == Some(rest.len());
@@ -168,27 +153,27 @@ fn read_intset(mut rest: Bytes) -> Option<Vec<Bytes>> {
 }
 
 /// Writes a `listpack`.
-pub(crate) struct Listpack {
+pub(super) struct Listpack {
     bytes: Vec<u8>,
     elements: usize,
 }
 
 impl Listpack {
-    pub(crate) fn new() -> Listpack {
+    pub(super) fn new() -> Listpack {
         Listpack {
             bytes: vec![0; 6],
             elements: 0,
         }
     }
 
-    pub(crate) fn number(&mut self, number: i64) {
+    pub(super) fn number(&mut self, number: i64) {
         match u8::try_from(number) {
             Ok(small @ ..0x80) => self.element(&[small], &[]),
             _ => self.element(&[0xf4], &number.to_le_bytes()),
         }
     }
 
-    pub(crate) fn string(&mut self, string: &[u8]) {
+    pub(super) fn string(&mut self, string: &[u8]) {
         let length = string.len();
         match length {
             0..0x40 => self.element(&[0x80 | length as u8], string),
@@ -211,7 +196,7 @@ impl Listpack {
         self.elements += 1;
     }
 
-    pub(crate) fn finish(mut self) -> Vec<u8> {
+    pub(super) fn finish(mut self) -> Vec<u8> {
         self.bytes.push(END);
         let all = self.bytes.len() as u32;
         let elements = u16::try_from(self.elements).unwrap_or(u16::MAX);
@@ -255,12 +240,12 @@ mod tests {
         ] {
             let string = vec![b'x'; length - 5];
             for behind in [old, new] {
-                let read = listpack(&with_length_behind(&string, behind)).unwrap();
+                let read = listpack(with_length_behind(&string, behind)).unwrap();
                 assert!(read == [&string[..], b"c"], "{length}");
                 for place in 0..behind.len() {
                     let mut wrong = behind.to_vec();
                     wrong[place] ^= 2;
-                    assert!(listpack(&with_length_behind(&string, &wrong)).is_err());
+                    assert!(listpack(with_length_behind(&string, &wrong)).is_none());
                 }
             }
             let mut written = Listpack::new();
@@ -283,18 +268,18 @@ mod tests {
                 pack.string(&string);
                 expected.push(string);
             }
-            prop_assert_eq!(listpack(&pack.finish().into()).unwrap(), expected);
+            prop_assert_eq!(listpack(pack.finish().into()).unwrap(), expected);
         }
 
         #[test]
         fn any_bytes_are_elements_or_none(bytes: Vec<u8>) {
             let head = (bytes.len() as u32 + 6).to_le_bytes();
             let packed = [&head[..], &[0xff, 0xff], &bytes].concat();
-            let _ = listpack(&packed.into());
+            let _ = listpack(packed.into());
             let head = (bytes.len() as u32 + 10).to_le_bytes();
             let packed = [&head[..], &[0; 4], &[0xff, 0xff], &bytes].concat();
-            let _ = ziplist(&packed.into());
-            let _ = intset(&bytes.into());
+            let _ = ziplist(packed.into());
+            let _ = intset(bytes.into());
         }
     }
 }
