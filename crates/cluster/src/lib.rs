@@ -1,36 +1,43 @@
-//! Who is reachable (gossip) and who is a member (Raft), as one watchable value.
+//! The control plane: gossip detects failures, and Raft agrees on the members.
 //!
 //! The entry point is [`Control`]: a value that takes datagrams, messages and the time, and gives
 //! out datagrams, messages and a [`ClusterView`] whenever it changed. It owns no thread, no socket
 //! and no clock; the only I/O it does itself is on the [`mds_disk::Disk`] that it is given. So
 //! the deployed node and the simulator run the same code, Raft included:
 //!
-//! - [`mds_raft`]: what the cluster agrees on ([`state`]), and Raft, by which it does;
-//! - `gossip`: SWIM, by foca;
-//! - [`reform`]: forming the cluster anew from the nodes that are left, when the others are gone
-//!   for good;
-//! - [`control`]: birth, joining, announcing, leading; and what is shown of it;
-//! - [`Overheard`]: what goes between two nodes, for somebody who looks on;
-//! - [`hello`]: whether a data connection's other side is who it should be.
+//! | Module | Content |
+//! |---|---|
+//! | [`view`], `gossip`, `config` | The published state; SWIM, by foca; the settings |
+//! | `voters`, `bootstrap_plan` | The choice of Raft's voters; the durable plan of a new cluster |
+//! | [`force_new_cluster`] | The decision to continue with the survivors of a lost majority |
+//! | `admin`, `wire`, `outbox` | Administrators' requests; messages between nodes |
+//! | [`control`] | The state machine that drives all of this |
+//! | `decoded`, [`hello`] | Messages as the simulator shows them; the handshake of data connections |
+//!
+//! A module uses only those before it. [`mds_raft`] has Raft and the replicated [`state`].
 
+mod admin;
+mod bootstrap_plan;
+mod config;
 pub mod control;
+mod decoded;
+pub mod force_new_cluster;
 mod gossip;
 pub mod hello;
 mod outbox;
-mod overheard;
-pub mod reform;
 pub mod view;
+mod voters;
 mod wire;
 
-pub use control::{
-    AdminError, AdminReply, AdminRequest, Control, ControlConfig, ControlCounters, ControlError,
-    ControlOutputs, RingMode, RingRequest,
-};
+pub use admin::{AdminError, AdminReply, AdminRequest, RingRequest};
+pub use config::{ControlConfig, ControlError, RingMode};
+pub use control::{Control, ControlCounters, ControlOutputs};
+pub use decoded::DecodedMessage;
 pub use gossip::{GossipCounters, GossipTiming};
 pub use hello::{Hello, HelloRefusal, check_hello};
 pub use mds_raft::state::{Quorums, RequestFate, RingChange};
 pub use mds_raft::{Chain, RaftTiming, exec, rt, state};
-pub use overheard::Overheard;
 pub use view::{
-    ClusterView, MemberStage, MemberView, PeerView, RaftRole, RaftStatus, Standing, TransitionView,
+    ClusterView, MemberStage, MemberState, MemberView, PeerView, RaftRole, RaftStatus,
+    TransitionView,
 };

@@ -26,7 +26,7 @@ pub struct ClusterView {
     /// This start of this node: grows with each start of the data directory.
     pub my_boot: u64,
     /// How this node stands towards the cluster.
-    pub standing: Standing,
+    pub standing: MemberState,
     /// The cluster, or [`ClusterId::NONE`] before this node is part of one.
     pub cluster: ClusterId,
     /// The agreed configuration, once the cluster is born and this node has learnt it.
@@ -83,7 +83,7 @@ pub struct TransitionView {
 /// How this node stands towards its cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Standing {
+pub enum MemberState {
     /// Not part of a cluster: `mydatastore init` has not been run, or no member was found yet.
     Unborn,
     /// Part of a cluster, but this start has not been acknowledged by it yet. Serves nothing.
@@ -97,17 +97,17 @@ pub enum Standing {
     Refused(String),
 }
 
-impl Standing {
+impl MemberState {
     /// Whether it is refused because the cluster has removed it: then, and only then, may another
     /// node begin in its place.
     pub fn is_removed(&self) -> bool {
-        matches!(self, Standing::Refused(reason) if reason == REMOVED)
+        matches!(self, MemberState::Refused(reason) if reason == REMOVED)
     }
 
     /// Whether this start is over because the node goes over into a cluster that is formed anew:
     /// then it is to be started again, on the same directory.
     pub fn goes_over(&self) -> bool {
-        matches!(self, Standing::Refused(reason) if reason == GOES_OVER)
+        matches!(self, MemberState::Refused(reason) if reason == GOES_OVER)
     }
 }
 
@@ -189,7 +189,7 @@ impl ClusterView {
             me,
             my_info,
             my_boot,
-            standing: Standing::Unborn,
+            standing: MemberState::Unborn,
             cluster: ClusterId::NONE,
             config: None,
             epoch: Epoch(0),

@@ -9,8 +9,9 @@ use mds_raft::{RaftReply, RaftRpc};
 use mds_types::{ClusterId, Epoch, FeatureLevel, IncarnationId, NodeId, RequestId};
 use serde::{Deserialize, Serialize};
 
-use crate::control::{BirthPlan, RingRequest, Word};
-use crate::reform::{Plan, Report};
+use crate::admin::RingRequest;
+use crate::bootstrap_plan::BootstrapPlan;
+use crate::force_new_cluster::{Plan, Report};
 use crate::view::TransitionView;
 
 /// First byte of an encoded envelope.
@@ -47,7 +48,7 @@ pub(crate) enum Body {
     /// Its answer.
     RaftReply { id: u64, reply: RaftReply },
     /// Become part of the envelope's cluster. At birth with the plan, later without.
-    Invite { plan: Option<BirthPlan> },
+    Invite { plan: Option<BootstrapPlan> },
     /// The answer: the cluster that the invited node is part of now.
     Invited { cluster: ClusterId },
     /// Have this agreed on, if you lead.
@@ -74,11 +75,11 @@ pub(crate) enum Body {
     /// Pass this on to a node that its sender does not reach, or take it in if it is for you.
     Relay(Relay),
     /// May I found a cluster with you? Asked at this time of the sender's clock.
-    MayFound { asked_ns: u64 },
+    RequestFounderVote { asked_ns: u64 },
     /// The answer.
-    Word { asked_ns: u64, word: Word },
+    FounderVote { asked_ns: u64, vote: FounderVote },
     /// What was asked for until this time of the sender's clock is not needed any more.
-    WordBack { until_ns: u64 },
+    ReleaseVote { until_ns: u64 },
     /// The cluster may have to be formed anew: what do you have? `acts`: and I am about to decide
     /// on it.
     AskSurvivor { key: u64, acts: bool },
@@ -89,11 +90,22 @@ pub(crate) enum Body {
     },
     /// The cluster is formed anew, by this plan: go over into it. The envelope is of the former
     /// one.
-    GoOver { plan: Box<Plan> },
+    SwitchCluster { plan: Box<Plan> },
     /// This start of mine knows features up to this level.
-    Knows { level: FeatureLevel },
+    SupportsLevel { level: FeatureLevel },
     /// Please reach this epoch ahead of the schedule. It needs feature level 10.
     WantEpoch { epoch: Epoch },
+}
+
+/// The answer to whoever would found a cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum FounderVote {
+    /// Found it: this node waits for your plan.
+    Granted,
+    /// This node has given its word to that one, or would found one itself.
+    GrantedTo(NodeId),
+    /// This node is part of a cluster.
+    MemberOf(ClusterId),
 }
 
 /// A message on its way round a broken link.
@@ -103,9 +115,9 @@ pub(crate) struct Relay {
     /// Where to, if it is for the start of `to` that lives there and no other.
     pub(crate) addr: Option<String>,
     /// Nodes that may lie between the two ends.
-    pub(crate) steps: u8,
+    pub(crate) hops: u8,
     /// How many there are already, whoever gets this included.
-    pub(crate) taken: u8,
+    pub(crate) hops_taken: u8,
     /// An [`Envelope`] in its encoded form.
     pub(crate) envelope: Vec<u8>,
 }

@@ -8,7 +8,7 @@ use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use mds_cluster::{ClusterView, MemberStage, RaftRole, Standing};
+use mds_cluster::{ClusterView, MemberStage, MemberState, RaftRole};
 use mds_node::core::Condition;
 use mds_types::{ClusterConfig, NodeId};
 
@@ -76,7 +76,7 @@ pub(super) async fn ready(State(app): Shared) -> Response {
 /// Whether the node serves as it should, and why (not), in words.
 pub(super) fn reason(view: &ClusterView, condition: &Condition) -> String {
     match (&view.standing, condition.troubles.is_empty()) {
-        (Standing::Waiting, true) => {
+        (MemberState::Waiting, true) => {
             "ready: coordinates requests, but holds no data until it joins the ring".to_owned()
         }
         _ => condition.to_string(),
@@ -225,7 +225,7 @@ async fn listen_for_seeds(app: &App) {
         let is_known = |seed: &String| {
             seed == own || view.peers.values().any(|peer| peer.info.peer_addr == *seed)
         };
-        if view.standing != Standing::Unborn || app.settings.seeds.iter().all(is_known) {
+        if view.standing != MemberState::Unborn || app.settings.seeds.iter().all(is_known) {
             return;
         }
         tokio::time::sleep(SEEDS_POLL).await;
@@ -333,13 +333,13 @@ fn member(view: &ClusterView, node: NodeId) -> MemberBody {
     }
 }
 
-pub(super) fn standing_word(standing: &Standing) -> &'static str {
+pub(super) fn standing_word(standing: &MemberState) -> &'static str {
     match standing {
-        Standing::Unborn => "unborn",
-        Standing::Joining => "joining",
-        Standing::Waiting => "waiting",
-        Standing::Active => "active",
-        Standing::Refused(_) => "refused",
+        MemberState::Unborn => "unborn",
+        MemberState::Joining => "joining",
+        MemberState::Waiting => "waiting",
+        MemberState::Active => "active",
+        MemberState::Refused(_) => "refused",
     }
 }
 

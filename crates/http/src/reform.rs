@@ -11,7 +11,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use mds_cluster::reform::NamedNode;
+use mds_cluster::force_new_cluster::NamedNode;
 use mds_types::NodeId;
 
 use super::bodies::{NamedNodeBody, ReformAskBody, ReformBody, SurvivorBody};

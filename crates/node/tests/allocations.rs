@@ -11,7 +11,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use mds_cluster::{ClusterView, MemberStage, MemberView, Standing};
+use mds_cluster::{ClusterView, MemberStage, MemberState, MemberView};
 use mds_disk::{Disk, FaultyDisk};
 use mds_exec::Program;
 use mds_node::api::{
@@ -138,7 +138,7 @@ fn view_of(me: NodeId, level: FeatureLevel) -> Arc<ClusterView> {
         members: (1..=NODES).map(|node| member(NodeId(node))).collect(),
     });
     let mut view = ClusterView::unborn(me, MemberInfo::default(), 1);
-    view.standing = Standing::Active;
+    view.standing = MemberState::Active;
     view.cluster = ClusterId(1);
     view.config = Some(config.clone());
     view.epoch = Epoch(1);

@@ -23,7 +23,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use mds_access::password::salt_of;
 use mds_access::{DEFAULT, Keeper, Secret, User};
-use mds_cluster::control::RingRequest;
+use mds_cluster::RingRequest;
 use mds_cluster::state::USER_CHANGED;
 use mds_cluster::{AdminError, AdminRequest, ClusterView};
 use mds_node::front::{Errand, ErrandDone, ErrandError};

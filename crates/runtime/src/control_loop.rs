@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use mds_cluster::control::ControlConfig;
-use mds_cluster::{AdminError, AdminReply, AdminRequest, ClusterView, Control, Standing};
+use mds_cluster::ControlConfig;
+use mds_cluster::{AdminError, AdminReply, AdminRequest, ClusterView, Control, MemberState};
 use mds_node::core::RingReport;
 use mds_node::handshake::{Channel, HelloMaker};
 use mds_node::wire;
@@ -228,11 +228,13 @@ impl ControlLoop {
             if let Some(view) = outputs.view {
                 // For good: a process that lingers serves nobody, and hides why.
                 let refusal = match &view.standing {
-                    Standing::Refused(reason) if view.standing.is_removed() => Some(format!(
+                    MemberState::Refused(reason) if view.standing.is_removed() => Some(format!(
                         "refused by the cluster: {reason}. Keep the old directory until you are \
                          sure that none of its data is needed"
                     )),
-                    Standing::Refused(reason) => Some(format!("refused by the cluster: {reason}")),
+                    MemberState::Refused(reason) => {
+                        Some(format!("refused by the cluster: {reason}"))
+                    }
                     _ => None,
                 };
                 // Whoever hears that it is over finds the reason in the view.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_cluster::{ClusterView, Overheard};
+use mds_cluster::{ClusterView, DecodedMessage};
 use mds_node::api::{Described, Request};
 use mds_node::sync_io::RootOf;
 use mds_types::{Epoch, FeatureLevel, NodeId, PartitionId, TopologyVersion};
@@ -320,7 +320,7 @@ impl Env {
         self.note(|tape| {
             tape.packet(
                 (from, to),
-                Overheard::in_datagram(&bytes),
+                DecodedMessage::in_datagram(&bytes),
                 &arrivals,
                 usual_ns,
             );
@@ -349,7 +349,7 @@ impl Env {
         self.note(|tape| {
             tape.packet(
                 (from, to),
-                Overheard::in_message(&bytes),
+                DecodedMessage::in_message(&bytes),
                 &arrivals,
                 usual_ns,
             );

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use mds_cluster::view::MemberStage;
 use mds_cluster::{
-    AdminRequest, ClusterView, Quorums, RequestFate, RingChange, RingMode, RingRequest, Standing,
+    AdminRequest, ClusterView, MemberState, Quorums, RequestFate, RingChange, RingMode, RingRequest,
 };
 use mds_types::{NodeId, RequestId, RingStage, TopologyVersion};
 
@@ -419,7 +419,7 @@ impl World {
             let member = view.members.get(&id);
             let has_left = member.is_some_and(|member| member.stage == MemberStage::Left);
             // Forgotten already.
-            let is_turned_away = matches!(process.view().standing, Standing::Refused(_));
+            let is_turned_away = matches!(process.view().standing, MemberState::Refused(_));
             if has_left || (is_turned_away && self.env.welcome.contains(&id)) {
                 self.env
                     .line(|| format!("node {} has left and is switched off", node + 1));

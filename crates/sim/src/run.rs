@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 
-use mds_cluster::{MemberStage, Standing};
+use mds_cluster::{MemberStage, MemberState};
 use mds_types::{FeatureLevel, NodeId};
 
 use crate::client::Workload;
@@ -476,11 +476,11 @@ pub(crate) fn is_complete(world: &World) -> bool {
         others.all(|node| usable.contains(node))
     };
     let stands = |process: &Process| match is_on_ring(process) {
-        true => process.view().standing == Standing::Active && reaches(process),
+        true => process.view().standing == MemberState::Active && reaches(process),
         // Whoever comes or goes may be on its way.
         false => matches!(
             process.view().standing,
-            Standing::Waiting | Standing::Active
+            MemberState::Waiting | MemberState::Active
         ),
     };
     there.clone().count() > 0

@@ -11,71 +11,58 @@
 //!    goes on after a crash at any point: the plan is durable before the first step.
 //! 2. A directory that has a cluster id keeps it for ever and refuses messages of other clusters.
 //!    Only with the whole cluster it goes over into another one, when an administrator forms that
-//!    anew from the nodes that are left ([`crate::reform`]).
+//!    anew from the nodes that are left ([`crate::force_new_cluster`]).
 //! 3. A start of a node serves nothing before the cluster has agreed on its start number; one whose
 //!    number was used by another start (a copied or restored directory) stops.
 //! 4. Gossip only says whom to invite and where to reach whom; members and votes are Raft's.
 //! 5. The ring changes by agreed commands alone. The leader proposes what is due; whether its
 //!    conditions are met the agreed state judges by itself.
 //!
-//! **Parts.** [`Control`] takes what comes from outside to the part that it is for. Each part has a
-//! state that no other part sees, and works with this node's ways to the others, which all share
-//! (`local`, and in it `consensus`). So a change in one of them cannot touch the state of another:
+//! **Parts.** Each part owns its state. [`Control`] calls it with the `LocalNode`, which holds what
+//! all of them share. A module uses only those above it in this table:
 //!
-//! | part | what |
+//! | Module | Job |
 //! |---|---|
-//! | `birth` | how this node gets its cluster |
-//! | `announce` | having this start agreed on, and doubting it |
-//! | `report` | telling the cluster how far this member is with a change of the ring |
-//! | `features` | finding out what all members know |
-//! | `lead` | what the cluster needs, while this node leads it; decided in `duties` |
-//! | `ring` | changes of the ring that administrators ask for |
-//! | `reform` | forming the cluster anew from the nodes that are left |
-//! | `detour` | ways round broken links |
-//! | `meet` | looking for members that gossip has lost |
-//! | `show` | the [`ClusterView`] |
+//! | `local/` | This node's identity, gossip, outbox and Raft |
+//! | `clocks` | The members' wall clocks, for the floors of epochs |
+//! | `bootstrap/` | Creating a cluster, or joining one by invitation |
+//! | `member/` | What every member does: announcing its start, reporting, rejoining gossip |
+//! | `leader/` | The tasks of the Raft leader |
+//! | `requests/` | Administrators' requests: ring changes, and forcing a new cluster |
+//! | `relay`, `send` | Outgoing messages, and their routes around broken links |
+//! | `publisher` | The [`ClusterView`] |
+//! | `dispatch` | Incoming messages: checks them, and calls the part that they are for |
 //!
 //! What it does not do: stream, verify or drop data. The shell says when this node has acknowledged
 //! a version ([`Control::on_acked`]) and when it holds what it gains ([`Control::on_ready`]).
 
-mod announce;
-mod api;
-mod birth;
-mod consensus;
-mod detour;
-mod duties;
-mod features;
-mod lead;
+mod bootstrap;
+mod clocks;
+mod dispatch;
+mod leader;
 mod local;
-mod meet;
-mod messages;
-mod reform;
-mod report;
-mod ring;
-mod show;
-mod voters;
-mod watch;
-
-pub(crate) use birth::{BirthPlan, Word, forget_birth};
-pub(crate) use voters::first_voters;
-
-pub use api::{
-    AdminError, AdminReply, AdminRequest, ControlConfig, ControlCounters, ControlError,
-    ControlOutputs, RingMode, RingRequest,
-};
+mod member;
+mod publisher;
+mod relay;
+mod requests;
+mod send;
 
 use std::io;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use mds_disk::Disk;
 use mds_disk::datadir::DataDir;
-use mds_raft::state::check_info;
 use mds_types::{Epoch, FeatureLevel, NodeId, TopologyVersion};
 
-use crate::gossip;
+pub use self::local::ControlCounters;
+use self::local::LocalNode;
+use self::local::consensus::Event;
+use self::member::{announce, features, rejoin, report};
+use self::requests::{force_new_cluster, ring};
+use crate::admin::{AdminError, AdminReply, AdminRequest};
+use crate::config::{self, ControlConfig, ControlError};
 use crate::view::ClusterView;
-use consensus::Event;
-use local::LocalNode;
 
 /// How often the control part looks after what no event drives: invitations, announcements,
 /// duties. Nanoseconds.
@@ -84,40 +71,36 @@ const TICK_NS: u64 = 100_000_000;
 /// The control part of one node. See the module's chapter.
 pub struct Control {
     local: LocalNode,
-    birth: birth::Birth,
-    announcing: announce::Announcing,
+    bootstrap: bootstrap::Bootstrap,
+    announcer: announce::Announcer,
     reports: report::Reports,
-    clocks: report::Clocks,
-    knowledge: features::Knowledge,
-    leading: lead::Leading,
+    clocks: clocks::Clocks,
+    levels: features::FeatureLevels,
+    leader: leader::Leader,
     ring_changes: ring::RingChanges,
-    reforming: reform::Reforming,
-    detours: detour::Detours,
-    meeting: meet::Meeting,
-    shown: show::Shown,
+    force_new_cluster: force_new_cluster::ForceNewCluster,
+    relays: relay::Relays,
+    rejoin: rejoin::Rejoin,
+    publisher: publisher::ViewPublisher,
     next_tick_ns: u64,
-    is_failure_told: bool,
+    is_failure_reported: bool,
 }
 
-/// Whether a node may be set up like this.
-fn check(config: &ControlConfig) -> Result<(), ControlError> {
-    check_info(&config.info).map_err(ControlError::Config)?;
-    let bytes = gossip::info_bytes(&config.info);
-    if bytes > gossip::INFO_BYTES_MAX {
-        return Err(ControlError::Config(format!(
-            "the name, zone and addresses of this node take {bytes} bytes together: at most {} fit \
-             in a gossip datagram",
-            gossip::INFO_BYTES_MAX
-        )));
-    }
-    if config.info.peer_addr.is_empty() {
-        return Err(ControlError::Config(
-            "this node has no peer address".to_owned(),
-        ));
-    }
-    let raft = config.raft.config();
-    raft.map_err(|error| ControlError::Config(error.to_string()))?;
-    Ok(())
+/// What a turn brought.
+#[derive(Debug, Default)]
+pub struct ControlOutputs {
+    /// Gossip, for UDP: (`host:port`, bytes).
+    pub datagrams: Vec<(String, Bytes)>,
+    /// Control messages, each a whole: (node, its `host:port`, bytes). May be lost or reordered.
+    pub messages: Vec<(NodeId, String, Bytes)>,
+    /// The view, if it changed.
+    pub view: Option<Arc<ClusterView>>,
+    /// Answers to administration requests, by the id they came with.
+    pub admin: Vec<(u64, Result<AdminReply, AdminError>)>,
+    /// Call [`Control::sync_storage`] soon: others wait for it.
+    pub wants_sync: bool,
+    /// The control part has failed and stopped; so has the process to.
+    pub fatal: Option<String>,
 }
 
 impl Control {
@@ -136,26 +119,26 @@ impl Control {
         config: ControlConfig,
         mono_ns: u64,
     ) -> Result<Control, ControlError> {
-        check(&config)?;
-        let successor = crate::reform::resume(&disk, &mut home)?;
+        config::check(&config)?;
+        let successor = crate::force_new_cluster::resume(&disk, &mut home)?;
         let mut local = LocalNode::open(disk, home, boot, config, mono_ns)?;
-        let birth = birth::Birth::resume(&mut local)?;
-        let mut shown = show::Shown::new(&local);
-        shown.refresh(&mut local);
+        let bootstrap = bootstrap::Bootstrap::resume(&mut local)?;
+        let mut publisher = publisher::ViewPublisher::new(&local);
+        publisher.refresh(&mut local);
         Ok(Control {
-            birth,
-            announcing: announce::Announcing::default(),
+            bootstrap,
+            announcer: announce::Announcer::default(),
             reports: report::Reports::default(),
-            clocks: report::Clocks::default(),
-            knowledge: features::Knowledge::new(FeatureLevel::KNOWN),
-            leading: lead::Leading::new(local.config.epoch_interval_ms),
+            clocks: clocks::Clocks::default(),
+            levels: features::FeatureLevels::new(FeatureLevel::KNOWN),
+            leader: leader::Leader::new(local.config.epoch_interval_ms),
             ring_changes: ring::RingChanges::default(),
-            reforming: reform::Reforming::new(successor),
-            detours: detour::Detours::default(),
-            meeting: meet::Meeting::default(),
-            shown,
+            force_new_cluster: force_new_cluster::ForceNewCluster::new(successor),
+            relays: relay::Relays::default(),
+            rejoin: rejoin::Rejoin::default(),
+            publisher,
             next_tick_ns: mono_ns,
-            is_failure_told: false,
+            is_failure_reported: false,
             local,
         })
     }
@@ -163,13 +146,13 @@ impl Control {
     /// Takes part as one that knows features up to `level`, as an older version does. To be called
     /// before the first turn.
     pub fn know(&mut self, level: FeatureLevel) {
-        self.knowledge = features::Knowledge::new(level);
+        self.levels = features::FeatureLevels::new(level);
     }
 
     /// Keeps the cluster's feature level from rising above `max`. A higher level that is in force
     /// already is used all the same. To be called after [`Self::know`].
     pub fn hold_level(&mut self, max: FeatureLevel) {
-        self.knowledge.hold(max);
+        self.levels.hold(max);
     }
 
     /// Takes a gossip datagram.
@@ -193,13 +176,13 @@ impl Control {
             AdminRequest::Init {
                 config,
                 expected_nodes,
-            } => self.birth.init(local, id, config, expected_nodes),
-            AdminRequest::Reform { lost } => self.reforming.begin(local, id, lost),
+            } => self.bootstrap.init(local, id, config, expected_nodes),
+            AdminRequest::Reform { lost } => self.force_new_cluster.begin(local, id, lost),
             AdminRequest::Ring { request, ask } => {
                 self.ring_changes.begin(local, id, request, ask);
             }
             AdminRequest::TransitionStatus => {
-                let status = self.shown.view().transition.clone();
+                let status = self.publisher.view().transition.clone();
                 local.answer(id, Ok(AdminReply::Status(status)));
             }
         }
@@ -248,9 +231,9 @@ impl Control {
                 self.run_tasks();
             }
         }
-        self.birth.answer_inits(&mut self.local);
-        self.ring_changes.give_up(&mut self.local);
-        self.shown.refresh(&mut self.local);
+        self.bootstrap.answer_inits(&mut self.local);
+        self.ring_changes.expire(&mut self.local);
+        self.publisher.refresh(&mut self.local);
     }
 
     fn advance(&mut self, mono_ns: u64) {
@@ -261,7 +244,7 @@ impl Control {
         let local = &mut self.local;
         for event in local.consensus.turn(local.now_ns) {
             match event {
-                Event::Announced(outcome) => self.announcing.on_announced(local, outcome),
+                Event::Announced(outcome) => self.announcer.on_announced(local, outcome),
                 Event::RingAnswered(key, outcome) => {
                     self.ring_changes.on_reply(local, key, outcome);
                 }
@@ -275,20 +258,20 @@ impl Control {
     /// Does what no event drives. The order is part of what a seed stands for.
     fn tick(&mut self) {
         let local = &mut self.local;
-        self.announcing.watch_for_copies(local);
-        self.detours.retain(|node| local.knows(node));
-        self.birth.pursue(local);
-        self.meeting.knock(local);
-        self.birth.invite(local);
-        self.announcing.announce(local);
+        self.announcer.watch_for_copies(local);
+        self.relays.retain(|node| local.knows(node));
+        self.bootstrap.advance(local);
+        self.rejoin.probe(local);
+        self.bootstrap.invite(local);
+        self.announcer.announce(local);
         self.reports.send(local);
-        self.leading.want_epoch(self.reports.wanted_epoch());
-        self.ring_changes.pass_on(local);
-        let plan = self.birth.plan();
-        self.knowledge.tell(local);
-        self.leading
-            .lead(local, plan, &mut self.clocks, &self.knowledge);
-        self.reforming.tick(local);
+        self.leader.want_epoch(self.reports.wanted_epoch());
+        self.ring_changes.forward(local);
+        let plan = self.bootstrap.plan();
+        self.levels.report(local);
+        self.leader
+            .lead(local, plan, &mut self.clocks, &self.levels);
+        self.force_new_cluster.tick(local);
     }
 
     /// When [`Control::turn`] has something to do again, if nothing comes from outside.
@@ -304,14 +287,23 @@ impl Control {
 
     /// Takes what has collected since the last call.
     pub fn outputs(&mut self) -> ControlOutputs {
-        let messages = self.outgoing_messages();
+        let mut encoder = send::Encoder {
+            local: &mut self.local,
+            relays: &mut self.relays,
+            clock_us: self.clocks.own_us(),
+            plan: self.bootstrap.plan(),
+        };
+        let messages = encoder.take_messages();
         let local = &mut self.local;
-        let failure = local.failure().filter(|_| !self.is_failure_told).cloned();
-        self.is_failure_told |= failure.is_some();
+        let failure = local
+            .failure()
+            .filter(|_| !self.is_failure_reported)
+            .cloned();
+        self.is_failure_reported |= failure.is_some();
         ControlOutputs {
             datagrams: local.gossip.take_datagrams(),
             messages,
-            view: self.shown.news(),
+            view: self.publisher.take_changed(),
             admin: std::mem::take(&mut local.answers),
             wants_sync: local.is_running() && local.consensus.wants_sync(),
             fatal: failure,
@@ -338,7 +330,7 @@ impl Control {
 
     /// What this node knows of its cluster.
     pub fn view(&self) -> &Arc<ClusterView> {
-        self.shown.view()
+        self.publisher.view()
     }
 
     /// The number drawn at this start: part of this node's [`crate::Hello`].

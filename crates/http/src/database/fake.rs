@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 
 use bytes::{Bytes, BytesMut};
-use mds_cluster::reform::{NamedNode, Outlook, Survivor};
+use mds_cluster::force_new_cluster::{NamedNode, Outlook, Survivor};
 use mds_cluster::state::{Blocker, Quorums};
 use mds_cluster::{
-    ClusterView, MemberStage, MemberView, PeerView, RequestFate, RingRequest, Standing,
+    ClusterView, MemberStage, MemberState, MemberView, PeerView, RequestFate, RingRequest,
     TransitionView,
 };
 use mds_commands::{Found, WorkingSet};
@@ -77,7 +77,7 @@ fn info(number: u64) -> MemberInfo {
 /// Three members, all alive, seen from the first.
 pub(crate) fn three_members() -> ClusterView {
     let mut view = ClusterView::unborn(NodeId(1), info(1), 1);
-    view.standing = Standing::Active;
+    view.standing = MemberState::Active;
     view.cluster = ClusterId(7);
     view.config = Some(ClusterConfig {
         partition_count: 16,
@@ -487,7 +487,7 @@ impl Database for FakeDatabase {
 
     fn init(&self, init: Init) -> Answer<'_, Result<(), AdminError>> {
         Box::pin(async move {
-            if self.view().standing != Standing::Unborn {
+            if self.view().standing != MemberState::Unborn {
                 return Err(AdminError::Conflict("the cluster lives already".to_owned()));
             }
             let mut view = three_members();

@@ -16,7 +16,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use mds_cluster::reform::Outlook;
+use mds_cluster::force_new_cluster::Outlook;
 use mds_cluster::state::Blocker;
 use mds_cluster::{ClusterView, RingRequest, TransitionView};
 use mds_node::activity::{Activity, Topic};

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mds_cluster::control::{AdminReply, AdminRequest};
 use mds_cluster::state::Blocker;
-use mds_cluster::{ClusterView, RingRequest, Standing, TransitionView, control};
+use mds_cluster::{AdminReply, AdminRequest};
+use mds_cluster::{ClusterView, MemberState, RingRequest, TransitionView, control};
 use mds_node::activity::{Activity, Topic};
 use mds_node::api::{Outcome, Request, RequestError};
 use mds_node::core::{Condition, Copying};
@@ -266,7 +266,7 @@ async fn gather(mut handle: NodeHandle, nodes: u32) {
     loop {
         let view = handle.view();
         let alive = view.peers.values().filter(|peer| peer.alive).count();
-        if view.standing != Standing::Unborn || alive + 1 >= nodes as usize {
+        if view.standing != MemberState::Unborn || alive + 1 >= nodes as usize {
             return;
         }
         if !handle.view_changed().await {

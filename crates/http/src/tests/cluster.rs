@@ -9,11 +9,11 @@ use crate::bodies::FieldBody;
 fn readiness_is_the_nodes_own_judgement() {
     let served = Served::new();
     for (standing, status, words) in [
-        (Standing::Active, 200, "ready"),
-        (Standing::Waiting, 200, "holds no data"),
-        (Standing::Unborn, 503, "mydatastore init"),
-        (Standing::Joining, 503, "acknowledge"),
-        (Standing::Refused("a clone".to_owned()), 503, "a clone"),
+        (MemberState::Active, 200, "ready"),
+        (MemberState::Waiting, 200, "holds no data"),
+        (MemberState::Unborn, 503, "mydatastore init"),
+        (MemberState::Joining, 503, "acknowledge"),
+        (MemberState::Refused("a clone".to_owned()), 503, "a clone"),
     ] {
         let mut view = three_members();
         view.standing = standing;
@@ -98,7 +98,7 @@ fn the_cluster_is_shown_as_it_is() {
 fn a_cluster_is_born_once() {
     let served = Served::new();
     let mut unborn = three_members();
-    unborn.standing = Standing::Unborn;
+    unborn.standing = MemberState::Unborn;
     unborn.config = None;
     served.database.set_view(unborn);
     assert_eq!(served.get("/v1/ring").status, 503);

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use mds_cluster::state::{Blocker, Quorums, WaitsFor};
-use mds_cluster::{RingRequest, Standing, TransitionView};
+use mds_cluster::{MemberState, RingRequest, TransitionView};
 use mds_node::api::{Op, RequestError, Stamp};
 use mds_types::{Epoch, Hlc, NodeId, RequestId, RingStage, Version};
 use proptest::prelude::*;

@@ -7,7 +7,7 @@
 
 use std::fmt;
 
-use mds_cluster::Standing;
+use mds_cluster::MemberState;
 use mds_protocol::clocks::WrongClock;
 use mds_types::Epoch;
 
@@ -273,7 +273,7 @@ impl Condition {
     };
 
     /// How a node stands that has nothing but its standing to judge by.
-    pub fn of_standing(standing: &Standing) -> Condition {
+    pub fn of_standing(standing: &MemberState) -> Condition {
         Condition {
             troubles: standing_trouble(standing).into_iter().collect(),
         }
@@ -329,11 +329,11 @@ impl fmt::Display for Condition {
     }
 }
 
-pub(super) fn standing_trouble(standing: &Standing) -> Option<Trouble> {
+pub(super) fn standing_trouble(standing: &MemberState) -> Option<Trouble> {
     match standing {
-        Standing::Active | Standing::Waiting => None,
-        Standing::Unborn => Some(Trouble::Unborn),
-        Standing::Joining => Some(Trouble::Joining),
-        Standing::Refused(reason) => Some(Trouble::Refused(reason.clone())),
+        MemberState::Active | MemberState::Waiting => None,
+        MemberState::Unborn => Some(Trouble::Unborn),
+        MemberState::Joining => Some(Trouble::Joining),
+        MemberState::Refused(reason) => Some(Trouble::Refused(reason.clone())),
     }
 }

@@ -91,7 +91,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use mds_cluster::{ClusterView, Standing};
+use mds_cluster::{ClusterView, MemberState};
 use mds_protocol::placement::Placement;
 use mds_storage::store::{Acceptors, Ledger};
 use mds_types::slot::partition_of;
@@ -729,7 +729,7 @@ impl Core {
     /// and takes what is written to the next one.
     fn is_replica_serving(&self) -> bool {
         let holds_data = match self.view.standing {
-            Standing::Active => true,
+            MemberState::Active => true,
             _ => self.rings.rings().holds_data(self.view.me),
         };
         holds_data && self.is_member_serving()
@@ -737,7 +737,10 @@ impl Core {
 
     /// Whether this node is a member in working order, on the ring or not.
     fn is_member_serving(&self) -> bool {
-        let is_member = matches!(self.view.standing, Standing::Active | Standing::Waiting);
+        let is_member = matches!(
+            self.view.standing,
+            MemberState::Active | MemberState::Waiting
+        );
         self.stopped.is_none()
             && self.is_store_open
             && is_member

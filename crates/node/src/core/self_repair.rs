@@ -17,7 +17,7 @@
 //!    the store has met damage, the node first waits for a grant in the same way.
 
 use mds_cluster::state::{Damage, Obstacle, StoreReport};
-use mds_cluster::{ClusterView, Standing};
+use mds_cluster::{ClusterView, MemberState};
 use mds_storage::store::PartitionState;
 use mds_storage::store::salvage::Order;
 use mds_types::{Epoch, FeatureLevel, RingStage, RingUse};
@@ -53,7 +53,7 @@ pub(super) struct SelfRepair {
 
 /// The salvage that a view allows its node.
 pub fn salvage_order(view: &ClusterView) -> Option<Order> {
-    let is_current = matches!(view.standing, Standing::Active | Standing::Waiting);
+    let is_current = matches!(view.standing, MemberState::Active | MemberState::Waiting);
     let grant = view.repairs.granted(view.me)?;
     (is_current && view.rings.stage == RingStage::Stable).then(|| Order {
         grant: grant.at_ms,
@@ -152,7 +152,7 @@ impl Core {
     /// Why there is no grant, once further waiting is of no use.
     fn why_no_grant(&self, is_late: bool) -> Option<String> {
         let view = &*self.view;
-        if !matches!(view.standing, Standing::Active | Standing::Waiting) {
+        if !matches!(view.standing, MemberState::Active | MemberState::Waiting) {
             return is_late.then(|| "this node reaches no majority of the cluster".to_owned());
         }
         match view.repair_obstacle(view.me) {

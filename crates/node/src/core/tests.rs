@@ -174,7 +174,7 @@ fn a_hint_for_who_is_no_replica_any_more_is_given_up() {
         view.topology = rings.current.topology.clone();
         view.rings = Arc::new(rings);
         if number == 3 {
-            view.standing = Standing::Waiting;
+            view.standing = MemberState::Waiting;
         }
         trio.node(number).core.on_view(Arc::new(view));
     }
@@ -454,7 +454,7 @@ fn a_node_that_is_not_active_answers_no_replica_but_coordinates() {
     let mut trio = Trio::new();
     trio.put(1, "k", "v").unwrap();
     let mut waiting = (*view_of(id(3))).clone();
-    waiting.standing = Standing::Waiting;
+    waiting.standing = MemberState::Waiting;
     trio.node(3).core.on_view(Arc::new(waiting));
     assert_eq!(
         trio.get(3, "k"),
@@ -462,7 +462,7 @@ fn a_node_that_is_not_active_answers_no_replica_but_coordinates() {
         "through the two others"
     );
     let mut joining = (*view_of(id(3))).clone();
-    joining.standing = Standing::Joining;
+    joining.standing = MemberState::Joining;
     trio.node(3).core.on_view(Arc::new(joining));
     assert!(matches!(trio.get(3, "k"), Err(RequestError::NotReady(_))));
     assert_eq!(trio.get(1, "k"), Ok(Some("v".to_owned())));

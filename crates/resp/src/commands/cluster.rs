@@ -11,7 +11,7 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-use mds_cluster::{ClusterView, Standing};
+use mds_cluster::{ClusterView, MemberState};
 use mds_commands::{Args, Reply, Spec};
 use mds_node::api::Submit;
 use mds_protocol::Placement;
@@ -318,7 +318,7 @@ fn info(call: &mut Call<'_>) -> Planned {
         .map(|range| u32::from(range.last - range.first) + 1)
         .sum();
     let view = call.view;
-    let serves = matches!(view.standing, Standing::Active | Standing::Waiting);
+    let serves = matches!(view.standing, MemberState::Active | MemberState::Waiting);
     let state = if serves && slots_served > 0 {
         "ok"
     } else {

@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 
-use mds_cluster::Standing;
+use mds_cluster::MemberState;
 use mds_commands::{Args, Reply};
 use mds_node::memory::MemoryReport;
 use mds_types::NodeId;
@@ -174,7 +174,10 @@ fn memory(call: &Call<'_>) -> String {
 }
 
 fn persistence(call: &Call<'_>) -> String {
-    let ready = matches!(call.view.standing, Standing::Active | Standing::Waiting);
+    let ready = matches!(
+        call.view.standing,
+        MemberState::Active | MemberState::Waiting
+    );
     let is_durable = call.shared.settings.is_durable;
     // Without `fsync = always` the number of unsynced changes is not known.
     let unsaved = match is_durable {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_access::password::sha256_hex;
 use mds_access::{Secret, User, Users};
-use mds_cluster::{ClusterView, MemberStage, MemberView, PeerView, Standing};
+use mds_cluster::{ClusterView, MemberStage, MemberState, MemberView, PeerView};
 use mds_commands::{Found, Published, Reply, WorkingSet};
 use mds_exec::Program;
 use mds_node::api::{Events, Load, Now, Op, Outcome, Request, RequestError, Submit, Survey, Tag};
@@ -117,7 +117,7 @@ fn member(index: u64) -> (NodeId, MemberInfo) {
 /// Three nodes, of which this is the first.
 pub(super) fn view() -> ClusterView {
     let mut view = ClusterView::unborn(NodeId(1), member(1).1, 1);
-    view.standing = Standing::Active;
+    view.standing = MemberState::Active;
     view.cluster = ClusterId(1);
     view.config = Some(ClusterConfig {
         partition_count: PARTITIONS,

@@ -1,6 +1,6 @@
 //! Logs the feature level in force, and whether this node's configuration holds it there.
 
-use mds_cluster::Standing;
+use mds_cluster::MemberState;
 use mds_runtime::NodeHandle;
 use mds_types::FeatureLevel;
 
@@ -11,7 +11,7 @@ pub(super) async fn tell(config: NodeConfig, mut handle: NodeHandle) {
     let mut told = None;
     loop {
         let view = handle.view();
-        let is_member = matches!(view.standing, Standing::Active | Standing::Waiting);
+        let is_member = matches!(view.standing, MemberState::Active | MemberState::Waiting);
         if is_member && told.replace(view.level) != Some(view.level) {
             match hold(&config, view.level) {
                 Some(hold) => tracing::warn!("{hold}"),

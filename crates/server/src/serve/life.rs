@@ -3,7 +3,7 @@
 //! Whatever the cause, a reader of the log sees in one place when this node became part of the
 //! cluster, who came and went, who leads, and when the ring changed.
 
-use mds_cluster::{ClusterView, MemberStage, Standing};
+use mds_cluster::{ClusterView, MemberStage, MemberState};
 use mds_runtime::NodeHandle;
 use mds_types::NodeId;
 
@@ -13,7 +13,7 @@ use super::supervisor;
 /// for an administrator.
 pub(super) async fn tell(mut handle: NodeHandle, needs_init: bool) {
     let mut last = handle.view();
-    if needs_init || last.standing != Standing::Unborn {
+    if needs_init || last.standing != MemberState::Unborn {
         tell_standing(&last);
     }
     while handle.view_changed().await {
@@ -30,32 +30,32 @@ pub(super) async fn tell(mut handle: NodeHandle, needs_init: bool) {
 
 fn tell_standing(view: &ClusterView) {
     supervisor::status(match &view.standing {
-        Standing::Unborn => "waiting for initialization: run `mydatastore init`",
-        Standing::Joining => "waiting for the cluster",
-        Standing::Waiting => "serving, but storing no data until it joins the ring",
-        Standing::Active => "serving",
+        MemberState::Unborn => "waiting for initialization: run `mydatastore init`",
+        MemberState::Joining => "waiting for the cluster",
+        MemberState::Waiting => "serving, but storing no data until it joins the ring",
+        MemberState::Active => "serving",
         standing if standing.goes_over() => {
             "restarting in the cluster created by `mydatastore reform`"
         }
-        Standing::Refused(reason) => reason,
+        MemberState::Refused(reason) => reason,
     });
     match &view.standing {
-        Standing::Unborn => tracing::info!(
+        MemberState::Unborn => tracing::info!(
             "not part of a cluster: waiting for `mydatastore init`, or for a member to admit this \
              node"
         ),
-        Standing::Joining => tracing::info!(
+        MemberState::Joining => tracing::info!(
             cluster = %view.cluster,
             "not serving yet: waiting for the cluster to acknowledge this start"
         ),
-        Standing::Waiting => tracing::info!(
+        MemberState::Waiting => tracing::info!(
             cluster = %view.cluster,
             "waiting member: coordinating requests, but storing no data until this node joins the \
              ring"
         ),
-        Standing::Active => tracing::info!(cluster = %view.cluster, "on the ring: serving"),
+        MemberState::Active => tracing::info!(cluster = %view.cluster, "on the ring: serving"),
         standing if standing.goes_over() => {}
-        Standing::Refused(reason) => {
+        MemberState::Refused(reason) => {
             tracing::error!(reason, "the cluster permanently refused this node")
         }
     }

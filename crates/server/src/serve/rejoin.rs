@@ -9,7 +9,7 @@
 //! of it and forgotten it meanwhile. A node that is refused for any other reason (a copied
 //! directory, a foreign cluster) never begins anew: its data may be somebody's only copy.
 
-use mds_cluster::{ClusterView, MemberStage, Standing};
+use mds_cluster::{ClusterView, MemberStage, MemberState};
 
 use crate::config::OnRemoved;
 
@@ -38,7 +38,7 @@ impl Rejoin {
         if view.standing.is_removed() {
             return true;
         }
-        let is_acknowledged = matches!(view.standing, Standing::Waiting | Standing::Active);
+        let is_acknowledged = matches!(view.standing, MemberState::Waiting | MemberState::Active);
         if self.is_settled || !is_acknowledged {
             return false;
         }
@@ -57,7 +57,7 @@ mod tests {
 
     use super::*;
 
-    fn view(standing: Standing, stage: Option<MemberStage>) -> ClusterView {
+    fn view(standing: MemberState, stage: Option<MemberStage>) -> ClusterView {
         let incarnation = IncarnationId(7 << 64 | 1);
         let me = incarnation.node_id();
         let mut view = ClusterView::unborn(me, MemberInfo::default(), 2);
@@ -77,22 +77,22 @@ mod tests {
 
     #[test]
     fn who_had_left_before_its_start_begins_anew_and_who_leaves_later_does_not() {
-        let waiting = |stage| view(Standing::Waiting, Some(stage));
+        let waiting = |stage| view(MemberState::Waiting, Some(stage));
         let mut rejoin = Rejoin::of(OnRemoved::Rejoin);
-        assert!(!rejoin.is_due(&view(Standing::Joining, Some(MemberStage::Left))));
+        assert!(!rejoin.is_due(&view(MemberState::Joining, Some(MemberStage::Left))));
         assert!(rejoin.is_due(&waiting(MemberStage::Left)));
 
         let mut rejoin = Rejoin::of(OnRemoved::Rejoin);
-        assert!(!rejoin.is_due(&view(Standing::Active, None)));
-        assert!(!rejoin.is_due(&view(Standing::Active, Some(MemberStage::Leaving))));
+        assert!(!rejoin.is_due(&view(MemberState::Active, None)));
+        assert!(!rejoin.is_due(&view(MemberState::Active, Some(MemberStage::Leaving))));
         assert!(!rejoin.is_due(&waiting(MemberStage::Left)));
     }
 
     #[test]
     fn nobody_begins_anew_unasked_or_for_another_refusal() {
-        let left = view(Standing::Waiting, Some(MemberStage::Left));
+        let left = view(MemberState::Waiting, Some(MemberStage::Left));
         assert!(!Rejoin::of(OnRemoved::Stop).is_due(&left));
-        let copied = Standing::Refused("another copy of this directory runs".to_owned());
+        let copied = MemberState::Refused("another copy of this directory runs".to_owned());
         assert!(!Rejoin::of(OnRemoved::Rejoin).is_due(&view(copied, None)));
     }
 }

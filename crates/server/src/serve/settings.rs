@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mds_cluster::control::ControlConfig;
+use mds_cluster::ControlConfig;
 use mds_cluster::{GossipTiming, RaftTiming, RingMode};
 use mds_node::core::{CoreConfig, GcConfig};
 use mds_storage::hints::HintLimits;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mds_cluster::{ClusterView, MemberStage, MemberView, PeerView, Standing};
+use mds_cluster::{ClusterView, MemberStage, MemberState, MemberView, PeerView};
 use mds_types::{
     ClusterConfig, ClusterId, IncarnationId, MemberInfo, NodeId, Topology, TopologyMember,
     TopologyVersion,
@@ -15,7 +15,7 @@ pub(super) fn three_members() -> ClusterView {
         ..MemberInfo::default()
     };
     let mut view = ClusterView::unborn(NodeId(1), info(1), 1);
-    view.standing = Standing::Active;
+    view.standing = MemberState::Active;
     view.cluster = ClusterId(7);
     view.config = Some(ClusterConfig::default());
     let ringed = (1..=3).map(|number| TopologyMember {

@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use mds_cluster::state::{Quorums, RingChange};
-use mds_cluster::{AdminRequest, ClusterView, MemberStage, RingRequest, Standing};
+use mds_cluster::{AdminRequest, ClusterView, MemberStage, MemberState, RingRequest};
 use mds_runtime::{NodeHandle, random_bytes};
 use mds_types::{ClusterConfig, RequestId, RingStage};
 
@@ -30,7 +30,7 @@ enum Step {
 }
 
 fn next(view: &ClusterView) -> Step {
-    let is_waiting = view.standing == Standing::Waiting
+    let is_waiting = view.standing == MemberState::Waiting
         && view.rings.stage == RingStage::Stable
         && (view.members.get(&view.me)).is_some_and(|me| me.stage == MemberStage::Waiting);
     let Some(config) = view.config.as_ref().filter(|_| is_waiting) else {
@@ -143,7 +143,7 @@ mod tests {
             ..MemberInfo::default()
         };
         let mut view = ClusterView::unborn(NodeId(nodes), info.clone(), 1);
-        view.standing = Standing::Waiting;
+        view.standing = MemberState::Waiting;
         view.config = Some(ClusterConfig {
             replicas,
             ..ClusterConfig::default()

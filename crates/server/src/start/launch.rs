@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use mds_cluster::{AdminError, AdminRequest, ClusterView, Standing};
+use mds_cluster::{AdminError, AdminRequest, ClusterView, MemberState};
 use mds_runtime::NodeHandle;
 use mds_types::{ClusterConfig, FeatureLevel, RingStage};
 
@@ -87,7 +87,7 @@ impl Launch {
 }
 
 fn is_admitted(view: &ClusterView) -> bool {
-    matches!(view.standing, Standing::Waiting | Standing::Active)
+    matches!(view.standing, MemberState::Waiting | MemberState::Active)
 }
 
 /// Waits for a view. If the node stops first, this never returns.

@@ -22,7 +22,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use mds_cluster::{ClusterView, MemberStage, MemberView, Standing};
+use mds_cluster::{ClusterView, MemberStage, MemberState, MemberView};
 use mds_node::api::{MachineTime, Tag};
 use mds_node::core::{Core, CoreConfig, Direction, LinkId};
 use mds_node::store_io::{ReadQuery, StoreBatch, Ticket};
@@ -476,7 +476,7 @@ fn node_id(index: usize) -> NodeId {
 /// A cluster of three active members, as each of them sees it.
 fn first_view() -> ClusterView {
     let mut view = ClusterView::unborn(node_id(0), MemberInfo::default(), 1);
-    view.standing = Standing::Active;
+    view.standing = MemberState::Active;
     view.cluster = ClusterId(1);
     view.config = Some(ClusterConfig {
         partition_count: PARTITION_COUNT,

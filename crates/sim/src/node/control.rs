@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_cluster::{
-    AdminRequest, ClusterView, Control, MemberStage, MemberView, RaftRole, RequestFate, Standing,
+    AdminRequest, ClusterView, Control, MemberStage, MemberState, MemberView, RaftRole, RequestFate,
 };
 use mds_node::core::RingReport;
 use mds_types::{NodeId, TopologyVersion};
@@ -198,35 +198,35 @@ impl Process {
     }
 
     /// Whose directory is a copy has to be refused, who is new has to wait, everybody else neither.
-    fn look_at_standing(&mut self, standing: &Standing, env: &mut Env) {
+    fn look_at_standing(&mut self, standing: &MemberState, env: &mut Env) {
         let node = self.node + 1;
         match (self.origin, standing) {
-            (Origin::Copy, Standing::Refused(reason)) => {
+            (Origin::Copy, MemberState::Refused(reason)) => {
                 env.counts.count("restored copy refused");
                 env.line(|| format!("node {node} is refused, as expected: {reason}"));
                 env.node_failed(self.name(), format!("refused: {reason}"));
             }
             // It has left, and nobody knows it any more.
-            (_, Standing::Refused(_)) if env.welcome.contains(&self.node_id()) => {}
-            (_, Standing::Refused(reason)) if env.struck_out.contains(&self.node_id()) => {
+            (_, MemberState::Refused(_)) if env.welcome.contains(&self.node_id()) => {}
+            (_, MemberState::Refused(reason)) if env.struck_out.contains(&self.node_id()) => {
                 env.node_failed(self.name(), format!("refused: {reason}"));
             }
-            (_, Standing::Refused(reason)) => {
+            (_, MemberState::Refused(reason)) => {
                 let detail = format!("node {node} was refused: {reason}");
                 env.violated("a healthy node keeps running", detail);
             }
-            (Origin::Copy, Standing::Active) => {
+            (Origin::Copy, MemberState::Active) => {
                 let detail = format!("node {node} started from a copy and is active");
                 env.violated("an old copy of a directory is refused", detail);
             }
-            (Origin::Empty, Standing::Active)
+            (Origin::Empty, MemberState::Active)
                 if !env.welcome.contains(&self.node_id())
                     && !env.newcomers.contains(&self.node_id()) =>
             {
                 let detail = format!("node {node} was wiped and already holds data");
                 env.violated("a node that lost its directory is a new node", detail);
             }
-            (Origin::Empty, Standing::Waiting) => env.counts.count("wiped node waits"),
+            (Origin::Empty, MemberState::Waiting) => env.counts.count("wiped node waits"),
             _ => {}
         }
     }

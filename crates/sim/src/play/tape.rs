@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use mds_cluster::Overheard;
+use mds_cluster::DecodedMessage;
 use mds_types::database::client_key;
 use mds_types::slot::partition_of;
 use mds_types::{Body, NodeId, PartitionId, Record, Version};
@@ -321,7 +321,7 @@ impl Tape {
     pub(crate) fn packet(
         &mut self,
         (from, to): (usize, usize),
-        heard: Option<Overheard>,
+        heard: Option<DecodedMessage>,
         arrivals: &[u64],
         usual_ns: u64,
     ) {
@@ -353,25 +353,25 @@ impl Tape {
 }
 
 /// A message of the control part in a word. What else there is would only fill the picture.
-fn word_of(heard: Overheard) -> Option<(Layer, &'static str, Option<u64>)> {
+fn word_of(heard: DecodedMessage) -> Option<(Layer, &'static str, Option<u64>)> {
     Some(match heard {
-        Overheard::Ping => (Layer::Gossip, "ping", None),
-        Overheard::Pong => (Layer::Gossip, "pong", None),
-        Overheard::PingForOthers => (Layer::Gossip, "ping for me", None),
-        Overheard::News => (Layer::Gossip, "news", None),
-        Overheard::Hello => (Layer::Gossip, "hello", None),
-        Overheard::Beat { term } => (Layer::Raft, "beat", Some(term)),
-        Overheard::Entries { term, .. } => (Layer::Raft, "entries", Some(term)),
-        Overheard::Taken => (Layer::Raft, "taken", None),
-        Overheard::VoteAsked { term, is_trial } => match is_trial {
+        DecodedMessage::Ping => (Layer::Gossip, "ping", None),
+        DecodedMessage::Pong => (Layer::Gossip, "pong", None),
+        DecodedMessage::IndirectPing => (Layer::Gossip, "ping for me", None),
+        DecodedMessage::Gossip => (Layer::Gossip, "news", None),
+        DecodedMessage::Announce => (Layer::Gossip, "hello", None),
+        DecodedMessage::Heartbeat { term } => (Layer::Raft, "beat", Some(term)),
+        DecodedMessage::Entries { term, .. } => (Layer::Raft, "entries", Some(term)),
+        DecodedMessage::AppendReply => (Layer::Raft, "taken", None),
+        DecodedMessage::VoteRequest { term, is_pre_vote } => match is_pre_vote {
             true => (Layer::Raft, "would you?", Some(term)),
             false => (Layer::Raft, "vote?", Some(term)),
         },
-        Overheard::Voted { term, is_granted } => match is_granted {
+        DecodedMessage::VoteReply { term, is_granted } => match is_granted {
             true => (Layer::Raft, "vote", Some(term)),
             false => (Layer::Raft, "no vote", Some(term)),
         },
-        Overheard::Snapshot => (Layer::Raft, "snapshot", None),
-        Overheard::Other => return None,
+        DecodedMessage::Snapshot => (Layer::Raft, "snapshot", None),
+        DecodedMessage::Other => return None,
     })
 }

@@ -1,7 +1,7 @@
 //! Everything at once, from many seeds; and each seed always the same.
 
 use super::sim::{MS, SECOND, World, born, gather};
-use crate::view::Standing;
+use crate::view::MemberState;
 
 /// Crashes, losses of power, partitions, a joiner, 10 % loss: in the end all agree. While it runs
 /// the world checks that no two nodes ever differ at one log index.
@@ -54,8 +54,8 @@ fn chaos(seed: u64) -> World {
     world.run_until(60 * SECOND, |world| {
         let members: Vec<usize> = (0..5).collect();
         let others: Vec<usize> = (5..expected).collect();
-        world.standing_is(&Standing::Active, &members)
-            && world.standing_is(&Standing::Waiting, &others)
+        world.standing_is(&MemberState::Active, &members)
+            && world.standing_is(&MemberState::Waiting, &others)
             && world.agree()
     });
     assert_eq!(world.clusters().len(), 1, "seed {seed}");
@@ -82,7 +82,7 @@ fn a_leader_that_lost_its_power_does_not_lead_on() {
         world.sync_ns_max = 60 * MS;
         for _ in 0..16 {
             let settled = |world: &World| {
-                world.standing_is(&Standing::Active, &[0, 1, 2]) && world.leader().is_some()
+                world.standing_is(&MemberState::Active, &[0, 1, 2]) && world.leader().is_some()
             };
             world.run_until(20 * SECOND, settled);
             let leader = world.leader().unwrap();
@@ -93,7 +93,7 @@ fn a_leader_that_lost_its_power_does_not_lead_on() {
             world.restart(leader);
         }
         world.run_until(20 * SECOND, |world| {
-            world.standing_is(&Standing::Active, &[0, 1, 2]) && world.agree()
+            world.standing_is(&MemberState::Active, &[0, 1, 2]) && world.agree()
         });
     }
 }

@@ -3,7 +3,7 @@
 use mds_types::FeatureLevel;
 
 use super::sim::{SECOND, World, born};
-use crate::view::Standing;
+use crate::view::MemberState;
 
 /// A level that is known so many levels after this version.
 fn later(by: u32) -> FeatureLevel {
@@ -34,7 +34,7 @@ fn features_come_into_force_with_the_last_member_that_knows_them_and_stay() {
         // One of them is started as an older version by mistake: it says so and harms nobody.
         upgrade(&mut world, 1, 1);
         world.run_until(15 * SECOND, |world| match &world.view(1).standing {
-            Standing::Refused(reason) => {
+            MemberState::Refused(reason) => {
                 let (agreed, own) = (later(2), later(1));
                 reason.contains(&format!(
                     "uses feature level {agreed}, and this node supports levels up to {own}"
@@ -45,7 +45,7 @@ fn features_come_into_force_with_the_last_member_that_knows_them_and_stay() {
         // A later version takes its place; what it alone knows is not used.
         upgrade(&mut world, 1, 3);
         world.run_until(15 * SECOND, |world| {
-            world.standing_is(&Standing::Active, &[0, 1, 2])
+            world.standing_is(&MemberState::Active, &[0, 1, 2])
         });
         world.run_for(15 * SECOND);
         assert!(all_have(&world, 2), "seed {seed}");
@@ -70,7 +70,7 @@ fn who_is_away_is_waited_for_because_an_older_version_may_come_back() {
     world.nodes[2].knows = later(0);
     world.start(2);
     world.run_for(15 * SECOND);
-    assert!(all_have(&world, 0) && world.standing_is(&Standing::Active, &[0, 1, 2]));
+    assert!(all_have(&world, 0) && world.standing_is(&MemberState::Active, &[0, 1, 2]));
     upgrade(&mut world, 2, 1);
     world.run_until(15 * SECOND, |world| all_have(world, 1) && world.agree());
 }
@@ -88,7 +88,7 @@ fn one_member_holds_the_level_so_that_all_can_go_back_until_it_lets_go() {
                 world.run_for(15 * SECOND);
             }
             assert!(all_have(&world, 0), "holder {holder}");
-            assert!(world.standing_is(&Standing::Active, &[0, 1, 2]));
+            assert!(world.standing_is(&MemberState::Active, &[0, 1, 2]));
         }
         for (max, level) in [(Some(later(1)), 1), (Some(later(9)), 2)] {
             world.nodes[holder].level_max = max;
@@ -108,5 +108,5 @@ fn a_limit_below_the_level_in_force_holds_it_there_and_the_node_takes_part() {
         upgrade(&mut world, node, 1);
         world.run_for(15 * SECOND);
     }
-    assert!(all_have(&world, 0) && world.standing_is(&Standing::Active, &[0, 1, 2]));
+    assert!(all_have(&world, 0) && world.standing_is(&MemberState::Active, &[0, 1, 2]));
 }

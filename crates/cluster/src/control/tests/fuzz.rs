@@ -10,9 +10,11 @@ use mds_types::{ClusterConfig, IncarnationId, MemberInfo};
 use proptest::prelude::*;
 
 use super::sim::{MS, SECOND};
-use crate::control::{AdminRequest, Control, ControlConfig, ControlError, RingMode};
+use crate::admin::AdminRequest;
+use crate::config::{ControlConfig, ControlError, RingMode};
+use crate::control::Control;
 use crate::gossip::GossipTiming;
-use crate::view::Standing;
+use crate::view::MemberState;
 
 fn config(info: MemberInfo) -> ControlConfig {
     ControlConfig {
@@ -51,7 +53,7 @@ fn lone() -> (Control, u64) {
         expected_nodes: 1,
     };
     control.on_admin(now, 1, init);
-    while control.view().standing != Standing::Active {
+    while control.view().standing != MemberState::Active {
         now = control.next_deadline().unwrap().max(now + MS);
         assert!(now < 10 * SECOND);
         control.turn(now, now / 1_000);
@@ -110,6 +112,6 @@ proptest! {
             control.turn(now, now / 1_000);
             prop_assert_eq!(control.outputs().fatal, None);
         }
-        prop_assert_eq!(&control.view().standing, &Standing::Active);
+        prop_assert_eq!(&control.view().standing, &MemberState::Active);
     }
 }

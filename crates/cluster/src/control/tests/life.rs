@@ -4,9 +4,9 @@ use mds_disk::FaultyDisk;
 use mds_types::Epoch;
 
 use super::sim::{MS, SECOND, World, born, gather};
-use crate::control::AdminError;
+use crate::admin::AdminError;
 use crate::hello::{Hello, HelloRefusal, PROTOCOL_VERSION, check_hello};
-use crate::view::{MemberStage, Standing};
+use crate::view::{MemberStage, MemberState};
 use crate::wire::{Body, Envelope};
 
 #[test]
@@ -18,7 +18,7 @@ fn a_dead_leader_is_replaced_within_three_seconds() {
         let took = world.run_until(3 * SECOND, |world| world.leader().is_some());
         world.start(leader);
         world.run_until(10 * SECOND, |world| {
-            world.standing_is(&Standing::Active, &[0, 1, 2, 3, 4]) && world.agree()
+            world.standing_is(&MemberState::Active, &[0, 1, 2, 3, 4]) && world.agree()
         });
         assert!(took <= 3 * SECOND, "{} ms", took / MS);
     }
@@ -33,11 +33,11 @@ fn a_restart_keeps_the_identity_and_counts() {
         world.restart(2);
         assert_eq!(
             world.view(2).standing,
-            Standing::Joining,
+            MemberState::Joining,
             "nothing is served yet"
         );
         world.run_until(10 * SECOND, |world| {
-            world.standing_is(&Standing::Active, &[2])
+            world.standing_is(&MemberState::Active, &[2])
                 && world.view(0).members[&id].boot == boot
                 && world.view(0).peers[&id].alive
                 && world.view(0).peers[&id].boot == boot
@@ -60,7 +60,7 @@ fn a_whole_cluster_comes_back_from_a_loss_of_power() {
         world.start(node);
     }
     world.run_until(10 * SECOND, |world| {
-        world.standing_is(&Standing::Active, &[0, 1, 2, 3, 4]) && world.agree()
+        world.standing_is(&MemberState::Active, &[0, 1, 2, 3, 4]) && world.agree()
     });
     assert_eq!(
         world.view(0).members.keys().copied().collect::<Vec<_>>(),
@@ -78,7 +78,7 @@ fn a_wiped_directory_is_a_new_member_that_waits() {
     let new = world.id(2);
     assert_ne!(new, old);
     world.run_until(20 * SECOND, |world| {
-        world.standing_is(&Standing::Waiting, &[2])
+        world.standing_is(&MemberState::Waiting, &[2])
     });
     world.run_until(5 * SECOND, World::agree);
     let members = &world.view(0).members;
@@ -105,7 +105,7 @@ fn joiners_get_votes_two_at_a_time() {
     let mut world = born(340, 1);
     world.add_node();
     world.run_until(20 * SECOND, |world| {
-        world.standing_is(&Standing::Waiting, &[1])
+        world.standing_is(&MemberState::Waiting, &[1])
     });
     world.run_for(5 * SECOND);
     assert_eq!(
@@ -115,7 +115,7 @@ fn joiners_get_votes_two_at_a_time() {
     );
     world.add_node();
     world.run_until(20 * SECOND, |world| {
-        world.standing_is(&Standing::Waiting, &[2]) && world.view(0).raft.voters.len() == 3
+        world.standing_is(&MemberState::Waiting, &[2]) && world.view(0).raft.voters.len() == 3
     });
     // The view shows the configuration that is in force, perhaps not committed yet.
     world.run_for(SECOND);
@@ -132,7 +132,7 @@ fn a_copied_directory_is_refused() {
     let copy = copy_of(&world.nodes[2].disk);
     world.start(2);
     world.run_until(10 * SECOND, |world| {
-        world.standing_is(&Standing::Active, &[2])
+        world.standing_is(&MemberState::Active, &[2])
     });
     let clone = world.add_stopped(copy);
     for boot in 2..4 {
@@ -146,7 +146,7 @@ fn a_copied_directory_is_refused() {
         assert!(reason.contains("copy"), "{reason}");
         world.run_for(5 * SECOND);
         assert!(
-            world.standing_is(&Standing::Active, &[0, 1, 2]),
+            world.standing_is(&MemberState::Active, &[0, 1, 2]),
             "{}",
             world.describe()
         );
@@ -169,7 +169,7 @@ fn a_copy_of_a_running_directory_does_not_start_beside_its_original() {
             world.run_for(5 * SECOND);
         };
         is_held_back(&mut world);
-        assert!(world.standing_is(&Standing::Active, &[original]));
+        assert!(world.standing_is(&MemberState::Active, &[original]));
         world.cut_off(original);
         is_held_back(&mut world);
         world.heal();
@@ -177,7 +177,7 @@ fn a_copy_of_a_running_directory_does_not_start_beside_its_original() {
         is_held_back(&mut world);
         world.start(original);
         world.run_until(20 * SECOND, |world| {
-            world.standing_is(&Standing::Active, &(0..nodes).collect::<Vec<_>>())
+            world.standing_is(&MemberState::Active, &(0..nodes).collect::<Vec<_>>())
         });
     }
 }
@@ -192,7 +192,7 @@ fn a_copy_of_a_running_directory_takes_the_place_of_its_dead_original() {
     world.nodes[2].disk = snapshot;
     world.start(2);
     world.run_until(20 * SECOND, |world| {
-        world.standing_is(&Standing::Active, &[0, 1, 2])
+        world.standing_is(&MemberState::Active, &[0, 1, 2])
     });
     assert_eq!(world.id(2), me);
 }
@@ -206,7 +206,7 @@ fn a_copy_from_before_its_original_learnt_of_the_cluster_is_refused() {
     let copy = copy_of(&world.nodes[node].disk);
     world.start(node);
     world.run_until(20 * SECOND, |world| {
-        world.standing_is(&Standing::Waiting, &[node])
+        world.standing_is(&MemberState::Waiting, &[node])
     });
     let me = world.id(node);
     world.crash(node, false);
@@ -226,7 +226,7 @@ fn a_refused_copy_does_not_keep_its_original_out() {
     let copy = copy_of(&world.nodes[2].disk);
     world.start(2);
     world.run_until(10 * SECOND, |world| {
-        world.standing_is(&Standing::Active, &[2])
+        world.standing_is(&MemberState::Active, &[2])
     });
     let clone = world.add_stopped(copy);
     for _ in 0..3 {
@@ -251,7 +251,7 @@ fn a_refused_copy_does_not_keep_its_original_out() {
     }
     world.start(2);
     world.run_until(20 * SECOND, |world| {
-        world.standing_is(&Standing::Active, &[2])
+        world.standing_is(&MemberState::Active, &[2])
             && sees_original(world, 0)
             && sees_original(world, 1)
     });
@@ -268,7 +268,7 @@ fn a_copy_that_has_counted_past_its_original_is_refused_all_the_same() {
     world.start(2);
     // What only the original and a leader know, nobody could tell the copy from.
     world.run_until(10 * SECOND, |world| {
-        world.standing_is(&Standing::Active, &[2]) && world.agree()
+        world.standing_is(&MemberState::Active, &[2]) && world.agree()
     });
     world.cut_off(2);
     let clone = world.add_stopped(copy);
@@ -287,7 +287,7 @@ fn a_copy_that_has_counted_past_its_original_is_refused_all_the_same() {
     );
     world.heal();
     world.run_until(20 * SECOND, |world| {
-        world.standing_is(&Standing::Active, &[0, 1, 2])
+        world.standing_is(&MemberState::Active, &[0, 1, 2])
     });
 }
 
@@ -309,7 +309,7 @@ fn answers_to_an_earlier_start_make_no_majority() {
     let leads_again = (0..30).any(|_| {
         world.restart(world.leader().unwrap());
         world.run_until(20 * SECOND, |world| {
-            world.leader().is_some() && world.standing_is(&Standing::Active, &[0, 1, 2])
+            world.leader().is_some() && world.standing_is(&MemberState::Active, &[0, 1, 2])
         });
         world.leader() == Some(node)
     });
@@ -333,7 +333,7 @@ fn a_directory_restored_from_a_backup_is_refused() {
     for _ in 0..3 {
         world.start(1);
         world.run_until(10 * SECOND, |world| {
-            world.standing_is(&Standing::Active, &[1])
+            world.standing_is(&MemberState::Active, &[1])
         });
         world.crash(1, true);
     }
@@ -360,12 +360,12 @@ fn another_clusters_node_is_ignored() {
     world.start(foreigner);
     world.run_for(20 * SECOND);
     assert_ne!(world.view(foreigner).cluster, ours);
-    assert_eq!(world.view(foreigner).standing, Standing::Joining);
+    assert_eq!(world.view(foreigner).standing, MemberState::Joining);
     for node in 0..3 {
         let view = world.view(node);
         assert!(!view.members.contains_key(&foreign_id));
         assert!(!view.peers.contains_key(&foreign_id));
-        assert_eq!(view.standing, Standing::Active);
+        assert_eq!(view.standing, MemberState::Active);
     }
     let noticed: u64 = (0..3)
         .map(|node| world.control(node).counters().gossip.foreign)
@@ -397,7 +397,7 @@ fn a_node_in_reach_of_a_cluster_joins_it_and_forms_none() {
     ));
     world.heal();
     world.run_until(20 * SECOND, |world| {
-        world.standing_is(&Standing::Waiting, &[joiner])
+        world.standing_is(&MemberState::Waiting, &[joiner])
     });
     assert_eq!(world.clusters().len(), 1);
 }
@@ -444,7 +444,7 @@ fn a_partition_heals() {
         world.agree() && world.view(cut).raft.leader == world.view(other).raft.leader
     });
     gather(&mut world);
-    assert!(world.standing_is(&Standing::Active, &[0, 1, 2, 3, 4]));
+    assert!(world.standing_is(&MemberState::Active, &[0, 1, 2, 3, 4]));
 }
 
 #[test]
@@ -460,12 +460,12 @@ fn the_leader_advances_the_epoch_and_snapshots_follow() {
     // The log has been cut by now, so this one is brought up by a snapshot.
     let joiner = world.add_node();
     world.run_until(20 * SECOND, |world| {
-        world.standing_is(&Standing::Waiting, &[joiner])
+        world.standing_is(&MemberState::Waiting, &[joiner])
     });
     let before = world.view(joiner).epoch;
     world.restart(joiner);
     world.run_until(20 * SECOND, |world| {
-        world.standing_is(&Standing::Waiting, &[joiner])
+        world.standing_is(&MemberState::Waiting, &[joiner])
     });
     assert!(
         world.view(joiner).epoch >= before,
@@ -483,7 +483,7 @@ fn a_failing_disk_stops_the_node_and_not_the_cluster() {
     world.nodes[leader].disk.fail_sync_in(0);
     let joiner = world.add_node();
     world.run_until(20 * SECOND, |world| {
-        world.standing_is(&Standing::Waiting, &[joiner])
+        world.standing_is(&MemberState::Waiting, &[joiner])
     });
     let reason = world.nodes[leader]
         .died_of
@@ -554,7 +554,7 @@ fn hellos_between_members_are_accepted() {
 
 fn refusal(world: &World, node: usize) -> Option<String> {
     match &world.view(node).standing {
-        Standing::Refused(reason) => Some(reason.clone()),
+        MemberState::Refused(reason) => Some(reason.clone()),
         _ => None,
     }
 }

@@ -3,8 +3,8 @@
 use mds_types::Epoch;
 
 use super::sim::{SECOND, World, born, gather};
-use crate::control::RingRequest;
-use crate::view::Standing;
+use crate::admin::RingRequest;
+use crate::view::MemberState;
 
 const EPOCH_MS: u64 = 3_000;
 
@@ -38,7 +38,7 @@ fn with_epochs(seed: u64, nodes: usize) -> World {
     gather(&mut world);
     world.init(0, nodes);
     world.run_until(10 * SECOND, |world| {
-        world.standing_is(&Standing::Active, &all) && world.agree()
+        world.standing_is(&MemberState::Active, &all) && world.agree()
     });
     world
 }
@@ -65,7 +65,7 @@ fn a_ring_changes_and_a_node_starts_again_past_a_broken_link() {
     let mut world = born(920, 3);
     let joiner = world.add_node();
     world.run_until(20 * SECOND, |world| {
-        world.standing_is(&Standing::Waiting, &[joiner]) && world.agree()
+        world.standing_is(&MemberState::Waiting, &[joiner]) && world.agree()
     });
     let leader = world.leader().unwrap();
     let cut = (leader + 1) % 3;
@@ -88,6 +88,6 @@ fn a_ring_changes_and_a_node_starts_again_past_a_broken_link() {
     });
     world.restart(cut);
     world.run_until(20 * SECOND, |world| {
-        world.standing_is(&Standing::Active, &[cut])
+        world.standing_is(&MemberState::Active, &[cut])
     });
 }

@@ -1,11 +1,11 @@
 //! Whole clusters of control parts in one process, over a network and disks that fail.
 
-mod birth;
+mod bootstrap;
 mod chaos;
 mod features;
+mod force_new_cluster;
 mod fuzz;
 mod life;
 mod links;
-mod reform;
 mod rings;
 mod sim;

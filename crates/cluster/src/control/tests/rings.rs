@@ -7,15 +7,16 @@ use mds_raft::state::{Quorums, RequestFate, WaitsFor};
 use mds_types::{Epoch, FeatureLevel, Hlc, NodeId, RingStage, TopologyVersion};
 
 use super::sim::{MS, SECOND, World, born, gather};
-use crate::control::{AdminError, AdminReply, RingMode, RingRequest};
-use crate::view::{MemberStage, Standing};
+use crate::admin::{AdminError, AdminReply, RingRequest};
+use crate::config::RingMode;
+use crate::view::{MemberStage, MemberState};
 
 /// A cluster of `ring` nodes on the ring and `waiting` beside it.
 fn grown(seed: u64, ring: usize, waiting: usize) -> World {
     let mut world = born(seed, ring);
     let joiners: Vec<usize> = (0..waiting).map(|_| world.add_node()).collect();
     world.run_until(20 * SECOND, |world| {
-        world.standing_is(&Standing::Waiting, &joiners) && world.agree() && is_settled(world)
+        world.standing_is(&MemberState::Waiting, &joiners) && world.agree() && is_settled(world)
     });
     world
 }
@@ -109,7 +110,7 @@ fn three_become_five_and_every_stage_is_passed() {
         Epoch(epoch.0 + 2),
         "E1, and the one that closes what is before it"
     );
-    assert!(world.standing_is(&Standing::Active, &[0, 1, 2, 3, 4]));
+    assert!(world.standing_is(&MemberState::Active, &[0, 1, 2, 3, 4]));
     world.run_until(20 * SECOND, |world| world.view(0).raft.voters.len() == 5);
 }
 
@@ -151,7 +152,7 @@ fn one_leaves_and_is_forgotten_when_it_is_gone() {
     let voters = &world.view(other).raft.voters;
     assert!(voters.len() == 3 && !voters.contains(&gone), "{voters:?}");
     world.run_until(60 * SECOND, |world| has_ring(world, &expected));
-    assert_eq!(world.view(leader).standing, Standing::Waiting);
+    assert_eq!(world.view(leader).standing, MemberState::Waiting);
     world.crash(leader, false);
     world.run_until(30 * SECOND, |world| {
         rest.iter()
@@ -162,10 +163,10 @@ fn one_leaves_and_is_forgotten_when_it_is_gone() {
     world.run_until(20 * SECOND, |world| {
         matches!(
             &world.view(leader).standing,
-            Standing::Refused(reason) if reason.contains("removed")
+            MemberState::Refused(reason) if reason.contains("removed")
         )
     });
-    assert!(world.standing_is(&Standing::Active, &rest));
+    assert!(world.standing_is(&MemberState::Active, &rest));
 }
 
 /// The replacement may need a full repair, which the dead node's version does not know.
@@ -231,11 +232,11 @@ fn a_dead_node_is_replaced_and_may_not_come_back() {
     world.run_until(20 * SECOND, |world| {
         matches!(
             &world.view(victim).standing,
-            Standing::Refused(reason) if reason.contains("removed")
+            MemberState::Refused(reason) if reason.contains("removed")
         )
     });
     world.run_for(5 * SECOND);
-    assert!(world.standing_is(&Standing::Active, &rest));
+    assert!(world.standing_is(&MemberState::Active, &rest));
     assert!(has_ring_among(&world, &rest, &expected));
 }
 
@@ -293,7 +294,7 @@ fn a_change_is_called_off_until_the_next_ring_is_read() {
     world.unstick(3);
     let old = ids(&world, 0..3);
     world.run_until(10 * SECOND, |world| has_ring(world, &old));
-    assert_eq!(world.view(3).standing, Standing::Waiting);
+    assert_eq!(world.view(3).standing, MemberState::Waiting);
     assert_eq!(
         world.view(0).transition.requests.last().unwrap().1,
         RequestFate::Aborted
@@ -466,7 +467,7 @@ fn auto_with_epochs(
     gather(&mut world);
     world.init(0, 3);
     world.run_until(10 * SECOND, |world| {
-        world.standing_is(&Standing::Active, &[0, 1, 2]) && is_settled(world)
+        world.standing_is(&MemberState::Active, &[0, 1, 2]) && is_settled(world)
     });
     world
 }

@@ -16,12 +16,11 @@ use mds_types::{
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::control::{
-    AdminError, AdminReply, AdminRequest, Control, ControlConfig, ControlError, RingMode,
-    RingRequest,
-};
+use crate::admin::{AdminError, AdminReply, AdminRequest, RingRequest};
+use crate::config::{ControlConfig, ControlError, RingMode};
+use crate::control::Control;
 use crate::gossip::GossipTiming;
-use crate::view::{ClusterView, RaftRole, Standing};
+use crate::view::{ClusterView, MemberState, RaftRole};
 
 pub(super) const MS: u64 = 1_000_000;
 pub(super) const SECOND: u64 = 1_000 * MS;
@@ -363,7 +362,7 @@ impl World {
         states.all(|state| Some(state) == first)
     }
 
-    pub(super) fn standing_is(&self, standing: &Standing, nodes: &[usize]) -> bool {
+    pub(super) fn standing_is(&self, standing: &MemberState, nodes: &[usize]) -> bool {
         nodes
             .iter()
             .all(|node| self.view(*node).standing == *standing)
@@ -702,7 +701,7 @@ pub(super) fn born(seed: u64, count: usize) -> World {
     world.init(0, count);
     let all: Vec<usize> = (0..count).collect();
     world.run_until(10 * SECOND, |world| {
-        world.standing_is(&Standing::Active, &all) && world.agree()
+        world.standing_is(&MemberState::Active, &all) && world.agree()
     });
     world
 }

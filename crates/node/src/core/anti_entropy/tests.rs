@@ -1,7 +1,7 @@
 //! Three cores that miss things, and find out.
 
 use bytes::Bytes;
-use mds_cluster::Standing;
+use mds_cluster::MemberState;
 use mds_storage::pace::Unpaced;
 use mds_storage::space::DiskLevel;
 use mds_storage::store::{PartitionLedger, PartitionState, Settlement};
@@ -492,7 +492,7 @@ fn a_member_without_data_acknowledges_the_ring_and_makes_place_for_what_it_will_
             view.topology = rings.current.topology.clone();
             view.rings = rings.clone();
             if *node == id(3) {
-                view.standing = Standing::Waiting;
+                view.standing = MemberState::Waiting;
             }
             test.core.on_view(Arc::new(view));
         }

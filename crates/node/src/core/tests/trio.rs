@@ -68,7 +68,7 @@ pub(in super::super) fn id(number: u64) -> NodeId {
 
 pub(in super::super) fn view_of(me: NodeId) -> Arc<ClusterView> {
     let mut view = ClusterView::unborn(me, MemberInfo::default(), 1);
-    view.standing = Standing::Active;
+    view.standing = MemberState::Active;
     view.cluster = ClusterId(1);
     view.config = Some(ClusterConfig {
         partition_count: 8,

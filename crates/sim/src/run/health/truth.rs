@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mds_cluster::{ClusterView, Standing};
+use mds_cluster::{ClusterView, MemberState};
 use mds_protocol::Placement;
 use mds_storage::store::PartitionState;
 use mds_types::{NodeId, PartitionId, RingUse};
@@ -76,7 +76,7 @@ fn defects(world: &World) -> Vec<Defect> {
     let is_admitted = |process: &&Process| {
         matches!(
             process.view().standing,
-            Standing::Active | Standing::Waiting
+            MemberState::Active | MemberState::Waiting
         )
     };
     let machines = world.machines.iter();

@@ -1,0 +1,129 @@
+//! The plan by which a cluster is born, and the clusters that never were, as files.
+
+use std::io;
+
+use mds_disk::Disk;
+use mds_disk::datadir::RAFT_DIR;
+use mds_raft::state::NewMember;
+use mds_raft::whole_file;
+use mds_types::format::NEWER;
+use mds_types::{ClusterConfig, ClusterId, NodeId};
+use serde::{Deserialize, Serialize};
+
+const PLAN_FILE: &str = "birth";
+const PLAN_FORMAT_1: u8 = 1;
+
+/// Clusters that could not come about, and that this node joins no more.
+const ABANDONED_FILE: &str = "given-up";
+const ABANDONED_FORMAT_1: u8 = 1;
+/// The latest of them that are remembered.
+const ABANDONED_MAX: usize = 64;
+
+/// Everything needed to form a cluster, written down before the first step.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct BootstrapPlan {
+    pub(crate) cluster: ClusterId,
+    pub(crate) config: ClusterConfig,
+    /// The node that was told to form the cluster. It alone initialises Raft.
+    pub(crate) founder: NodeId,
+    /// The first voters.
+    pub(crate) voters: Vec<NodeId>,
+    pub(crate) members: Vec<NewMember>,
+}
+
+pub(crate) fn invalid(text: impl std::fmt::Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, text.to_string())
+}
+
+impl BootstrapPlan {
+    fn member(&self, node: NodeId) -> Option<&NewMember> {
+        let mut members = self.members.iter();
+        members.find(|member| member.incarnation.node_id() == node)
+    }
+
+    pub(crate) fn includes(&self, node: NodeId) -> bool {
+        self.member(node).is_some()
+    }
+
+    pub(crate) fn nodes(&self) -> Vec<NodeId> {
+        let members = self.members.iter();
+        members.map(|member| member.incarnation.node_id()).collect()
+    }
+
+    pub(crate) fn peer_addr(&self, node: NodeId) -> Option<&str> {
+        Some(&self.member(node)?.info.peer_addr)
+    }
+
+    pub(crate) fn read(disk: &dyn Disk) -> io::Result<Option<BootstrapPlan>> {
+        let Some(bytes) = whole_file::read(disk, RAFT_DIR, PLAN_FILE)? else {
+            return Ok(None);
+        };
+        match bytes.split_first() {
+            // Its checksum is right: what cannot be read was not damaged.
+            Some((&PLAN_FORMAT_1, rest)) => postcard::from_bytes(rest).map(Some).map_err(|error| {
+                invalid(format!(
+                    "{RAFT_DIR}/{PLAN_FILE} cannot be read ({error}), {NEWER}"
+                ))
+            }),
+            _ => Err(invalid(format!(
+                "{RAFT_DIR}/{PLAN_FILE} has an unknown format, {NEWER}"
+            ))),
+        }
+    }
+
+    pub(crate) fn write(&self, disk: &dyn Disk) -> io::Result<()> {
+        let bytes = postcard::to_extend(self, vec![PLAN_FORMAT_1]).map_err(invalid)?;
+        whole_file::write(disk, RAFT_DIR, PLAN_FILE, &bytes)
+    }
+}
+
+/// Removes the plan of birth, durably: the directory goes over into another cluster.
+pub(crate) fn remove_bootstrap_plan(disk: &dyn Disk) -> io::Result<()> {
+    match disk.remove(&format!("{RAFT_DIR}/{PLAN_FILE}")) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => disk.sync_dir(RAFT_DIR),
+    }
+}
+
+/// Clusters that were planned and can never come about, the latest last.
+pub(crate) struct Abandoned(Vec<ClusterId>);
+
+impl Abandoned {
+    pub(crate) fn read(disk: &dyn Disk) -> io::Result<Abandoned> {
+        let Some(bytes) = whole_file::read(disk, RAFT_DIR, ABANDONED_FILE)? else {
+            return Ok(Abandoned(Vec::new()));
+        };
+        let clusters = match bytes.split_first() {
+            Some((&ABANDONED_FORMAT_1, rest)) => postcard::from_bytes(rest).ok(),
+            _ => None,
+        };
+        clusters.map(Abandoned).ok_or_else(|| {
+            invalid(format!(
+                "{RAFT_DIR}/{ABANDONED_FILE} has an unknown format, {NEWER}"
+            ))
+        })
+    }
+
+    pub(crate) fn contains(&self, cluster: ClusterId) -> bool {
+        self.0.contains(&cluster)
+    }
+
+    /// Remembers one more, durably.
+    pub(crate) fn add(&mut self, disk: &dyn Disk, cluster: ClusterId) -> io::Result<()> {
+        self.0.push(cluster);
+        let forgotten = self.0.len().saturating_sub(ABANDONED_MAX);
+        self.0.drain(..forgotten);
+        let bytes = postcard::to_extend(&self.0, vec![ABANDONED_FORMAT_1]).map_err(invalid)?;
+        whole_file::write(disk, RAFT_DIR, ABANDONED_FILE, &bytes)
+    }
+
+    /// Removes all else that is known of a cluster that was given up.
+    pub(crate) fn clear_the_rest(disk: &dyn Disk) -> io::Result<()> {
+        for name in disk.list(RAFT_DIR)? {
+            if name != ABANDONED_FILE {
+                disk.remove(&format!("{RAFT_DIR}/{name}"))?;
+            }
+        }
+        disk.sync_dir(RAFT_DIR)
+    }
+}

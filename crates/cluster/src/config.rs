@@ -1,0 +1,83 @@
+//! The settings of the control plane, and why it can fail to start.
+
+use std::io;
+
+use mds_disk::datadir::DataDirError;
+use mds_raft::RaftTiming;
+use mds_raft::state::check_info;
+use mds_types::MemberInfo;
+
+use crate::gossip::{self, GossipTiming};
+
+/// How a control part is set up. Node configuration: may differ from node to node.
+#[derive(Clone, Debug)]
+pub struct ControlConfig {
+    /// What this node says of itself.
+    pub info: MemberInfo,
+    /// `host:port` of nodes to try first, for gossip. This node's own may be among them.
+    pub seeds: Vec<String>,
+    /// Raft's clocks.
+    pub raft: RaftTiming,
+    /// Gossip's clocks.
+    pub gossip: GossipTiming,
+    /// How often this node, when it leads, advances the epoch, in milliseconds. `None`: never.
+    pub epoch_interval_ms: Option<u64>,
+    /// Where all randomness comes from: entropy in production, the seed in the simulator.
+    pub seed: u64,
+    /// Whether this node, when it leads, makes nodes without a cluster members that wait.
+    pub auto_add_members: bool,
+    /// Who decides on changes of the ring.
+    pub ring_mode: RingMode,
+}
+
+/// Who decides on changes of the ring. All nodes of a cluster should have the same.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum RingMode {
+    /// Only administrators do.
+    #[default]
+    Operator,
+    /// The leader lets waiting members join as they come.
+    Auto {
+        /// It also removes members that gossip has held for dead for this long without a break, in
+        /// milliseconds, where nothing is lost by it. `None`: never.
+        remove_after_ms: Option<u64>,
+    },
+}
+
+/// Why a control part cannot be opened. The process has to stop.
+#[derive(Debug, thiserror::Error)]
+pub enum ControlError {
+    /// The configuration contradicts itself.
+    #[error("{0}")]
+    Config(String),
+    /// The disk failed, or what lies on it is damaged.
+    #[error("cannot read the node's control state: {0}")]
+    Storage(#[from] io::Error),
+    /// The data directory cannot join the cluster.
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    /// Raft did not start.
+    #[error("Raft did not start: {0}")]
+    Raft(String),
+}
+
+/// Whether a node may be set up like this.
+pub(crate) fn check(config: &ControlConfig) -> Result<(), ControlError> {
+    check_info(&config.info).map_err(ControlError::Config)?;
+    let bytes = gossip::info_bytes(&config.info);
+    if bytes > gossip::INFO_BYTES_MAX {
+        return Err(ControlError::Config(format!(
+            "the name, zone and addresses of this node take {bytes} bytes together: at most {} fit \
+             in a gossip datagram",
+            gossip::INFO_BYTES_MAX
+        )));
+    }
+    if config.info.peer_addr.is_empty() {
+        return Err(ControlError::Config(
+            "this node has no peer address".to_owned(),
+        ));
+    }
+    let raft = config.raft.config();
+    raft.map_err(|error| ControlError::Config(error.to_string()))?;
+    Ok(())
+}

@@ -1,0 +1,236 @@
+//! Messages in and out: what is accepted from whom, and where to send.
+//!
+//! Answers go to the address that the question names, not to the one that gossip knows: of a
+//! directory and its copy each has to hear its own verdict.
+
+use bytes::Bytes;
+use mds_disk::datadir::KEEP;
+use mds_raft::Sender;
+use mds_raft::state::{ClusterState, Command, REMOVED, start_number_used};
+use mds_types::NodeId;
+
+use super::Control;
+use super::local::LocalNode;
+use super::relay::split_request_id;
+use super::requests::{force_new_cluster, ring};
+use super::send::forward;
+use crate::wire::{Body, Envelope, Relay};
+
+/// Which start of a node has sent a message.
+#[derive(Clone, Copy)]
+struct Origin {
+    node: NodeId,
+    boot: u64,
+    nonce: u64,
+}
+
+impl Origin {
+    /// Whether this start is known to be over.
+    fn is_superseded(self, local: &LocalNode) -> bool {
+        let is_over = |state: &ClusterState| {
+            let member = state.members.get(&self.node);
+            member.is_some_and(|member| {
+                self.boot < member.boot
+                    || (self.boot == member.boot && self.nonce != member.boot_nonce)
+            })
+        };
+        local.consensus.state(is_over) == Some(true)
+    }
+
+    /// Whether this is the start of its node that the cluster has agreed on last.
+    fn is_present(self, local: &LocalNode) -> bool {
+        let is_it = |state: &ClusterState| {
+            let member = state.members.get(&self.node);
+            member.is_some_and(|member| (member.boot, member.boot_nonce) == (self.boot, self.nonce))
+        };
+        local.consensus.state(is_it) == Some(true)
+    }
+
+    /// Whether it may have this agreed on: its own start, which the state machine judges, and what
+    /// it reports of itself.
+    fn may_propose(self, local: &LocalNode, command: &Command) -> bool {
+        match command {
+            Command::Announce {
+                member,
+                boot,
+                nonce,
+                ..
+            } => {
+                (member.incarnation.node_id(), *boot, *nonce) == (self.node, self.boot, self.nonce)
+            }
+            Command::Ack { member, .. }
+            | Command::Ready { member, .. }
+            | Command::ReportStore { member, .. } => *member == self.node && self.is_present(local),
+            _ => false,
+        }
+    }
+}
+
+impl Control {
+    /// Takes a control message. It is judged by its own words; what it came through does not
+    /// matter.
+    pub fn on_message(&mut self, mono_ns: u64, bytes: Bytes) {
+        self.advance(mono_ns);
+        if !self.local.is_running() {
+            return;
+        }
+        match Envelope::decode(&bytes) {
+            Some(envelope) if envelope.from != self.local.me => self.on_envelope(envelope, true),
+            _ => self.local.counters.malformed_messages += 1,
+        }
+    }
+
+    /// Takes a message that came directly, or by way of others.
+    fn on_envelope(&mut self, envelope: Envelope, is_direct: bool) {
+        let local = &mut self.local;
+        if envelope.to != local.me {
+            local.counters.malformed_messages += 1;
+            return;
+        }
+        let (from, cluster, addr) = (envelope.from, envelope.cluster, envelope.reply_addr);
+        let origin = Origin {
+            node: from,
+            boot: envelope.from_boot,
+            nonce: envelope.from_nonce,
+        };
+        if origin.is_present(local) {
+            self.clocks.heard(from, local.now_ns, envelope.clock_us);
+        }
+        // A copy from before its original learnt of the cluster belongs to none, and is not invited
+        // again.
+        let is_ours = cluster == local.cluster() || local.cluster().is_none();
+        if is_ours && !local.start.remembers(envelope.to_nonce) {
+            return local.refuse(start_number_used(local.start.boot));
+        }
+        match envelope.body {
+            Body::SwitchCluster { plan } => {
+                self.force_new_cluster.on_plan(local, from, addr, *plan)
+            }
+            _ if force_new_cluster::comes_from(local, cluster) => {
+                force_new_cluster::answer_former(local, from, addr, cluster, None);
+            }
+            // These two are how nodes find out that they are of different clusters.
+            Body::Invite { plan } => self.bootstrap.on_invite(local, from, addr, cluster, plan),
+            Body::Invited { cluster } => {
+                self.relays.answered(from, is_direct);
+                self.bootstrap.on_invited(local, from, cluster);
+            }
+            // Before there is a cluster.
+            Body::RequestFounderVote { asked_ns } => {
+                let start = (from, origin.nonce);
+                self.bootstrap.on_vote_request(local, start, addr, asked_ns);
+            }
+            Body::FounderVote { asked_ns, vote } => {
+                self.bootstrap.on_vote(local, from, asked_ns, vote)
+            }
+            Body::ReleaseVote { until_ns } => {
+                self.bootstrap
+                    .on_vote_released(from, origin.nonce, until_ns)
+            }
+            Body::WhichStart if origin.is_superseded(local) => {
+                local
+                    .outbox
+                    .send_to_start(from, addr, Body::SupersededStart);
+            }
+            _ if cluster != local.cluster() || cluster.is_none() => {
+                local.counters.foreign_messages += 1;
+                tracing::debug!(%from, %cluster, "dropped a message from another cluster");
+            }
+            Body::Removed { incarnation } => {
+                if incarnation == local.home.identity().incarnation {
+                    local.refuse(REMOVED.to_owned());
+                }
+            }
+            _ if local.consensus.state(|state| state.is_removed(from)) == Some(true) => {
+                local.counters.stale_messages += 1;
+                local.notify_removed(from, Some(addr));
+            }
+            // The state machine judges an announcement, and its sender has to hear the verdict.
+            Body::Propose { id, command } if origin.may_propose(local, &command) => {
+                propose_for(local, from, addr, id, command);
+            }
+            Body::Propose { .. } => local.counters.malformed_messages += 1,
+            Body::Proposed { id, outcome } => self.announcer.on_proposed(local, id, outcome),
+            Body::SupersededStart => self.announcer.doubt(),
+            Body::LogReverted { boot, nonce, index } => {
+                if (boot, nonce) == (local.start.boot, local.start.nonce) {
+                    local.refuse(format!(
+                        "this data directory is a copy or was restored from a backup: its log \
+                         lacks entries up to {index} that this node had acknowledged. {KEEP}"
+                    ));
+                }
+            }
+            _ if origin.is_superseded(local) => {
+                local.counters.stale_messages += 1;
+                local
+                    .outbox
+                    .send_to_start(from, addr, Body::SupersededStart);
+            }
+            // It is not over: what its sender waits for will come.
+            Body::WhichStart => {}
+            Body::WantEpoch { epoch } => self.leader.want_epoch(epoch),
+            Body::RingRequest {
+                id,
+                change_id,
+                change,
+            } => ring::on_request(local, from, addr, id, change_id, &change),
+            Body::RingReply { id, outcome } => self.ring_changes.on_reply(local, id, outcome),
+            Body::AskSurvivor { key, acts } => {
+                self.force_new_cluster
+                    .on_survivor_asked(local, from, addr, key, acts);
+            }
+            Body::SurvivorSays { key, said } => {
+                self.force_new_cluster
+                    .on_survivor_said(local, from, key, said);
+            }
+            Body::SupportsLevel { level } if origin.is_present(local) => {
+                self.levels.heard(from, origin.nonce, level);
+            }
+            // It says so again.
+            Body::SupportsLevel { .. } => {}
+            Body::RaftRequest { id, rpc } => local.consensus.on_request(from, addr, id, rpc),
+            Body::Relay(relay) => self.on_relay(from, relay),
+            Body::RaftReply { id, reply } => {
+                let (was_direct, id) = split_request_id(id);
+                self.relays.answered(from, is_direct && was_direct);
+                let start = Sender {
+                    boot: origin.boot,
+                    nonce: origin.nonce,
+                    addr,
+                };
+                local.consensus.on_reply(from, start, id, reply);
+            }
+        }
+    }
+
+    /// Something that is to be passed on, or has arrived so.
+    fn on_relay(&mut self, from: NodeId, relay: Relay) {
+        let local = &mut self.local;
+        if !self.relays.may_forward(&relay.envelope) {
+            return;
+        }
+        if relay.to != local.me {
+            return forward(local, from, relay);
+        }
+        let Some(inner) = Envelope::decode(&relay.envelope) else {
+            local.counters.malformed_messages += 1;
+            return;
+        };
+        if inner.from != local.me && !matches!(inner.body, Body::Relay(_)) {
+            self.relays.on_relayed(inner.from, relay.hops, local.now_ns);
+            self.on_envelope(inner, false);
+        }
+    }
+}
+
+/// Has a command of another node agreed on, if this one leads, and tells it what came of it.
+fn propose_for(local: &mut LocalNode, from: NodeId, addr: String, id: u64, command: Command) {
+    let Some(answering) = local.consensus.begin_answer() else {
+        return;
+    };
+    let outbox = local.outbox.clone();
+    local.consensus.propose(command, move |outcome| {
+        outbox.send_to_start(from, addr, Body::Proposed { id, outcome });
+        drop(answering);
+    });
+}

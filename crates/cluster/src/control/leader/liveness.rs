@@ -1,0 +1,138 @@
+//! What a leader has seen of members over time: who is gone, and who has come to stay.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mds_raft::state::ClusterState;
+use mds_types::NodeId;
+
+use crate::config::RingMode;
+use crate::gossip::Peer;
+use crate::view::MemberStage;
+
+/// Who has left the ring, and has not been heard of for so long since this node leads, is gone,
+/// nanoseconds.
+const UNHEARD_NS: u64 = 5_000_000_000;
+
+/// A leader in auto mode considers changes of the ring this often, nanoseconds.
+const LOOK_EVERY_NS: u64 = 1_000_000_000;
+
+/// Joiners that come within this time of each other join in one change, nanoseconds.
+const JOINERS_SETTLE_NS: u64 = 2_000_000_000;
+
+/// Who, of those that wait, has the address of another member.
+pub(super) fn successor(
+    state: &ClusterState,
+    of: NodeId,
+    waiting: &BTreeSet<NodeId>,
+) -> Option<NodeId> {
+    let addr = &state.members.get(&of)?.info.peer_addr;
+    let has_it = |node: &NodeId| {
+        let member = state.members.get(node);
+        *node != of && member.is_some_and(|member| member.info.peer_addr == *addr)
+    };
+    let has_addr = !addr.is_empty();
+    waiting
+        .iter()
+        .find(|node| has_addr && has_it(node))
+        .copied()
+}
+
+/// What a leader has seen of members over time. Begins anew with each leadership.
+#[derive(Default)]
+pub(super) struct Liveness {
+    /// Since when each member has been dead without a break.
+    dead_since_ns: BTreeMap<NodeId, u64>,
+    /// Who waits and lives, and since when exactly these.
+    joiners: BTreeSet<NodeId>,
+    joiners_since_ns: u64,
+    next_ns: u64,
+}
+
+impl Liveness {
+    /// Looks at gossip; in auto mode: which members are gone for good. That is whom gossip has held
+    /// for dead for long enough, and the dead whose address somebody else has.
+    pub(super) fn look(
+        &mut self,
+        now_ns: u64,
+        me: NodeId,
+        state: &ClusterState,
+        peers: &BTreeMap<NodeId, Peer>,
+        mode: RingMode,
+    ) -> BTreeSet<NodeId> {
+        let alive = |node: &NodeId| *node == me || peers.get(node).is_some_and(|peer| peer.alive);
+        let joiners: BTreeSet<NodeId> = state
+            .members
+            .iter()
+            .filter(|(node, member)| {
+                member.stage == MemberStage::Waiting && member.boot > 0 && alive(node)
+            })
+            .map(|(node, _)| *node)
+            .collect();
+        if joiners != self.joiners {
+            self.joiners = joiners;
+            self.joiners_since_ns = now_ns;
+        }
+        self.dead_since_ns
+            .retain(|node, _| state.members.contains_key(node) && !alive(node));
+        for node in state.members.keys().filter(|node| !alive(node)) {
+            self.dead_since_ns.entry(*node).or_insert(now_ns);
+        }
+        let RingMode::Auto { remove_after_ms } = mode else {
+            return BTreeSet::new();
+        };
+        let mut gone = self.succeeded(now_ns, state, peers);
+        if let Some(after_ms) = remove_after_ms {
+            gone.extend(self.dead_for(now_ns, after_ms.saturating_mul(1_000_000)));
+        }
+        gone
+    }
+
+    /// Dead members at whose address another directory answers: a node that was wiped, or a new
+    /// machine in an old one's place. Nobody need wait for them, they are not being mended.
+    fn succeeded(
+        &self,
+        now_ns: u64,
+        state: &ClusterState,
+        peers: &BTreeMap<NodeId, Peer>,
+    ) -> BTreeSet<NodeId> {
+        let unheard = self.unheard(now_ns);
+        // Who is not known to gossip at all may be about to say hello to a leader that has just
+        // started.
+        let is_dead = |node: &NodeId| {
+            unheard.contains(node) || peers.get(node).is_some_and(|peer| !peer.alive)
+        };
+        let dead = self.dead_since_ns.keys().filter(|node| is_dead(node));
+        dead.filter(|node| successor(state, **node, &self.joiners).is_some())
+            .copied()
+            .collect()
+    }
+
+    /// Members that gossip has not shown alive for [`UNHEARD_NS`]: dead, or not known to it at all.
+    pub(super) fn unheard(&self, now_ns: u64) -> BTreeSet<NodeId> {
+        self.dead_for(now_ns, UNHEARD_NS)
+    }
+
+    fn dead_for(&self, now_ns: u64, for_ns: u64) -> BTreeSet<NodeId> {
+        let dead = self.dead_since_ns.iter();
+        dead.filter(|(_, since_ns)| now_ns.saturating_sub(**since_ns) >= for_ns)
+            .map(|(node, _)| *node)
+            .collect()
+    }
+
+    /// Whether the ring is to be considered now.
+    pub(super) fn is_due(&self, now_ns: u64) -> bool {
+        now_ns >= self.next_ns
+    }
+
+    /// It may have been considered, if it was due; the next time comes a while later.
+    pub(super) fn looked(&mut self, now_ns: u64) {
+        if self.is_due(now_ns) {
+            self.next_ns = now_ns + LOOK_EVERY_NS;
+        }
+    }
+
+    /// Whether the same nodes have waited for a while, so that nobody is about to come beside them.
+    pub(super) fn joiners_settled(&self, now_ns: u64) -> bool {
+        now_ns.saturating_sub(self.joiners_since_ns) >= JOINERS_SETTLE_NS
+    }
+}

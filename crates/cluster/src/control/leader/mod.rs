@@ -1,0 +1,188 @@
+//! What the cluster needs, while this node leads it.
+//!
+//! **Invariants**
+//!
+//! 1. One duty is performed at a time; the next one is decided on by what came of it.
+//! 2. What a leader has seen of others counts for this leadership alone.
+
+mod liveness;
+mod tasks;
+
+use mds_raft::Raft;
+use mds_raft::rt::Rt;
+use mds_raft::state::Command;
+use mds_types::{Epoch, NodeId, RequestId};
+use openraft::{ChangeMembers, EmptyNode};
+use openraft_rt::AsyncRuntime;
+
+use self::liveness::Liveness;
+use self::tasks::{self, LeaderTask, Situation};
+use super::clocks::Clocks;
+use super::local::LocalNode;
+use super::local::consensus::{PROPOSAL_TIMEOUT, propose};
+use super::member::features::FeatureLevels;
+use crate::bootstrap_plan::BootstrapPlan;
+
+/// An epoch that is ended early lasts this long, so that all coordinators learn of it.
+const WANTED_EPOCH_NS_MIN: u64 = 2_000_000_000;
+
+/// When the leader advances the epoch next.
+struct EpochClock {
+    interval_ns: Option<u64>,
+    /// The epoch last seen while leading, and since when.
+    running: Option<(Epoch, u64)>,
+    wanted: Epoch,
+}
+
+impl EpochClock {
+    fn new(interval_ms: Option<u64>) -> EpochClock {
+        let interval_ns = interval_ms.map(|ms| ms.max(1).saturating_mul(1_000_000));
+        EpochClock {
+            interval_ns,
+            running: None,
+            wanted: Epoch(0),
+        }
+    }
+
+    /// Whether the leader has to advance the epoch. A new leader gives the epoch a whole interval.
+    fn is_due(&mut self, now_ns: u64, leads: bool, epoch: Epoch) -> bool {
+        let (Some(interval_ns), true) = (self.interval_ns, leads && epoch > Epoch(0)) else {
+            self.running = None;
+            return false;
+        };
+        match self.running {
+            Some((seen, since_ns)) if seen == epoch => {
+                let lasted_ns = now_ns.saturating_sub(since_ns);
+                lasted_ns >= interval_ns || self.wanted > epoch && lasted_ns >= WANTED_EPOCH_NS_MIN
+            }
+            _ => {
+                self.running = Some((epoch, now_ns));
+                false
+            }
+        }
+    }
+}
+
+/// What a leader remembers from one duty to the next.
+pub(super) struct Leader {
+    epoch: EpochClock,
+    liveness: Liveness,
+}
+
+impl Leader {
+    pub(super) fn new(epoch_interval_ms: Option<u64>) -> Leader {
+        Leader {
+            epoch: EpochClock::new(epoch_interval_ms),
+            liveness: Liveness::default(),
+        }
+    }
+
+    /// A member wants this epoch ahead of the schedule.
+    pub(super) fn want_epoch(&mut self, epoch: Epoch) {
+        self.epoch.wanted = self.epoch.wanted.max(epoch);
+    }
+
+    /// Does the next thing that a leader has to see to, if this node leads.
+    pub(super) fn lead(
+        &mut self,
+        local: &mut LocalNode,
+        plan: Option<&BootstrapPlan>,
+        clocks: &mut Clocks,
+        levels: &FeatureLevels,
+    ) {
+        let Some(epoch) = local.consensus.state(|state| state.epoch) else {
+            return;
+        };
+        let leads = local.consensus.is_leader();
+        let epoch_due = self.epoch.is_due(local.now_ns, leads, epoch);
+        if !leads {
+            self.liveness = Liveness::default();
+        }
+        if !leads || local.consensus.is_performing() {
+            return;
+        }
+        let state = local.consensus.state(Clone::clone);
+        let (Some(state), Some(raft_members)) = (state, local.consensus.raft_members()) else {
+            return;
+        };
+        let (now_ns, mode) = (local.now_ns, local.config.ring_mode);
+        let peers = local.gossip.peers();
+        let long_dead = self.liveness.look(now_ns, local.me, &state, peers, mode);
+        let task = tasks::next(&Situation {
+            me: local.me,
+            state: &state,
+            plan,
+            voters: &raft_members.voters,
+            learners: &raft_members.learners,
+            caught_up: &raft_members.caught_up,
+            peers,
+            auto_add_members: local.config.auto_add_members,
+            epoch_due,
+            floor: clocks.floor(now_ns),
+            mode,
+            long_dead: &long_dead,
+            unheard: &self.liveness.unheard(now_ns),
+            looks_after_ring: self.liveness.is_due(now_ns),
+            joiners_settled: self.liveness.joiners_settled(now_ns),
+            request: RequestId(local.rng.next_u128()),
+            known_to_all: levels.of_all(local.me, &state),
+        });
+        // A more urgent duty, such as an epoch that is due at the same moments, does not take this
+        // one's turn.
+        if task.as_ref().is_none_or(LeaderTask::comes_after_ring) {
+            self.liveness.looked(now_ns);
+        }
+        if let Some(task) = task {
+            local.consensus.perform(|raft| perform(raft, task));
+        }
+    }
+}
+
+async fn perform(raft: Raft, task: LeaderTask) {
+    let command = match task {
+        LeaderTask::Bootstrap(plan) => Command::Born {
+            cluster: plan.cluster,
+            config: plan.config,
+            members: plan.members,
+        },
+        LeaderTask::AddMember(member) => Command::AddMember { member },
+        LeaderTask::AdvanceEpoch(to, floor) => Command::AdvanceEpochWithFloor { to, floor },
+        LeaderTask::Step(from, floor) => Command::StepTransition { from, floor },
+        LeaderTask::Begin(request, change) => Command::BeginTransition { request, change },
+        LeaderTask::Abort(request) => Command::AbortTransition { request },
+        LeaderTask::Exclude(request, node) => Command::Exclude {
+            request,
+            node,
+            forced: false,
+        },
+        LeaderTask::RemoveMember(node) => Command::RemoveMember { node },
+        LeaderTask::RaiseLevel(to) => Command::RaiseLevel { to },
+        LeaderTask::GrantRepair(member, at_ms) => Command::GrantRepair { member, at_ms },
+        LeaderTask::AddLearners(nodes) => {
+            let nodes = nodes
+                .into_iter()
+                .map(|node| (node, EmptyNode::new()))
+                .collect();
+            return change(raft, ChangeMembers::AddNodes(nodes)).await;
+        }
+        LeaderTask::Promote(nodes) => return change(raft, ChangeMembers::AddVoterIds(nodes)).await,
+        LeaderTask::SetVoters(nodes) => {
+            return change(raft, ChangeMembers::ReplaceAllVoters(nodes)).await;
+        }
+        LeaderTask::DropLearners(nodes) => {
+            return change(raft, ChangeMembers::RemoveNodes(nodes)).await;
+        }
+    };
+    let text = command.to_string();
+    let outcome = propose(&raft, command).await;
+    tracing::info!(command = text, %outcome, "Raft proposal");
+}
+
+async fn change(raft: Raft, change: ChangeMembers<NodeId, EmptyNode>) {
+    let text = change.to_string();
+    match Rt::timeout(PROPOSAL_TIMEOUT, raft.change_members(change)).await {
+        Ok(Ok(_)) => tracing::info!(change = text, "Raft membership changed"),
+        Ok(Err(error)) => tracing::info!(change = text, %error, "Raft membership change failed"),
+        Err(_) => tracing::info!(change = text, "Raft membership change is still pending"),
+    }
+}

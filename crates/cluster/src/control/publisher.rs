@@ -1,0 +1,104 @@
+//! What the node shows of all this: the [`ClusterView`].
+//!
+//! **Invariants**
+//!
+//! 1. A view never changes. When anything in it does, another one takes its place.
+//! 2. Rings, floors and topology stay the very same values for as long as they are equal.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use super::local::LocalNode;
+use crate::view::{ClusterView, MemberState, RaftStatus, TransitionView};
+
+/// Changes whenever the view may have to change: cheaper to compare than to rebuild the view.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct ViewKey {
+    gossip: u64,
+    applied: u64,
+    raft: RaftStatus,
+    standing: MemberState,
+}
+
+/// The view, replaced when anything in it changes.
+pub(super) struct ViewPublisher {
+    view: Arc<ClusterView>,
+    key: Option<ViewKey>,
+    /// Whether the shell has the present one.
+    is_published: bool,
+}
+
+impl ViewPublisher {
+    pub(super) fn new(local: &LocalNode) -> ViewPublisher {
+        ViewPublisher {
+            view: Arc::new(unborn(local)),
+            key: None,
+            is_published: false,
+        }
+    }
+
+    pub(super) fn view(&self) -> &Arc<ClusterView> {
+        &self.view
+    }
+
+    /// The view, if it changed since the last call.
+    pub(super) fn take_changed(&mut self) -> Option<Arc<ClusterView>> {
+        let is_published = std::mem::replace(&mut self.is_published, true);
+        (!is_published).then(|| self.view.clone())
+    }
+
+    /// Replaces the view if anything in it changed.
+    pub(super) fn refresh(&mut self, local: &mut LocalNode) {
+        let (raft, applied) = local.consensus.status();
+        let key = ViewKey {
+            gossip: local.gossip.revision(),
+            applied,
+            raft,
+            standing: local.standing(),
+        };
+        if self.key.as_ref() == Some(&key) {
+            return;
+        }
+        let mut view = ClusterView {
+            standing: key.standing.clone(),
+            cluster: local.cluster(),
+            peers: local.gossip.views(),
+            raft: key.raft.clone(),
+            ..unborn(local)
+        };
+        local.consensus.state(|state| {
+            view.config = state.config.clone();
+            view.epoch = state.epoch;
+            view.level = state.level;
+            view.bounds = state.bounds.clone();
+            view.load = state.load.clone();
+            view.last_backup = state.last_backup.clone();
+            view.repairs = state.repairs.clone();
+            view.access = kept(&self.view.access, Cow::Borrowed(&state.access));
+            view.members = state.members.clone();
+            view.transition = TransitionView::of(state);
+            view.rings = kept(&self.view.rings, Cow::Owned(state.rings()));
+            view.floors = kept(&self.view.floors, Cow::Borrowed(&state.floors));
+            view.topology = kept(&self.view.topology, Cow::Borrowed(&state.topology));
+        });
+        self.key = Some(key);
+        if *self.view != view {
+            self.view = Arc::new(view);
+            self.is_published = false;
+        }
+    }
+}
+
+fn unborn(local: &LocalNode) -> ClusterView {
+    ClusterView::unborn(local.me, local.config.info.clone(), local.start.boot)
+}
+
+/// The very same value as before, if it is equal: whoever holds it sees at once that nothing has
+/// changed.
+fn kept<T: PartialEq + Clone>(known: &Arc<T>, now: Cow<'_, T>) -> Arc<T> {
+    if **known == *now {
+        known.clone()
+    } else {
+        Arc::new(now.into_owned())
+    }
+}

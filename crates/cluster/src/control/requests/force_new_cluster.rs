@@ -1,0 +1,389 @@
+//! Forming the cluster anew: asking those who are left, going over, bringing the others along, and
+//! telling the dead. What is decided, and why it is safe, says [`crate::force_new_cluster`].
+//!
+//! A node *goes over* by starting again: with the plan on its disk its present start is over, and
+//! the next one begins in the new cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mds_raft::state::{ClusterState, GOES_OVER};
+use mds_types::{ClusterId, IncarnationId, NodeId};
+
+use crate::admin::{AdminError, AdminReply};
+use crate::control::local::LocalNode;
+use crate::force_new_cluster::{Decision, Plan, Report, decide, is_former};
+use crate::wire::Body;
+
+/// All who are left have to answer within this time, nanoseconds.
+const ANSWERS_NS: u64 = 5_000_000_000;
+
+/// Members that gossip does not show alive are asked too, in case it is wrong, and have this long,
+/// nanoseconds.
+const UNSEEN_NS: u64 = 1_500_000_000;
+
+/// Whoever has not answered, or not come over, is asked again this often, nanoseconds.
+const ASK_EVERY_NS: u64 = 500_000_000;
+
+/// Who has answered another node's question begins nothing of its own for this long, nanoseconds:
+/// the other may have decided, and be starting again.
+const CONSENT_NS: u64 = 30_000_000_000;
+
+/// Between its decision and the end of its start a node tells the others, nanoseconds.
+const RESTART_DELAY_NS: u64 = 200_000_000;
+
+/// What a node knows of clusters that are formed anew.
+#[derive(Default)]
+pub(crate) struct ForceNewCluster {
+    /// By which this node has come over, or is about to.
+    plan: Option<Plan>,
+    /// When this start ends, if it does.
+    ends_at_ns: Option<u64>,
+    attempt: Option<Attempt>,
+    /// Who has asked this node, and until when that counts.
+    consent: Option<(NodeId, u64)>,
+    next_ns: u64,
+}
+
+impl ForceNewCluster {
+    pub(crate) fn new(plan: Option<Plan>) -> ForceNewCluster {
+        ForceNewCluster {
+            plan,
+            ..ForceNewCluster::default()
+        }
+    }
+}
+
+/// An administrator's request, while those who are left are asked.
+struct Attempt {
+    /// Drawn at random; answers carry it.
+    key: u64,
+    /// The shell's name for the request.
+    id: u64,
+    /// Whom the administrator gives up. None: only looks.
+    lost: Option<BTreeSet<NodeId>>,
+    /// They live, and all have to answer.
+    asked: BTreeSet<NodeId>,
+    /// They seem to be dead: who answers all the same takes part.
+    unseen: BTreeSet<NodeId>,
+    reports: BTreeMap<NodeId, Report>,
+    unseen_until_ns: u64,
+    deadline_ns: u64,
+}
+
+impl ForceNewCluster {
+    /// An administrator asks for it, or only wants to see what it would come to.
+    pub(crate) fn begin(&mut self, local: &mut LocalNode, id: u64, lost: Option<BTreeSet<NodeId>>) {
+        let refused = if let Err(error) = local.takes_requests() {
+            Some(error)
+        } else if !local.consensus.is_started() {
+            Some(AdminError::NoCluster)
+        } else if self.attempt.is_some() || self.ends_at_ns.is_some() {
+            Some(AdminError::Busy)
+        } else {
+            let consent = self.consent.filter(|_| lost.is_some());
+            let others = consent.filter(|(_, until_ns)| local.now_ns < *until_ns);
+            others.map(|(node, _)| AdminError::NotYet(already_handling(local, node)))
+        };
+        if let Some(error) = refused {
+            return local.answer(id, Err(error));
+        }
+        let asked = sees(local);
+        let members = |state: &ClusterState| state.members.keys().copied().collect();
+        let members: BTreeSet<NodeId> = local.consensus.state(members).unwrap_or_default();
+        self.attempt = Some(Attempt {
+            key: local.rng.draw(),
+            id,
+            lost,
+            unseen: members.difference(&asked).copied().collect(),
+            asked,
+            reports: BTreeMap::new(),
+            unseen_until_ns: local.now_ns.saturating_add(UNSEEN_NS),
+            deadline_ns: local.now_ns.saturating_add(ANSWERS_NS),
+        });
+        self.next_ns = local.now_ns;
+        self.tick(local);
+    }
+
+    /// Does what is due: asks, gives up, ends this start, brings others along.
+    pub(crate) fn tick(&mut self, local: &mut LocalNode) {
+        if self.ends_at_ns.is_some_and(|at| local.now_ns >= at) {
+            return local.refuse(GOES_OVER.to_owned());
+        }
+        answer_former_nodes(local);
+        if local.now_ns < self.next_ns {
+            return;
+        }
+        self.next_ns = local.now_ns + ASK_EVERY_NS;
+        self.send_plan(local);
+        self.ask_survivors(local);
+    }
+
+    fn ask_survivors(&mut self, local: &mut LocalNode) {
+        let Some(attempt) = &self.attempt else { return };
+        let is_silent = |node: &&NodeId| **node != local.me && !attempt.reports.contains_key(node);
+        let silent: Vec<NodeId> = attempt.asked.iter().filter(is_silent).copied().collect();
+        if local.now_ns >= attempt.deadline_ns {
+            let names: Vec<String> = silent.iter().map(|node| name_of(local, *node)).collect();
+            let error = AdminError::NotYet(format!(
+                "{} appears to be alive but does not answer: wait until it is reported as down, or \
+                 check that it runs this version",
+                names.join(", ")
+            ));
+            return self.end_attempt(local, Err(error));
+        }
+        let (key, acts) = (attempt.key, attempt.lost.is_some());
+        let unseen = attempt.unseen.iter().filter(is_silent).copied();
+        for node in unseen.chain(silent) {
+            local.outbox.send(node, Body::AskSurvivor { key, acts });
+        }
+        self.conclude(local);
+    }
+
+    fn end_attempt(&mut self, local: &mut LocalNode, answer: Result<AdminReply, AdminError>) {
+        if let Some(attempt) = self.attempt.take() {
+            local.answer(attempt.id, answer);
+        }
+    }
+
+    /// Another node asks what this one has.
+    pub(crate) fn on_survivor_asked(
+        &mut self,
+        local: &mut LocalNode,
+        from: NodeId,
+        addr: String,
+        key: u64,
+        acts: bool,
+    ) {
+        let attempt = self.attempt.as_ref();
+        let mine = attempt.is_some_and(|attempt| attempt.lost.is_some());
+        let said = if self.ends_at_ns.is_some() || (acts && mine && local.me < from) {
+            Err(already_handling(local, local.me))
+        } else {
+            if acts {
+                self.consent = Some((from, local.now_ns.saturating_add(CONSENT_NS)));
+                if mine {
+                    let error = AdminError::NotYet(already_handling(local, from));
+                    self.end_attempt(local, Err(error));
+                }
+            }
+            own_report(local).ok_or_else(|| "it has not joined the cluster yet".to_owned())
+        };
+        let said = said.map(Box::new);
+        let answer = Body::SurvivorSays { key, said };
+        local.outbox.send_to_start(from, addr, answer);
+    }
+
+    /// Another node has answered what it has.
+    pub(crate) fn on_survivor_said(
+        &mut self,
+        local: &mut LocalNode,
+        from: NodeId,
+        key: u64,
+        said: Result<Box<Report>, String>,
+    ) {
+        let Some(attempt) = &mut self.attempt else {
+            return;
+        };
+        if attempt.key != key || !(attempt.asked.contains(&from) || attempt.unseen.contains(&from))
+        {
+            return;
+        }
+        match said {
+            Ok(report) if report.member.incarnation.node_id() == from => {
+                attempt.reports.insert(from, *report);
+                self.conclude(local);
+            }
+            Ok(_) => local.counters.malformed_messages += 1,
+            Err(reason) => self.end_attempt(local, Err(AdminError::NotYet(reason))),
+        }
+    }
+
+    /// Decides, when all have answered.
+    fn conclude(&mut self, local: &mut LocalNode) {
+        let Some(own) = own_report(local) else { return };
+        let Some(attempt) = &mut self.attempt else {
+            return;
+        };
+        attempt.reports.insert(local.me, own);
+        let has_answered = |node: &NodeId| attempt.reports.contains_key(node);
+        let is_over = local.now_ns >= attempt.unseen_until_ns;
+        if !attempt.asked.iter().all(has_answered)
+            || !(is_over || attempt.unseen.iter().all(has_answered))
+        {
+            return;
+        }
+        let answer = match (decide(&attempt.reports), attempt.lost.clone()) {
+            (Err(reason), _) => Err(AdminError::Refused(reason)),
+            (Ok(decision), None) => Ok(AdminReply::Outlook(Box::new(decision.outlook))),
+            (Ok(decision), Some(lost)) if lost != decision.outlook.lost_nodes() => {
+                Err(AdminError::NotYet(
+                    "the unreachable nodes are not the ones that the request names as lost: review \
+                     the plan again"
+                        .to_owned(),
+                ))
+            }
+            (Ok(decision), Some(_)) => self.form_cluster(local, decision),
+        };
+        self.end_attempt(local, answer);
+    }
+
+    fn form_cluster(
+        &mut self,
+        local: &mut LocalNode,
+        decision: Decision,
+    ) -> Result<AdminReply, AdminError> {
+        let outlook = Box::new(decision.outlook.clone());
+        let plan = decision.plan(local.me, local.rng.draw());
+        let cluster = plan.cluster();
+        tracing::warn!(
+            former = %plan.former, %cluster, left = plan.left.len(), lost = outlook.lost.len(),
+            "forming a new cluster from the surviving nodes"
+        );
+        self.switch_cluster(local, plan, RESTART_DELAY_NS)
+            .map_err(AdminError::Stopped)?;
+        self.send_plan(local);
+        Ok(AdminReply::FormedAnew { cluster, outlook })
+    }
+
+    /// From here on this node is on its way into the new cluster.
+    fn switch_cluster(
+        &mut self,
+        local: &mut LocalNode,
+        plan: Plan,
+        within_ns: u64,
+    ) -> Result<(), String> {
+        if let Err(error) = plan.write(local.disk.as_ref()) {
+            let reason = format!("cannot write the plan of the new cluster to disk: {error}");
+            local.fail(reason.clone());
+            return Err(reason);
+        }
+        self.plan = Some(plan);
+        self.ends_at_ns = Some(local.now_ns.saturating_add(within_ns));
+        Ok(())
+    }
+
+    /// Another node goes over, and says by which plan.
+    pub(crate) fn on_plan(
+        &mut self,
+        local: &mut LocalNode,
+        from: NodeId,
+        addr: String,
+        plan: Plan,
+    ) {
+        if !plan.is_sound() {
+            local.counters.malformed_messages += 1;
+        } else if plan.former == local.cluster() && plan.left.contains(&local.me) {
+            if self.ends_at_ns.is_none() {
+                // Why it fails, if it does, the outputs say.
+                let _ = self.switch_cluster(local, plan, 0);
+                self.tick(local);
+            }
+        } else if plan.cluster() != local.cluster() && comes_from(local, plan.former) {
+            // It was given up, and did not know that when it made a plan of its own.
+            answer_former(local, from, addr, plan.cluster(), None);
+        }
+    }
+
+    /// Sends the plan to those who are to come over and have not yet: a start that was agreed on
+    /// since, or what gossip says, shows that they have.
+    fn send_plan(&self, local: &LocalNode) {
+        let Some(plan) = &self.plan else { return };
+        let has_come = |node: &NodeId| {
+            let peer = local.gossip.peers().get(node);
+            let is_here = local.cluster() == plan.cluster()
+                && peer.is_some_and(|peer| peer.id.cluster == plan.cluster());
+            let start = |state: &ClusterState| {
+                let member = state.members.get(node);
+                member.map(|member| (member.boot, member.boot_nonce))
+            };
+            let now = local.consensus.state(start).flatten();
+            let is_started = local.cluster() == plan.cluster() && now != start(&plan.state);
+            *node == local.me || is_here || is_started
+        };
+        for node in plan.left.iter().filter(|node| !has_come(node)) {
+            // A node that has just started may have heard of nobody, and applied nothing yet.
+            let planned = || {
+                let member = plan.state.members.get(node);
+                member.map(|member| member.info.peer_addr.clone())
+            };
+            if let Some(addr) = local.address(*node).or_else(planned) {
+                let body = Body::SwitchCluster {
+                    plan: Box::new(plan.clone()),
+                };
+                let former = plan.former;
+                local.outbox.send_to_former(*node, addr, former, body);
+            }
+        }
+    }
+}
+
+fn already_handling(local: &LocalNode, node: NodeId) -> String {
+    let name = name_of(local, node);
+    format!("{name} is already handling a reform request")
+}
+
+fn name_of(local: &LocalNode, node: NodeId) -> String {
+    let peer = local.gossip.peers().get(&node);
+    let name = peer.map(|peer| peer.id.info.name.clone());
+    let name = name.filter(|name| !name.is_empty());
+    name.unwrap_or_else(|| node.to_string())
+}
+
+/// The nodes of this cluster that live, as far as this one knows.
+fn sees(local: &LocalNode) -> BTreeSet<NodeId> {
+    local.reachable_nodes().chain([local.me]).collect()
+}
+
+fn own_report(local: &LocalNode) -> Option<Report> {
+    let end = local.consensus.end_of_log()?;
+    Some(Report {
+        member: local.as_member(),
+        last: end.last,
+        state: end.state,
+        voters: end.voters,
+        sees: sees(local),
+    })
+}
+
+/// Whether this node's cluster was formed anew from that one.
+pub(crate) fn comes_from(local: &LocalNode, cluster: ClusterId) -> bool {
+    let is_former = |state: &ClusterState| is_former(state, cluster);
+    !cluster.is_none() && local.consensus.state(is_former) == Some(true)
+}
+
+/// A node of a former cluster has been heard of: it is to come over, or it was given up and is to
+/// stop.
+pub(crate) fn answer_former(
+    local: &LocalNode,
+    node: NodeId,
+    addr: String,
+    cluster: ClusterId,
+    incarnation: Option<IncarnationId>,
+) {
+    let known = local.consensus.state(|state| {
+        let member = state.members.get(&node).map(|member| member.incarnation);
+        let removed = state.removed.iter().rev();
+        let removed = removed.copied().find(|gone| gone.node_id() == node);
+        let is_ours = member.is_some() && !state.past.lost.contains(&node);
+        (is_ours, member.or(removed))
+    });
+    let (is_ours, known) = known.unwrap_or_default();
+    if is_ours {
+        // It hears of the plan from `send_plan`.
+        return;
+    }
+    if let Some(incarnation) = incarnation.or(known) {
+        let body = Body::Removed { incarnation };
+        local.outbox.send_to_former(node, addr, cluster, body);
+    }
+}
+
+/// Answers those of former clusters that gossip has met.
+fn answer_former_nodes(local: &mut LocalNode) {
+    for id in local.gossip.take_strangers() {
+        if comes_from(local, id.cluster) {
+            let addr = id.info.peer_addr.clone();
+            answer_former(local, id.node(), addr, id.cluster, Some(id.incarnation));
+        }
+    }
+}

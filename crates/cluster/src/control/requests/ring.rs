@@ -1,0 +1,363 @@
+//! Changes of the ring that administrators ask for.
+//!
+//! Any node may be asked. It passes the request on to whoever leads, again and again until there is
+//! an answer or its time is up; the change's id makes that the same change. The leader turns it
+//! into a command of the agreed state, which judges it.
+//!
+//! **Invariants**
+//!
+//! 1. Each request is answered once, and within [`ADMIN_TIMEOUT_NS`].
+//! 2. Whoever a change takes for dead is not alive for the leader's gossip when it begins, unless
+//!    it is forced.
+
+use std::collections::BTreeSet;
+
+use mds_raft::exec::lock;
+use mds_raft::state::{ClusterState, Command, Response, RingChange};
+use mds_types::{FeatureLevel, NodeId, RequestId};
+
+use crate::admin::{ADMIN_TIMEOUT_NS, ADMIN_WAITING_MAX, AdminError, AdminReply, RingRequest};
+use crate::control::local::LocalNode;
+use crate::control::local::consensus::Event;
+use crate::view::TransitionView;
+use crate::wire::{Body, Proposed, RingOutcome};
+
+/// A request without an answer, or one that has to wait, is tried again this often, nanoseconds.
+const ASK_EVERY_NS: u64 = 500_000_000;
+
+/// Why there can be no users.
+const NO_USERS_YET: &str = "some nodes do not support users yet: upgrade them first";
+
+/// An administrator's request that waits for its answer.
+struct WaitingChange {
+    /// Drawn at random; the answer carries it.
+    key: u64,
+    /// The shell's name for the request.
+    id: u64,
+    change_id: RequestId,
+    change: RingRequest,
+    deadline_ns: u64,
+    next_ns: u64,
+    /// Why it could not be carried out yet, when it was tried last.
+    not_yet: Option<String>,
+}
+
+/// The requests that wait for their answer here.
+#[derive(Default)]
+pub(crate) struct RingChanges {
+    waiting: Vec<WaitingChange>,
+}
+
+impl RingChanges {
+    pub(crate) fn count(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Takes a request up, or refuses it.
+    pub(crate) fn begin(
+        &mut self,
+        local: &mut LocalNode,
+        id: u64,
+        change_id: RequestId,
+        change: RingRequest,
+    ) {
+        let refused = if let Err(error) = local.takes_requests() {
+            Some(error)
+        } else if !local.consensus.is_started() {
+            Some(AdminError::NoCluster)
+        } else if self.waiting.len() >= ADMIN_WAITING_MAX {
+            Some(AdminError::Busy)
+        } else {
+            None
+        };
+        if let Some(error) = refused {
+            return local.answer(id, Err(error));
+        }
+        self.waiting.push(WaitingChange {
+            key: local.rng.draw(),
+            id,
+            change_id,
+            change,
+            deadline_ns: local.now_ns.saturating_add(ADMIN_TIMEOUT_NS),
+            next_ns: local.now_ns,
+            not_yet: None,
+        });
+        self.forward(local);
+    }
+
+    /// Passes on to the leader what waits and is due.
+    pub(crate) fn forward(&mut self, local: &LocalNode) {
+        let is_due = |waiting: &&mut WaitingChange| local.now_ns >= waiting.next_ns;
+        let mut due = self.waiting.iter_mut().filter(is_due).peekable();
+        if due.peek().is_none() || !local.consensus.is_started() {
+            return;
+        }
+        let leader = local.consensus.leader();
+        for waiting in due {
+            waiting.next_ns = local.now_ns + ASK_EVERY_NS;
+            let (key, change_id) = (waiting.key, waiting.change_id);
+            if leader == Some(local.me) {
+                let tell = local.consensus.event_sender();
+                let on_outcome = move |outcome| tell(Event::RingAnswered(key, outcome));
+                carry_out(local, change_id, &waiting.change, on_outcome);
+            } else if let Some(leader) = leader {
+                let request = Body::RingRequest {
+                    id: key,
+                    change_id,
+                    change: waiting.change.clone(),
+                };
+                local.outbox.send(leader, request);
+            }
+        }
+    }
+
+    /// What a request came to at the leader, or at a node that was taken for it.
+    pub(crate) fn on_reply(&mut self, local: &mut LocalNode, key: u64, outcome: RingOutcome) {
+        let Some(index) = self.waiting.iter().position(|waiting| waiting.key == key) else {
+            return;
+        };
+        let answer = match outcome {
+            RingOutcome::Done(view) => Ok(AdminReply::Accepted(view)),
+            RingOutcome::Refused(reason) => Err(AdminError::Refused(reason)),
+            RingOutcome::NotYet(reason) => {
+                self.waiting[index].not_yet = Some(reason);
+                return;
+            }
+            // The next attempt goes to whoever is known to lead by then.
+            RingOutcome::NotLeader | RingOutcome::Unknown => return,
+        };
+        let waiting = self.waiting.swap_remove(index);
+        local.answer(waiting.id, answer);
+    }
+
+    /// Answers those whose time is up, or all when this node has stopped.
+    pub(crate) fn expire(&mut self, local: &mut LocalNode) {
+        if self.waiting.is_empty() {
+            return;
+        }
+        let stopped = local.end().cloned();
+        self.waiting.retain_mut(|waiting| {
+            let error = match (&stopped, waiting.not_yet.take()) {
+                (Some(reason), _) => AdminError::Stopped(reason.clone()),
+                (None, not_yet) if local.now_ns < waiting.deadline_ns => {
+                    waiting.not_yet = not_yet;
+                    return true;
+                }
+                (None, Some(reason)) => AdminError::NotYet(reason),
+                (None, None) => AdminError::NoLeader,
+            };
+            local.answer(waiting.id, Err(error));
+            false
+        });
+    }
+}
+
+/// Another node passes an administrator's request on.
+pub(crate) fn on_request(
+    local: &mut LocalNode,
+    from: NodeId,
+    addr: String,
+    id: u64,
+    change_id: RequestId,
+    change: &RingRequest,
+) {
+    let Some(answering) = local.consensus.begin_answer() else {
+        return;
+    };
+    let outbox = local.outbox.clone();
+    carry_out(local, change_id, change, move |outcome| {
+        outbox.send_to_start(from, addr, Body::RingReply { id, outcome });
+        drop(answering);
+    });
+}
+
+/// Carries an administrator's request out, if this node leads, and says what it came to.
+fn carry_out(
+    local: &LocalNode,
+    change_id: RequestId,
+    change: &RingRequest,
+    on_outcome: impl FnOnce(RingOutcome) + Send + 'static,
+) {
+    let applied = local.consensus.applied();
+    let Some(applied) = applied.filter(|_| local.consensus.is_leader()) else {
+        return on_outcome(RingOutcome::NotLeader);
+    };
+    let mut state = lock(&applied).state.clone();
+    let is_alive = |node| local.is_alive(node);
+    let command = match command_for(&state, is_alive, change_id, change) {
+        Ok(command) => command,
+        Err(reason) if replaces_at_same_address(local, change) => {
+            return on_outcome(RingOutcome::NotYet(reason));
+        }
+        Err(reason) => return on_outcome(RingOutcome::Refused(reason)),
+    };
+    if let Some(reason) = still_starting(&state, is_alive, &command) {
+        return on_outcome(RingOutcome::NotYet(reason));
+    }
+    // What has to wait need not fill the log with attempts.
+    if let Response::NotYet(reason) = state.apply(&command) {
+        return on_outcome(RingOutcome::NotYet(reason));
+    }
+    let text = command.to_string();
+    local.consensus.propose(command, move |proposed| {
+        tracing::info!(command = text, outcome = %proposed, "administration request");
+        let outcome = match proposed {
+            Proposed::Applied(Response::Done) => {
+                RingOutcome::Done(TransitionView::of(&lock(&applied).state))
+            }
+            Proposed::Applied(Response::Refused(reason)) => RingOutcome::Refused(reason),
+            Proposed::Applied(Response::NotYet(reason)) => RingOutcome::NotYet(reason),
+            Proposed::NotLeader(_) => RingOutcome::NotLeader,
+            Proposed::Unknown => RingOutcome::Unknown,
+        };
+        on_outcome(outcome);
+    });
+}
+
+/// Whether the request replaces a node by one that listens on the same address. The old node has
+/// stopped then, but the failure detector needs some seconds to notice, so the request waits.
+fn replaces_at_same_address(local: &LocalNode, change: &RingRequest) -> bool {
+    let RingRequest::Replace { dead, with, .. } = change else {
+        return false;
+    };
+    let address = local.address(*dead);
+    dead != with && address.is_some() && address == local.address(*with)
+}
+
+/// The command that a request comes to.
+fn command_for(
+    state: &ClusterState,
+    is_alive: impl Fn(NodeId) -> bool,
+    change_id: RequestId,
+    change: &RingRequest,
+) -> Result<Command, String> {
+    let one = |node: &NodeId| BTreeSet::from([*node]);
+    let check_dead = |nodes: &BTreeSet<NodeId>, forced: bool| {
+        let alive = nodes.iter().find(|node| !forced && is_alive(**node));
+        alive.map_or(Ok(()), |node| Err(still_alive(state, *node)))
+    };
+    let ring_change = match change {
+        RingRequest::Join { nodes } => RingChange {
+            join: nodes.clone(),
+            ..RingChange::default()
+        },
+        RingRequest::Leave { nodes } => RingChange {
+            leave: nodes.clone(),
+            ..RingChange::default()
+        },
+        RingRequest::Replace { dead, with, forced } => RingChange {
+            join: one(with),
+            remove_dead: one(dead),
+            forced: *forced,
+            ..RingChange::default()
+        },
+        RingRequest::Remove { node, forced } => {
+            if state.topology.member(*node).is_none() {
+                check_dead(&one(node), *forced)?;
+                return Ok(Command::RemoveMember { node: *node });
+            }
+            RingChange {
+                remove_dead: one(node),
+                forced: *forced,
+                ..RingChange::default()
+            }
+        }
+        RingRequest::Reweigh { weights } => RingChange {
+            reweigh: weights.clone(),
+            ..RingChange::default()
+        },
+        RingRequest::ChangeQuorums(quorums) => RingChange {
+            quorums: Some(*quorums),
+            ..RingChange::default()
+        },
+        RingRequest::Change(several) => several.clone(),
+        RingRequest::Abort => return Ok(Command::AbortTransition { request: change_id }),
+        RingRequest::Exclude { node, forced } => {
+            check_dead(&one(node), *forced)?;
+            return Ok(Command::Exclude {
+                request: change_id,
+                node: *node,
+                forced: *forced,
+            });
+        }
+        &RingRequest::SetBound {
+            database,
+            bytes_max,
+        } => {
+            if state.level < FeatureLevel::BOUNDS {
+                return Err("some members do not support database size limits yet".to_owned());
+            }
+            return Ok(Command::SetBound {
+                database,
+                bytes_max,
+            });
+        }
+        RingRequest::SetLoad { was, becomes } => {
+            if state.level < FeatureLevel::LOADING {
+                return Err("some members do not support imports yet".to_owned());
+            }
+            let (was, becomes) = (was.clone(), becomes.clone());
+            return Ok(Command::SetLoad { was, becomes });
+        }
+        RingRequest::NoteBackup(backup) => {
+            if state.level < FeatureLevel::BACKUPS {
+                return Err("some members do not support backups yet".to_owned());
+            }
+            return Ok(Command::NoteBackup(backup.clone()));
+        }
+        RingRequest::SetUser { name, was, becomes } => {
+            if state.level < FeatureLevel::USERS {
+                return Err(NO_USERS_YET.to_owned());
+            }
+            return Ok(Command::SetUser {
+                name: name.clone(),
+                was: was.clone(),
+                becomes: becomes.clone(),
+            });
+        }
+    };
+    // A repetition finds them removed, or back to life: it is judged by its id.
+    if !state
+        .requests
+        .iter()
+        .any(|known| known.request == change_id)
+    {
+        check_dead(&ring_change.remove_dead, ring_change.forced)?;
+    }
+    Ok(Command::BeginTransition {
+        request: change_id,
+        change: ring_change,
+    })
+}
+
+/// Why a change has to wait for one who joins: it is a member that is seen to live, and its start
+/// is not agreed on yet.
+fn still_starting(
+    state: &ClusterState,
+    is_alive: impl Fn(NodeId) -> bool,
+    command: &Command,
+) -> Option<String> {
+    let Command::BeginTransition { change, .. } = command else {
+        return None;
+    };
+    let is_starting = |node: &&NodeId| {
+        let member = state.members.get(node);
+        member.is_some_and(|member| member.boot == 0) && is_alive(**node)
+    };
+    let node = change.join.iter().find(is_starting)?;
+    Some(format!("{} is still starting", name_of(state, *node)))
+}
+
+/// Why a node is not taken for dead.
+fn still_alive(state: &ClusterState, node: NodeId) -> String {
+    format!(
+        "{} is alive: use `leave` instead, or stop the node and wait until it is reported as down",
+        name_of(state, node)
+    )
+}
+
+fn name_of(state: &ClusterState, node: NodeId) -> String {
+    let name = state.members.get(&node).map(|member| &member.info.name);
+    let name = name.filter(|name| !name.is_empty()).cloned();
+    name.unwrap_or_else(|| node.to_string())
+}
