@@ -1,4 +1,4 @@
-//! What goes into a control part and comes out of it, as plain values.
+//! Administrators' requests, and their replies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::force_new_cluster::Outlook;
 use crate::view::TransitionView;
 
-/// An administration request waits for its effect this long, nanoseconds. The effect itself is
-/// durable and goes on without it.
+/// How long a request waits for its effect, nanoseconds. The effect is durable, and does not depend
+/// on the wait.
 pub(crate) const ADMIN_TIMEOUT_NS: u64 = 30_000_000_000;
 
 /// Administration requests of one kind that may wait at a time; more are refused.
@@ -21,26 +21,25 @@ pub(crate) const ADMIN_WAITING_MAX: usize = 64;
 pub enum AdminRequest {
     /// Form a cluster of all nodes without a cluster that gossip sees alive, this one included.
     Init {
-        /// Agreed for the cluster's life, but for N, R and W.
+        /// Fixed for the cluster's lifetime, except for N, R and W.
         config: ClusterConfig,
         /// Refuse unless there are at least this many.
         expected_nodes: usize,
     },
-    /// Change the ring, or what is under way. Whatever node is asked has its leader see to it.
+    /// Change the ring or other cluster state. The node forwards the request to the Raft leader.
     Ring {
-        /// Names the request: repeated with the same name, it is the same request. For
-        /// [`RingRequest::Abort`] and [`RingRequest::Exclude`] the name of the change that they are
-        /// about.
+        /// The idempotency key. For [`RingRequest::Abort`] and [`RingRequest::Exclude`], the key of
+        /// the ring change that they apply to.
         request: RequestId,
         /// The change that is asked for.
         ask: RingRequest,
     },
-    /// How far the change of the ring is, as far as this node knows.
+    /// The progress of the ring change, as far as this node knows.
     TransitionStatus,
-    /// Form the cluster anew from the nodes that are left, or see what that would come to.
+    /// Force a new cluster from the surviving nodes, or preview the result.
     Reform {
-        /// The nodes that are dead for good and given up for ever: exactly those that
-        /// [`AdminReply::Outlook`] names. None: only look.
+        /// The nodes to give up permanently: exactly those that [`AdminReply::Outlook`] names.
+        /// `None`: only preview.
         lost: Option<BTreeSet<NodeId>>,
     },
 }
@@ -49,28 +48,28 @@ pub enum AdminRequest {
 /// the encoding.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum RingRequest {
-    /// Let waiting members come onto the ring.
+    /// Add waiting members to the ring.
     Join {
         /// The waiting members.
         nodes: BTreeSet<NodeId>,
     },
-    /// Let members hand over what they hold and leave the ring.
+    /// Let members hand over their data and leave the ring.
     Leave {
         /// The members that leave.
         nodes: BTreeSet<NodeId>,
     },
     /// Remove a dead member from the ring and let a waiting one take its place.
     Replace {
-        /// Dead for good.
+        /// The dead member.
         dead: NodeId,
-        /// Waiting.
+        /// The waiting member.
         with: NodeId,
         /// Even if `dead` seems to live, or data may be lost with it.
         forced: bool,
     },
-    /// Remove a dead member: from the ring by a change of it, or from the list of those that wait.
+    /// Remove a dead member: by a ring change, or from the waiting members.
     Remove {
-        /// Dead for good.
+        /// The dead member.
         node: NodeId,
         /// Even if it seems to live, or data may be lost with it.
         forced: bool,
@@ -84,16 +83,16 @@ pub enum RingRequest {
     ChangeQuorums(Quorums),
     /// Any number of these at once.
     Change(RingChange),
-    /// Call a change off, while it is not past the point of no return.
+    /// Abort a ring change that has not passed its point of no return.
     Abort,
-    /// Wait for a member no more, during a change.
+    /// Stop waiting for a member during a ring change.
     Exclude {
         /// The member.
         node: NodeId,
         /// Even if it seems to live, or data may be lost with it.
         forced: bool,
     },
-    /// Replace, make or remove a user. It has nothing to do with the ring, but the same way to go.
+    /// Create, replace or remove a user.
     SetUser {
         /// Its name.
         name: String,
@@ -102,11 +101,11 @@ pub enum RingRequest {
         /// The line that describes it from now on; none: it is removed.
         becomes: Option<String>,
     },
-    /// Give a database a bound, or take it away. It goes that way too.
+    /// Set or remove the size limit of a database.
     SetBound {
         /// Its number.
         database: u8,
-        /// What it may hold; none: all that is written.
+        /// Its limit; `None`: no limit.
         bytes_max: Option<u64>,
     },
     /// Begin, change or end the load.
@@ -123,24 +122,24 @@ pub enum RingRequest {
 /// The answer to an administrator.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AdminReply {
-    /// The cluster is born.
+    /// The cluster is initialized.
     Born {
         /// Its identity.
         cluster: ClusterId,
         /// Its first members.
         members: Vec<NodeId>,
     },
-    /// The request has been taken up, now or before; how the rings stand.
+    /// The request is accepted, now or earlier. With the state of the rings.
     Accepted(TransitionView),
-    /// How the rings stand, as far as this node knows.
+    /// The state of the rings, as far as this node knows.
     Status(TransitionView),
-    /// What forming the cluster anew would come to. Nothing has been done.
+    /// The preview of a forced new cluster. Nothing has been done.
     Outlook(Box<Outlook>),
-    /// The cluster is formed anew. This node, and then the others, begin again in it.
+    /// The new cluster is forced. This node, and then the others, restart in it.
     FormedAnew {
         /// Its identity.
         cluster: ClusterId,
-        /// What it came to.
+        /// The survivors and the losses.
         outlook: Box<Outlook>,
     },
 }
@@ -151,7 +150,7 @@ pub enum AdminError {
     /// A cluster is formed once.
     #[error("this node is already a member of cluster {0}")]
     AlreadyFormed(ClusterId),
-    /// A node of a cluster is in reach: this node will become part of that.
+    /// A node of a cluster is reachable, so this node will join that cluster.
     #[error(
         "a node of cluster {cluster} is reachable ({node}), and this node will join that cluster. \
          To initialize a separate cluster, remove that node's address from the seed list"
@@ -178,7 +177,7 @@ pub enum AdminError {
     /// The configuration is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// The request was taken up and goes on, but is not done yet.
+    /// The request is accepted, but the bootstrap is not finished.
     #[error("cluster {0} is already being initialized: see the status")]
     StillForming(ClusterId),
     /// This node stops.
@@ -193,7 +192,7 @@ pub enum AdminError {
     /// The change cannot begin yet; nothing has been done.
     #[error("{0}. Nothing has been done; repeat the request later")]
     NotYet(String),
-    /// Nobody led while the request waited, or nobody that could be reached.
+    /// No Raft leader was reachable while the request waited.
     #[error(
         "no Raft leader answered, so the outcome of the request is unknown: repeat it with the \
          same request id, through any node"

@@ -1,4 +1,4 @@
-//! The plan by which a cluster is born, and the clusters that never were, as files.
+//! The files of a bootstrap: its plan, and the list of abandoned clusters.
 
 use std::io;
 
@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 const PLAN_FILE: &str = "birth";
 const PLAN_FORMAT_1: u8 = 1;
 
-/// Clusters that could not come about, and that this node joins no more.
+/// Clusters whose bootstrap has failed. This node never joins them again.
 const ABANDONED_FILE: &str = "given-up";
 const ABANDONED_FORMAT_1: u8 = 1;
-/// The latest of them that are remembered.
+/// The most abandoned clusters that are remembered.
 const ABANDONED_MAX: usize = 64;
 
 /// Everything needed to form a cluster, written down before the first step.
@@ -59,7 +59,7 @@ impl BootstrapPlan {
             return Ok(None);
         };
         match bytes.split_first() {
-            // Its checksum is right: what cannot be read was not damaged.
+            // The checksum is right, so the file is not damaged.
             Some((&PLAN_FORMAT_1, rest)) => postcard::from_bytes(rest).map(Some).map_err(|error| {
                 invalid(format!(
                     "{RAFT_DIR}/{PLAN_FILE} cannot be read ({error}), {NEWER}"
@@ -77,7 +77,7 @@ impl BootstrapPlan {
     }
 }
 
-/// Removes the plan of birth, durably: the directory goes over into another cluster.
+/// Removes the plan durably, when the directory switches to a forced new cluster.
 pub(crate) fn remove_bootstrap_plan(disk: &dyn Disk) -> io::Result<()> {
     match disk.remove(&format!("{RAFT_DIR}/{PLAN_FILE}")) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -85,7 +85,7 @@ pub(crate) fn remove_bootstrap_plan(disk: &dyn Disk) -> io::Result<()> {
     }
 }
 
-/// Clusters that were planned and can never come about, the latest last.
+/// Planned clusters that can never be initialized, the latest last.
 pub(crate) struct Abandoned(Vec<ClusterId>);
 
 impl Abandoned {
@@ -117,7 +117,7 @@ impl Abandoned {
         whole_file::write(disk, RAFT_DIR, ABANDONED_FILE, &bytes)
     }
 
-    /// Removes all else that is known of a cluster that was given up.
+    /// Removes all other Raft files of an abandoned cluster.
     pub(crate) fn clear_the_rest(disk: &dyn Disk) -> io::Result<()> {
         for name in disk.list(RAFT_DIR)? {
             if name != ABANDONED_FILE {

@@ -9,28 +9,28 @@ use mds_types::MemberInfo;
 
 use crate::gossip::{self, GossipTiming};
 
-/// How a control part is set up. Node configuration: may differ from node to node.
+/// The settings of one node's control plane. They may differ between nodes.
 #[derive(Clone, Debug)]
 pub struct ControlConfig {
-    /// What this node says of itself.
+    /// This node's name, zone and addresses.
     pub info: MemberInfo,
     /// `host:port` of nodes to try first, for gossip. This node's own may be among them.
     pub seeds: Vec<String>,
-    /// Raft's clocks.
+    /// Raft's timers.
     pub raft: RaftTiming,
-    /// Gossip's clocks.
+    /// Gossip's timers.
     pub gossip: GossipTiming,
     /// How often this node, when it leads, advances the epoch, in milliseconds. `None`: never.
     pub epoch_interval_ms: Option<u64>,
     /// Where all randomness comes from: entropy in production, the seed in the simulator.
     pub seed: u64,
-    /// Whether this node, when it leads, makes nodes without a cluster members that wait.
+    /// Whether this node, as the leader, adds nodes without a cluster as waiting members.
     pub auto_add_members: bool,
-    /// Who decides on changes of the ring.
+    /// Who starts ring changes.
     pub ring_mode: RingMode,
 }
 
-/// Who decides on changes of the ring. All nodes of a cluster should have the same.
+/// Who starts ring changes. All nodes of a cluster should have the same mode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum RingMode {
     /// Only administrators do.
@@ -38,19 +38,19 @@ pub enum RingMode {
     Operator,
     /// The leader lets waiting members join as they come.
     Auto {
-        /// It also removes members that gossip has held for dead for this long without a break, in
-        /// milliseconds, where nothing is lost by it. `None`: never.
+        /// It also removes members that gossip has reported dead for this many milliseconds without
+        /// a break, if no data is lost by that. `None`: never.
         remove_after_ms: Option<u64>,
     },
 }
 
-/// Why a control part cannot be opened. The process has to stop.
+/// Why the control plane cannot start. The process has to stop.
 #[derive(Debug, thiserror::Error)]
 pub enum ControlError {
     /// The configuration contradicts itself.
     #[error("{0}")]
     Config(String),
-    /// The disk failed, or what lies on it is damaged.
+    /// The disk failed, or its files are damaged.
     #[error("cannot read the node's control state: {0}")]
     Storage(#[from] io::Error),
     /// The data directory cannot join the cluster.
@@ -61,7 +61,7 @@ pub enum ControlError {
     Raft(String),
 }
 
-/// Whether a node may be set up like this.
+/// Validates the settings.
 pub(crate) fn check(config: &ControlConfig) -> Result<(), ControlError> {
     check_info(&config.info).map_err(ControlError::Config)?;
     let bytes = gossip::info_bytes(&config.info);

@@ -1,7 +1,7 @@
-//! What a datagram of gossip or a control message says, for somebody who looks on.
+//! Gossip datagrams and control messages, decoded for display.
 //!
-//! The simulator draws what travels between nodes. It sees bytes, and this is where they are
-//! understood. No node reads what is made here, and nothing here changes anything.
+//! The simulator draws the traffic between nodes, of which it sees only bytes. No node uses this
+//! module.
 
 use foca::Message;
 use mds_raft::{RaftReply, RaftRpc, Vote};
@@ -9,55 +9,55 @@ use mds_raft::{RaftReply, RaftRpc, Vote};
 use crate::gossip::message_in;
 use crate::wire::{Body, Envelope};
 
-/// What was said, as far as it can be told in a word.
+/// The kind of a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DecodedMessage {
-    /// Gossip: are you there?
+    /// Gossip: a probe.
     Ping,
-    /// Gossip: I am here.
+    /// Gossip: the acknowledgement of a probe.
     Pong,
-    /// Gossip: ask somebody for me whether he is there; and all that follows from it.
+    /// Gossip: any message of an indirect probe.
     IndirectPing,
-    /// Gossip: news of who lives.
+    /// Gossip: membership updates.
     Gossip,
-    /// Gossip: who I am, and who is there?
+    /// Gossip: a node's announcement, or the member list in reply.
     Announce,
-    /// Raft: I lead, and have nothing new.
+    /// Raft: `AppendEntries` without entries.
     Heartbeat {
         /// The leader's.
         term: u64,
     },
-    /// Raft: take these entries up.
+    /// Raft: `AppendEntries`.
     Entries {
         /// The leader's.
         term: u64,
         /// How many.
         count: usize,
     },
-    /// Raft: I have them.
+    /// Raft: the reply to entries or a snapshot.
     AppendReply,
-    /// Raft: vote for me.
+    /// Raft: `RequestVote`.
     VoteRequest {
         /// The candidate's.
         term: u64,
-        /// Would you, if I asked?
+        /// Whether it is a pre-vote.
         is_pre_vote: bool,
     },
-    /// Raft: the answer to that.
+    /// Raft: the reply to `RequestVote`.
     VoteReply {
-        /// The term of who answers.
+        /// The voter's.
         term: u64,
-        /// Yes.
+        /// Whether the vote is granted.
         is_granted: bool,
     },
-    /// Raft: go on from this state.
+    /// Raft: `InstallSnapshot`.
     Snapshot,
-    /// Anything else of the control part.
+    /// Any other control message.
     Other,
 }
 
 impl DecodedMessage {
-    /// What a datagram says. None: it is no gossip.
+    /// Decodes a datagram. `None` if it is not gossip.
     pub fn in_datagram(bytes: &[u8]) -> Option<DecodedMessage> {
         Some(match message_in(bytes)? {
             Message::Ping(_) => DecodedMessage::Ping,
@@ -71,7 +71,7 @@ impl DecodedMessage {
         })
     }
 
-    /// What a control message says. None: it is none.
+    /// Decodes a control message. `None` if it is invalid.
     pub fn in_message(bytes: &[u8]) -> Option<DecodedMessage> {
         let term = |vote: &Vote| vote.leader_id.term;
         Some(match Envelope::decode(bytes)?.body {

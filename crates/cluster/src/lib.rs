@@ -1,9 +1,9 @@
 //! The control plane: gossip detects failures, and Raft agrees on the members.
 //!
-//! The entry point is [`Control`]: a value that takes datagrams, messages and the time, and gives
-//! out datagrams, messages and a [`ClusterView`] whenever it changed. It owns no thread, no socket
-//! and no clock; the only I/O it does itself is on the [`mds_disk::Disk`] that it is given. So
-//! the deployed node and the simulator run the same code, Raft included:
+//! The entry point is [`Control`]: a state machine that takes datagrams, messages and the time, and
+//! returns datagrams, messages and each new [`ClusterView`]. It owns no thread, no socket and no
+//! clock; the only I/O it does itself is on the [`mds_disk::Disk`] that it is given. So the
+//! deployed node and the simulator run the same code, Raft included.
 //!
 //! | Module | Content |
 //! |---|---|

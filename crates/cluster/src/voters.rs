@@ -1,12 +1,12 @@
-//! Who votes: how many, and which. Pure decisions.
+//! The choice of Raft's voters, as pure functions.
 
 use std::collections::BTreeMap;
 
 use mds_types::NodeId;
 use mds_types::limits::VOTERS_MAX;
 
-/// Voters that a cluster of this many members has: odd, for an even one more adds a way to lose the
-/// quorum and none to keep it.
+/// The number of voters for this many members. It is odd, because one more voter adds a way to lose
+/// the quorum and tolerates no further failure.
 pub(crate) fn voters_wanted(members: usize) -> usize {
     match members.min(VOTERS_MAX) {
         0 => 0,
@@ -15,8 +15,8 @@ pub(crate) fn voters_wanted(members: usize) -> usize {
     }
 }
 
-/// `count` of the candidates, so that zones share the voters as evenly as can be; among equals
-/// the smallest ids. `taken` are the zones of the voters there are.
+/// Chooses `count` candidates so that the zones share the voters as evenly as possible. Ties go to
+/// the smallest ID. `taken` are the zones of the present voters.
 pub(crate) fn choose_voters(
     taken: &[&str],
     candidates: &[(NodeId, &str)],
@@ -42,8 +42,8 @@ pub(crate) fn choose_voters(
     chosen
 }
 
-/// Who votes first, sorted. The founder is one of them: Raft takes its first configuration from a
-/// voter only.
+/// The first voters, sorted. The founder is one of them, because Raft takes its first configuration
+/// only from a voter.
 pub(crate) fn first_voters(founder: NodeId, members: &[(NodeId, &str)]) -> Vec<NodeId> {
     let (own, others): (Vec<_>, Vec<_>) = members.iter().partition(|(node, _)| *node == founder);
     let zones: Vec<&str> = own.iter().map(|(_, zone)| *zone).collect();

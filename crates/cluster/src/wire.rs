@@ -1,8 +1,8 @@
 //! Control messages between nodes: one self-contained envelope for each.
 //!
-//! An envelope says which cluster it belongs to, from which start of which node it comes and for
-//! whom it is, so that it can be judged without knowing the connection it came through: a message
-//! of another cluster, of an older start, or of a copied data directory is dropped.
+//! An envelope names its cluster, the node and start that sent it, and its receiver. So it can be
+//! checked without knowing its connection: a message from another cluster, an older start or a
+//! copied data directory is dropped.
 
 use mds_raft::state::{Command, Response};
 use mds_raft::{RaftReply, RaftRpc};
@@ -21,7 +21,7 @@ const ENVELOPE_FORMAT_2: u8 = 2;
 /// cluster stays well below.
 pub(crate) const CONTROL_MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// A message with what is needed to judge it.
+/// A message, with what the receiver needs to check it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Envelope {
     pub(crate) cluster: ClusterId,
@@ -33,9 +33,9 @@ pub(crate) struct Envelope {
     /// The sender's physical clock, microseconds since 1970: floors of epochs are made of these.
     pub(crate) clock_us: u64,
     pub(crate) to: NodeId,
-    /// The number of the receiver's start that the sender knows to be agreed on; 0 if none is.
-    /// Whoever neither has it nor remembers it runs on a copy of the receiver's directory, and must
-    /// not answer in its name: not even once, for an answer to Raft counts.
+    /// The nonce of the receiver's start that the sender knows to be committed; 0 if none is. A
+    /// receiver that neither has nor remembers it runs on a copy of the directory. It must not
+    /// reply even once, because Raft would count the reply.
     pub(crate) to_nonce: u64,
     pub(crate) body: Body,
 }
@@ -43,108 +43,107 @@ pub(crate) struct Envelope {
 /// What a message says. New kinds are added at the end: the position is the encoding.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Body {
-    /// A question of Raft.
+    /// A Raft request.
     RaftRequest { id: u64, rpc: RaftRpc },
-    /// Its answer.
+    /// The reply to a Raft request.
     RaftReply { id: u64, reply: RaftReply },
-    /// Become part of the envelope's cluster. At birth with the plan, later without.
+    /// An invitation to the envelope's cluster: with the plan during the bootstrap, later without.
     Invite { plan: Option<BootstrapPlan> },
     /// The answer: the cluster that the invited node is part of now.
     Invited { cluster: ClusterId },
-    /// Have this agreed on, if you lead.
+    /// A command for the leader to propose.
     Propose { id: u64, command: Command },
-    /// What it came to.
+    /// The outcome of the request with this `id`.
     Proposed { id: u64, outcome: Proposed },
-    /// Your start is over, as far as I know: have yourself judged.
+    /// The sender knows a later start of the receiver, which should announce itself again.
     SupersededStart,
-    /// This start of yours lacks an entry that your node had acknowledged to me.
+    /// This start of the receiver lacks a log entry that its node had acknowledged.
     LogReverted { boot: u64, nonce: u64, index: u64 },
-    /// See to this change of the ring, if you lead: an administrator asks for it.
+    /// An administrator's request, forwarded to the leader.
     RingRequest {
         id: u64,
         change_id: RequestId,
         change: RingRequest,
     },
-    /// What it came to.
+    /// The outcome of the request with this `id`.
     RingReply { id: u64, outcome: RingOutcome },
-    /// The directory that you run on was removed from the cluster.
+    /// The receiver's directory was removed from the cluster.
     Removed { incarnation: IncarnationId },
-    /// Is this start of mine over, as far as you know? Whoever says anything to a start says which
-    /// one it knows of.
+    /// Asks whether the sender's start is superseded. Every envelope names the receiver's start
+    /// that the sender knows.
     WhichStart,
-    /// Pass this on to a node that its sender does not reach, or take it in if it is for you.
+    /// A message to forward around a broken link, or one that has arrived that way.
     Relay(Relay),
-    /// May I found a cluster with you? Asked at this time of the sender's clock.
+    /// Asks for the receiver's vote as the founder, at this time of the sender's clock.
     RequestFounderVote { asked_ns: u64 },
-    /// The answer.
+    /// The reply to [`Body::RequestFounderVote`].
     FounderVote { asked_ns: u64, vote: FounderVote },
-    /// What was asked for until this time of the sender's clock is not needed any more.
+    /// Releases the votes that were requested until this time of the sender's clock.
     ReleaseVote { until_ns: u64 },
-    /// The cluster may have to be formed anew: what do you have? `acts`: and I am about to decide
-    /// on it.
+    /// Asks for the receiver's Raft state, to force a new cluster. `acts`: it is not just a
+    /// preview.
     AskSurvivor { key: u64, acts: bool },
-    /// What this node has, or why it does not take part.
+    /// The sender's Raft state, or why it does not take part.
     SurvivorSays {
         key: u64,
         said: Result<Box<Report>, String>,
     },
-    /// The cluster is formed anew, by this plan: go over into it. The envelope is of the former
-    /// one.
+    /// Tells the receiver to switch to a forced new cluster. The envelope is of the former cluster.
     SwitchCluster { plan: Box<Plan> },
-    /// This start of mine knows features up to this level.
+    /// The highest feature level that the sender's start offers.
     SupportsLevel { level: FeatureLevel },
-    /// Please reach this epoch ahead of the schedule. It needs feature level 10.
+    /// Asks the leader to reach this epoch ahead of its schedule. It needs feature level 10.
     WantEpoch { epoch: Epoch },
 }
 
-/// The answer to whoever would found a cluster.
+/// The reply to a candidate for founder.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum FounderVote {
-    /// Found it: this node waits for your plan.
+    /// The voter waits for the candidate's plan.
     Granted,
-    /// This node has given its word to that one, or would found one itself.
+    /// The voter has voted for that node, which may be itself.
     GrantedTo(NodeId),
-    /// This node is part of a cluster.
+    /// The voter is a member of a cluster.
     MemberOf(ClusterId),
 }
 
-/// A message on its way round a broken link.
+/// A message that is relayed around a broken link.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Relay {
     pub(crate) to: NodeId,
-    /// Where to, if it is for the start of `to` that lives there and no other.
+    /// The address, if the message is only for the start of `to` that listens there.
     pub(crate) addr: Option<String>,
-    /// Nodes that may lie between the two ends.
+    /// The most relays between the sender and the receiver.
     pub(crate) hops: u8,
-    /// How many there are already, whoever gets this included.
+    /// The relays so far, including the node that gets this message.
     pub(crate) hops_taken: u8,
     /// An [`Envelope`] in its encoded form.
     pub(crate) envelope: Vec<u8>,
 }
 
-/// What an administrator's request came to at the node that was asked.
+/// The outcome of a forwarded request.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum RingOutcome {
-    /// Carried out, now or before. With how the rings stand after it.
+    /// Applied, now or earlier. With the state of the rings afterwards.
     Done(TransitionView),
     /// It makes no sense to repeat it as it is.
     Refused(String),
     /// Something else has to happen first.
     NotYet(String),
-    /// Somebody else leads, or nobody.
+    /// The node is not the leader.
     NotLeader,
-    /// It may or may not have been agreed on.
+    /// It may or may not have been committed.
     Unknown,
 }
 
 /// The answer to a proposal.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Proposed {
-    /// Agreed on, with this result.
+    /// Committed, with this result.
     Applied(Response),
-    /// Ask this one, if anybody is known to lead.
+    /// The node is not the leader. With the leader, if it knows one.
     NotLeader(Option<NodeId>),
-    /// It may or may not have been agreed on.
+    /// It may or may not have been committed.
     Unknown,
 }
 

@@ -5,17 +5,16 @@ use std::collections::BTreeMap;
 
 use mds_types::{Hlc, NodeId};
 
-/// A member whose clock was not heard for this long does not hold a floor back, nanoseconds: it may
-/// be dead. If it lives, its stamps begin above the floor all the same, when it learns of the
-/// epoch.
+/// A clock that is this many nanoseconds old does not hold a floor back, because its member may be
+/// dead. A live member raises its timestamps above the floor when it learns of the epoch.
 const CLOCK_HEARD_NS: u64 = 10_000_000_000;
 
-/// The physical clocks of this node and of those that it has heard of lately.
+/// The wall clocks of this node, and of the members that have sent a message recently.
 #[derive(Default)]
 pub(super) struct Clocks {
     own_us: u64,
-    /// When a member's clock was heard, by this node's monotonic one, and what it said. Bounded by
-    /// the member list.
+    /// For each member: when its clock arrived, in this node's monotonic time, and its value.
+    /// Bounded by the member list.
     heard: BTreeMap<NodeId, (u64, u64)>,
 }
 
@@ -32,8 +31,8 @@ impl Clocks {
         self.heard.insert(node, (now_ns, clock_us));
     }
 
-    /// A floor for an epoch that begins now: the smallest clock of this node and of those heard
-    /// lately. A single fast clock then does nothing, and a single slow one only delays collection.
+    /// The floor for an epoch that begins now: the smallest recent clock. So one fast clock has no
+    /// effect, and one slow clock only delays garbage collection.
     pub(super) fn floor(&mut self, now_ns: u64) -> Hlc {
         self.heard
             .retain(|_, (at_ns, _)| at_ns.saturating_add(CLOCK_HEARD_NS) > now_ns);
@@ -54,7 +53,7 @@ mod tests {
         clocks.heard(NodeId(1), 0, 9_000);
         clocks.heard(NodeId(2), 1, 3_000);
         assert_eq!(clocks.floor(2), Hlc::from_physical_us(3_000));
-        // Who has not been heard of for long holds nothing back.
+        // An old clock holds nothing back.
         assert_eq!(
             clocks.floor(CLOCK_HEARD_NS + 1),
             Hlc::from_physical_us(5_000)

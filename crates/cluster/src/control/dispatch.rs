@@ -1,7 +1,7 @@
-//! Messages in and out: what is accepted from whom, and where to send.
+//! Incoming messages: which are accepted from which sender, and which part handles them.
 //!
-//! Answers go to the address that the question names, not to the one that gossip knows: of a
-//! directory and its copy each has to hear its own verdict.
+//! A reply goes to the address in the request, not to the one that gossip knows. A directory and
+//! its copy have the same node ID, and each must get its own reply.
 
 use bytes::Bytes;
 use mds_disk::datadir::KEEP;
@@ -25,7 +25,7 @@ struct Origin {
 }
 
 impl Origin {
-    /// Whether this start is known to be over.
+    /// Whether a later start of its node is committed.
     fn is_superseded(self, local: &LocalNode) -> bool {
         let is_over = |state: &ClusterState| {
             let member = state.members.get(&self.node);
@@ -37,7 +37,7 @@ impl Origin {
         local.consensus.state(is_over) == Some(true)
     }
 
-    /// Whether this is the start of its node that the cluster has agreed on last.
+    /// Whether this is the latest committed start of its node.
     fn is_present(self, local: &LocalNode) -> bool {
         let is_it = |state: &ClusterState| {
             let member = state.members.get(&self.node);
@@ -46,8 +46,8 @@ impl Origin {
         local.consensus.state(is_it) == Some(true)
     }
 
-    /// Whether it may have this agreed on: its own start, which the state machine judges, and what
-    /// it reports of itself.
+    /// Whether it may propose this command: its own start, which the state machine checks, or a
+    /// report about itself.
     fn may_propose(self, local: &LocalNode, command: &Command) -> bool {
         match command {
             Command::Announce {
@@ -67,8 +67,7 @@ impl Origin {
 }
 
 impl Control {
-    /// Takes a control message. It is judged by its own words; what it came through does not
-    /// matter.
+    /// Takes a control message. Only its envelope is checked, not its connection.
     pub fn on_message(&mut self, mono_ns: u64, bytes: Bytes) {
         self.advance(mono_ns);
         if !self.local.is_running() {
@@ -80,7 +79,7 @@ impl Control {
         }
     }
 
-    /// Takes a message that came directly, or by way of others.
+    /// Takes a message that came directly or through relays.
     fn on_envelope(&mut self, envelope: Envelope, is_direct: bool) {
         let local = &mut self.local;
         if envelope.to != local.me {
@@ -96,8 +95,8 @@ impl Control {
         if origin.is_present(local) {
             self.clocks.heard(from, local.now_ns, envelope.clock_us);
         }
-        // A copy from before its original learnt of the cluster belongs to none, and is not invited
-        // again.
+        // A copy that was taken before its original joined the cluster belongs to none, and is not
+        // invited again.
         let is_ours = cluster == local.cluster() || local.cluster().is_none();
         if is_ours && !local.start.remembers(envelope.to_nonce) {
             return local.refuse(start_number_used(local.start.boot));
@@ -145,7 +144,8 @@ impl Control {
                 local.counters.stale_messages += 1;
                 local.notify_removed(from, Some(addr));
             }
-            // The state machine judges an announcement, and its sender has to hear the verdict.
+            // The state machine checks an announcement, and even a superseded sender needs the
+            // result.
             Body::Propose { id, command } if origin.may_propose(local, &command) => {
                 propose_for(local, from, addr, id, command);
             }
@@ -166,7 +166,7 @@ impl Control {
                     .outbox
                     .send_to_start(from, addr, Body::SupersededStart);
             }
-            // It is not over: what its sender waits for will come.
+            // The start is not superseded, so its invitation or log will arrive.
             Body::WhichStart => {}
             Body::WantEpoch { epoch } => self.leader.want_epoch(epoch),
             Body::RingRequest {
@@ -186,7 +186,7 @@ impl Control {
             Body::SupportsLevel { level } if origin.is_present(local) => {
                 self.levels.heard(from, origin.nonce, level);
             }
-            // It says so again.
+            // The sender repeats it once its start is committed.
             Body::SupportsLevel { .. } => {}
             Body::RaftRequest { id, rpc } => local.consensus.on_request(from, addr, id, rpc),
             Body::Relay(relay) => self.on_relay(from, relay),
@@ -203,7 +203,7 @@ impl Control {
         }
     }
 
-    /// Something that is to be passed on, or has arrived so.
+    /// Forwards a relayed message, or unwraps it if it is for this node.
     fn on_relay(&mut self, from: NodeId, relay: Relay) {
         let local = &mut self.local;
         if !self.relays.may_forward(&relay.envelope) {
@@ -223,7 +223,7 @@ impl Control {
     }
 }
 
-/// Has a command of another node agreed on, if this one leads, and tells it what came of it.
+/// Proposes another node's command, and replies with the outcome.
 fn propose_for(local: &mut LocalNode, from: NodeId, addr: String, id: u64, command: Command) {
     let Some(answering) = local.consensus.begin_answer() else {
         return;

@@ -1,22 +1,21 @@
-//! The control part of a node: gossip, Raft and what ties them together, without any I/O of its
-//! own but the disk's.
+//! The control plane of a node: gossip, Raft and what connects them. Its only I/O is on the disk.
 //!
-//! Inputs are datagrams, messages, administration requests and the time; [`Control::turn`] works
-//! them off; [`Control::outputs`] is what is to be sent and shown. The shell (a thread with
-//! sockets, or the simulator) owns the sockets and calls [`Control::sync_storage`] when asked to.
+//! The inputs are datagrams, messages, administrators' requests and the time. [`Control::turn`]
+//! processes them, and [`Control::outputs`] returns what is to be sent and published. The shell (a
+//! thread with sockets, or the simulator) calls [`Control::sync_storage`] when asked to.
 //!
 //! **Invariants**
 //!
-//! 1. A cluster is born by an explicit [`AdminRequest::Init`], never by a timeout, and its birth
-//!    goes on after a crash at any point: the plan is durable before the first step.
-//! 2. A directory that has a cluster id keeps it for ever and refuses messages of other clusters.
-//!    Only with the whole cluster it goes over into another one, when an administrator forms that
-//!    anew from the nodes that are left ([`crate::force_new_cluster`]).
-//! 3. A start of a node serves nothing before the cluster has agreed on its start number; one whose
-//!    number was used by another start (a copied or restored directory) stops.
-//! 4. Gossip only says whom to invite and where to reach whom; members and votes are Raft's.
-//! 5. The ring changes by agreed commands alone. The leader proposes what is due; whether its
-//!    conditions are met the agreed state judges by itself.
+//! 1. A cluster is created by an explicit [`AdminRequest::Init`], never by a timeout. The bootstrap
+//!    resumes after a crash at any point, because its plan is durable before the first step.
+//! 2. A directory keeps its cluster ID permanently, and refuses messages of other clusters. The
+//!    exception is an administrator's [forced new cluster](crate::force_new_cluster).
+//! 3. A start of a node serves nothing until its start number is committed. If another start has
+//!    used that number (a copied or restored directory), it stops.
+//! 4. Gossip only supplies addresses and candidates for invitation. Raft decides on members and
+//!    voters.
+//! 5. Only committed commands change the ring. The leader proposes them, and the replicated state
+//!    machine checks their conditions.
 //!
 //! **Parts.** Each part owns its state. [`Control`] calls it with the `LocalNode`, which holds what
 //! all of them share. A module uses only those above it in this table:
@@ -33,8 +32,8 @@
 //! | `publisher` | The [`ClusterView`] |
 //! | `dispatch` | Incoming messages: checks them, and calls the part that they are for |
 //!
-//! What it does not do: stream, verify or drop data. The shell says when this node has acknowledged
-//! a version ([`Control::on_acked`]) and when it holds what it gains ([`Control::on_ready`]).
+//! It does not copy, verify or drop data. The shell reports when this node has acknowledged a ring
+//! version ([`Control::on_acked`]), and when it holds its new partitions ([`Control::on_ready`]).
 
 mod bootstrap;
 mod clocks;
@@ -64,11 +63,11 @@ use crate::admin::{AdminError, AdminReply, AdminRequest};
 use crate::config::{self, ControlConfig, ControlError};
 use crate::view::ClusterView;
 
-/// How often the control part looks after what no event drives: invitations, announcements,
-/// duties. Nanoseconds.
+/// The interval of periodic work, such as invitations, announcements and the leader's tasks.
+/// Nanoseconds.
 const TICK_NS: u64 = 100_000_000;
 
-/// The control part of one node. See the module's chapter.
+/// The control plane of one node.
 pub struct Control {
     local: LocalNode,
     bootstrap: bootstrap::Bootstrap,
@@ -86,7 +85,7 @@ pub struct Control {
     is_failure_reported: bool,
 }
 
-/// What a turn brought.
+/// The outputs of a turn.
 #[derive(Debug, Default)]
 pub struct ControlOutputs {
     /// Gossip, for UDP: (`host:port`, bytes).
@@ -99,13 +98,13 @@ pub struct ControlOutputs {
     pub admin: Vec<(u64, Result<AdminReply, AdminError>)>,
     /// Call [`Control::sync_storage`] soon: others wait for it.
     pub wants_sync: bool,
-    /// The control part has failed and stopped; so has the process to.
+    /// The control plane has failed, and the process has to stop.
     pub fatal: Option<String>,
 }
 
 impl Control {
-    /// Opens the control part of a data directory. Reads the disk, and goes on with a birth or an
-    /// adoption that a crash interrupted.
+    /// Opens the control plane of a data directory, and resumes a bootstrap or a cluster switch
+    /// that a crash has interrupted.
     ///
     /// `home` is the directory on `disk`, and `boot` its start number, counted durably before this
     /// call ([`DataDir::next_boot`]).
@@ -143,8 +142,8 @@ impl Control {
         })
     }
 
-    /// Takes part as one that knows features up to `level`, as an older version does. To be called
-    /// before the first turn.
+    /// Supports features only up to `level`, as an older version does. Call it before the first
+    /// turn.
     pub fn know(&mut self, level: FeatureLevel) {
         self.levels = features::FeatureLevels::new(level);
     }
@@ -162,8 +161,8 @@ impl Control {
         }
     }
 
-    /// Peers that gossip holds for alive, although they have not answered: one of them is dead if
-    /// it does not contradict.
+    /// Peers that gossip suspects: they count as alive, but are declared dead unless they refute
+    /// it.
     pub fn suspects(&self) -> impl Iterator<Item = NodeId> {
         self.local.gossip.suspects()
     }
@@ -193,15 +192,14 @@ impl Control {
         self.ring_changes.count()
     }
 
-    /// This node's requests that it began under versions of the ring before this one have ended,
-    /// and it will remember the version over restarts: says so to the cluster, until it is agreed
-    /// on.
+    /// This node has finished its requests under earlier ring versions, and has stored this version
+    /// durably. That is reported until it is committed.
     pub fn on_acked(&mut self, version: TopologyVersion) {
         self.reports.acked(version);
     }
 
-    /// This node holds, verified, what it gains in the change of the ring: says so to the cluster.
-    /// `version` is that of the rings under which it was verified.
+    /// This node holds its new partitions, and has verified them under the ring `version`. That is
+    /// reported until it is committed.
     pub fn on_ready(&mut self, version: TopologyVersion) {
         self.reports.ready(version);
     }
@@ -217,7 +215,7 @@ impl Control {
     }
 
     /// Fires timers and runs tasks until nothing is left to do now. `wall_us` is the physical
-    /// clock, microseconds since 1970: floors of epochs are made of it, nothing else.
+    /// clock, microseconds since 1970: it is used only for the floors of epochs.
     pub fn turn(&mut self, mono_ns: u64, wall_us: u64) {
         self.advance(mono_ns);
         self.clocks.set_own(wall_us);
@@ -255,7 +253,7 @@ impl Control {
         }
     }
 
-    /// Does what no event drives. The order is part of what a seed stands for.
+    /// Does the periodic work. A different order would change the simulator's run of every seed.
     fn tick(&mut self) {
         let local = &mut self.local;
         self.announcer.watch_for_copies(local);
@@ -274,7 +272,7 @@ impl Control {
         self.force_new_cluster.tick(local);
     }
 
-    /// When [`Control::turn`] has something to do again, if nothing comes from outside.
+    /// When [`Control::turn`] next has work, if no input arrives.
     pub fn next_deadline(&self) -> Option<u64> {
         if !self.local.is_running() {
             return None;
@@ -285,7 +283,7 @@ impl Control {
         others.chain([self.next_tick_ns]).min()
     }
 
-    /// Takes what has collected since the last call.
+    /// Takes the outputs since the last call.
     pub fn outputs(&mut self) -> ControlOutputs {
         let mut encoder = send::Encoder {
             local: &mut self.local,
@@ -314,7 +312,7 @@ impl Control {
     /// [`Control::turn`] afterwards.
     ///
     /// # Errors
-    /// If the disk fails; the control part has stopped then, and says so in its outputs too.
+    /// If the disk fails. The control plane has stopped then, and reports that in its outputs too.
     pub fn sync_storage(&mut self, mono_ns: u64) -> io::Result<()> {
         self.advance(mono_ns);
         if !self.local.is_running() {
@@ -333,7 +331,7 @@ impl Control {
         self.publisher.view()
     }
 
-    /// The number drawn at this start: part of this node's [`crate::Hello`].
+    /// The random nonce of this start: part of this node's [`crate::Hello`].
     pub fn boot_nonce(&self) -> u64 {
         self.local.start.nonce
     }
@@ -349,8 +347,8 @@ impl Control {
         }
     }
 
-    /// Goes in peace: tells gossip, so that the others need not find out. Send what
-    /// [`Control::outputs`] then holds, and stop.
+    /// Leaves gossip gracefully, so that the others need not detect a failure. Send the remaining
+    /// [`Control::outputs`], and stop.
     pub fn leave(&mut self, mono_ns: u64) {
         self.advance(mono_ns);
         if self.local.is_running() {
@@ -358,7 +356,7 @@ impl Control {
         }
     }
 
-    /// Dies at once: no task runs any more, nothing is answered, sent or synced.
+    /// Stops as in a crash: no task runs any more, and nothing is answered, sent or synced.
     pub fn kill(self) {
         drop(self);
     }

@@ -1,9 +1,9 @@
-//! What the node shows of all this: the [`ClusterView`].
+//! Builds and publishes the [`ClusterView`].
 //!
 //! **Invariants**
 //!
-//! 1. A view never changes. When anything in it does, another one takes its place.
-//! 2. Rings, floors and topology stay the very same values for as long as they are equal.
+//! 1. A view is immutable. A change replaces it.
+//! 2. Rings, floors and topology keep their allocations for as long as they are equal.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -93,8 +93,7 @@ fn unborn(local: &LocalNode) -> ClusterView {
     ClusterView::unborn(local.me, local.config.info.clone(), local.start.boot)
 }
 
-/// The very same value as before, if it is equal: whoever holds it sees at once that nothing has
-/// changed.
+/// Keeps the allocation of an equal value, so that its users can compare pointers.
 fn kept<T: PartialEq + Clone>(known: &Arc<T>, now: Cow<'_, T>) -> Arc<T> {
     if **known == *now {
         known.clone()

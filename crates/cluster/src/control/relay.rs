@@ -1,31 +1,27 @@
-//! Ways round broken links.
+//! Relaying messages around broken links.
 //!
-//! Two nodes may not hear each other while others hear both. What is agreed on would then not get
-//! to one of them, though there is a way: so a question that is not answered is also sent by way of
-//! other nodes, and its answer comes back likewise. Raft needs not know; epochs, rings and
-//! acknowledgements get past whatever link is down.
+//! Two nodes may be unable to reach each other while others reach both. So an unanswered request is
+//! also sent through other nodes, and its reply returns the same way. Raft does not know of this.
 //!
 //! ```text
 //! leader ──✕── node        the question itself, in case that the link is back
 //!    └─▶ other ─┘          Relay { question }, to a few others; each passes it on
 //! ```
 //!
-//! If that is not answered either, those others ask further ones in their turn, one step more each
-//! time, up to [`HOPS_MAX`]. As soon as the direct question is answered directly, only that is
-//! sent.
+//! If that gets no reply either, the number of hops grows by one at a time, up to [`HOPS_MAX`].
+//! Relaying ends as soon as a direct request gets a direct reply.
 //!
 //! **Invariants**
 //!
-//! 1. A node passes on a message once, whatever ways it comes by, and to [`RELAYS_MAX`] others at
-//!    most.
-//! 2. What is passed on is judged as if it had come directly: it says by itself whose it is.
-//! 3. A node that answers by no way at all, as a dead one, is soon asked by way of others only now
-//!    and then.
+//! 1. A node forwards a message at most once, and to at most [`RELAYS_MAX`] other relays.
+//! 2. A relayed message passes the same checks as a direct one, because its envelope names its
+//!    sender.
+//! 3. Requests to a node that replies on no route, such as a dead one, are soon relayed only
+//!    occasionally.
 //!
-//! Only decisions are made here: `messages` sends what they come to.
+//! This module only decides; `send` builds the messages.
 //!
-//! A version that does not know relays drops them unread, as every message of a kind that it does
-//! not know.
+//! A version without relays drops them, like every message of an unknown kind.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -36,58 +32,53 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::outbox::Outgoing;
 use crate::wire::{Body, CONTROL_MESSAGE_BYTES_MAX, Relay};
 
-/// A node that leaves questions unanswered for this long is asked by way of others too,
-/// nanoseconds: two heartbeats.
+/// Requests are relayed after this many nanoseconds without a direct reply: two heartbeats.
 const SILENT_NS: u64 = 400_000_000;
 
-/// If no answer comes that way either, the way may be one step longer after this, nanoseconds.
+/// A route gains a hop after this many nanoseconds without any reply.
 const WIDEN_NS: u64 = 600_000_000;
 
-/// A node that has not answered for this long, whatever way it was asked, is likely dead,
-/// nanoseconds.
+/// A node is probably dead after this many nanoseconds without a reply on any route.
 const GIVEN_UP_NS: u64 = 10_000_000_000;
 
-/// One in so many questions to such a node goes by way of others.
+/// One in this many requests to a probably dead node is relayed.
 const GIVEN_UP_ONE_IN: u32 = 16;
 
-/// Who is asked by way of others answers so for this long after the latest question, nanoseconds.
+/// Replies are relayed for this many nanoseconds after the latest relayed request.
 const RELAY_ANSWERS_NS: u64 = 1_500_000_000;
 
-/// Other nodes that one node passes a message to, at most.
+/// The most relays to which one node sends a message.
 const RELAYS_MAX: usize = 4;
 
-/// Nodes between the two ends, at most: as many as there are between two of five voters in a row.
+/// The most relays between sender and receiver: enough for five voters in a chain.
 const HOPS_MAX: u8 = 3;
 
-/// Messages passed on lately that are remembered, so that none is twice.
+/// The number of forwarded messages that are remembered, to drop duplicates.
 const FORWARDED_MAX: usize = 1_024;
 
-/// Bytes of a message that is passed on, at most: it travels inside another one.
+/// The longest message that is relayed. It has to fit inside another one.
 const RELAYED_BYTES_MAX: usize = CONTROL_MESSAGE_BYTES_MAX - 1_024;
 
-/// In the number of a question of Raft: it went by way of others. Its answer then does not prove
-/// that the link works.
+/// Set in the ID of a relayed Raft request. Its reply does not prove that the link works.
 const RELAYED: u64 = 1 << 63;
 
-/// What is known of the way to one node.
+/// The state of the route to one node.
 #[derive(Clone, Copy, Default, Debug)]
 struct Route {
-    /// Since when it owes an answer to a question that was sent directly.
+    /// Since when a direct request is unanswered.
     silent_since_ns: Option<u64>,
-    /// Since when it owes any answer, and questions since then.
+    /// Since when no reply has come on any route, and the requests since then.
     lost_since_ns: Option<u64>,
     unanswered: u32,
-    /// Nodes that may lie between, for this node's questions, and since when so many. None: the
-    /// link works.
+    /// The hops for this node's requests, and when they last grew. 0: the link works.
     hops: u8,
     widened_ns: u64,
-    /// Nodes that may lie between, for this node's answers to questions that came so, and until
-    /// when.
+    /// The hops for this node's replies to relayed requests, and until when they apply.
     answer_hops: u8,
     relay_answers_until_ns: u64,
 }
 
-/// The ways to other nodes. Bounded by the nodes that gossip or Raft know.
+/// The routes to other nodes. Bounded by the nodes that gossip or Raft know.
 #[derive(Default)]
 pub(super) struct Relays {
     routes: BTreeMap<NodeId, Route>,
@@ -96,8 +87,7 @@ pub(super) struct Relays {
 }
 
 impl Relays {
-    /// A node is being asked something that it should answer at once. Says how many nodes may lie
-    /// between, if the question has to go round as well.
+    /// Notes a request that needs a prompt reply. Returns the hops, if it has to be relayed too.
     fn ask(&mut self, node: NodeId, now_ns: u64) -> Option<u8> {
         let route = self.routes.entry(node).or_default();
         let silent_ns = now_ns - *route.silent_since_ns.get_or_insert(now_ns);
@@ -116,7 +106,7 @@ impl Relays {
         Some(route.hops).filter(|&hops| hops > 0 && is_tried)
     }
 
-    /// It has answered; `is_direct` if neither the question nor the answer took a way round.
+    /// Notes a reply. `is_direct`: neither the request nor the reply was relayed.
     pub(super) fn answered(&mut self, node: NodeId, is_direct: bool) {
         let Some(route) = self.routes.get_mut(&node) else {
             return;
@@ -129,24 +119,23 @@ impl Relays {
         }
     }
 
-    /// Something of this node came by way of others.
+    /// Notes a relayed message from a node.
     pub(super) fn on_relayed(&mut self, node: NodeId, hops: u8, now_ns: u64) {
         let route = self.routes.entry(node).or_default();
         route.answer_hops = hops.clamp(1, HOPS_MAX);
         route.relay_answers_until_ns = now_ns + RELAY_ANSWERS_NS;
     }
 
-    /// How many nodes may lie between, if what this node is told has to go round as well.
+    /// The hops for a reply, if it has to be relayed too.
     fn tell(&self, node: NodeId, now_ns: u64) -> Option<u8> {
         let route = self.routes.get(&node)?;
         (now_ns < route.relay_answers_until_ns).then_some(route.answer_hops)
     }
 
-    /// How many nodes may lie between this one and the receiver of a message, if it has to go round
-    /// as well. Asked once for each message that is sent.
+    /// The hops for a message, if it has to be relayed too. Call it once for each message.
     pub(super) fn hops_for(&mut self, message: &Outgoing, now_ns: u64) -> Option<u8> {
         if message.cluster.is_some() {
-            // Who is of a former cluster is not looked for by others.
+            // Messages to nodes of a former cluster are not relayed.
             return None;
         }
         let asked = match &message.body {
@@ -157,13 +146,12 @@ impl Relays {
         asked.max(self.tell(message.to, now_ns))
     }
 
-    /// Whether a message in its encoded form may be passed on from here: it is not too long, and
-    /// this is the first time. Takes note of it.
+    /// Whether an encoded message may be forwarded: it is short enough, and new. Remembers it.
     pub(super) fn may_forward(&mut self, envelope: &[u8]) -> bool {
         envelope.len() <= RELAYED_BYTES_MAX && self.is_new(envelope)
     }
 
-    /// Forgets the ways to nodes that are gone.
+    /// Forgets the routes to nodes that are gone.
     pub(super) fn retain(&mut self, is_known: impl Fn(NodeId) -> bool) {
         self.routes.retain(|node, _| is_known(*node));
     }
@@ -184,13 +172,12 @@ impl Relays {
     }
 }
 
-/// Whether the number of a question says that it went directly, and the number that it was asked
-/// under.
+/// Whether a request went directly, and its original ID.
 pub(super) fn split_request_id(id: u64) -> (bool, u64) {
     (id & RELAYED == 0, id & !RELAYED)
 }
 
-/// A message as it is when it goes by way of others.
+/// Marks a message as relayed.
 pub(super) fn mark_relayed(mut body: Body) -> Body {
     if let Body::RaftRequest { id, .. } = &mut body {
         *id |= RELAYED;
@@ -199,12 +186,12 @@ pub(super) fn mark_relayed(mut body: Body) -> Body {
 }
 
 impl Relay {
-    /// Whether it may go by way of yet another node before it gets to its receiver.
+    /// Whether it may pass one more relay.
     pub(super) fn may_widen(&self) -> bool {
         self.hops_taken < self.hops.min(HOPS_MAX)
     }
 
-    /// The same one step further.
+    /// This message after one more hop.
     pub(super) fn further(self) -> Relay {
         Relay {
             hops_taken: self.hops_taken.saturating_add(1),
@@ -213,7 +200,7 @@ impl Relay {
     }
 }
 
-/// A few of the nodes in reach, drawn anew each time, that may pass something on.
+/// Draws up to [`RELAYS_MAX`] of these nodes at random.
 pub(super) fn draw_relays(
     mut nodes: Vec<NodeId>,
     except: &[NodeId],

@@ -20,7 +20,7 @@ pub(super) struct Encoder<'a> {
 }
 
 impl Encoder<'_> {
-    /// Takes what is to be sent, each message in its encoded form and with its address.
+    /// Empties the outbox. Returns each message encoded, with its receiver and address.
     pub(super) fn take_messages(&mut self) -> Vec<(NodeId, String, Bytes)> {
         let queued = self.local.outbox.take();
         if !self.local.is_running() {
@@ -47,8 +47,7 @@ impl Encoder<'_> {
         messages
     }
 
-    /// What others are to pass on so that this message gets to its receiver, should the link to it
-    /// be broken.
+    /// The copies of a message for relays, if the link to its receiver seems to be broken.
     fn relays_of(&mut self, message: &Outgoing) -> Option<Vec<(NodeId, Body)>> {
         let to = message.to;
         let hops = self.relays.hops_for(message, self.local.now_ns)?;
@@ -72,7 +71,7 @@ impl Encoder<'_> {
         )
     }
 
-    /// A message in its encoded form, as if this node were part of that cluster.
+    /// Encodes a message with this cluster ID.
     fn envelope(&self, cluster: ClusterId, to: NodeId, body: Body) -> Option<Bytes> {
         let local = &self.local;
         let envelope = Envelope {
@@ -95,7 +94,7 @@ impl Encoder<'_> {
         }
     }
 
-    /// How to reach a node: as gossip or Raft say, else as it was planned.
+    /// A node's address: from gossip or Raft, else from the bootstrap plan.
     fn address(&self, node: NodeId) -> Option<String> {
         self.local.address(node).or_else(|| {
             let planned = self.plan?.peer_addr(node);
@@ -104,13 +103,13 @@ impl Encoder<'_> {
     }
 }
 
-/// A few members in reach that may pass something on.
+/// Chooses a few reachable members as relays.
 fn choose_relays(local: &mut LocalNode, except: &[NodeId]) -> Vec<NodeId> {
     let reachable_nodes: Vec<NodeId> = local.reachable_nodes().collect();
     draw_relays(reachable_nodes, except, &mut local.rng)
 }
 
-/// Passes a message on to its receiver, and to others if it may take another step between.
+/// Forwards a message to its receiver, and to further relays if it has hops left.
 pub(super) fn forward(local: &mut LocalNode, from: NodeId, relay: Relay) {
     let to = relay.to;
     let mut next = vec![to];

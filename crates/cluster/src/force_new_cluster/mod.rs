@@ -1,38 +1,34 @@
-//! Forming a cluster anew from the nodes that are left, when the others are gone for good and no
-//! majority of Raft's voters can be had any more. Pure decisions; `control::reform` carries them
-//! out.
+//! Forcing a new cluster from the surviving nodes, when a majority of Raft's voters is lost
+//! permanently (`mydatastore reform`). These are the decisions;
+//! `control::requests::force_new_cluster` carries them out.
 //!
-//! Raft cannot help here: it promises to do nothing without its majority. So an administrator says,
-//! once, that the nodes that are out of reach are dead for good, and those that are left go on as a
-//! **successor**: another cluster, with an id of its own, with their data, and with the most
-//! advanced agreed state that any of them has.
+//! Raft does nothing without a majority. So an administrator declares, once, that the unreachable
+//! nodes are permanently dead. The survivors continue as a **successor**: a cluster with a new ID,
+//! their data, and the most advanced replicated state that any of them has.
 //!
-//! **Invariants** (tested in `control::tests::reform`)
+//! **Invariants** (tested in `control::tests::force_new_cluster`)
 //!
-//! 1. **The most advanced log wins**, by Raft's own order (last term, then last index). Whatever
-//!    was agreed on and is in the log of anybody who is left, is in that one. Its last entries may
-//!    never have been agreed on; they count as if they had been.
-//! 2. **Nobody is left out.** All nodes that anybody who is left sees alive take part, or nothing
+//! 1. **The most advanced log wins**, by Raft's own order (last term, then last index). It holds
+//!    every committed entry that any survivor has. Its last entries may be uncommitted; they count
+//!    as committed.
+//! 2. **No live node is left out.** Every node that any survivor sees alive takes part, or nothing
 //!    is done.
 //! 3. **Never against a majority.** As long as a majority of the voters takes part, nothing is
 //!    done: they elect a leader by themselves.
-//! 4. **One plan.** Whoever was asked begins no plan of its own without asking in turn, so of two
-//!    administrators at two nodes one is refused. The plan is decided, and durable, at one node
-//!    first. It holds everything: all who follow it begin with the same state, the same log and the
-//!    same voters.
+//! 4. **One plan.** A node that was asked begins no plan without asking the others in turn, so of
+//!    two concurrent requests one is refused. The plan is decided and made durable at one node
+//!    first. All nodes that follow it begin with the same state, log and voters.
 //! 5. **A crash changes nothing.** Before the plan is durable, nothing has happened. Afterwards
-//!    each start goes on with it, and whoever has it brings it to those of its members that have
-//!    not come over yet, for as long as it takes.
-//! 6. **The dead stay out.** The id is another one, so nothing that they say is taken for the
-//!    cluster's. Those who are left know the former ids, and tell each node of a former cluster
-//!    that they hear of to stop.
+//!    each start resumes it, and each node that has it keeps sending it to the survivors that have
+//!    not switched yet.
+//! 6. **The dead stay out.** Their messages carry the former cluster ID, and are dropped. The
+//!    survivors know the former IDs, and tell each node of a former cluster to stop.
 //!
-//! What it cannot do: know that a node is dead. One that runs out of reach goes on as what it was,
-//! until it meets one of those who are left; and so many of them that they are a majority of the
-//! old voters are a cluster until then.
+//! It cannot know that a node is dead. An unreachable node keeps running until it meets a survivor.
+//! If such nodes are a majority of the old voters, they remain a working cluster until then.
 //!
-//! It is an act and no setting: what were left in a configuration would be done again with the next
-//! start.
+//! It is a request and not a setting, because a forgotten setting would force another cluster at
+//! the next start.
 
 mod plan;
 
@@ -46,22 +42,22 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use plan::{Plan, resume};
 
-/// What a node that is left says of itself.
+/// A survivor's Raft state.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Report {
     pub(crate) member: NewMember,
-    /// The last entry of its log, agreed on or not.
+    /// The last entry of its log, committed or not.
     pub(crate) last: Option<LogId>,
     /// The state that its whole log leads to.
     #[serde(with = "encoded")]
     pub(crate) state: ClusterState,
-    /// Who votes by the end of its log: one set, or two while they change.
+    /// The voters at the end of its log: one set, or two during a joint configuration.
     pub(crate) voters: Vec<BTreeSet<NodeId>>,
     /// The nodes of its cluster that it sees alive, itself included.
     pub(crate) sees: BTreeSet<NodeId>,
 }
 
-/// A node, by id and by what people call it.
+/// A node's ID and name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct NamedNode {
     /// Its id.
@@ -70,32 +66,32 @@ pub struct NamedNode {
     pub name: String,
 }
 
-/// A node that is left.
+/// A surviving node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Survivor {
     /// The node.
     pub node: NamedNode,
     /// Term and index of its log's last entry.
     pub last: (u64, u64),
-    /// Whether its state is the one that all go on with.
+    /// Whether the new cluster starts from its state.
     pub is_chosen: bool,
 }
 
-/// What forming the cluster anew comes to: for whoever decides on it.
+/// The preview of a forced new cluster, for the administrator.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Outlook {
-    /// Who goes on.
+    /// The members of the new cluster.
     pub survivors: Vec<Survivor>,
-    /// Members that are given up for ever.
+    /// Members that are given up permanently.
     pub lost: Vec<NamedNode>,
-    /// Partitions there are.
+    /// The number of partitions.
     pub partitions: u16,
     /// Partitions without a single replica left: all their data is lost.
     pub partitions_gone: u16,
     /// Partitions of which so many replicas are gone that a write may have been acknowledged by
     /// these alone.
     pub partitions_at_risk: u16,
-    /// Members that go on and hold data.
+    /// Survivors that hold data.
     pub holders: u16,
     /// N, R and W.
     pub quorums: mds_raft::state::Quorums,
@@ -108,21 +104,21 @@ impl Outlook {
     }
 }
 
-/// What the reports of all who are left come to.
+/// The result of all survivors' reports.
 #[derive(Clone, Debug)]
 pub(crate) struct Decision {
     pub(crate) outlook: Outlook,
-    /// The state that all go on with, as it is before that.
+    /// The chosen state, still with the former cluster ID.
     state: ClusterState,
     last: LogId,
 }
 
-/// Judges the reports of all who are left.
+/// Checks the reports of all survivors, and chooses a state.
 ///
 /// # Errors
-/// Why the cluster is not to be formed anew, in words for an administrator.
+/// Why no new cluster may be forced, as a message for the administrator.
 pub(crate) fn decide(reports: &BTreeMap<NodeId, Report>) -> Result<Decision, String> {
-    // Of equals the one with the smallest id, whoever decides.
+    // A tie goes to the smallest ID, on whichever node this runs.
     let newest = reports
         .iter()
         .rev()
@@ -161,7 +157,7 @@ pub(crate) fn decide(reports: &BTreeMap<NodeId, Report>) -> Result<Decision, Str
         );
     }
     for report in reports.values() {
-        // Somebody may have come just before; of whoever is a member, nothing changes.
+        // A survivor may have joined just before the failure. Existing members are unchanged.
         state.add_member(&report.member);
     }
     let outlook = outlook(&state, chosen, reports)?;
@@ -173,8 +169,8 @@ pub(crate) fn decide(reports: &BTreeMap<NodeId, Report>) -> Result<Decision, Str
 }
 
 impl Decision {
-    /// The plan by which all go on. `leader` is the node that it is decided at, `random` is drawn
-    /// for it.
+    /// The plan for all survivors. `leader` is the deciding node, and `random` goes into the new
+    /// cluster ID.
     pub(crate) fn plan(self, leader: NodeId, random: u64) -> Plan {
         let former = self.state.cluster;
         let survivors = self.outlook.survivors.iter();
@@ -251,7 +247,7 @@ fn outlook(
     })
 }
 
-/// Whether a cluster is one that the cluster of this state was formed anew from.
+/// Whether `cluster` is a predecessor of the cluster with this state.
 pub(crate) fn is_former(state: &ClusterState, cluster: ClusterId) -> bool {
     state.past.clusters.contains(&cluster)
 }

@@ -1,15 +1,14 @@
-//! The plan by which the nodes that are left go over into the cluster that is formed anew, and how
-//! a node does.
+//! The plan of a forced new cluster, and how a node switches to it.
 //!
 //! The order of the durable steps is what makes a crash harmless:
 //!
-//! 1. the **plan**: from here on the directory is on its way, and its next start goes on from here;
-//! 2. Raft's log and snapshot, in the place of the old ones; the old cluster's plan of birth goes;
+//! 1. the **plan**: from here on, every start continues the switch;
+//! 2. Raft's log and snapshot, which replace the old ones; the old bootstrap plan is removed;
 //! 3. the **cluster id** in the directory's identity. From here on the directory belongs to the new
 //!    cluster.
 //!
 //! Steps 2 and 3 are done at a start, before Raft runs, and may be done any number of times. The
-//! plan stays: by it the others are brought along.
+//! plan stays: the node sends it to survivors that have not switched yet.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -34,15 +33,15 @@ use crate::voters::first_voters;
 const PLAN_FILE: &str = "successor";
 const PLAN_FORMAT_1: u8 = 1;
 
-/// Everything that those who are left go on with.
+/// The initial state of a forced new cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Plan {
-    /// The cluster that they come from.
+    /// The survivors' former cluster.
     pub(crate) former: ClusterId,
-    /// What is agreed on in the new one from the beginning, its id included.
+    /// The replicated state of the new cluster, including its ID.
     #[serde(with = "encoded")]
     pub(crate) state: ClusterState,
-    /// Who goes on.
+    /// The survivors.
     pub(crate) left: BTreeSet<NodeId>,
     /// The nodes among `left` that vote.
     pub(crate) voters: BTreeSet<NodeId>,
@@ -94,7 +93,7 @@ impl Plan {
         self.state.cluster
     }
 
-    /// Whether it can have been decided: it came from outside.
+    /// Validates a plan that came from another node.
     pub(crate) fn is_sound(&self) -> bool {
         let is_member = |node: &NodeId| self.state.members.contains_key(node);
         self.cluster() != self.former
@@ -142,8 +141,8 @@ impl Plan {
     }
 }
 
-/// Goes on with a plan that a start before this one has taken up; and the plan that this node's
-/// cluster came from, if there is one.
+/// Completes a switch that an earlier start has begun. Returns the plan that this node's cluster
+/// came from, if there is one.
 pub(crate) fn resume(
     disk: &Arc<dyn Disk>,
     home: &mut DataDir,

@@ -1,21 +1,20 @@
-//! Who founds the cluster, when several nodes are told to at once.
+//! The election of the founder, when several nodes get an `init` at once.
 //!
-//! A birth plan is durable and binds whoever takes it up, so it needs everybody's word first: a
-//! node that is told to form a cluster asks all nodes that it would form it of, and each gives its
-//! word to one at a time. So of several plans that have a node in common only one comes about. The
-//! node with the smallest id goes first: whoever meets a smaller one that wants the same takes back
-//! what it has asked for, and waits for the cluster of that one.
+//! A bootstrap plan is durable and binding, so its founder needs the vote of every planned member
+//! first. Each node votes for one candidate at a time, so of several plans with a common node only
+//! one is written. The smallest ID wins: a candidate that meets a smaller one releases its votes,
+//! and waits for that one's cluster.
 //!
 //! **Invariants**
 //!
-//! 1. Who has given its word founds nothing and gives it to nobody else, until it is taken back or
-//!    too old.
-//! 2. A word counts for its receiver for less time than its giver keeps it, so nobody founds on a
-//!    word that is void.
-//! 3. It counts only if this start has asked for it, and has not taken that back.
+//! 1. A node that has voted neither founds a cluster nor votes for another candidate, until its
+//!    vote is released or expires.
+//! 2. A vote expires at the candidate before it expires at the voter, so no candidate relies on a
+//!    void vote.
+//! 3. A vote counts only if this start has requested it, and has not released it.
 //!
-//! What it does not do: survive a crash. A founder that goes down after it has written its plan,
-//! and before anybody else has it, comes back to a plan that may not come about any more (`bootstrap`).
+//! Votes do not survive a crash. A founder that crashes after writing its plan, and before sending
+//! it, may have to abandon the plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,17 +22,17 @@ use mds_types::{ClusterConfig, NodeId};
 
 use crate::wire::FounderVote;
 
-/// Whoever has not given its word is asked again this often, nanoseconds.
+/// The interval between requests for votes, nanoseconds.
 const ASK_EVERY_NS: u64 = 200_000_000;
 
-/// A word that was asked for longer ago than this counts no more, nanoseconds.
+/// A candidate counts a vote for this many nanoseconds after its request.
 const VOTE_VALID_NS: u64 = 1_500_000_000;
 
-/// A word is kept for this long after it was asked for last, nanoseconds: until the plan is written
-/// and has arrived.
+/// A voter holds its vote for this many nanoseconds after the latest request: long enough for the
+/// plan to be written and to arrive.
 const VOTE_HELD_NS: u64 = 6_000_000_000;
 
-/// Who makes way for a smaller node asks nobody for this long, nanoseconds.
+/// A candidate that yields to a smaller one requests no votes for this many nanoseconds.
 const BACKOFF_NS: u64 = 1_000_000_000;
 
 /// What an administrator has asked this node to form.
@@ -43,7 +42,7 @@ pub(super) struct InitRequest {
     pub(super) expected_nodes: usize,
 }
 
-/// To whom this node has given its word.
+/// The candidate that has this node's vote.
 struct Granted {
     to: NodeId,
     /// The start of that node.
@@ -53,27 +52,27 @@ struct Granted {
     until_ns: u64,
 }
 
-/// What is to be done about a wish.
+/// A candidate's next step.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum ElectionStep {
     /// Nothing now.
     Wait,
-    /// Ask these.
+    /// Request the votes of these nodes.
     Ask(Vec<NodeId>),
-    /// Found it: all have given their word.
+    /// Found the cluster: all nodes have voted for this one.
     Found,
 }
 
-/// One node's part in it.
+/// One node's state as a candidate and as a voter.
 #[derive(Default)]
 pub(super) struct Election {
     request: Option<InitRequest>,
     granted: Option<Granted>,
-    /// Who has given its word to this node, and when that was asked for.
+    /// The nodes that have voted for this one, each with the time of the request.
     votes: BTreeMap<NodeId, u64>,
-    /// Whoever was asked since the last time this node took it back.
+    /// The nodes that were asked since this node last released its votes.
     asked: BTreeSet<NodeId>,
-    /// When they were, as far as answers would still count.
+    /// The times of the requests whose replies still count.
     asked_at_ns: Vec<u64>,
     next_ask_ns: u64,
 }
@@ -88,7 +87,7 @@ impl Election {
         self.next_ask_ns = 0;
     }
 
-    /// Wishes no more. Whom to tell.
+    /// Ends the candidacy. Returns the nodes whose votes are released.
     pub(super) fn end(&mut self) -> BTreeSet<NodeId> {
         self.request = None;
         self.release_votes()
@@ -100,7 +99,7 @@ impl Election {
         std::mem::take(&mut self.asked)
     }
 
-    /// To whom this node has given its word.
+    /// The candidate that has this node's vote.
     pub(super) fn voted_for(&self, now_ns: u64) -> Option<NodeId> {
         let granted = self.granted.as_ref();
         granted
@@ -108,8 +107,8 @@ impl Election {
             .map(|granted| granted.to)
     }
 
-    /// `from` would found a cluster with this node `me`. The answer, and whom to tell that this
-    /// node makes way.
+    /// `from` requests the vote of this node, `me`. Returns the reply, and the nodes whose votes
+    /// this node releases if it yields.
     pub(super) fn on_asked(
         &mut self,
         now_ns: u64,
@@ -135,7 +134,7 @@ impl Election {
         (FounderVote::Granted, self.release_votes())
     }
 
-    /// `from` does not need this node's word any more. What it has asked for later is not meant.
+    /// `from` releases this node's vote, unless it has requested it again after `until_ns`.
     pub(super) fn on_vote_released(&mut self, from: NodeId, nonce: u64, until_ns: u64) {
         let is_meant = |granted: &Granted| {
             granted.to == from && (granted.nonce != nonce || granted.asked_ns <= until_ns)
@@ -145,7 +144,8 @@ impl Election {
         }
     }
 
-    /// The answer of `from` to what was asked at `asked_ns`. Whom to tell that this node makes way.
+    /// Takes the reply of `from` to the request at `asked_ns`. Returns the nodes whose votes this
+    /// node releases if it yields.
     pub(super) fn on_vote(
         &mut self,
         now_ns: u64,
@@ -154,7 +154,7 @@ impl Election {
         asked_ns: u64,
         vote: FounderVote,
     ) -> BTreeSet<NodeId> {
-        // Of a question from before it was taken back.
+        // The reply to a request from before the release.
         if !self.asked.contains(&from) {
             return BTreeSet::new();
         }
@@ -168,7 +168,7 @@ impl Election {
                 self.next_ask_ns = now_ns.saturating_add(BACKOFF_NS);
                 return self.release_votes();
             }
-            // That one will make way; or gossip tells of the cluster.
+            // The other candidate will yield, or gossip will report the cluster.
             FounderVote::GrantedTo(_) | FounderVote::MemberOf(_) => {
                 self.votes.remove(&from);
             }
@@ -176,7 +176,7 @@ impl Election {
         BTreeSet::new()
     }
 
-    /// What to do about the wish, if it is to be a cluster of this node and `others`.
+    /// The next step towards a cluster of this node and `others`.
     pub(super) fn next(&mut self, now_ns: u64, others: &BTreeSet<NodeId>) -> ElectionStep {
         if self.request.is_none() || self.voted_for(now_ns).is_some() {
             return ElectionStep::Wait;
@@ -196,7 +196,7 @@ impl Election {
         ElectionStep::Ask(others.iter().copied().collect())
     }
 
-    /// Who was asked and has not given its word.
+    /// The nodes that were asked and have not voted for this one.
     pub(super) fn silent(&self) -> impl Iterator<Item = &NodeId> {
         let has_answered = |node: &&NodeId| !self.votes.contains_key(node);
         self.asked.iter().filter(has_answered)

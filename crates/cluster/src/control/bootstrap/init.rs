@@ -1,8 +1,8 @@
-//! An administrator tells this node to form a cluster: of whom, and how it is answered.
+//! The `init` request: which nodes form the cluster, and what the administrator is told.
 //!
-//! The request is checked against what gossip sees and then waits, first until all the others have
-//! given their word (`election`), then until the cluster is born. What comes of it is a
-//! [`BootstrapPlan`], which binds nobody before it has been taken up.
+//! The request is checked against the nodes that gossip knows. It waits first for their votes
+//! (`election`), then until the cluster is initialized. Its result is a [`BootstrapPlan`], which
+//! binds a node only once that node has adopted it.
 
 use std::collections::BTreeSet;
 
@@ -17,11 +17,11 @@ use crate::control::local::LocalNode;
 use crate::voters::first_voters;
 use crate::wire::{Body, FounderVote};
 
-/// A node that was just started does not found a cluster before it has listened for so long,
-/// nanoseconds, unless all its seeds have answered.
+/// A node founds no cluster for this many nanoseconds after its start, unless all its seeds have
+/// answered.
 const LISTEN_NS: u64 = 2_000_000_000;
 
-/// An `init` that waits for the birth.
+/// An `init` that waits for the cluster to be initialized.
 struct WaitingInit {
     id: u64,
     deadline_ns: u64,
@@ -44,7 +44,7 @@ impl Inits {
         }
     }
 
-    /// Takes a request up, or refuses it. The plan, if nobody else has to be asked.
+    /// Accepts or refuses a request. Returns the plan if no other node has to vote.
     pub(super) fn begin(
         &mut self,
         local: &mut LocalNode,
@@ -79,7 +79,7 @@ impl Inits {
         founders(local, request.expected_nodes).map(drop)
     }
 
-    /// Goes on with what this node was told to form. The plan, once all others agree.
+    /// Continues the election. Returns the plan once all other nodes have voted for this one.
     pub(super) fn advance(&mut self, local: &mut LocalNode) -> Option<BootstrapPlan> {
         let request = self.election.request()?.clone();
         if !local.cluster().is_none() {
@@ -116,7 +116,7 @@ impl Inits {
         }
     }
 
-    /// Whether whoever a seed leads to has had the time to answer: a cluster may be there.
+    /// Whether the seeds have had time to answer. They may belong to a cluster already.
     fn has_listened(&self, local: &LocalNode) -> bool {
         let is_known = |seed: &String| {
             let mut peers = local.gossip.peers().values();
@@ -127,18 +127,18 @@ impl Inits {
             || local.config.seeds.iter().all(is_known)
     }
 
-    /// The wish is fulfilled, or is none any more.
+    /// Ends the candidacy, and releases the votes.
     fn end(&mut self, local: &LocalNode) {
         let released = self.election.end();
         release_votes(local, released);
     }
 
-    /// To whom this node has given its word.
+    /// The candidate that has this node's vote.
     pub(super) fn voted_for(&self, local: &LocalNode) -> Option<NodeId> {
         self.election.voted_for(local.now_ns)
     }
 
-    /// Another node would form a cluster with this one.
+    /// A candidate asks for this node's vote.
     pub(super) fn on_vote_request(
         &mut self,
         local: &LocalNode,
@@ -159,7 +159,7 @@ impl Inits {
         local.outbox.send_to_start(start.0, addr, answer);
     }
 
-    /// Another node gives its word, or does not. The plan, if it was the last one.
+    /// Takes a node's reply. Returns the plan if that was the last missing vote.
     pub(super) fn on_vote(
         &mut self,
         local: &mut LocalNode,
@@ -173,12 +173,12 @@ impl Inits {
         self.advance(local)
     }
 
-    /// Another node does not need this one's word any more.
+    /// A candidate releases this node's vote.
     pub(super) fn on_vote_released(&mut self, from: NodeId, nonce: u64, until_ns: u64) {
         self.election.on_vote_released(from, nonce, until_ns);
     }
 
-    /// Answers those whose cluster is born, or will not be in time.
+    /// Answers the requests whose cluster is initialized, or whose time is up.
     pub(super) fn answer(&mut self, local: &mut LocalNode, plan: Option<&BootstrapPlan>) {
         if self.waiting.is_empty() {
             return;
@@ -210,13 +210,13 @@ impl Inits {
             false
         });
         if self.waiting.is_empty() {
-            // Nobody wants it any more, or it is there.
+            // No request waits for this node to found a cluster any more.
             self.end(local);
         }
     }
 }
 
-/// Tells nodes that this one does not need their word any more.
+/// Tells these nodes that their votes are released.
 fn release_votes(local: &LocalNode, released: BTreeSet<NodeId>) {
     let until_ns = local.now_ns;
     for node in released {
@@ -224,7 +224,7 @@ fn release_votes(local: &LocalNode, released: BTreeSet<NodeId>) {
     }
 }
 
-/// Who has not agreed to be part of the cluster that this node was told to form.
+/// The error text that names the nodes whose votes are missing.
 fn missing_votes(local: &LocalNode, election: &Election) -> String {
     let peers = local.gossip.peers();
     let info = |node: &NodeId| peers.get(node).map(|peer| describe(&peer.id.info));

@@ -1,4 +1,5 @@
-//! How a node gets its cluster: by founding one, by being planned for one, by being invited to one.
+//! Bootstrap: a node gets its cluster as the founder, as a planned member, or by a later
+//! invitation.
 //!
 //! The order of the durable steps is what makes a crash harmless:
 //!
@@ -6,16 +7,16 @@
 //! 2. an empty Raft log, so that a missing one later means damage;
 //! 3. the **cluster id** in the directory's identity. From here on the directory belongs to it.
 //!
-//! At the next start a plan without a cluster id is simply carried on. The founder gives Raft its
-//! first configuration, or, if it is not heard of, any other voter that has the plan: it is the
-//! same one. Whoever leads first has the birth agreed on, from its own copy of the plan; the state
-//! machine counts only the first.
+//! A start that finds a plan without a cluster ID resumes it. The founder gives Raft its first
+//! configuration; if it stays silent, any other voter with the plan gives the same one. The first
+//! leader proposes the cluster from its own copy of the plan, and the state machine accepts only
+//! the first such command.
 //!
-//! Nobody writes a plan before all that are in it have given their word (`election`). One that a
-//! crash kept from them can still be overtaken by another. Once most of its voters are part of
-//! another cluster, it can never come about: then it is **given up**, and with it what Raft has of
-//! it, for there is nothing else in the directory. Such a cluster is remembered and not joined
-//! again, because this node may have voted in it.
+//! A plan is written only after all its members have voted for its founder (`election`). If a crash
+//! keeps it from them, another plan can overtake it. Once most of its voters are in another
+//! cluster, it can never succeed. It is then **abandoned** with its Raft files; the directory holds
+//! nothing else. The node remembers that cluster and never joins it again, because it may have
+//! voted in its Raft.
 
 mod election;
 mod init;
@@ -34,17 +35,17 @@ use crate::bootstrap_plan::{Abandoned, BootstrapPlan, invalid};
 use crate::config::ControlError;
 use crate::wire::{Body, FounderVote};
 
-/// When nothing has come of a plan for so long, nanoseconds, others do the founder's part.
+/// Other voters replace the founder if the cluster is not initialized after this many nanoseconds.
 const FOUNDER_SILENT_NS: u64 = 3_000_000_000;
 
-/// Whoever should become part of the cluster and has not yet is asked this often, nanoseconds.
+/// The interval between invitations, nanoseconds.
 const INVITE_EVERY_NS: u64 = 500_000_000;
 
-/// How this node came to its cluster, or is about to.
+/// The state of this node's bootstrap.
 pub(super) struct Bootstrap {
     inits: Inits,
     plan: Option<BootstrapPlan>,
-    /// When the plan was taken up, or read at the start.
+    /// When the plan was adopted, or read at the start.
     planned_ns: u64,
     abandoned: Abandoned,
     /// Planned members that are part of another cluster now.
@@ -53,7 +54,7 @@ pub(super) struct Bootstrap {
 }
 
 impl Bootstrap {
-    /// Goes on where the last start ended.
+    /// Resumes from the files of the previous start.
     pub(super) fn resume(local: &mut LocalNode) -> Result<Bootstrap, ControlError> {
         let mut bootstrap = Bootstrap {
             inits: Inits::new(local.now_ns),
@@ -87,7 +88,7 @@ impl Bootstrap {
         Ok(bootstrap)
     }
 
-    /// The plan by which this node's cluster is born or was, if it is one of the first members.
+    /// The plan of this node's cluster, if the node is one of its first members.
     pub(super) fn plan(&self) -> Option<&BootstrapPlan> {
         self.plan.as_ref()
     }
@@ -119,7 +120,7 @@ impl Bootstrap {
         }
     }
 
-    /// Whether this node does the founder's part, because nothing has come of the plan for so long.
+    /// Whether this node acts for a founder that has been silent for too long.
     fn replaces_founder(&self, local: &LocalNode) -> bool {
         self.plan.is_some()
             && local.consensus.state(is_initialized) == Some(false)
@@ -142,14 +143,14 @@ impl Bootstrap {
         self.adopt_own_plan(local, plan);
     }
 
-    /// Forms the cluster that this node was told to form, once all others agree.
+    /// Continues an `init`, and adopts its plan once all other nodes have voted for this one.
     pub(super) fn advance(&mut self, local: &mut LocalNode) {
         planted!(SelfBootstrap => self.found_alone(local));
         let plan = self.inits.advance(local);
         self.adopt_own_plan(local, plan);
     }
 
-    /// The planted bug: nobody was invited for a second, so this node forms a cluster unasked.
+    /// The planted bug: after a second without an invitation, this node forms a cluster by itself.
     fn found_alone(&mut self, local: &mut LocalNode) {
         let waited_ns = local.now_ns.saturating_sub(self.next_invite_ns);
         if local.cluster().is_none()
@@ -161,12 +162,12 @@ impl Bootstrap {
         }
     }
 
-    /// Answers administrators who wait for the birth.
+    /// Answers the `init` requests whose outcome is known.
     pub(super) fn answer_inits(&mut self, local: &mut LocalNode) {
         self.inits.answer(local, self.plan.as_ref());
     }
 
-    /// Another node would form a cluster with this one.
+    /// A candidate for founder asks for this node's vote.
     pub(super) fn on_vote_request(
         &mut self,
         local: &LocalNode,
@@ -177,7 +178,7 @@ impl Bootstrap {
         self.inits.on_vote_request(local, start, addr, asked_ns);
     }
 
-    /// Another node has answered whether it would be part of a cluster.
+    /// A node has replied to this node's request for its vote.
     pub(super) fn on_vote(
         &mut self,
         local: &mut LocalNode,
@@ -189,12 +190,12 @@ impl Bootstrap {
         self.adopt_own_plan(local, plan);
     }
 
-    /// Another node does not need this one's word any more.
+    /// A candidate releases this node's vote.
     pub(super) fn on_vote_released(&mut self, from: NodeId, nonce: u64, until_ns: u64) {
         self.inits.on_vote_released(from, nonce, until_ns);
     }
 
-    /// Takes up this node's own plan, if it has made one, and invites the others by it.
+    /// Adopts this node's own plan, if it has made one, and schedules the invitations.
     fn adopt_own_plan(&mut self, local: &mut LocalNode, plan: Option<BootstrapPlan>) {
         let Some(plan) = plan else { return };
         match self.adopt_plan(local, plan) {
@@ -203,7 +204,7 @@ impl Bootstrap {
         }
     }
 
-    /// Writes the plan down (step 1) and goes on.
+    /// Writes the plan (step 1), and joins its cluster.
     fn adopt_plan(
         &mut self,
         local: &mut LocalNode,
@@ -216,7 +217,7 @@ impl Bootstrap {
         self.join(local, cluster)
     }
 
-    /// Invites whoever should be part of this cluster and is of none yet.
+    /// Invites planned members and new nodes that have no cluster yet.
     pub(super) fn invite(&mut self, local: &LocalNode) {
         let cluster = local.cluster();
         if cluster.is_none() || local.now_ns < self.next_invite_ns {
@@ -253,7 +254,7 @@ impl Bootstrap {
         }
     }
 
-    /// Whether a planned member has not come, as far as anybody says, and still may.
+    /// Whether a planned member has not joined yet, and still can.
     fn is_missing(&self, local: &LocalNode, node: NodeId) -> bool {
         let peer = local.gossip.peers().get(&node);
         let has_started = |state: &ClusterState| {
@@ -281,8 +282,8 @@ impl Bootstrap {
             let voted_for = self.inits.voted_for(local);
             let adopted = match plan {
                 Some(plan) if plan.cluster != cluster || !plan.includes(local.me) => return,
-                // Whoever has this node's word may be writing another one. If not, this one comes
-                // again.
+                // The candidate that has this node's vote may be writing another plan. If not, this
+                // invitation is repeated.
                 Some(plan) if voted_for.is_some_and(|node| node != plan.founder) => return,
                 Some(plan) => self.adopt_plan(local, plan),
                 None => self.join(local, cluster),
@@ -316,7 +317,7 @@ impl Bootstrap {
         }
     }
 
-    /// Is part of no cluster again, as the one that was planned cannot come about.
+    /// Leaves the planned cluster, which can never be initialized.
     fn abandon_plan(&mut self, local: &mut LocalNode) -> Result<(), ControlError> {
         let cluster = local.cluster();
         tracing::warn!(%cluster,
@@ -330,8 +331,8 @@ impl Bootstrap {
         Ok(())
     }
 
-    /// Removes what is left of a cluster that was given up. The directory's identity comes last:
-    /// until then the next start finds out, and goes on.
+    /// Removes the files of an abandoned cluster. The directory's identity changes last, so that a
+    /// start after a crash repeats this.
     fn clear_abandoned(&mut self, local: &mut LocalNode) -> Result<(), ControlError> {
         Abandoned::clear_the_rest(local.disk.as_ref())?;
         self.plan = None;

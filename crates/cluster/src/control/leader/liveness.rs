@@ -1,4 +1,4 @@
-//! What a leader has seen of members over time: who is gone, and who has come to stay.
+//! The leader's observations over time: which members are gone, and which are ready to join.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +9,8 @@ use crate::config::RingMode;
 use crate::gossip::Peer;
 use crate::view::MemberStage;
 
-/// Who has left the ring, and has not been heard of for so long since this node leads, is gone,
-/// nanoseconds.
+/// A member that has left the ring counts as gone if this leader has not seen it alive for this
+/// many nanoseconds.
 const UNHEARD_NS: u64 = 5_000_000_000;
 
 /// A leader in auto mode considers changes of the ring this often, nanoseconds.
@@ -19,7 +19,7 @@ const LOOK_EVERY_NS: u64 = 1_000_000_000;
 /// Joiners that come within this time of each other join in one change, nanoseconds.
 const JOINERS_SETTLE_NS: u64 = 2_000_000_000;
 
-/// Who, of those that wait, has the address of another member.
+/// The waiting member that has the address of the member `of`.
 pub(super) fn successor(
     state: &ClusterState,
     of: NodeId,
@@ -37,20 +37,20 @@ pub(super) fn successor(
         .copied()
 }
 
-/// What a leader has seen of members over time. Begins anew with each leadership.
+/// The observations of one leadership.
 #[derive(Default)]
 pub(super) struct Liveness {
     /// Since when each member has been dead without a break.
     dead_since_ns: BTreeMap<NodeId, u64>,
-    /// Who waits and lives, and since when exactly these.
+    /// The live waiting members, and when that set last changed.
     joiners: BTreeSet<NodeId>,
     joiners_since_ns: u64,
     next_ns: u64,
 }
 
 impl Liveness {
-    /// Looks at gossip; in auto mode: which members are gone for good. That is whom gossip has held
-    /// for dead for long enough, and the dead whose address somebody else has.
+    /// Updates the observations from gossip. In auto mode, returns the members to remove: those
+    /// that have been dead for long enough, and dead ones whose address another member has.
     pub(super) fn look(
         &mut self,
         now_ns: u64,
@@ -88,7 +88,7 @@ impl Liveness {
     }
 
     /// Dead members at whose address another directory answers: a node that was wiped, or a new
-    /// machine in an old one's place. Nobody need wait for them, they are not being mended.
+    /// machine in an old one's place. They will not return.
     fn succeeded(
         &self,
         now_ns: u64,
@@ -96,7 +96,7 @@ impl Liveness {
         peers: &BTreeMap<NodeId, Peer>,
     ) -> BTreeSet<NodeId> {
         let unheard = self.unheard(now_ns);
-        // Who is not known to gossip at all may be about to say hello to a leader that has just
+        // A member that gossip does not know at all may be about to contact a leader that has just
         // started.
         let is_dead = |node: &NodeId| {
             unheard.contains(node) || peers.get(node).is_some_and(|peer| !peer.alive)
@@ -124,14 +124,14 @@ impl Liveness {
         now_ns >= self.next_ns
     }
 
-    /// It may have been considered, if it was due; the next time comes a while later.
+    /// Schedules the next check of the ring, if one was due.
     pub(super) fn looked(&mut self, now_ns: u64) {
         if self.is_due(now_ns) {
             self.next_ns = now_ns + LOOK_EVERY_NS;
         }
     }
 
-    /// Whether the same nodes have waited for a while, so that nobody is about to come beside them.
+    /// Whether the set of joiners has been stable for a while.
     pub(super) fn joiners_settled(&self, now_ns: u64) -> bool {
         now_ns.saturating_sub(self.joiners_since_ns) >= JOINERS_SETTLE_NS
     }

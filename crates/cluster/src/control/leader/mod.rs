@@ -1,9 +1,9 @@
-//! What the cluster needs, while this node leads it.
+//! The Raft leader's work: it gathers the inputs for [`tasks::next`], and runs the chosen task.
 //!
 //! **Invariants**
 //!
-//! 1. One duty is performed at a time; the next one is decided on by what came of it.
-//! 2. What a leader has seen of others counts for this leadership alone.
+//! 1. One task runs at a time, and the next one is chosen from its result.
+//! 2. Observations of other members are dropped when the leadership ends.
 
 mod liveness;
 mod tasks;
@@ -16,7 +16,7 @@ use openraft::{ChangeMembers, EmptyNode};
 use openraft_rt::AsyncRuntime;
 
 use self::liveness::Liveness;
-use self::tasks::{self, LeaderTask, Situation};
+use self::tasks::{LeaderTask, Situation};
 use super::clocks::Clocks;
 use super::local::LocalNode;
 use super::local::consensus::{PROPOSAL_TIMEOUT, propose};
@@ -63,7 +63,7 @@ impl EpochClock {
     }
 }
 
-/// What a leader remembers from one duty to the next.
+/// The leader's state between tasks.
 pub(super) struct Leader {
     epoch: EpochClock,
     liveness: Liveness,
@@ -82,7 +82,7 @@ impl Leader {
         self.epoch.wanted = self.epoch.wanted.max(epoch);
     }
 
-    /// Does the next thing that a leader has to see to, if this node leads.
+    /// Starts the next task, if this node is the leader.
     pub(super) fn lead(
         &mut self,
         local: &mut LocalNode,
@@ -127,8 +127,8 @@ impl Leader {
             request: RequestId(local.rng.next_u128()),
             known_to_all: levels.of_all(local.me, &state),
         });
-        // A more urgent duty, such as an epoch that is due at the same moments, does not take this
-        // one's turn.
+        // A more urgent task, such as an epoch that is always due at the same time, must not starve
+        // the check of the ring.
         if task.as_ref().is_none_or(LeaderTask::comes_after_ring) {
             self.liveness.looked(now_ns);
         }

@@ -1,4 +1,4 @@
-//! What a Raft leader sees to, one thing at a time. Pure decisions.
+//! Chooses the Raft leader's next task, as a pure function.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,17 +15,17 @@ use crate::voters::{choose_voters, voters_wanted};
 /// What the leader does next.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum LeaderTask {
-    /// Have the birth of the cluster agreed on.
+    /// Propose the initial state of the cluster.
     Bootstrap(Box<BootstrapPlan>),
-    /// Have a node agreed on as a member that waits.
+    /// Add a node as a waiting member.
     AddMember(NewMember),
     /// Send Raft's log to these members.
     AddLearners(BTreeSet<NodeId>),
     /// Give these learners a vote.
     Promote(BTreeSet<NodeId>),
-    /// Let these vote and nobody else.
+    /// Replace the voters by these.
     SetVoters(BTreeSet<NodeId>),
-    /// Send Raft's log no more to these, who are no members.
+    /// Stop sending Raft's log to these former members.
     DropLearners(BTreeSet<NodeId>),
     /// Raise the epoch, with this floor.
     AdvanceEpoch(Epoch, Hlc),
@@ -33,20 +33,20 @@ pub(super) enum LeaderTask {
     Step(TopologyVersion, Hlc),
     /// Begin a change of the ring.
     Begin(RequestId, RingChange),
-    /// Call a change off.
+    /// Abort a ring change.
     Abort(RequestId),
-    /// Wait for a dead member no more.
+    /// Stop waiting for a dead member.
     Exclude(RequestId, NodeId),
-    /// Strike out a member that is on no ring and gone.
+    /// Remove a member that is gone and on no ring.
     RemoveMember(NodeId),
-    /// Put features in force that all members know.
+    /// Raise the feature level to one that all members support.
     RaiseLevel(FeatureLevel),
     /// Let a member repair its store, at this time in milliseconds since 1970.
     GrantRepair(NodeId, u64),
 }
 
 impl LeaderTask {
-    /// Whether the ring was looked after before this was decided on.
+    /// Whether ring changes were considered before this task was chosen.
     pub(super) fn comes_after_ring(&self) -> bool {
         matches!(
             self,
@@ -58,7 +58,7 @@ impl LeaderTask {
     }
 }
 
-/// What the decision is made of.
+/// The inputs of the choice.
 pub(super) struct Situation<'a> {
     pub(super) me: NodeId,
     pub(super) state: &'a ClusterState,
@@ -73,18 +73,18 @@ pub(super) struct Situation<'a> {
     /// For an epoch that begins now.
     pub(super) floor: Hlc,
     pub(super) mode: RingMode,
-    /// Members that are gone for good, as far as the mode may say so: dead for as long as it says,
-    /// or dead and succeeded by another directory at their address.
+    /// Members that the mode allows to remove: dead for long enough, or dead and succeeded by
+    /// another directory at their address.
     pub(super) long_dead: &'a BTreeSet<NodeId>,
-    /// Members that nobody has heard of for a while.
+    /// Members that gossip has not shown alive for a while.
     pub(super) unheard: &'a BTreeSet<NodeId>,
     /// No further joiner has come for a while.
     pub(super) joiners_settled: bool,
-    /// Whether to look after the ring this time: judging a change may take a while.
+    /// Whether to consider ring changes this time. Checking one can be slow.
     pub(super) looks_after_ring: bool,
-    /// A fresh name, should a request be made.
+    /// A fresh ID, in case a ring change begins.
     pub(super) request: RequestId,
-    /// The features that all members know.
+    /// The highest feature level that all members support.
     pub(super) known_to_all: FeatureLevel,
 }
 
@@ -94,7 +94,7 @@ impl Situation<'_> {
     }
 }
 
-/// The most urgent duty, if there is any.
+/// The most urgent task, if there is any.
 pub(super) fn next(situation: &Situation<'_>) -> Option<LeaderTask> {
     let state = situation.state;
     if state.cluster.is_none() {
@@ -119,8 +119,8 @@ pub(super) fn next(situation: &Situation<'_>) -> Option<LeaderTask> {
     if let Some(open) = &state.transition
         && state.blocked_by().is_empty()
     {
-        // When the change has ended, whoever has left may be switched off at once. One disk less
-        // must not cost Raft its majority then.
+        // A node that has left may be switched off as soon as the change ends. That must not cost
+        // Raft its majority.
         let has_vote = |node: &NodeId| situation.voters.contains(node);
         let is_last_step =
             open.stage == RingStage::Cleanup && open.change.leave.iter().any(has_vote);
@@ -199,8 +199,8 @@ fn departed(situation: &Situation<'_>) -> Option<LeaderTask> {
     left.map(|(node, _)| LeaderTask::RemoveMember(*node))
 }
 
-/// Members that were given up when the cluster was formed anew: the ring goes on without them, and
-/// what they held is copied from those that are left.
+/// Removes from the ring the members that a forced new cluster has given up. Their partitions are
+/// copied from the survivors.
 fn lost(situation: &Situation<'_>) -> Option<LeaderTask> {
     let state = situation.state;
     let on_ring = |node: &&NodeId| state.topology.member(**node).is_some();
@@ -221,7 +221,7 @@ fn lost(situation: &Situation<'_>) -> Option<LeaderTask> {
     may.then_some(LeaderTask::Begin(request, change))
 }
 
-/// In auto mode: what the leader asks for by itself.
+/// In auto mode: the ring change that the leader starts or unblocks by itself.
 fn change_of_ring(situation: &Situation<'_>) -> Option<LeaderTask> {
     let state = situation.state;
     if !matches!(situation.mode, RingMode::Auto { .. }) || !situation.looks_after_ring {
@@ -229,9 +229,9 @@ fn change_of_ring(situation: &Situation<'_>) -> Option<LeaderTask> {
     }
     let may = |command: &Command| state.clone().apply(command) == Response::Done;
     if let Some(open) = &state.transition {
-        // Every member's word is needed before the end. And who has said that it is ready and died
-        // since is still needed by the others, who cannot verify without it: it blocks without
-        // being named.
+        // The change needs every member's acknowledgement. A member that has reported ready and
+        // then died blocks it too, although it is not listed as a blocker: the others cannot verify
+        // without it.
         let is_needed =
             |node: &&NodeId| state.members.contains_key(*node) && !open.excluded.contains(*node);
         let dead: Vec<NodeId> = situation
@@ -256,8 +256,8 @@ fn change_of_ring(situation: &Situation<'_>) -> Option<LeaderTask> {
         if let Some(node) = dead.iter().find(may_exclude) {
             return Some(LeaderTask::Exclude(request, *node));
         }
-        // One too many, perhaps only because somebody else is left out who is back again: better to
-        // begin anew.
+        // No further member can be excluded, perhaps only because an excluded one is alive again.
+        // Then it is better to start over.
         let is_back = |node: &NodeId| situation.is_alive(*node);
         let is_moot = !dead.is_empty() && open.excluded.iter().any(is_back);
         return (is_moot && may_abort).then_some(LeaderTask::Abort(request));
@@ -269,7 +269,7 @@ fn change_of_ring(situation: &Situation<'_>) -> Option<LeaderTask> {
     let on_ring = |node: &&NodeId| state.topology.member(**node).is_some();
     let dead = situation.long_dead.iter().filter(on_ring);
     let remove_dead: BTreeSet<NodeId> = dead.copied().collect();
-    // First what is best; then one dead node less at a time; then the joiners alone.
+    // Try the whole change, then one dead node less at a time, and finally the joiners alone.
     let mut change = RingChange {
         join,
         remove_dead,
@@ -287,9 +287,8 @@ fn change_of_ring(situation: &Situation<'_>) -> Option<LeaderTask> {
     }
 }
 
-/// Who waits, lives, and may join at once. Who has the address of a member of the ring that is not
-/// gone for good yet will be, as soon as that is sure: it takes that one's place, in one change
-/// instead of two.
+/// The live waiting members that may join now. One that has the address of a ring member waits
+/// until that member counts as dead, and then replaces it in one change instead of two.
 fn joiners(situation: &Situation<'_>) -> BTreeSet<NodeId> {
     let state = situation.state;
     let waiting = state.members.iter().filter(|(node, member)| {
@@ -305,12 +304,11 @@ fn joiners(situation: &Situation<'_>) -> BTreeSet<NodeId> {
     joiners
 }
 
-/// Who should vote, if that is to change.
+/// The change of Raft's voters that is due, if any.
 ///
-/// Votes follow the member list: who has left, is about to, or was removed loses its vote, and a
-/// learner that is alive and has the log takes its place. As long as nobody left, nobody's vote is
-/// taken: who is dead may come back with it. And who is only excluded keeps it until somebody can
-/// take its place.
+/// The voters follow the member list. A member that has left, is about to, or was removed loses its
+/// vote to a live learner with a current log. A member that is merely dead keeps its vote, because
+/// it may return. An excluded member keeps it until a learner can replace it.
 fn voting(situation: &Situation<'_>) -> Option<LeaderTask> {
     let state = situation.state;
     let open = state.transition.as_ref();

@@ -1,15 +1,14 @@
-//! Raft in this node: its executor, its log, and what is agreed on.
+//! Raft in this node: its executor, its log and the replicated state.
 //!
-//! Whoever has something agreed on, or wants to know what was, does so here. Nobody else keeps one
-//! of openraft's handles, or sees the executor that its tasks run on.
+//! All proposals and all reads of the replicated state go through this module. No other module
+//! keeps an openraft handle, or sees the executor.
 //!
 //! **Invariants**
 //!
 //! 1. Every call into Raft happens inside the executor, and its handles end there too.
-//! 2. What a task has to tell the control part waits as an [`Event`] until the tasks have had their
-//!    turn.
-//! 3. When a planned cluster is given up, all of this begins anew ([`Consensus::renew`]): no task
-//!    of that cluster's Raft runs on, and what it would have told is not heard.
+//! 2. A task's result is queued as an [`Event`] until all tasks have run.
+//! 3. When a planned cluster is abandoned, all of this is replaced ([`Consensus::renew`]): the
+//!    tasks of its Raft stop, and their events are dropped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -34,17 +33,17 @@ use crate::outbox::Outbox;
 use crate::view::{RaftRole, RaftStatus};
 use crate::wire::{Body, Proposed, RingOutcome};
 
-/// How long a proposal may take before its proposer stops waiting; it may still come about.
+/// How long a proposal may take before its proposer stops waiting; it may still be committed.
 pub(crate) const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Questions of others that are being answered at a time; more are dropped, and asked again.
+/// The most requests of other nodes in progress. Further ones are dropped, and their senders retry.
 const ANSWERING_MAX: usize = 1024;
 
 /// A learner gets a vote only when it misses at most this many entries: with a vote, its lag would
 /// hold up commits.
 const PROMOTE_LAG_ENTRIES_MAX: u64 = 64;
 
-/// What a task tells the control part.
+/// The result of a task.
 pub(crate) enum Event {
     /// This start's announcement was answered.
     Announced(Proposed),
@@ -59,7 +58,7 @@ struct Running {
     applied: Arc<Mutex<Applied>>,
 }
 
-/// Counts a question for as long as it is being answered.
+/// Counts a request for as long as it is in progress.
 pub(crate) struct Answering(Arc<AtomicUsize>);
 
 impl Drop for Answering {
@@ -68,7 +67,7 @@ impl Drop for Answering {
     }
 }
 
-/// Who takes part in Raft, as its leader sees it.
+/// Raft's voters and learners, as the leader sees them.
 pub(crate) struct RaftMembers {
     pub(crate) voters: BTreeSet<NodeId>,
     pub(crate) learners: BTreeSet<NodeId>,
@@ -76,7 +75,7 @@ pub(crate) struct RaftMembers {
     pub(crate) caught_up: BTreeSet<NodeId>,
 }
 
-/// What a node's whole log comes to, whether it was agreed on or not.
+/// The state after a node's whole log, including uncommitted entries.
 pub(crate) struct EndOfLog {
     pub(crate) last: Option<LogId>,
     pub(crate) state: ClusterState,
@@ -84,8 +83,7 @@ pub(crate) struct EndOfLog {
     pub(crate) voters: Vec<BTreeSet<NodeId>>,
 }
 
-/// The voters of one membership. Listing them is dear, and they hardly ever change: so they are
-/// kept for as long as Raft shows the very same membership.
+/// Caches the voters of one membership, because listing them is expensive and they rarely change.
 #[derive(Default)]
 struct Voters {
     of: Option<Arc<StoredMembership>>,
@@ -103,25 +101,25 @@ impl Voters {
     }
 }
 
-/// Raft as the control part uses it.
+/// The control plane's interface to Raft.
 pub(crate) struct Consensus {
     exec: Arc<Exec>,
     outbox: Outbox,
-    /// To other nodes' Rafts.
+    /// Outstanding Raft requests to other nodes.
     questions: Questions,
     running: Option<Running>,
     events: Arc<Mutex<Vec<Event>>>,
     answering: Arc<AtomicUsize>,
-    /// Questions that were dropped because too many were being answered.
+    /// Requests that were dropped because too many were in progress.
     shed: u64,
     /// A leader has found this start's log to be what it expects.
     log_confirmed: Arc<AtomicBool>,
-    /// One of the leader's duties is being performed.
+    /// A leader task is running.
     performing: Arc<AtomicBool>,
     voters: Voters,
 }
 
-/// Has a command agreed on, if this node leads.
+/// Proposes a command, if this node is the leader.
 pub(crate) async fn propose(raft: &Raft, command: Command) -> Proposed {
     match Rt::timeout(PROPOSAL_TIMEOUT, raft.propose(command)).await {
         Ok(Ok(written)) => Proposed::Applied(written.data),
@@ -134,7 +132,7 @@ pub(crate) async fn propose(raft: &Raft, command: Command) -> Proposed {
 }
 
 impl Consensus {
-    /// An executor, and no Raft yet. What Raft has to say goes to the outbox.
+    /// An executor without a Raft. Raft's messages will go to the outbox.
     pub(crate) fn new(seed: u64, now_ns: u64, outbox: Outbox) -> Consensus {
         Consensus {
             exec: Exec::new(seed, now_ns),
@@ -150,11 +148,11 @@ impl Consensus {
         }
     }
 
-    /// Ends the Raft of a cluster that will never be.
+    /// Stops the Raft of an abandoned cluster.
     pub(crate) fn renew(&mut self, seed: u64, now_ns: u64) {
         let (shed, questions) = (self.shed, self.questions.clone());
         *self = Consensus::new(seed, now_ns, self.outbox.clone());
-        // Questions go on being counted: no late answer is taken for one of the new cluster's.
+        // Request IDs keep counting, so that no late reply matches a request of the next cluster.
         (self.shed, self.questions) = (shed, questions);
     }
 
@@ -207,13 +205,13 @@ impl Consensus {
         let voters: BTreeMap<NodeId, EmptyNode> = voters.collect();
         self.spawn(|raft| async move {
             if let Err(error) = raft.initialize(voters).await {
-                // Refused when it has been done before, which is as good.
+                // Raft refuses a second initialization, which is harmless.
                 tracing::info!(%error, "Raft initialization skipped");
             }
         });
     }
 
-    /// Runs the tasks until nothing is left to do now. What they have to tell.
+    /// Runs the tasks until all are idle, and returns their events.
     pub(crate) fn turn(&mut self, now_ns: u64) -> Vec<Event> {
         self.exec.turn(now_ns);
         std::mem::take(&mut *lock(&self.events))
@@ -251,7 +249,7 @@ impl Consensus {
         }
     }
 
-    /// Looks at what is agreed on, as far as this node has applied it.
+    /// Reads the replicated state, as far as this node has applied it.
     pub(crate) fn state<R>(&self, look: impl FnOnce(&ClusterState) -> R) -> Option<R> {
         let running = self.running.as_ref()?;
         Some(look(&lock(&running.applied).state))
@@ -286,9 +284,9 @@ impl Consensus {
         })
     }
 
-    /// The number of a node's start that is agreed on, as far as this node's log says; 0 if none
-    /// is. What is in the log counts before it is applied: after a restart a leader has applied
-    /// little, and all that was ever agreed on is in its log.
+    /// The nonce of a node's latest accepted start in this node's log; 0 if there is none. Entries
+    /// count before they are applied: after a restart a leader has applied little, but its log
+    /// holds every committed entry.
     pub(crate) fn agreed_start(&self, node: NodeId) -> u64 {
         let Some(running) = &self.running else {
             return 0;
@@ -324,13 +322,13 @@ impl Consensus {
         self.metrics(|metrics| metrics.current_leader).flatten()
     }
 
-    /// Who votes, as far as this node knows.
+    /// The voters, as far as this node knows.
     pub(crate) fn voters(&self) -> Vec<NodeId> {
         let voters = self.metrics(|metrics| metrics.membership_config.voter_ids().collect());
         voters.unwrap_or_default()
     }
 
-    /// Who takes part, for the leader.
+    /// The voters and learners, for the leader.
     pub(crate) fn raft_members(&self) -> Option<RaftMembers> {
         self.metrics(|metrics| {
             let membership = metrics.membership_config.membership();
@@ -347,7 +345,7 @@ impl Consensus {
         })
     }
 
-    /// How this node stands in Raft, and a number that grows with what it has applied.
+    /// This node's Raft status, and the revision of its applied state.
     pub(crate) fn status(&mut self) -> (RaftStatus, u64) {
         let Some(running) = &self.running else {
             return (RaftStatus::default(), 0);
@@ -385,14 +383,14 @@ impl Consensus {
         }
     }
 
-    /// For a task that has something to tell the control part.
+    /// A function with which a task queues its event.
     pub(crate) fn event_sender(&self) -> impl FnOnce(Event) + Send + use<> {
         let events = self.events.clone();
         move |event| lock(&events).push(event)
     }
 
-    /// Has a command agreed on, if this node leads, and says what it came to. `on_outcome` runs in a task
-    /// of its own, not in this call.
+    /// Proposes a command, if this node is the leader. `on_outcome` runs later, in a task of its
+    /// own.
     pub(crate) fn propose(
         &self,
         command: Command,
@@ -401,12 +399,12 @@ impl Consensus {
         self.spawn(|raft| async move { on_outcome(propose(&raft, command).await) });
     }
 
-    /// Whether one of the leader's duties is being performed: there is one at a time.
+    /// Whether a leader task is running. Only one runs at a time.
     pub(crate) fn is_performing(&self) -> bool {
         self.performing.load(Ordering::Relaxed)
     }
 
-    /// Performs one of the leader's duties.
+    /// Starts a leader task.
     pub(crate) fn perform<T: Future<Output = ()> + Send + 'static>(
         &self,
         task: impl FnOnce(Raft) -> T,
@@ -422,7 +420,7 @@ impl Consensus {
         });
     }
 
-    /// Room for answering another node's question, if there is any.
+    /// A permit to handle another node's request, unless too many are in progress.
     pub(crate) fn begin_answer(&mut self) -> Option<Answering> {
         self.running.as_ref()?;
         if self.answering.load(Ordering::Relaxed) >= ANSWERING_MAX {
@@ -433,12 +431,12 @@ impl Consensus {
         Some(Answering(self.answering.clone()))
     }
 
-    /// Questions that were dropped because too many were being answered.
+    /// Requests that were dropped because too many were in progress.
     pub(crate) fn shed(&self) -> u64 {
         self.shed
     }
 
-    /// Another node's Raft asks this one's.
+    /// Handles a Raft request of another node.
     pub(crate) fn on_request(&mut self, from: NodeId, addr: String, id: u64, rpc: RaftRpc) {
         let Some(answering) = self.begin_answer() else {
             return;
@@ -454,15 +452,15 @@ impl Consensus {
         });
     }
 
-    /// Another node's Raft has answered this one's.
+    /// Handles a Raft reply of another node.
     pub(crate) fn on_reply(&self, from: NodeId, start: Sender, id: u64, reply: RaftReply) {
         let questions = &self.questions;
         self.exec
             .enter(|| questions.answered(from, start, id, reply));
     }
 
-    /// Whether this start's log is known to be what the cluster expects. A copied directory betrays
-    /// itself by what its log lacks.
+    /// Whether this start's log is known to be what the cluster expects. Missing entries reveal a
+    /// copied directory.
     pub(crate) fn is_log_confirmed(&self) -> bool {
         self.log_confirmed.load(Ordering::Relaxed) || self.is_leader()
     }

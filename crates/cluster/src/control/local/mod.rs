@@ -1,14 +1,12 @@
-//! This node, and its ways to the others: what every part of the control plane works with.
+//! The state that all parts of the control plane share: identity, time, gossip, Raft and the
+//! outbox.
 //!
-//! The parts themselves (birth, announcements, duties, ...) each keep a state that no other part
-//! sees, and are handed this when they have something to do. What only one of them needs has no
-//! place here.
+//! Each part gets it as an argument. State that only one part needs belongs in that part.
 //!
 //! **Invariants**
 //!
-//! 1. Time stands still during a call from outside, and never goes back.
-//! 2. Once this start has ended, for whatever reason, no task runs any more; the first reason
-//!    counts.
+//! 1. Time is constant during a call from the shell, and never goes back.
+//! 2. Once this start has ended, no task runs any more. The first reason is kept.
 
 pub(crate) mod consensus;
 
@@ -49,13 +47,13 @@ pub(crate) struct Start {
     pub(crate) boot: u64,
     /// Drawn at this start: tells two copies of one directory apart.
     pub(crate) nonce: u64,
-    /// Drawn at this directory's starts before.
+    /// The nonces of this directory's earlier starts.
     pub(crate) earlier: Vec<u64>,
 }
 
 impl Start {
-    /// Whether a start of this node that somebody knows to be agreed on is this one, or one that
-    /// its directory remembers. If not, the directory is a copy that was taken before that start.
+    /// Whether a committed start of this node is this one, or one that its directory remembers. If
+    /// not, the directory is a copy that was taken before that start.
     pub(crate) fn remembers(&self, nonce: u64) -> bool {
         let remembers = nonce == self.nonce || self.earlier.contains(&nonce);
         nonce == 0 || remembers || planted!(CopyAccepted)
@@ -90,7 +88,7 @@ pub(crate) struct LocalNode {
 }
 
 impl LocalNode {
-    /// Draws the number of this start, and makes it durable before anybody hears of it.
+    /// Draws the nonce of this start, and makes it durable before it is sent anywhere.
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
         home: DataDir,
@@ -142,7 +140,7 @@ impl LocalNode {
         self.home.identity().cluster
     }
 
-    /// This node as others take it up.
+    /// This node as a new member.
     pub(crate) fn as_member(&self) -> NewMember {
         NewMember {
             incarnation: self.home.identity().incarnation,
@@ -220,7 +218,7 @@ impl LocalNode {
         }
     }
 
-    /// How this node stands, from what Raft has agreed on.
+    /// This node's state as a member, according to the replicated state.
     pub(crate) fn standing(&self) -> MemberState {
         if let Some(End::Refused(reason)) = &self.end {
             return MemberState::Refused(reason.clone());
@@ -260,14 +258,14 @@ impl LocalNode {
             .map(|(node, _)| *node)
     }
 
-    /// Whether this node has heard of another one, by gossip or by Raft.
+    /// Whether gossip or Raft knows a node.
     pub(crate) fn knows(&self, node: NodeId) -> bool {
         let is_member = |state: &ClusterState| state.members.contains_key(&node);
         self.gossip.peers().contains_key(&node) || self.consensus.state(is_member) == Some(true)
     }
 
-    /// How to reach a node: as gossip says of who is alive, else Raft, else gossip all the same. Of
-    /// a node that gossip holds for dead it may know the address of a refused copy only.
+    /// A node's address: from gossip if the node is alive, else from Raft, else from gossip. For a
+    /// dead node, gossip may know only the address of a refused copy.
     pub(crate) fn address(&self, node: NodeId) -> Option<String> {
         let peer = self.gossip.peers().get(&node);
         let by_gossip = || peer.map(|peer| peer.id.info.peer_addr.clone());

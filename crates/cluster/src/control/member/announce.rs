@@ -1,14 +1,14 @@
-//! Having this start agreed on, and doubting it.
+//! Announcing this start to the cluster, and detecting copies of its directory.
 //!
-//! A start serves nothing before the cluster has agreed on its number. Later there may be signs
-//! that another start of the same directory is about (a copy, or the original of which this is
-//! one): then the cluster is asked again, and it says which of the two is the right one.
+//! A start serves nothing until its number is committed. If there are later signs of another start
+//! of the same directory (a copy, or the original of this copy), it announces itself again, and the
+//! replicated state decides which of the two may continue.
 //!
 //! **Invariants**
 //!
-//! 1. A start is announced only when a leader has found its log to be what it expects, or when it
-//!    is in doubt: a copy does not take its original's place unnoticed.
-//! 2. Of the answers that other nodes send only that to the latest announcement counts.
+//! 1. A start is announced only after a leader has confirmed its log, or when it suspects a copy.
+//!    So a copy does not replace its original unnoticed.
+//! 2. Only the reply to the latest announcement counts.
 
 use mds_raft::state::{Command, Response, start_number_used};
 use mds_types::NodeId;
@@ -18,24 +18,24 @@ use crate::control::local::consensus::Event;
 use crate::view::MemberState;
 use crate::wire::{Body, Proposed};
 
-/// A start that is not acknowledged yet is announced again this often, nanoseconds.
+/// The interval between announcements, nanoseconds.
 const ANNOUNCE_EVERY_NS: u64 = 500_000_000;
 
-/// How far the cluster and this start have got with each other.
+/// The state of this start's announcement.
 #[derive(Default)]
 pub(crate) struct Announcer {
     next_ns: u64,
     /// Announcements so far: another node is asked each time.
     count: u64,
-    /// The answer to the latest announcement has to carry this number, drawn at random: another
-    /// start of this node's directory would count alike.
+    /// The ID of the latest announcement. It is random, because a copy of this directory would
+    /// produce the same counter.
     id: u64,
     /// There are signs of a start of this node's directory that is not this one.
     is_in_doubt: bool,
 }
 
 impl Announcer {
-    /// Looks for signs that another start of this node's directory is about.
+    /// Looks for signs of another start of this node's directory.
     pub(crate) fn watch_for_copies(&mut self, local: &mut LocalNode) {
         if local.gossip.saw_double() {
             self.is_in_doubt = true;
@@ -57,14 +57,14 @@ impl Announcer {
         self.is_in_doubt = true;
     }
 
-    /// Has this start agreed on, until it is; or asks again whether it still is, when in doubt.
+    /// Announces this start until it is committed, and again while a copy is suspected.
     pub(crate) fn announce(&mut self, local: &mut LocalNode) {
         if !local.consensus.is_started() {
             return self.ask_which_start(local);
         }
         let is_joining = local.standing() == MemberState::Joining;
-        // A copied directory betrays itself by what its log lacks: that comes to light before its
-        // start number takes the place of the original's.
+        // Missing log entries reveal a copied directory, before its start number replaces the
+        // original's.
         let has_to = if is_joining && local.consensus.is_log_confirmed() {
             let is_member = local
                 .consensus
@@ -94,8 +94,8 @@ impl Announcer {
         }
         self.count += 1;
         self.id = local.rng.draw();
-        // Whoever is in doubt may be cut off from the leader that it remembers: ask anybody who
-        // votes, in turn.
+        // A node that suspects a copy may be cut off from the leader that it remembers, so it also
+        // asks the voters in turn.
         let mut others = local.consensus.voters();
         others.retain(|node| *node != local.me);
         let voter = (!others.is_empty()).then(|| others[self.count as usize % others.len()]);
@@ -110,9 +110,9 @@ impl Announcer {
         }
     }
 
-    /// A copy that was taken before its node knew anything, of its cluster even: neither
-    /// invitations nor Raft's messages come to it, for they go to the start that gossip believes.
-    /// Rather than wait for ever it asks; any member can tell it.
+    /// A copy that was taken before its node joined a cluster gets neither invitations nor Raft
+    /// messages: they go to the start that gossip knows. So it asks any member whether it is
+    /// superseded.
     fn ask_which_start(&mut self, local: &LocalNode) {
         if !self.is_in_doubt || local.now_ns < self.next_ns {
             return;
@@ -129,14 +129,14 @@ impl Announcer {
         }
     }
 
-    /// Another node says what an announcement came to.
+    /// Another node reports the outcome of an announcement.
     pub(crate) fn on_proposed(&mut self, local: &mut LocalNode, id: u64, outcome: Proposed) {
         if id == self.id {
             self.on_announced(local, outcome);
         }
     }
 
-    /// What the latest announcement came to.
+    /// Handles the outcome of the latest announcement.
     pub(crate) fn on_announced(&mut self, local: &mut LocalNode, outcome: Proposed) {
         match outcome {
             Proposed::Applied(Response::Refused(reason)) => local.refuse(reason),
@@ -145,21 +145,21 @@ impl Announcer {
                 outbid_copies(local);
             }
             Proposed::Applied(Response::NotYet(_)) | Proposed::Unknown => {}
-            // The next attempt goes to whoever is known to lead by then.
+            // The next attempt goes to the leader known by then.
             Proposed::NotLeader(_) => {}
         }
     }
 }
 
-/// The cluster has just said that this start is the right one: gossip may say so louder than a copy
-/// has spoken. The number that it claims is counted first, so that the next start has a later one.
+/// The cluster has confirmed this start, so it may claim a higher start number in gossip than a
+/// copy has. The number is made durable first, so that the next start has a higher one.
 fn outbid_copies(local: &mut LocalNode) {
     let Some(boot) = local.gossip.outbidding_boot() else {
         return;
     };
     match local.home.raise_boot(boot) {
         Ok(()) => local.gossip.outbid(local.now_ns, boot),
-        // It stays unheard of for the time being, and tries again at the next sign of the copy.
+        // Gossip keeps ignoring this start. It tries again at the next sign of the copy.
         Err(error) => tracing::warn!(%error,
             "cannot raise the start number to supersede a copy of this node"),
     }

@@ -1,17 +1,17 @@
-//! Finding out what all members know, so that it may be used.
+//! Finding the highest feature level that all members support.
 //!
-//! While the program knows more than is in force, each member tells whoever leads. A leader that
-//! has heard it from all has the next level agreed on. A version that comes to take part in a
-//! cluster with features it does not know stops, and says so.
+//! While a member supports a higher level than the cluster uses, it reports that to the leader. A
+//! leader that has such a report from every member proposes the level. A node that does not support
+//! the cluster's level stops with an error.
 //!
 //! **Invariants**
 //!
-//! 1. What a member has said counts for the very start that said it, as long as that is the one
-//!    that is agreed on: the next start may be of an older version.
-//! 2. A member that has said nothing knows no more than what is in force. Only those that were
-//!    given up, or are being removed as dead, are not asked: their removal may need a new feature.
-//! 3. A member that holds the level offers less than it knows, and that is all: it takes part at
-//!    any level that it knows, and the level never falls.
+//! 1. A report counts only while the start that sent it is the member's committed one, because the
+//!    next start may be of an older version.
+//! 2. A member without a report supports only the present level. Members that were given up, or are
+//!    being removed as dead, do not count: their removal may need a new feature.
+//! 3. A member that holds the level back only offers less. It still takes part at any level that it
+//!    supports, and the level never falls.
 
 use std::collections::BTreeMap;
 
@@ -22,17 +22,16 @@ use crate::control::local::LocalNode;
 use crate::view::MemberState;
 use crate::wire::Body;
 
-/// What is not in force yet is told again this often, nanoseconds. Older versions drop it unread.
+/// The interval between reports, nanoseconds. Older versions drop them.
 const TELL_EVERY_NS: u64 = 5_000_000_000;
 
-/// Who knows what.
+/// The feature levels of this node and of the other members.
 pub(crate) struct FeatureLevels {
-    /// What this version knows.
+    /// The highest level that this version supports.
     own: FeatureLevel,
     /// What this node lets the level rise to: at most `own`.
     offered: FeatureLevel,
-    /// What others have said, with the number drawn at the start that said it. Bounded by the
-    /// member list.
+    /// The other members' reports, each with the nonce of its start. Bounded by the member list.
     heard: BTreeMap<NodeId, (u64, FeatureLevel)>,
     told: Option<NodeId>,
     next_ns: u64,
@@ -54,12 +53,12 @@ impl FeatureLevels {
         self.offered = self.own.min(max);
     }
 
-    /// A member's present start says what it knows.
+    /// Notes the report of a member's committed start.
     pub(crate) fn heard(&mut self, node: NodeId, nonce: u64, level: FeatureLevel) {
         self.heard.insert(node, (nonce, level));
     }
 
-    /// The features that all members know.
+    /// The highest level that all members offer.
     pub(crate) fn of_all(&self, me: NodeId, state: &ClusterState) -> FeatureLevel {
         if self.offered <= state.level {
             return state.level;
@@ -81,7 +80,8 @@ impl FeatureLevels {
         known.min().unwrap_or(state.level)
     }
 
-    /// Tells the leader what this node offers, unless it is in force; stops if it knows too little.
+    /// Reports this node's level to the leader, if the cluster's is lower. Stops the node if it
+    /// does not support the cluster's level.
     pub(crate) fn report(&mut self, local: &mut LocalNode) {
         let Some(agreed) = local.consensus.state(|state| state.level) else {
             return;

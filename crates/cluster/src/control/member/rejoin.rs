@@ -1,17 +1,17 @@
-//! Looking for members that gossip does not show alive.
+//! Rejoining gossip through the addresses that Raft knows.
 //!
-//! A node finds the others through its seeds, when it starts and when they have lost sight of each
-//! other. Where all seeds are gone, those that are left would each be alone for gossip, though Raft
-//! remembers where they live. So they knock there too, one after the other.
+//! A node finds the others through its seeds, at its start and after a partition. If all seeds are
+//! gone, each remaining node would be alone in gossip. So it also probes the missing members, one
+//! after the other.
 
 use mds_types::NodeId;
 
 use crate::control::local::LocalNode;
 
-/// One member is knocked at this often, nanoseconds.
+/// The interval between probes, nanoseconds.
 const PROBE_EVERY_NS: u64 = 500_000_000;
 
-/// Whose turn it is.
+/// The position in the rotation over missing members.
 #[derive(Default)]
 pub(crate) struct Rejoin {
     next_ns: u64,
@@ -19,7 +19,7 @@ pub(crate) struct Rejoin {
 }
 
 impl Rejoin {
-    /// Knocks at the next member that gossip holds for dead, or knows nothing of.
+    /// Probes the next member that gossip reports dead, or does not know.
     pub(crate) fn probe(&mut self, local: &mut LocalNode) {
         if local.now_ns < self.next_ns {
             return;

@@ -1,8 +1,8 @@
-//! What a member reports to the cluster: versions of the ring that it has acknowledged, that it is
-//! ready, an epoch that it wants early, damage in its store, and its clock.
+//! What a member reports to the cluster: the ring version that it has acknowledged, that it holds
+//! its new partitions, an epoch that it wants early, and damage in its store.
 //!
-//! Reports are repeated until the agreed state shows them: messages get lost and leaders change.
-//! The clock comes with every control message; a leader hears a member's at each heartbeat.
+//! Reports are repeated until the replicated state shows them, because messages get lost and
+//! leaders change.
 
 use mds_raft::state::{ClusterState, Command, StoreReport};
 use mds_types::{Epoch, FeatureLevel, NodeId, RingStage, TopologyVersion};
@@ -11,7 +11,7 @@ use crate::control::local::LocalNode;
 use crate::view::MemberState;
 use crate::wire::Body;
 
-/// A report that the agreed state does not show yet is sent again this often, nanoseconds.
+/// A report that the replicated state does not show yet is sent again this often, nanoseconds.
 const REPORT_EVERY_NS: u64 = 300_000_000;
 
 /// What this node has to report.
@@ -52,7 +52,7 @@ impl Reports {
         }
     }
 
-    /// What the agreed state does not show yet.
+    /// What the replicated state does not show yet.
     fn missing(&self, state: &ClusterState, me: NodeId, boot: u64) -> Vec<Command> {
         let mut commands = Vec::new();
         // A version that this node's own state has not reached is not asked about: it would be
@@ -88,7 +88,7 @@ impl Reports {
         commands
     }
 
-    /// Reports what the agreed state does not show yet.
+    /// Reports what the replicated state does not show yet.
     pub(crate) fn send(&mut self, local: &mut LocalNode) {
         if local.now_ns < self.next_ns
             || !matches!(local.standing(), MemberState::Active | MemberState::Waiting)
@@ -109,7 +109,7 @@ impl Reports {
         }
         for command in missing {
             if leader == Some(local.me) {
-                // What came of it shows in the agreed state.
+                // The outcome shows in the replicated state.
                 local.consensus.propose(command, drop);
             } else if let Some(leader) = leader {
                 let id = local.rng.draw();

@@ -1,8 +1,8 @@
-//! Forming the cluster anew: asking those who are left, going over, bringing the others along, and
-//! telling the dead. What is decided, and why it is safe, says [`crate::force_new_cluster`].
+//! Forcing a new cluster: polling the survivors, switching, sending them the plan, and stopping
+//! former nodes. [`crate::force_new_cluster`] has the decision, and why it is safe.
 //!
-//! A node *goes over* by starting again: with the plan on its disk its present start is over, and
-//! the next one begins in the new cluster.
+//! A node switches by restarting: it writes the plan and ends its present start. The next start
+//! begins in the new cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,32 +14,32 @@ use crate::control::local::LocalNode;
 use crate::force_new_cluster::{Decision, Plan, Report, decide, is_former};
 use crate::wire::Body;
 
-/// All who are left have to answer within this time, nanoseconds.
+/// All survivors have to answer within this many nanoseconds.
 const ANSWERS_NS: u64 = 5_000_000_000;
 
 /// Members that gossip does not show alive are asked too, in case it is wrong, and have this long,
 /// nanoseconds.
 const UNSEEN_NS: u64 = 1_500_000_000;
 
-/// Whoever has not answered, or not come over, is asked again this often, nanoseconds.
+/// The interval between repetitions of the poll and of the plan, nanoseconds.
 const ASK_EVERY_NS: u64 = 500_000_000;
 
-/// Who has answered another node's question begins nothing of its own for this long, nanoseconds:
-/// the other may have decided, and be starting again.
+/// A node that has answered another node's poll begins none for this many nanoseconds, because the
+/// other node may have decided and be restarting.
 const CONSENT_NS: u64 = 30_000_000_000;
 
-/// Between its decision and the end of its start a node tells the others, nanoseconds.
+/// The deciding node sends the plan for this many nanoseconds before it restarts.
 const RESTART_DELAY_NS: u64 = 200_000_000;
 
-/// What a node knows of clusters that are formed anew.
+/// This node's part in forcing a new cluster.
 #[derive(Default)]
 pub(crate) struct ForceNewCluster {
-    /// By which this node has come over, or is about to.
+    /// The plan by which this node has switched, or is about to.
     plan: Option<Plan>,
     /// When this start ends, if it does.
     ends_at_ns: Option<u64>,
     attempt: Option<Attempt>,
-    /// Who has asked this node, and until when that counts.
+    /// The node whose poll this one has answered, and until when that binds it.
     consent: Option<(NodeId, u64)>,
     next_ns: u64,
 }
@@ -53,17 +53,17 @@ impl ForceNewCluster {
     }
 }
 
-/// An administrator's request, while those who are left are asked.
+/// An administrator's request, while the survivors are polled.
 struct Attempt {
     /// Drawn at random; answers carry it.
     key: u64,
     /// The shell's name for the request.
     id: u64,
-    /// Whom the administrator gives up. None: only looks.
+    /// The nodes that the administrator gives up. `None`: a preview.
     lost: Option<BTreeSet<NodeId>>,
-    /// They live, and all have to answer.
+    /// The live nodes. All of them have to answer.
     asked: BTreeSet<NodeId>,
-    /// They seem to be dead: who answers all the same takes part.
+    /// The members that seem to be dead. One that answers takes part.
     unseen: BTreeSet<NodeId>,
     reports: BTreeMap<NodeId, Report>,
     unseen_until_ns: u64,
@@ -71,7 +71,7 @@ struct Attempt {
 }
 
 impl ForceNewCluster {
-    /// An administrator asks for it, or only wants to see what it would come to.
+    /// Starts to force a new cluster, or to preview that.
     pub(crate) fn begin(&mut self, local: &mut LocalNode, id: u64, lost: Option<BTreeSet<NodeId>>) {
         let refused = if let Err(error) = local.takes_requests() {
             Some(error)
@@ -104,7 +104,7 @@ impl ForceNewCluster {
         self.tick(local);
     }
 
-    /// Does what is due: asks, gives up, ends this start, brings others along.
+    /// Does what is due: restarts, stops former nodes, sends the plan, or polls.
     pub(crate) fn tick(&mut self, local: &mut LocalNode) {
         if self.ends_at_ns.is_some_and(|at| local.now_ns >= at) {
             return local.refuse(GOES_OVER.to_owned());
@@ -145,7 +145,7 @@ impl ForceNewCluster {
         }
     }
 
-    /// Another node asks what this one has.
+    /// Answers another node's poll.
     pub(crate) fn on_survivor_asked(
         &mut self,
         local: &mut LocalNode,
@@ -173,7 +173,7 @@ impl ForceNewCluster {
         local.outbox.send_to_start(from, addr, answer);
     }
 
-    /// Another node has answered what it has.
+    /// Takes a survivor's answer to this node's poll.
     pub(crate) fn on_survivor_said(
         &mut self,
         local: &mut LocalNode,
@@ -245,7 +245,7 @@ impl ForceNewCluster {
         Ok(AdminReply::FormedAnew { cluster, outlook })
     }
 
-    /// From here on this node is on its way into the new cluster.
+    /// Makes the plan durable, and schedules the restart.
     fn switch_cluster(
         &mut self,
         local: &mut LocalNode,
@@ -262,7 +262,7 @@ impl ForceNewCluster {
         Ok(())
     }
 
-    /// Another node goes over, and says by which plan.
+    /// Takes the plan of another node.
     pub(crate) fn on_plan(
         &mut self,
         local: &mut LocalNode,
@@ -274,18 +274,18 @@ impl ForceNewCluster {
             local.counters.malformed_messages += 1;
         } else if plan.former == local.cluster() && plan.left.contains(&local.me) {
             if self.ends_at_ns.is_none() {
-                // Why it fails, if it does, the outputs say.
+                // A failure is reported in the outputs.
                 let _ = self.switch_cluster(local, plan, 0);
                 self.tick(local);
             }
         } else if plan.cluster() != local.cluster() && comes_from(local, plan.former) {
-            // It was given up, and did not know that when it made a plan of its own.
+            // The sender was given up, and made a plan of its own before it learnt that.
             answer_former(local, from, addr, plan.cluster(), None);
         }
     }
 
-    /// Sends the plan to those who are to come over and have not yet: a start that was agreed on
-    /// since, or what gossip says, shows that they have.
+    /// Sends the plan to the survivors that have not switched yet. A newly committed start, or the
+    /// cluster ID in gossip, shows that one has.
     fn send_plan(&self, local: &LocalNode) {
         let Some(plan) = &self.plan else { return };
         let has_come = |node: &NodeId| {
@@ -301,7 +301,7 @@ impl ForceNewCluster {
             *node == local.me || is_here || is_started
         };
         for node in plan.left.iter().filter(|node| !has_come(node)) {
-            // A node that has just started may have heard of nobody, and applied nothing yet.
+            // A node that has just started may know no peer, and may have applied nothing yet.
             let planned = || {
                 let member = plan.state.members.get(node);
                 member.map(|member| member.info.peer_addr.clone())
@@ -345,14 +345,13 @@ fn own_report(local: &LocalNode) -> Option<Report> {
     })
 }
 
-/// Whether this node's cluster was formed anew from that one.
+/// Whether `cluster` is a predecessor of this node's cluster.
 pub(crate) fn comes_from(local: &LocalNode, cluster: ClusterId) -> bool {
     let is_former = |state: &ClusterState| is_former(state, cluster);
     !cluster.is_none() && local.consensus.state(is_former) == Some(true)
 }
 
-/// A node of a former cluster has been heard of: it is to come over, or it was given up and is to
-/// stop.
+/// Tells a node of a former cluster to stop, if it was given up.
 pub(crate) fn answer_former(
     local: &LocalNode,
     node: NodeId,
@@ -369,7 +368,7 @@ pub(crate) fn answer_former(
     });
     let (is_ours, known) = known.unwrap_or_default();
     if is_ours {
-        // It hears of the plan from `send_plan`.
+        // A survivor gets the plan from `send_plan`.
         return;
     }
     if let Some(incarnation) = incarnation.or(known) {
@@ -378,7 +377,7 @@ pub(crate) fn answer_former(
     }
 }
 
-/// Answers those of former clusters that gossip has met.
+/// Answers the nodes of former clusters that gossip has met.
 fn answer_former_nodes(local: &mut LocalNode) {
     for id in local.gossip.take_strangers() {
         if comes_from(local, id.cluster) {

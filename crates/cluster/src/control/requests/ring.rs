@@ -1,14 +1,14 @@
-//! Changes of the ring that administrators ask for.
+//! Administrators' requests to change the ring or other replicated state.
 //!
-//! Any node may be asked. It passes the request on to whoever leads, again and again until there is
-//! an answer or its time is up; the change's id makes that the same change. The leader turns it
-//! into a command of the agreed state, which judges it.
+//! Any node accepts a request. It forwards it to the leader until there is a reply or the time is
+//! up; the change's ID makes that idempotent. The leader turns it into a command, which the state
+//! machine checks.
 //!
 //! **Invariants**
 //!
 //! 1. Each request is answered once, and within [`ADMIN_TIMEOUT_NS`].
-//! 2. Whoever a change takes for dead is not alive for the leader's gossip when it begins, unless
-//!    it is forced.
+//! 2. Unless it is forced, a change treats a node as dead only if the leader's gossip does not show
+//!    it alive.
 
 use std::collections::BTreeSet;
 
@@ -53,7 +53,7 @@ impl RingChanges {
         self.waiting.len()
     }
 
-    /// Takes a request up, or refuses it.
+    /// Accepts or refuses a request.
     pub(crate) fn begin(
         &mut self,
         local: &mut LocalNode,
@@ -85,7 +85,7 @@ impl RingChanges {
         self.forward(local);
     }
 
-    /// Passes on to the leader what waits and is due.
+    /// Forwards the requests that are due to the leader.
     pub(crate) fn forward(&mut self, local: &LocalNode) {
         let is_due = |waiting: &&mut WaitingChange| local.now_ns >= waiting.next_ns;
         let mut due = self.waiting.iter_mut().filter(is_due).peekable();
@@ -111,7 +111,7 @@ impl RingChanges {
         }
     }
 
-    /// What a request came to at the leader, or at a node that was taken for it.
+    /// Handles the reply of the leader, or of a node that was mistaken for it.
     pub(crate) fn on_reply(&mut self, local: &mut LocalNode, key: u64, outcome: RingOutcome) {
         let Some(index) = self.waiting.iter().position(|waiting| waiting.key == key) else {
             return;
@@ -123,14 +123,14 @@ impl RingChanges {
                 self.waiting[index].not_yet = Some(reason);
                 return;
             }
-            // The next attempt goes to whoever is known to lead by then.
+            // The next attempt goes to the leader known by then.
             RingOutcome::NotLeader | RingOutcome::Unknown => return,
         };
         let waiting = self.waiting.swap_remove(index);
         local.answer(waiting.id, answer);
     }
 
-    /// Answers those whose time is up, or all when this node has stopped.
+    /// Fails the requests whose time is up, or all if this node has stopped.
     pub(crate) fn expire(&mut self, local: &mut LocalNode) {
         if self.waiting.is_empty() {
             return;
@@ -152,7 +152,7 @@ impl RingChanges {
     }
 }
 
-/// Another node passes an administrator's request on.
+/// Handles a request that another node has forwarded.
 pub(crate) fn on_request(
     local: &mut LocalNode,
     from: NodeId,
@@ -171,7 +171,7 @@ pub(crate) fn on_request(
     });
 }
 
-/// Carries an administrator's request out, if this node leads, and says what it came to.
+/// Proposes a request's command, if this node is the leader, and reports the outcome.
 fn carry_out(
     local: &LocalNode,
     change_id: RequestId,
@@ -194,7 +194,7 @@ fn carry_out(
     if let Some(reason) = still_starting(&state, is_alive, &command) {
         return on_outcome(RingOutcome::NotYet(reason));
     }
-    // What has to wait need not fill the log with attempts.
+    // A command that has to wait is not proposed, so that its retries do not fill the log.
     if let Response::NotYet(reason) = state.apply(&command) {
         return on_outcome(RingOutcome::NotYet(reason));
     }
@@ -224,7 +224,7 @@ fn replaces_at_same_address(local: &LocalNode, change: &RingRequest) -> bool {
     dead != with && address.is_some() && address == local.address(*with)
 }
 
-/// The command that a request comes to.
+/// The command for a request.
 fn command_for(
     state: &ClusterState,
     is_alive: impl Fn(NodeId) -> bool,
@@ -316,7 +316,7 @@ fn command_for(
             });
         }
     };
-    // A repetition finds them removed, or back to life: it is judged by its id.
+    // A repeated request may find the nodes removed, or alive again. Its ID decides.
     if !state
         .requests
         .iter()
@@ -330,8 +330,7 @@ fn command_for(
     })
 }
 
-/// Why a change has to wait for one who joins: it is a member that is seen to live, and its start
-/// is not agreed on yet.
+/// Why a change has to wait: a joiner is a live member, but its start is not committed yet.
 fn still_starting(
     state: &ClusterState,
     is_alive: impl Fn(NodeId) -> bool,
