@@ -4,17 +4,9 @@
 //! [`Frontend`]. All commands of one read are parsed and submitted in one go, all replies of a turn
 //! leave in one buffer.
 //!
-//! # Order
-//!
-//! Requests complete in any order; replies leave in the order of the commands. Each command has a
-//! slot in its connection; a reply that comes early waits in it. In a database, the sequencer runs
-//! a connection's commands in their [`order`]. On the Cluster port a command waits for earlier ones
-//! on the same key, and the commands behind it wait too ([`Hazards`](super::hazards)), unless it
-//! can share their request ([`batch`](super::batch), [`series`](super::series)).
-//!
 //! # Bounds
 //!
-//! Requests in flight for all connections: the window of the [`throttle`](super::throttle).
+//! Requests in flight for all connections: the window of the [`throttle`](crate::limits::throttle).
 //! Commands in flight per connection: `PIPELINE_MAX`. Requests in flight per command:
 //! `GATHER_IN_FLIGHT_MAX` and `WALK_IN_FLIGHT_MAX`. Input per connection: what one read gave plus
 //! one unfinished command (`COMMAND_BYTES_MAX`). Output: `OUTPUT_BYTES_PAUSE`; beyond it nothing
@@ -40,28 +32,30 @@ use mds_node::memory::{LARGE_BYTES, Memory, Pressure};
 use mds_node::wire::{News, Publish};
 use mds_types::{NodeId, planted};
 
-use super::action::{Action, Then};
-use super::answer::Answer;
-use super::batch::{Batch, is_batched};
-use super::codec::Command;
-use super::commands::{Call, Shared};
-use super::conn::Conn;
-use super::connection_ids::ConnectionIds;
-use super::epilogue::Aside;
-use super::errands::Running;
-use super::failover::SentinelSettings;
-use super::hazards::Access;
-use super::jobs::Job;
-use super::long_reads::LongReads;
-use super::pressure::HARMLESS_BYTES;
-use super::running::RunningJob;
-use super::series::{Joinable, Series};
-use super::settings::ClientSettings;
-use super::slab::{Key, Slab};
-use super::space::Space;
-use super::tally::{Begun, Tally};
-use super::usage::UsageGauge;
-use super::{commands, order};
+use crate::codec::Command;
+use crate::commands;
+use crate::commands::Call;
+use crate::connection::Conn;
+use crate::connection::admin_tasks::Running;
+use crate::connection::ids::ConnectionIds;
+use crate::connection::space::Space;
+use crate::jobs::Job;
+use crate::jobs::long_reads::LongReads;
+use crate::jobs::running::RunningJob;
+use crate::limits::memory::HARMLESS_BYTES;
+use crate::nodes::failover::SentinelSettings;
+use crate::pipeline::action::{Action, Then};
+use crate::pipeline::answer::Answer;
+use crate::pipeline::batch::{Joinable, PipelineBatch};
+use crate::pipeline::coalesce::{Coalescer, may_coalesce};
+use crate::pipeline::deferred::DeferredStep;
+use crate::pipeline::hazards::Access;
+use crate::pipeline::order;
+use crate::settings::ClientSettings;
+use crate::shared::Shared;
+use crate::slab::{Key, Slab};
+use crate::stats::Begun;
+use crate::stats::usage::UsageGauge;
 
 /// Whoever has to log in has so much time for it. More than people need who type.
 const LOGIN_WITHIN: Duration = Duration::from_secs(60);
@@ -85,7 +79,7 @@ pub struct RespFront {
     /// Those that nobody has taken yet.
     pub(super) wanted_errands: Vec<(u64, Errand)>,
     /// Clients that have not logged in, and until when they have to, monotonic nanoseconds.
-    strangers: VecDeque<(u64, Key)>,
+    unauthenticated: VecDeque<(u64, Key)>,
     dirty: Vec<u64>,
     /// Connections that `CLIENT UNBLOCK` has answered, and that may have further commands.
     pub(super) unblocked: Vec<Key>,
@@ -93,13 +87,13 @@ pub struct RespFront {
     pub(super) cancelled_waits: Vec<Tag>,
     /// Whether unblocked or paused connections are being resumed: that must not nest.
     pub(super) is_resuming: bool,
-    is_shutdown_wanted: bool,
-    wanted_rdbs: Vec<(u64, RdbOptions)>,
+    pub(super) is_shutdown_wanted: bool,
+    pub(super) wanted_rdbs: Vec<(u64, RdbOptions)>,
     /// The command in hand; kept for its memory.
-    command: Command,
+    pub(super) command: Command,
     /// Requests that a job wants to submit; kept for its memory.
     pub(super) wanted: Vec<(u32, Op)>,
-    pub(super) batch: Batch,
+    pub(super) coalescer: Coalescer,
     pub(super) long_reads: LongReads,
     pub(super) shared: Shared,
 }
@@ -119,7 +113,7 @@ pub(super) enum Pending {
         sharing: Vec<(u64, Then)>,
     },
     /// Several commands as one.
-    Series(Box<Series>),
+    PipelineBatch(Box<PipelineBatch>),
     /// A part of what a job asked.
     Part { job: Key, part: u32 },
 }
@@ -140,7 +134,7 @@ impl RespFront {
             censuses: Vec::new(),
             errands: Slab::new(),
             wanted_errands: Vec::new(),
-            strangers: VecDeque::new(),
+            unauthenticated: VecDeque::new(),
             dirty: Vec::new(),
             unblocked: Vec::new(),
             cancelled_waits: Vec::new(),
@@ -149,7 +143,7 @@ impl RespFront {
             wanted_rdbs: Vec::new(),
             command: Command::default(),
             wanted: Vec::new(),
-            batch: Batch::default(),
+            coalescer: Coalescer::default(),
             long_reads: LongReads::default(),
             shared: Shared::new(seed, settings),
         }
@@ -157,7 +151,7 @@ impl RespFront {
 
     /// Has `INFO` say what the process takes.
     pub fn with_gauge(mut self, gauge: UsageGauge) -> RespFront {
-        self.shared.gauge = Some(gauge);
+        self.shared.stats.gauge = Some(gauge);
         self
     }
 
@@ -169,7 +163,7 @@ impl RespFront {
 
     /// Keeps the clients within a memory limit.
     pub fn with_memory(mut self, memory: Memory) -> RespFront {
-        self.shared.memory = memory;
+        self.shared.memory.node = memory;
         self
     }
 
@@ -187,305 +181,6 @@ impl RespFront {
         self.conns.get(*self.by_id.get(&id)?)
     }
 
-    /// Runs a connection's commands until there are no more, or one has to wait.
-    fn advance(&mut self, now: Now, key: Key, core: &mut dyn Submit) {
-        self.shared.latest_ns = now.mono_ns;
-        self.shared.throttle.follow(core);
-        while let Some(action) = self.next_action(now, key, core) {
-            let Some(conn) = self.conns.get_mut(key) else {
-                return;
-            };
-            let database = order::sequenced(conn, core.view().level);
-            let action = match database {
-                Some(database) => order::through_sequencer(conn, database, action),
-                None => action,
-            };
-            let has_to_wait = database.and_then(|it| order::has_to_wait(conn, it, &action));
-            if has_to_wait.unwrap_or_else(|| !may_start(conn, &action)) {
-                let unshared = match database {
-                    Some(_) => Some(action),
-                    None => self.share(key, action, core),
-                };
-                let Some(action) = unshared else {
-                    continue;
-                };
-                if let Some(conn) = self.conns.get_mut(key) {
-                    conn.stalled = Some(action);
-                }
-                break;
-            }
-            let has_more = !conn.input.is_empty() && database.is_none();
-            if !is_batched(&action) {
-                self.submit_batch(now, core);
-            }
-            match has_more
-                .then(|| Joinable::of(&action, core.view().level))
-                .flatten()
-            {
-                Some(first) => self.start_series(now, key, first, core),
-                None => self.start(now, key, action, core),
-            }
-        }
-        self.submit_batch(now, core);
-        if let Some(conn) = self.conns.get_mut(key)
-            && conn.stalled.is_some()
-            && !self.command.is_empty()
-        {
-            std::mem::swap(&mut conn.stalled_command, &mut self.command);
-        }
-        self.command.clear();
-        if let Some(conn) = self.conns.get_mut(key)
-            && conn.input.is_empty()
-        {
-            // It may be the end of a large buffer.
-            conn.input = BytesMut::new();
-        }
-        self.mark_dirty(key);
-        self.tend_caches();
-        self.feed_monitors();
-        self.resume_others(now, core);
-    }
-
-    /// What the next command of a connection wants done.
-    pub(super) fn next_action(&mut self, now: Now, key: Key, core: &dyn Submit) -> Option<Action> {
-        let conn = self.conns.get_mut(key)?;
-        self.shared.pressure = self.shared.memory.pressure();
-        if conn.ending
-            || conn.is_cut
-            || conn.is_held
-            || conn.is_waiting_for_errand
-            || conn.is_full(self.shared.pipeline_max(conn))
-            || conn.is_output_high(self.shared.pause_bytes())
-        {
-            return None;
-        }
-        if let Some(action) = conn.stalled.take() {
-            if self.command.is_empty() {
-                std::mem::swap(&mut conn.stalled_command, &mut self.command);
-            }
-            conn.stalled_command.clear();
-            if !conn.is_user_changed {
-                return Some(action);
-            }
-            let mut call = Call {
-                now,
-                command: &self.command,
-                conn,
-                shared: &mut self.shared,
-                view: core.view(),
-                core,
-            };
-            return Some(commands::replan(&mut call, action));
-        }
-        if conn.is_at_fence() {
-            return None;
-        }
-        conn.is_fenced = false;
-        let parsed = match conn
-            .epilogue
-            .as_mut()
-            .and_then(|epilogue| epilogue.next_step())
-        {
-            Some(Aside::Failed(reply)) => {
-                conn.begun = Begun::default();
-                return Some(Action::Answer(Answer::Reply(reply)));
-            }
-            Some(Aside::Command(command)) => {
-                self.command = command;
-                Ok(true)
-            }
-            None if !conn.stalled_command.is_empty() => {
-                self.command = std::mem::take(&mut conn.stalled_command);
-                Ok(true)
-            }
-            None => conn.parser.next(&mut conn.input, &mut self.command),
-        };
-        match parsed {
-            Ok(true) if self.shared.is_paused(now, conn, &self.command) => {
-                conn.stalled_command = std::mem::take(&mut self.command);
-                conn.is_held = true;
-                self.shared.pause.hold_connection(key);
-                None
-            }
-            Ok(true) => {
-                self.shared.commands += u64::from(conn.epilogue.is_none());
-                conn.active = now;
-                conn.command_bytes = (conn.command_bytes / 8 * 7).max(self.command.bytes());
-                if self.command.arg(0).eq_ignore_ascii_case(b"INFO") {
-                    self.shared.client_counts = self.count_clients();
-                }
-                let conn = self.conns.get_mut(key)?;
-                let mut call = Call {
-                    now,
-                    command: &self.command,
-                    conn,
-                    shared: &mut self.shared,
-                    view: core.view(),
-                    core,
-                };
-                Some(commands::plan(&mut call))
-            }
-            Ok(false) if conn.is_input_closed => {
-                conn.end_before(conn.next_slot());
-                None
-            }
-            Ok(false) => {
-                // Its buffer may have to be copied when it grows.
-                let bytes = conn.input.len();
-                if bytes > LARGE_BYTES && !self.shared.memory.admits(bytes) {
-                    conn.parser.discard(&mut conn.input);
-                }
-                None
-            }
-            Err(error) => {
-                conn.end_with(Reply::Error(error.to_string().into()));
-                None
-            }
-        }
-    }
-
-    fn start(&mut self, now: Now, key: Key, action: Action, core: &mut dyn Submit) {
-        let Some(conn) = self.conns.get_mut(key) else {
-            return;
-        };
-        let space = conn.space;
-        match action {
-            Action::Answer(answer) => answer_now(conn, &mut self.shared, now, answer),
-            Action::Quit => {
-                conn.end_with(Reply::Ok);
-            }
-            Action::ClientList(which) => {
-                let list = Reply::verbatim(self.client_list(now, &which).into());
-                self.reply_now(now, key, list);
-            }
-            Action::ClientKill(which, is_one) => self.kill(now, key, &which, is_one),
-            Action::ClientUnblock { id, is_error } => {
-                let was_blocked = self.unblock(now, id, is_error);
-                self.reply_now(now, key, Reply::Integer(was_blocked.into()));
-            }
-            Action::Monitor => {
-                conn.is_monitor = true;
-                let id = conn.id;
-                self.reply_now(now, key, Reply::Ok);
-                // It does not see the commands before its own.
-                self.feed_monitors();
-                self.shared.monitors.ids.insert(id);
-            }
-            Action::Shutdown => {
-                // As in Redis, the connection ends when the server does.
-                conn.reserve_slot();
-                conn.is_waiting_for_errand = true;
-                self.is_shutdown_wanted = true;
-            }
-            Action::SendRdb => {
-                conn.reserve_slot();
-                conn.is_waiting_for_errand = true;
-                self.wanted_rdbs.push((conn.id, conn.rdb_options));
-            }
-            Action::Ask {
-                op,
-                access,
-                key: name,
-                then,
-            } => {
-                let is_pipelined = matches!(access, Access::Ordered(_))
-                    && (conn.hazards.is_busy() || matches!(op, Op::Get { .. }));
-                let is_read_command = matches!(then, Then::Value | Then::Read(_));
-                let has_ttl = matches!(then, Then::Written { has_ttl: true });
-                conn.hazards.enter(std::slice::from_ref(&name), access);
-                let pending = Pending::Single {
-                    conn: key,
-                    slot: conn.reserve_slot(),
-                    key: name,
-                    space,
-                    access,
-                    then,
-                    sharing: Vec::new(),
-                };
-                let options = RequestOptions {
-                    is_pipelined,
-                    is_read_command,
-                    has_ttl,
-                    ..conn.options(&op)
-                };
-                let request = request_of((op, space), options, core);
-                let pending = self.pending.insert(pending);
-                self.batch.requests.push((pending, request));
-            }
-            Action::Exec(mut queue, replicas) => {
-                queue.recheck(now, conn, &mut self.shared.refusals);
-                let level = core.view().level;
-                let mut action = commands::execute(now, conn, *queue, replicas, level);
-                if let Some(database) = order::sequenced(conn, level) {
-                    action = order::through_sequencer(conn, database, action);
-                }
-                self.start(now, key, action, core);
-            }
-            Action::Listen(listening) => {
-                let all = commands::listen(conn, &mut self.shared.subscriptions, listening);
-                let mut all = all.into_iter();
-                // In a transaction the command has one place, and further replies follow `EXEC`'s.
-                let is_queued = conn.epilogue.is_some();
-                if let Some(first) = all.next() {
-                    answer_now(conn, &mut self.shared, now, Answer::Reply(first));
-                }
-                for said in all {
-                    match is_queued {
-                        true => self.shared.push(conn, &said),
-                        false => conn.answer_now(Answer::Reply(said)),
-                    }
-                }
-            }
-            Action::Publish(message) => self.publish(now, key, message, core),
-            Action::ChooseEvents(events) => {
-                core.choose_events(now, events);
-                self.reply_now(now, key, Reply::Ok);
-            }
-            Action::Errand(errand, after) => self.begin_errand(key, errand, after),
-            Action::Run(mut job) => {
-                if let Job::Snapshot(snapshot) = &mut *job {
-                    snapshot.pages = core.pages().cloned();
-                }
-                match job.keys() {
-                    Some((keys, access)) => conn.hazards.enter(keys, access),
-                    None => conn.hazards.enter_everything(),
-                }
-                let running = RunningJob {
-                    conn: key,
-                    slot: conn.reserve_slot(),
-                    in_flight: 0,
-                    collected_bytes: 0,
-                    is_answered: false,
-                    space: conn.space,
-                    job: *job,
-                    following: VecDeque::new(),
-                };
-                let reads_one_key = running.job.only_read().is_some();
-                let is_census = matches!(running.job, Job::Census(_));
-                if is_census {
-                    self.shared
-                        .keyspaces
-                        .of(running.job.space(running.space))
-                        .begin(now);
-                }
-                let waits = running.job.waits();
-                let job = self.jobs.insert(running);
-                conn.blocked = waits.then_some(job);
-                if is_census {
-                    self.censuses.push(job);
-                }
-                if reads_one_key {
-                    self.batch.snapshots.push(job);
-                }
-                let mut wanted = std::mem::take(&mut self.wanted);
-                if let Some(running) = self.jobs.get_mut(job) {
-                    running.job.start(now, &mut wanted);
-                }
-                self.go_on(now, job, wanted, core);
-            }
-        }
-    }
-
     pub(super) fn mark_dirty(&mut self, key: Key) {
         self.track(key);
         self.note_output(key);
@@ -496,103 +191,22 @@ impl RespFront {
         let Some(conn) = self.conns.get_mut(key) else {
             return;
         };
-        self.shared.limit_output(conn);
+        let Shared {
+            config,
+            memory,
+            latest_ns,
+            ..
+        } = &self.shared;
+        if config
+            .output_limits
+            .enforce(conn, memory.untaken_bytes_max, *latest_ns)
+        {
+            self.shared.stats.output_disconnections += 1;
+        }
         self.shared.throttle.count(conn);
         if !std::mem::replace(&mut conn.dirty, true) {
             self.dirty.push(conn.id);
         }
-    }
-}
-
-/// How much of a long reply is encoded at a time.
-fn piece_bytes(memory: &Memory) -> usize {
-    match memory.pressure() {
-        Pressure::Low => usize::MAX,
-        Pressure::High | Pressure::Critical => HARMLESS_BYTES,
-    }
-}
-
-/// Answers the command in hand.
-fn answer_now(conn: &mut Conn, shared: &mut Shared, now: Now, answer: Answer) {
-    shared.note_refused_script(now, conn, conn.begun, &answer);
-    let took_us = shared.tally.answered(now, conn.begun, false, &answer);
-    let tally = &mut shared.tally;
-    tally.log(now, conn, (conn.begun, &[]), (took_us, &answer));
-    conn.answer_now(answer);
-}
-
-/// Answers a command on these keys, whose client may have waited for others.
-pub(super) fn answer_later(
-    conn: &mut Conn,
-    shared: &mut Shared,
-    now: Now,
-    slot: u64,
-    (keys, waited): (&[Bytes], bool),
-    mut answer: Answer,
-) {
-    let begun = conn.begun(slot);
-    if let Some(row) = begun.row() {
-        shared.last_reads.apply(now, conn, (row, keys), &mut answer);
-    }
-    shared.note_refused_script(now, conn, begun, &answer);
-    let tally = &mut shared.tally;
-    let took_us = tally.answered(now, begun, waited, &answer);
-    tally.log(now, conn, (begun, keys), (took_us, &answer));
-    conn.answer(slot, answer);
-}
-
-/// Whether a command may start beside those of its connection that are in flight.
-fn may_start(conn: &Conn, action: &Action) -> bool {
-    match action {
-        Action::Answer(_)
-        | Action::Quit
-        | Action::ClientList(_)
-        | Action::ClientKill(..)
-        | Action::ClientUnblock { .. } => true,
-        Action::Ask {
-            op, key, access, ..
-        } => {
-            conn.hazards.allows_all(std::slice::from_ref(key), *access)
-                || planted!(PipelinedWritesRace)
-                    && matches!(op, Op::Put { .. })
-                    && conn.hazards.are_all(Access::Write)
-                || planted!(PipelinedReadsRace)
-                    && matches!(op, Op::Get { .. })
-                    && conn.hazards.are_all(Access::Read)
-        }
-        Action::Exec(..)
-        | Action::Listen(_)
-        | Action::Monitor
-        | Action::Shutdown
-        | Action::SendRdb
-        | Action::Publish(_)
-        | Action::ChooseEvents(_)
-        | Action::Errand(..) => conn.hazards.allows_everything(),
-        Action::Run(job) => match job.keys() {
-            Some((keys, access)) => conn.hazards.allows_all(keys, access),
-            None => conn.hazards.allows_everything(),
-        },
-    }
-}
-
-/// A request with the names that its keys have in the cluster.
-pub(super) fn request_of(
-    (op, space): (Op, Space),
-    options: RequestOptions,
-    core: &dyn Submit,
-) -> Request {
-    let config = core.view().config.as_ref();
-    let op = space.inner(op, config.map_or(1, |config| config.partition_count));
-    Request { op, options }
-}
-
-/// The version that an answer lets the client know of.
-pub(super) fn version_of(result: &Result<Outcome, RequestError>) -> Option<mds_types::Version> {
-    match result {
-        Ok(Outcome::Read { version, .. }) => *version,
-        Ok(Outcome::Written { version, .. } | Outcome::Updated { version, .. }) => Some(*version),
-        Err(RequestError::Unknown { stamp, .. }) => Some(stamp.version),
-        _ => None,
     }
 }
 
@@ -616,7 +230,7 @@ impl Frontend for RespFront {
     }
 
     fn on_rejected(&mut self) {
-        self.shared.tally.rejected_connections += 1;
+        self.shared.stats.rejected_connections += 1;
     }
 
     fn take_shutdown(&mut self) -> bool {
@@ -668,18 +282,18 @@ impl Frontend for RespFront {
         let Some(conn) = self.conns.get_mut(key) else {
             return;
         };
-        self.shared.started.get_or_insert(now);
-        conn.opened.get_or_insert(now);
+        self.shared.stats.started.get_or_insert(now);
+        conn.client.opened.get_or_insert(now);
         if conn.ending {
             input.clear();
             return self.resume_others(now, core);
         }
-        self.shared.tally.input_bytes += input.len() as u64;
-        self.shared.memory.note(input.len());
+        self.shared.stats.input_bytes += input.len() as u64;
+        self.shared.memory.node.note(input.len());
         if !input.is_empty() {
             conn.progress_ns = now.mono_ns;
-            conn.parser.parsed = layout.into();
-            conn.input.unsplit(std::mem::take(input));
+            conn.input.parser.parsed = layout.into();
+            conn.input.bytes.unsplit(std::mem::take(input));
         }
         self.limit_blocked_input(key);
         self.advance(now, key, core);
@@ -719,13 +333,13 @@ impl Frontend for RespFront {
                     }
                 } else if then.looks_up() {
                     for _ in 0..=sharing.len() {
-                        self.note_look(now, space, &name, &result, core);
+                        self.note_read(now, space, &name, &result, core);
                     }
                 }
                 let Some(conn) = self.conns.get_mut(key) else {
                     return;
                 };
-                conn.saw(version_of(&result));
+                conn.session.saw(version_of(&result));
                 conn.hazards.leave(std::slice::from_ref(&name), access);
                 if let Then::Watching(space) = &then {
                     let was = commands::watched(now, &result);
@@ -746,7 +360,7 @@ impl Frontend for RespFront {
                 self.read_pages(now, key, space, paged, core);
                 self.resume(now, key, core);
             }
-            Pending::Series(series) => self.on_series_voted(now, series, result, core),
+            Pending::PipelineBatch(batch) => self.on_batch_done(now, batch, result, core),
             Pending::Part { job, part } => {
                 let Some(running) = self.jobs.get_mut(job) else {
                     return;
@@ -754,12 +368,12 @@ impl Frontend for RespFront {
                 let key = running.conn;
                 running.in_flight -= 1;
                 if let Some(conn) = self.conns.get_mut(key) {
-                    conn.saw(version_of(&result));
+                    conn.session.saw(version_of(&result));
                 }
                 if let Some(name) = running.job.looks_up(part) {
                     let (space, name) = (running.space, name.clone());
                     for _ in 0..=running.following.len() {
-                        self.note_look(now, space, &name, &result, core);
+                        self.note_read(now, space, &name, &result, core);
                     }
                 }
                 let Some(running) = self.jobs.get_mut(job) else {
@@ -767,11 +381,11 @@ impl Frontend for RespFront {
                 };
                 let space = running.job.space(running.space);
                 let result = result.map(|outcome| space.outer(outcome));
-                let result = self.shared.admit_part(running, result);
+                let result = self.shared.memory.admit_part(running, result);
                 let mut wanted = std::mem::take(&mut self.wanted);
                 running.job.on_done(now, part, result, &mut wanted);
-                self.shared.count_collected(running);
-                self.go_on(now, job, wanted, core);
+                self.shared.memory.count_collected(running);
+                self.advance_job(now, job, wanted, core);
                 self.resume(now, key, core);
                 self.resume_long_reads(now, core);
             }
@@ -831,30 +445,21 @@ impl Frontend for RespFront {
     }
 
     fn on_time(&mut self, now: Now, core: &dyn Submit) {
-        self.shared.hot_keys.on_time(now);
+        self.shared.stats.on_time(now);
         self.shared.latest_ns = now.mono_ns;
         self.fail_over(now, core);
         self.answer_late_censuses(now);
         self.shed_clients(now);
-        while let Some(&(until_ns, key)) = self.strangers.front()
+        while let Some(&(until_ns, key)) = self.unauthenticated.front()
             && until_ns <= now.mono_ns
         {
-            self.strangers.pop_front();
+            self.unauthenticated.pop_front();
             if let Some(conn) = self.conns.get_mut(key)
-                && conn.user.is_none()
+                && conn.auth.user.is_none()
             {
                 conn.end_with(Reply::Error(LOGIN_TIME_OVER.into()));
                 self.mark_dirty(key);
             }
-        }
-        let Tally {
-            input_bytes,
-            output_bytes,
-            ..
-        } = self.shared.tally;
-        let counted = [self.shared.commands, input_bytes, output_bytes];
-        for (rate, counted) in self.shared.rates.iter_mut().zip(counted) {
-            rate.look(now, counted);
         }
         self.invalidate_due(now);
     }
@@ -872,7 +477,7 @@ impl Frontend for RespFront {
     }
 
     fn on_published(&mut self, message: &Publish) {
-        self.hand_out(message);
+        self.deliver_message(message);
     }
 
     fn on_messages_lost(&mut self) {
@@ -904,22 +509,25 @@ impl Frontend for RespFront {
 
     fn take_output(&mut self, conn: u64) -> Option<BytesMut> {
         let conn = self.conns.get_mut(*self.by_id.get(&conn)?)?;
-        let output = conn.take_output(piece_bytes(&self.shared.memory))?;
-        self.shared.memory.note(output.len());
-        self.shared.tally.output_bytes += output.len() as u64;
+        let output = conn.output.take(self.shared.memory.piece_bytes())?;
+        self.shared.memory.node.note(output.len());
+        self.shared.stats.output_bytes += output.len() as u64;
         Some(output)
     }
 
     fn on_io_thread(&mut self, conn: u64) {
         if let Some(conn) = (self.by_id.get(&conn)).and_then(|key| self.conns.get_mut(*key)) {
-            conn.output.defer_more();
+            conn.output.buffer.defer_more();
         }
     }
 
     fn take_unencoded(&mut self, conn: u64) -> Option<Box<dyn UnencodedOutput>> {
         let conn = self.conns.get_mut(*self.by_id.get(&conn)?)?;
-        let output = (conn.output).take_unencoded(piece_bytes(&self.shared.memory))?;
-        self.shared.tally.output_bytes += output.bytes() as u64;
+        let output = conn
+            .output
+            .buffer
+            .take_unencoded(self.shared.memory.piece_bytes())?;
+        self.shared.stats.output_bytes += output.bytes() as u64;
         Some(Box::new(output))
     }
 
@@ -929,36 +537,34 @@ impl Frontend for RespFront {
             .get(&conn)
             .and_then(|&key| self.conns.get_mut(key))
         {
-            if bytes == 0 || bytes < conn.backlog {
+            if bytes == 0 || bytes < conn.output.backlog {
                 conn.progress_ns = self.shared.latest_ns;
             }
-            conn.set_backlog(bytes);
-            let untaken = conn.untaken_bytes();
-            self.shared.untaken_bytes += untaken;
-            self.shared.untaken_bytes -= std::mem::replace(&mut conn.counted, untaken);
+            conn.output.set_backlog(bytes);
+            self.shared.memory.count_untaken(&mut conn.output);
         }
     }
 
     fn is_paused(&self, conn: u64) -> bool {
-        let pause_bytes = self.shared.pause_bytes();
+        let pause_bytes = self.shared.memory.pause_bytes();
         self.conn_of(conn)
             .is_none_or(|conn| conn.is_paused(pause_bytes, self.shared.pipeline_max(conn)))
     }
 
     fn is_untaken(&self, conn: u64) -> bool {
-        let pause_bytes = self.shared.pause_bytes();
+        let pause_bytes = self.shared.memory.pause_bytes();
         self.conn_of(conn)
-            .is_some_and(|conn| !conn.ending && conn.is_output_high(pause_bytes))
+            .is_some_and(|conn| !conn.ending && conn.output.is_high(pause_bytes))
     }
 
     fn on_untaken(&mut self, conn: u64, still: Duration) {
-        let room = self.shared.room_for_replies();
+        let room = self.shared.memory.room_for_replies();
         let Some(&key) = self.by_id.get(&conn) else {
             return;
         };
         if room > 0 {
             if let Some(conn) = self.conns.get_mut(key) {
-                conn.allow_more(room);
+                conn.output.allow_more(room);
             }
         } else if still >= UNTAKEN_WAIT_MAX {
             self.end_greatest(key);
@@ -970,15 +576,15 @@ impl Frontend for RespFront {
     }
 
     fn idle_max(&self) -> Option<Duration> {
-        self.shared.settings.idle_max
+        self.shared.config.settings.idle_max
     }
 
     fn keepalive(&self) -> Option<Duration> {
-        self.shared.keepalive
+        self.shared.config.keepalive
     }
 
     fn clients_max(&self) -> usize {
-        self.shared.clients_max
+        self.shared.config.clients_max
     }
 
     fn wants_close(&self, conn: u64) -> bool {
@@ -990,7 +596,7 @@ impl Frontend for RespFront {
     }
 
     fn must_close_now(&self, conn: u64) -> bool {
-        self.conn_of(conn).is_none_or(Conn::must_close_now)
+        self.conn_of(conn).is_none_or(|conn| conn.is_cut)
     }
 
     /// Answers to requests of this connection that still come are dropped; writes that were
@@ -1003,7 +609,7 @@ impl Frontend for RespFront {
             self.shared.open_ids.remove(&conn.id);
             self.shared.monitors.ids.remove(&conn.id);
             commands::forget_listener(&mut conn, &mut self.shared.subscriptions);
-            self.shared.untaken_bytes -= conn.counted;
+            self.shared.memory.untaken_bytes -= conn.output.counted;
             self.shared.throttle.forget(&conn);
         }
     }
@@ -1011,33 +617,30 @@ impl Frontend for RespFront {
 
 impl RespFront {
     fn open_in(&mut self, space: Space, conn: u64, peer: String) {
-        let untaken_bytes_max = self.shared.settings.untaken_bytes_max;
+        let untaken_bytes_max = self.shared.memory.untaken_bytes_max;
         let mut opened = Conn::new(conn, peer, untaken_bytes_max, space);
         opened.log_out(&self.shared.users);
-        let is_stranger = opened.user.is_none();
+        let is_unauthenticated = opened.auth.user.is_none();
         let key = self.conns.insert(opened);
-        if is_stranger {
+        if is_unauthenticated {
             let until_ns = self.shared.latest_ns + LOGIN_WITHIN.as_nanos() as u64;
-            self.strangers.push_back((until_ns, key));
+            self.unauthenticated.push_back((until_ns, key));
         }
         self.shared.open_ids.insert(conn);
         if let Some(old) = self.by_id.insert(conn, key) {
             self.conns.remove(old);
         }
-        self.shared.connections += 1;
-    }
-
-    /// Answers the command in hand with this.
-    pub(super) fn reply_now(&mut self, now: Now, key: Key, reply: Reply) {
-        if let Some(conn) = self.conns.get_mut(key) {
-            answer_now(conn, &mut self.shared, now, Answer::Reply(reply));
-        }
+        self.shared.stats.total_connections += 1;
     }
 
     /// There is no room for the replies that a client wants before it reads any: ends it, or the
     /// one that has left more unread.
     fn end_greatest(&mut self, wanting: Key) {
-        let untaken = |key: &Key| self.conns.get(*key).map_or(0, Conn::untaken_bytes);
+        let untaken = |key: &Key| {
+            self.conns
+                .get(*key)
+                .map_or(0, |conn| conn.output.untaken_bytes())
+        };
         let greatest = self.by_id.values().copied().max_by_key(untaken);
         let greatest = greatest.filter(|key| untaken(key) > untaken(&wanting));
         let Some(conn) = self.conns.get_mut(greatest.unwrap_or(wanting)) else {
@@ -1046,7 +649,7 @@ impl RespFront {
         match greatest {
             // It would not read any last words soon, and the room is needed now.
             Some(_) => {
-                let bytes = conn.untaken_bytes();
+                let bytes = conn.output.untaken_bytes();
                 tracing::warn!(
                     client = %conn.peer,
                     bytes,
@@ -1057,24 +660,5 @@ impl RespFront {
             None => conn.end_unread(),
         }
         self.mark_dirty(greatest.unwrap_or(wanting));
-    }
-
-    /// After an answer: says that there is output, and runs commands that had to wait.
-    pub(super) fn resume(&mut self, now: Now, key: Key, core: &mut dyn Submit) {
-        let Some(conn) = self.conns.get_mut(key) else {
-            return;
-        };
-        self.shared.latest_ns = now.mono_ns;
-        self.shared.throttle.count(conn);
-        if conn.has_more() {
-            self.advance(now, key, core);
-        } else if conn.has_output()
-            || conn.tracking.is_some()
-            || conn.ending
-            || conn.is_input_closed
-            || conn.is_fenced
-        {
-            self.mark_dirty(key);
-        }
     }
 }

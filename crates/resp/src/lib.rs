@@ -7,11 +7,18 @@
 //! Of the database it uses what `mds_node::api` and `mds_node::front` offer every front-end, and
 //! the view of the cluster.
 //!
-//! - [`codec`]: bytes to commands;
-//! - [`reply`]: replies to bytes;
-//! - [`front`]: connections, order, bounds;
-//! - `commands`: what each command means, as an `action`;
-//! - `jobs`: commands that need several requests.
+//! | Module | Content |
+//! |---|---|
+//! | [`front`], `shared` | The interface to the shell; the state that all connections share |
+//! | [`codec`], `layout`, [`reply`] | Bytes to commands, and replies to bytes |
+//! | `connection/` | The state of one connection, in parts |
+//! | `pipeline/` | Running a connection's commands in their order |
+//! | `commands/` | What each command means, as an `Action` |
+//! | `jobs/` | Commands that need several requests |
+//! | `pubsub/` | Subscriptions, `MONITOR` and client-side caching |
+//! | `limits/` | Memory, unread output and requests in flight |
+//! | `nodes/` | State that front-ends exchange, redirects and failover |
+//! | `stats/` | Counters and logs, for `INFO`, `SLOWLOG` and `ACL LOG` |
 //!
 //! # What is like Redis, and what is not
 //!
@@ -33,67 +40,38 @@
 //! A connection carries the greatest version that it has seen along with its requests, so that its
 //! later writes get later stamps through any coordinator.
 
-mod action;
-mod activity;
-mod answer;
-mod batch;
-mod census;
-mod clients;
 pub mod codec;
-mod command_log;
 mod commands;
-mod conn;
-mod connection_ids;
-mod cursors;
-mod epilogue;
-mod errands;
-mod failover;
+mod connection;
 pub mod front;
-mod hang_up;
-mod hazards;
-mod hearsay;
-mod invalidations;
 mod jobs;
-mod known_scripts;
-mod last_reads;
 mod layout;
-mod long_reads;
-mod monitor;
-mod news;
-mod order;
-mod output;
-mod output_limit;
-mod pause;
-mod pressure;
-mod refusals;
+mod limits;
+mod nodes;
+mod pipeline;
+mod pubsub;
 pub mod reply;
-mod routing;
-mod running;
-mod series;
 mod settings;
+mod shared;
 mod slab;
-mod space;
-mod subscriptions;
-mod tally;
+mod stats;
 #[cfg(test)]
 mod tests;
-mod throttle;
-mod tracking;
-mod usage;
 
-pub use command_log::SLOW_MAX;
 pub use commands::REDIS_VERSION;
-pub use conn::{OUTPUT_BYTES_PAUSE, OUTPUT_BYTES_PAUSE_CROWDED, PIPELINE_MAX};
-pub use failover::SentinelSettings;
+pub use commands::known_scripts::SCRIPTS_BYTES_MAX;
+pub use connection::PIPELINE_MAX;
+pub use connection::outbound::{OUTPUT_BYTES_PAUSE, OUTPUT_BYTES_PAUSE_CROWDED};
 pub use front::RespFront;
 pub use jobs::{
     COMBINED_BYTES_MAX, GATHER_IN_FLIGHT_MAX, KEYS_MAX, SCAN_PAGES_MAX, WALK_IN_FLIGHT_MAX,
 };
-pub use known_scripts::SCRIPTS_BYTES_MAX;
-pub use monitor::MONITOR_LINE_BYTES_MAX;
-pub use output_limit::LISTENER_BYTES_MAX;
-pub use refusals::REFUSALS_MAX;
+pub use limits::output::LISTENER_BYTES_MAX;
+pub use nodes::failover::SentinelSettings;
+pub use pubsub::monitor::MONITOR_LINE_BYTES_MAX;
+pub use pubsub::subscriptions::SUBSCRIPTION_OVERHEAD_BYTES;
+pub use pubsub::tracking::PREFIXES_MAX;
 pub use settings::ClientSettings;
-pub use subscriptions::SUBSCRIPTION_OVERHEAD_BYTES;
-pub use tracking::PREFIXES_MAX;
-pub use usage::{Usage, UsageGauge};
+pub use stats::acl_log::REFUSALS_MAX;
+pub use stats::command_log::SLOW_MAX;
+pub use stats::usage::{Usage, UsageGauge};

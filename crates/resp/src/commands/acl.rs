@@ -10,10 +10,10 @@ use mds_node::front::Errand;
 
 use super::strings::words_of;
 use super::{Action, Call, Planned, reply, shown};
-use crate::action::AfterErrand;
-use crate::conn::Conn;
-use crate::refusals::{Reason, Refusal, Refusals};
-use crate::space::Space;
+use crate::connection::Conn;
+use crate::connection::space::Space;
+use crate::pipeline::action::AfterErrand;
+use crate::stats::acl_log::{Reason, Refusal, Refusals};
 
 const NO_PASSWORDS: &str = "ERR AUTH <password> called without any password configured for the \
                             default user. Are you sure your configuration is correct?";
@@ -31,10 +31,10 @@ const AUDITED_NAMES_MAX: usize = 32;
 
 /// Why a client may not give the command in hand.
 pub(super) fn refusal(call: &mut Call<'_>, spec: &Spec) -> Option<Cow<'static, str>> {
-    if call.conn.may_do_everything || spec.has(Flags::NO_AUTH) {
+    if call.conn.auth.may_do_everything || spec.has(Flags::NO_AUTH) {
         return None;
     }
-    if call.conn.user.is_none() {
+    if call.conn.auth.user.is_none() {
         return Some(NOT_LOGGED_IN.into());
     }
     let words = words_of(call);
@@ -66,7 +66,11 @@ pub(super) fn refusal_at_exec(
 }
 
 fn check(conn: &Conn, space: Space, words: &[Bytes]) -> Option<(String, Refusal)> {
-    let user = conn.user.as_ref().filter(|_| !conn.may_do_everything)?;
+    let user = conn
+        .auth
+        .user
+        .as_ref()
+        .filter(|_| !conn.auth.may_do_everything)?;
     let asked = asked_in(space, words)?;
     let denied = user.check(&asked).err()?;
     let refusal = Refusal::of(&denied, &asked, conn, &user.name);
@@ -84,7 +88,7 @@ fn asked_in(space: Space, words: &[Bytes]) -> Option<Asked> {
 
 /// Says in the log who administers what.
 pub(super) fn audit(call: &Call<'_>, what: &str) {
-    let user = call.conn.user.as_ref().map_or("", |user| &user.name);
+    let user = call.conn.auth.user.as_ref().map_or("", |user| &user.name);
     let from = &call.conn.peer;
     let database = call.conn.space.database();
     tracing::info!(target: "mds_audit", user, from, database, what, "administration by RESP");
@@ -118,7 +122,7 @@ pub(super) fn log_in(call: &Call<'_>, name: Bytes, password: usize, after: After
 pub(super) fn acl(call: &mut Call<'_>) -> Planned {
     match call.arg(1).to_ascii_uppercase().as_slice() {
         b"WHOAMI" => {
-            let name = call.conn.user.as_ref().map(|user| user.name.clone());
+            let name = call.conn.auth.user.as_ref().map(|user| user.name.clone());
             reply(Reply::string(name.unwrap_or_default()))
         }
         b"USERS" => {

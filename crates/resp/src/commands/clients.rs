@@ -11,10 +11,10 @@ use mds_node::api::Now;
 use mds_node::front::Endpoint;
 
 use super::{Action, Call, Planned, SYNTAX_ERROR, acl, shown};
-use crate::conn::Conn;
+use crate::connection::Conn;
+use crate::pubsub::subscriptions::SubscriptionKind;
+use crate::pubsub::tracking::Mode;
 use crate::reply::Protocol;
-use crate::subscriptions::Way;
-use crate::tracking::Mode;
 
 /// The letters that Redis and Valkey use in `flags`. Many never apply here.
 const KNOWN_FLAGS: &[u8] = b"OSMPxbtRBdcuAUreTIiEN";
@@ -61,18 +61,22 @@ impl Filter {
                 let host = conn.peer.rsplit_once(':').map(|(host, _)| host);
                 host.is_some_and(|host| *ip == host.trim_matches(['[', ']']))
             }
-            Filter::Type(ClientType::Normal) => conn.listens_to.is_empty(),
-            Filter::Type(ClientType::PubSub) => !conn.listens_to.is_empty(),
+            Filter::Type(ClientType::Normal) => conn.subscribed.is_empty(),
+            Filter::Type(ClientType::PubSub) => !conn.subscribed.is_empty(),
             Filter::Type(ClientType::Replication) => false,
-            Filter::User(name) => conn.user.as_ref().is_some_and(|user| user.name == *name),
-            Filter::Name(name) => *name == conn.name,
-            Filter::Library(name) => *name == conn.library,
-            Filter::LibraryVersion(version) => *version == conn.library_version,
+            Filter::User(name) => conn
+                .auth
+                .user
+                .as_ref()
+                .is_some_and(|user| user.name == *name),
+            Filter::Name(name) => *name == conn.client.name,
+            Filter::Library(name) => *name == conn.client.library,
+            Filter::LibraryVersion(version) => *version == conn.client.library_version,
             Filter::Database(number) => *number == conn.space.database().map_or(0, u64::from),
             Filter::Flags(wanted) => has_all(&flags(conn), wanted),
             Filter::Capabilities(wanted) => has_all(capabilities(conn), wanted),
-            Filter::Age(seconds) => conn.age_and_idle(now).0 >= *seconds,
-            Filter::Idle(seconds) => conn.age_and_idle(now).1 >= *seconds,
+            Filter::Age(seconds) => conn.client.age_and_idle(now).0 >= *seconds,
+            Filter::Idle(seconds) => conn.client.age_and_idle(now).1 >= *seconds,
         }
     }
 
@@ -215,23 +219,27 @@ fn local_address(conn: &Conn) -> String {
 }
 
 fn capabilities(conn: &Conn) -> &'static str {
-    if conn.follows_redirects { "r" } else { "" }
+    if conn.client.follows_redirects {
+        "r"
+    } else {
+        ""
+    }
 }
 
 fn flags(conn: &Conn) -> String {
-    let tracking = conn.tracking.as_deref();
+    let tracking = conn.caching.tracking.as_deref();
     let is_broadcast = tracking.is_some_and(|it| matches!(it.mode, Mode::Prefixes(_)));
     let flags = [
         ('O', conn.is_monitor),
-        ('P', !conn.listens_to.is_empty()),
-        ('x', conn.queue.is_some()),
-        ('b', conn.is_blocked()),
+        ('P', !conn.subscribed.is_empty()),
+        ('x', conn.transaction.queue.is_some()),
+        ('b', conn.waits.is_blocked()),
         ('t', tracking.is_some()),
         ('R', tracking.is_some_and(|it| it.is_broken)),
         ('B', is_broadcast),
         ('U', matches!(conn.endpoint, Some(Endpoint::Unix(_)))),
-        ('r', conn.is_readonly),
-        ('T', conn.is_no_touch),
+        ('r', conn.client.is_readonly),
+        ('T', conn.client.is_no_touch),
     ];
     let set = flags.iter().filter(|(_, is_set)| *is_set);
     let set: String = set.map(|(flag, _)| flag).collect();
@@ -242,20 +250,24 @@ fn flags(conn: &Conn) -> String {
 /// 7.4, because some client libraries reject a field that they do not know, and others a missing
 /// one. Those that describe Redis' own buffers are 0.
 pub(crate) fn client_line(conn: &Conn, now: Now) -> String {
-    let (age, idle) = conn.age_and_idle(now);
+    let (age, idle) = conn.client.age_and_idle(now);
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let protocol = match conn.protocol {
         Protocol::Resp2 => 2,
         Protocol::Resp3 => 3,
     };
-    let listens = |way| {
-        conn.listens_to
+    let listens = |kind| {
+        conn.subscribed
             .iter()
-            .filter(|(its, _)| *its == way)
+            .filter(|(its, _)| *its == kind)
             .count()
     };
-    let queued = conn.queue.as_ref().map_or(-1, |queue| queue.len() as i64);
-    let redirect = match &conn.tracking {
+    let queued = conn
+        .transaction
+        .queue
+        .as_ref()
+        .map_or(-1, |queue| queue.len() as i64);
+    let redirect = match &conn.caching.tracking {
         Some(tracking) => i128::from(tracking.redirect.unwrap_or(0)),
         None => -1,
     };
@@ -267,21 +279,24 @@ pub(crate) fn client_line(conn: &Conn, now: Now) -> String {
         conn.id,
         conn.peer,
         local_address(conn),
-        text(&conn.name),
+        text(&conn.client.name),
         flags(conn),
         conn.space.database().unwrap_or(0),
-        listens(Way::Channel),
-        listens(Way::Pattern),
-        listens(Way::Sharded),
-        conn.watched_keys().count(),
-        conn.input.len(),
-        conn.queue.as_ref().map_or(0, |queue| queue.bytes()),
-        conn.untaken_bytes(),
+        listens(SubscriptionKind::Channel),
+        listens(SubscriptionKind::Pattern),
+        listens(SubscriptionKind::Sharded),
+        conn.transaction.watched_keys().count(),
+        conn.input.bytes.len(),
+        conn.transaction
+            .queue
+            .as_ref()
+            .map_or(0, |queue| queue.bytes()),
+        conn.output.untaken_bytes(),
         conn.buffered_bytes(),
-        if conn.backlog > 0 { "rw" } else { "r" },
-        conn.last_command.to_lowercase(),
-        conn.user.as_ref().map_or("(none)", |user| &user.name),
-        text(&conn.library),
-        text(&conn.library_version),
+        if conn.output.backlog > 0 { "rw" } else { "r" },
+        conn.client.last_command.unwrap_or("NULL").to_lowercase(),
+        conn.auth.user.as_ref().map_or("(none)", |user| &user.name),
+        text(&conn.client.library),
+        text(&conn.client.library_version),
     )
 }

@@ -21,7 +21,7 @@ use mds_types::{NodeId, PartitionId};
 
 use super::{Call, NO_CLUSTER, Planned, keyspace, reply};
 use crate::jobs::WalkKind;
-use crate::routing::{Routing, share_bits};
+use crate::nodes::routing::Routing;
 
 pub(super) fn cluster(call: &mut Call<'_>) -> Planned {
     if !call.is_cluster() {
@@ -31,7 +31,7 @@ pub(super) fn cluster(call: &mut Call<'_>) -> Planned {
     if matches!(sub.as_slice(), b"NODES" | b"SLOTS" | b"SHARDS") {
         let host = host_and_port(&call.conn.peer).0.to_owned();
         let news = call.shared.failover.note(&[], &[host]);
-        call.shared.news.extend(news);
+        call.shared.peers.outgoing.extend(news);
     }
     match sub.as_slice() {
         b"INFO" => info(call),
@@ -79,11 +79,8 @@ pub(super) fn moved(call: &mut Call<'_>, spec: &Spec) -> Option<Cow<'static, str
     }
     let slot = slot_of(call.arg(1));
     let partition = partition_of_slot(slot, placement.partition_count());
-    let (version, share) = &mut call.shared.own_share;
-    if *version != placement.version() {
-        (*version, *share) = (placement.version(), share_bits(&placement, me, &[]));
-    }
-    call.conn.routing.note(partition, &placement, me, *share);
+    let own_bits = call.shared.map.own_bits(&placement, me);
+    call.conn.routing.note(partition, &placement, me, own_bits);
     // Among others some libraries do not follow it.
     if !call.conn.is_alone() {
         return None;
@@ -97,7 +94,10 @@ pub(super) fn moved(call: &mut Call<'_>, spec: &Spec) -> Option<Cow<'static, str
     let (now_ns, changes) = (call.now.mono_ns, map_changes(call));
     let replicas = placement.replicas(partition).iter().copied();
     let serving = replicas.filter(|&node| call.core.serves(node));
-    let other = call.conn.routing.hears_of(now_ns, me, changes, serving)?;
+    let other = call
+        .conn
+        .routing
+        .redirect_target(now_ns, me, changes, serving)?;
     moved_to(call.view, slot, other)
 }
 
@@ -114,9 +114,13 @@ fn map_changes(call: &mut Call<'_>) -> u32 {
 fn escape(call: &Call<'_>, replicas: &[NodeId]) -> Option<NodeId> {
     let conn = &call.conn;
     let follows_map = matches!(conn.routing, Routing::ByMap { .. })
-        || conn.age_and_idle(call.now).0 > 0 && call.shared.failover.has_cluster_client(&conn.peer);
+        || conn.client.age_and_idle(call.now).0 > 0
+            && call.shared.failover.has_cluster_client(&conn.peer);
     // With quorums of its own, a client may be served here.
-    let quorums = (conn.consistency.read_quorum, conn.consistency.write_quorum);
+    let quorums = (
+        conn.session.consistency.read_quorum,
+        conn.session.consistency.write_quorum,
+    );
     let is_cut_off = !replicas.iter().any(|node| call.core.serves(*node));
     let other = replicas.iter().copied().find(|node| *node != call.view.me);
     other.filter(|_| is_cut_off && follows_map && quorums == (None, None))

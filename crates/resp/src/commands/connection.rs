@@ -13,10 +13,11 @@ use super::{
     Action, Answer, Call, Conn, NO_CLUSTER, NOT_AN_INTEGER, Planned, REDIS_VERSION, SYNTAX_ERROR,
     acl, clients, ok, reply, tracking,
 };
-use crate::action::AfterErrand;
-use crate::conn::{Consistency, Replies};
+use crate::connection::session::Consistency;
+use crate::connection::slots::Replies;
+use crate::connection::space::Space;
+use crate::pipeline::action::AfterErrand;
 use crate::reply::Protocol;
-use crate::space::Space;
 
 /// Longest name a client may give itself or its library, in bytes.
 const NAME_BYTES_MAX: usize = 256;
@@ -74,7 +75,7 @@ pub(super) fn readonly(call: &mut Call<'_>, reads: bool) -> Planned {
         return Err(NO_CLUSTER.into());
     }
     call.conn.routing.reads_replicas(reads);
-    call.conn.is_readonly = reads;
+    call.conn.client.is_readonly = reads;
     ok()
 }
 
@@ -128,12 +129,12 @@ pub(super) fn hello(call: &mut Call<'_>) -> Planned {
         let after = AfterErrand::Greet(protocol, name);
         return Ok(acl::log_in(call, user, place + 1, after));
     }
-    if call.conn.user.is_none() {
+    if call.conn.auth.user.is_none() {
         return Err(NOT_LOGGED_IN.into());
     }
     call.conn.protocol = protocol;
     if let Some(name) = name {
-        call.conn.name = name;
+        call.conn.client.name = name;
     }
     reply(greeting(call.conn))
 }
@@ -184,12 +185,12 @@ pub(super) fn client(call: &mut Call<'_>) -> Planned {
     let sub = call.arg(1).to_ascii_uppercase();
     match sub.as_slice() {
         b"ID" => reply(Reply::Integer(client_id(call.conn))),
-        b"GETNAME" => reply(match call.conn.name.is_empty() {
+        b"GETNAME" => reply(match call.conn.client.name.is_empty() {
             true => Reply::Nil,
-            false => Reply::Bulk(call.conn.name.clone()),
+            false => Reply::Bulk(call.conn.client.name.clone()),
         }),
         b"SETNAME" => {
-            call.conn.name = checked_name(call.arg(2))?;
+            call.conn.client.name = checked_name(call.arg(2))?;
             ok()
         }
         b"SETINFO" => set_info(call),
@@ -206,7 +207,7 @@ pub(super) fn client(call: &mut Call<'_>) -> Planned {
         }
         b"CAPA" => {
             let is_named = (2..call.len()).any(|index| call.is(index, "REDIRECT"));
-            call.conn.follows_redirects |= is_named;
+            call.conn.client.follows_redirects |= is_named;
             ok()
         }
         b"NO-EVICT" | b"NO-TOUCH" if !call.is(2, "ON") && !call.is(2, "OFF") => {
@@ -214,7 +215,7 @@ pub(super) fn client(call: &mut Call<'_>) -> Planned {
         }
         b"NO-EVICT" => ok(),
         b"NO-TOUCH" => {
-            call.conn.is_no_touch = call.is(2, "ON");
+            call.conn.client.is_no_touch = call.is(2, "ON");
             ok()
         }
         b"TRACKING" => tracking::tracking(call),
@@ -228,7 +229,7 @@ pub(super) fn client(call: &mut Call<'_>) -> Planned {
                 b"SKIP" => Replies::AllButNext,
                 _ => return Err(SYNTAX_ERROR.into()),
             };
-            call.conn.want_replies(wanted);
+            call.conn.slots.want_replies(wanted);
             ok()
         }
         _ => call.other_subcommand(),
@@ -256,7 +257,7 @@ fn pause(call: &mut Call<'_>) -> Planned {
 
 fn tell_of_pause(call: &mut Call<'_>, command: &str) -> Planned {
     acl::audit(call, command);
-    call.shared.news.push(News {
+    call.shared.peers.outgoing.push(News {
         pause: call.shared.pause.news(call.now.mono_ns),
         ..News::default()
     });
@@ -274,8 +275,8 @@ fn set_info(call: &mut Call<'_>) -> Planned {
         format!("ERR {option} cannot contain spaces, newlines or special characters.")
     })?;
     match is_name {
-        true => call.conn.library = value,
-        false => call.conn.library_version = value,
+        true => call.conn.client.library = value,
+        false => call.conn.client.library_version = value,
     }
     ok()
 }
@@ -287,12 +288,12 @@ pub(super) fn consistency(call: &mut Call<'_>) -> Planned {
         return show_consistency(call);
     }
     if call.len() == 2 && call.is(1, "DEFAULT") {
-        call.conn.consistency = Consistency::default();
+        call.conn.session.consistency = Consistency::default();
         return ok();
     }
     let config = call.view.config.as_ref();
     let replicas = config.map_or(mds_types::limits::REPLICAS_MAX, |config| config.replicas);
-    let mut consistency = call.conn.consistency;
+    let mut consistency = call.conn.session.consistency;
     let mut index = 1;
     while index < call.len() {
         if index + 1 >= call.len() {
@@ -328,13 +329,13 @@ pub(super) fn consistency(call: &mut Call<'_>) -> Planned {
         }
         index += 2;
     }
-    call.conn.consistency = consistency;
+    call.conn.session.consistency = consistency;
     ok()
 }
 
 /// Null where the node's default holds and is not known here.
 fn show_consistency(call: &Call<'_>) -> Planned {
-    let own = call.conn.consistency;
+    let own = call.conn.session.consistency;
     let config = call.view.config.as_ref();
     let number = |number: Option<i64>| number.map_or(Reply::Nil, Reply::Integer);
     let read = own.read_quorum.or(config.map(|config| config.read_quorum));

@@ -23,7 +23,7 @@ pub(super) fn fcall(call: &mut Call<'_>, spec: &Spec) -> Planned {
     let own = |index| Bytes::copy_from_slice(call.arg(index));
     let keys: Vec<Bytes> = (3..3 + count).map(own).collect();
     keyed::check_slots(call, &keys)?;
-    let task = match call.conn.queue {
+    let task = match call.conn.transaction.queue {
         Some(_) => LibraryTask::Queue,
         None => LibraryTask::Call,
     };

@@ -11,9 +11,9 @@ use mds_node::memory::MemoryReport;
 use mds_types::NodeId;
 
 use super::{Action, Call, Planned, REDIS_VERSION, cluster, connection, persistence, reply};
-use crate::census::Keyspace;
 use crate::jobs::{Census, Job};
-use crate::subscriptions::Way;
+use crate::pubsub::subscriptions::SubscriptionKind;
+use crate::stats::key_counts::Keyspace;
 
 /// Writes the fields of a section, one a line.
 type Section = fn(&Call<'_>) -> String;
@@ -78,7 +78,7 @@ fn write_section(text: &mut String, name: &str, fields: &str) {
 }
 
 fn server(call: &Call<'_>) -> String {
-    let started_ns = call.shared.started.unwrap_or(call.now).mono_ns;
+    let started_ns = call.shared.stats.started.unwrap_or(call.now).mono_ns;
     let uptime_s = call.now.mono_ns.saturating_sub(started_ns) / 1_000_000_000;
     let mode = connection::mode(call);
     let port = call.port();
@@ -99,7 +99,7 @@ fn server(call: &Call<'_>) -> String {
 
 fn clients(call: &Call<'_>) -> String {
     let shared = &call.shared;
-    let (counts, now_ns) = (shared.client_counts, call.now.mono_ns);
+    let (counts, now_ns) = (shared.stats.client_counts, call.now.mono_ns);
     let is_paused = shared.pause.is_on(now_ns);
     format!(
         "connected_clients:{}\nmaxclients:{}\nblocked_clients:{}\ntracking_clients:{}\n\
@@ -107,7 +107,7 @@ fn clients(call: &Call<'_>) -> String {
          total_blocking_keys_on_nokey:{}\n\
          paused_reason:{}\npaused_actions:{}\npaused_timeout_milliseconds:{}\n",
         counts.connected,
-        shared.clients_max,
+        shared.config.clients_max,
         counts.blocked,
         counts.tracking,
         counts.subscribed,
@@ -137,7 +137,7 @@ fn human(bytes: u64) -> String {
 /// What is used is what the process takes: data lies on disk, and what is cached of it counts.
 fn memory(call: &Call<'_>) -> String {
     let mut text = String::new();
-    if let Some(usage) = call.shared.usage() {
+    if let Some(usage) = call.shared.stats.usage() {
         for (name, bytes) in [
             ("used_memory", usage.memory_bytes),
             ("used_memory_rss", usage.memory_bytes),
@@ -151,7 +151,7 @@ fn memory(call: &Call<'_>) -> String {
         limit_bytes,
         refusals,
         ..
-    } = call.shared.memory.report();
+    } = call.shared.memory.node.report();
     let _ = write!(
         text,
         "memory_max:{limit_bytes}\nmemory_max_human:{}\nmemory_refusals:{refusals}\n",
@@ -162,7 +162,7 @@ fn memory(call: &Call<'_>) -> String {
         let _ = writeln!(text, "used_memory_dataset:{bytes}");
     }
     let (bound, policy) = super::config::maxmemory(call);
-    let clients = call.shared.untaken_bytes;
+    let clients = call.shared.memory.untaken_bytes;
     let _ = write!(
         text,
         "maxmemory:{bound}\nmaxmemory_human:{}\nmaxmemory_policy:{policy}\n\
@@ -178,7 +178,7 @@ fn persistence(call: &Call<'_>) -> String {
         call.view.standing,
         MemberState::Active | MemberState::Waiting
     );
-    let is_durable = call.shared.settings.is_durable;
+    let is_durable = call.shared.config.settings.is_durable;
     // Without `fsync = always` the number of unsynced changes is not known.
     let unsaved = match is_durable {
         true => "rdb_changes_since_last_save:0\n",
@@ -195,10 +195,10 @@ fn persistence(call: &Call<'_>) -> String {
 
 fn stats(call: &Call<'_>) -> String {
     let shared = &call.shared;
-    let tally = &shared.tally;
-    let [commands, input, output] = shared.rates.map(|rate| rate.per_s());
+    let stats = &shared.stats;
+    let [commands, input, output] = shared.stats.rates.map(|rate| rate.per_s());
     let (tracked_keys, tracked_items) = shared.trackers.table.counts();
-    let prefixes = shared.client_counts.prefixes;
+    let prefixes = shared.stats.client_counts.prefixes;
     let [auth, command, key, channel, database] = shared.refusals.counts;
     format!(
         "total_connections_received:{}\ntotal_commands_processed:{}\n\
@@ -213,23 +213,29 @@ fn stats(call: &Call<'_>) -> String {
          client_output_buffer_limit_disconnections:{}\nacl_access_denied_auth:{auth}\n\
          acl_access_denied_cmd:{command}\nacl_access_denied_key:{key}\n\
          acl_access_denied_channel:{channel}\nacl_access_denied_db:{database}\n",
-        shared.connections,
-        shared.commands,
-        tally.input_bytes,
-        tally.output_bytes,
+        shared.stats.total_connections,
+        shared.stats.total_commands,
+        stats.input_bytes,
+        stats.output_bytes,
         input as f64 / 1024.0,
         output as f64 / 1024.0,
-        tally.rejected_connections,
+        stats.rejected_connections,
         call.core.expired_keys(),
         call.core.expired_fields(),
         call.core.evicted_keys(),
-        tally.hits,
-        tally.misses,
-        shared.subscriptions.names(Way::Channel).count(),
+        stats.hits,
+        stats.misses,
+        shared
+            .subscriptions
+            .names(SubscriptionKind::Channel)
+            .count(),
         shared.subscriptions.pattern_count(),
-        shared.subscriptions.names(Way::Sharded).count(),
-        tally.total_errors(),
-        tally.output_disconnections,
+        shared
+            .subscriptions
+            .names(SubscriptionKind::Sharded)
+            .count(),
+        stats.total_errors(),
+        stats.output_disconnections,
     )
 }
 
@@ -247,7 +253,7 @@ fn replication(call: &Call<'_>) -> String {
 
 fn processor(call: &Call<'_>) -> String {
     let seconds = |ms: u64| ms as f64 / 1_000.0;
-    match call.shared.usage() {
+    match call.shared.stats.usage() {
         Some(usage) => format!(
             "used_cpu_sys:{:.6}\nused_cpu_user:{:.6}\n",
             seconds(usage.system_ms),
@@ -258,7 +264,7 @@ fn processor(call: &Call<'_>) -> String {
 }
 
 fn command_stats(call: &Call<'_>) -> String {
-    let counts = call.shared.tally.commands();
+    let counts = call.shared.stats.commands();
     let lines = counts.map(|(row, count)| {
         let name = row.name.to_lowercase();
         format!("cmdstat_{name}:{}\n", count.show())
@@ -267,16 +273,16 @@ fn command_stats(call: &Call<'_>) -> String {
 }
 
 fn error_stats(call: &Call<'_>) -> String {
-    let errors = call.shared.tally.errors.iter();
+    let errors = call.shared.stats.errors.iter();
     let lines = errors.map(|(code, count)| format!("errorstat_{code}:count={count}\n"));
     lines.collect()
 }
 
 fn latency_stats(call: &Call<'_>) -> String {
-    let tally = &call.shared.tally;
-    let lines = tally.latencies().map(|(row, count)| {
+    let stats = &call.shared.stats;
+    let lines = stats.latencies().map(|(row, count)| {
         let name = row.name.to_lowercase();
-        let shown = count.percentiles(&tally.percentiles);
+        let shown = count.percentiles(&stats.percentiles);
         format!("latency_percentiles_usec_{name}:{shown}\n")
     });
     lines.collect()

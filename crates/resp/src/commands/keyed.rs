@@ -108,7 +108,7 @@ pub(crate) fn check_one_slot(keys: &[Bytes]) -> Result<(), &'static str> {
 /// Whether a command of the Cluster port that accepts keys of any slots runs as one step: it has
 /// several keys in one slot, and the quorums are the cluster's and are majorities.
 pub(super) fn are_atomic(call: &Call<'_>, keys: &[Bytes]) -> bool {
-    let chosen = call.conn.consistency;
+    let chosen = call.conn.session.consistency;
     let has_majorities = |it: &ClusterConfig| it.read_quorum.min(it.write_quorum) > it.replicas / 2;
     keys.iter().any(|key| *key != keys[0])
         && check_one_slot(keys).is_ok()

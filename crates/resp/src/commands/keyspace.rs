@@ -10,7 +10,7 @@ use mds_types::{FeatureLevel, PartitionId};
 use super::{
     Action, Call, Planned, SYNTAX_ERROR, Then, acl, gather_reads, gather_writes, keyed, read,
 };
-use crate::cursors::Position;
+use crate::jobs::cursors::Position;
 use crate::jobs::{GatherKind, Job, RandomKey, Scan, Walk, WalkKind};
 
 /// Records that a `SCAN` without `COUNT` reads.
@@ -64,7 +64,7 @@ fn counted_database(call: &Call<'_>) -> Option<u32> {
 
 /// A connection with an R of its own asks one replica, which needs no majority.
 pub(super) fn dbsize(call: &mut Call<'_>) -> Planned {
-    match counted_database(call).filter(|_| call.conn.consistency.read_quorum.is_none()) {
+    match counted_database(call).filter(|_| call.conn.session.consistency.read_quorum.is_none()) {
         Some(it) => run(Job::Walk(Walk::new(WalkKind::SequencedSize, it, it + 1))),
         None => walk_all(call, WalkKind::Size),
     }

@@ -1,6 +1,6 @@
 //! The scripts that this node was given, by their hashes.
 //!
-//! Each node keeps its own, and [hears](super::news) of those that were loaded at others. Who names
+//! Each node keeps its own, and [hears](crate::nodes::sync) of those that were loaded at others. Who names
 //! one that a node does not have is told so, and sends the text.
 
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ const OVERHEAD_BYTES: usize = 256;
 
 /// Scripts by their hashes, in small letters.
 #[derive(Debug, Default)]
-pub(super) struct KnownScripts {
+pub(crate) struct KnownScripts {
     scripts: BTreeMap<String, Known>,
     /// Hashes in the order of their last use.
     used: BTreeMap<u64, String>,
@@ -35,12 +35,12 @@ struct Known {
 }
 
 impl KnownScripts {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.scripts.len()
     }
 
     /// Keeps a script, and returns its hash.
-    pub(super) fn add(&mut self, text: &Bytes) -> String {
+    pub(crate) fn add(&mut self, text: &Bytes) -> String {
         let hash = mds_exec::sha1_hex(text);
         if self.find(&hash).is_none() {
             self.uses += 1;
@@ -67,7 +67,7 @@ impl KnownScripts {
     }
 
     /// As [`KnownScripts::add`], for one that all nodes are to know.
-    pub(super) fn load(&mut self, text: &Bytes) -> String {
+    pub(crate) fn load(&mut self, text: &Bytes) -> String {
         let hash = self.add(text);
         if let Some(known) = self.scripts.get_mut(&hash) {
             known.is_loaded = true;
@@ -76,7 +76,7 @@ impl KnownScripts {
     }
 
     /// So many bytes of these, the latest in use first.
-    pub(super) fn loaded(&self, bytes_max: usize) -> Vec<Bytes> {
+    pub(crate) fn loaded(&self, bytes_max: usize) -> Vec<Bytes> {
         let latest = self
             .used
             .values()
@@ -92,7 +92,7 @@ impl KnownScripts {
     }
 
     /// The text of a script that is about to be used.
-    pub(super) fn find(&mut self, hash: &str) -> Option<Bytes> {
+    pub(crate) fn find(&mut self, hash: &str) -> Option<Bytes> {
         let known = self.scripts.get_mut(hash)?;
         self.uses += 1;
         let before = std::mem::replace(&mut known.used, self.uses);
@@ -103,15 +103,15 @@ impl KnownScripts {
     }
 
     /// What a script may ask a front-end.
-    pub(super) fn needs(&self, hash: &str) -> Option<Needs> {
+    pub(crate) fn needs(&self, hash: &str) -> Option<Needs> {
         self.scripts.get(hash).map(|known| known.needs)
     }
 
-    pub(super) fn has(&self, hash: &str) -> bool {
+    pub(crate) fn has(&self, hash: &str) -> bool {
         self.scripts.contains_key(hash)
     }
 
-    pub(super) fn forget_all(&mut self) {
+    pub(crate) fn forget_all(&mut self) {
         let uses = self.uses;
         *self = KnownScripts {
             uses,

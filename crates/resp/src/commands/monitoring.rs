@@ -5,7 +5,7 @@ use mds_commands::{Args, Reply, Spec, integer};
 
 use super::strings::words_of;
 use super::{Action, Call, Planned, acl, keyed, object, ok, reply};
-use crate::command_log::CommandLog;
+use crate::stats::command_log::CommandLog;
 
 /// Entries that `SLOWLOG GET` returns unless it is told otherwise.
 const SLOW_SHOWN: &[u8] = b"10";
@@ -21,9 +21,9 @@ pub(super) fn monitor(call: &mut Call<'_>) -> Planned {
 /// Logs the command in hand if it is large.
 pub(super) fn note_request(call: &mut Call<'_>, row: &Spec) {
     let bytes = call.command.bytes() as u64;
-    if call.shared.tally.large_requests.wants(bytes) && call.conn.epilogue.is_none() {
+    if call.shared.stats.large_requests.wants(bytes) && call.conn.transaction.deferred.is_none() {
         let (keys, _) = keyed::keys_of(row, &words_of(call));
-        let log = &mut call.shared.tally.large_requests;
+        let log = &mut call.shared.stats.large_requests;
         log.add(call.now, bytes, call.conn, row.name, &keys);
     }
 }
@@ -34,22 +34,22 @@ pub(super) fn slowlog(call: &mut Call<'_>) -> Planned {
     }
     call.expect_len(2..=3)?;
     let count = call.command.args_from(2).next().unwrap_or(SLOW_SHOWN);
-    on_log(&mut call.shared.tally.slow, call.command.arg(1), count)
+    on_log(&mut call.shared.stats.slow, call.command.arg(1), count)
 }
 
 pub(super) fn commandlog(call: &mut Call<'_>) -> Planned {
     if !["GET", "LEN", "RESET"].iter().any(|sub| call.is(1, sub)) {
         return call.other_subcommand();
     }
-    let (command, tally) = (call.command, &mut call.shared.tally);
+    let (command, stats) = (call.command, &mut call.shared.stats);
     let log = match command
         .arg(command.len() - 1)
         .to_ascii_lowercase()
         .as_slice()
     {
-        b"slow" => &mut tally.slow,
-        b"large-request" => &mut tally.large_requests,
-        b"large-reply" => &mut tally.large_replies,
+        b"slow" => &mut stats.slow,
+        b"large-request" => &mut stats.large_requests,
+        b"large-reply" => &mut stats.large_replies,
         _ => {
             let why = "ERR type should be one of the following: slow, large-request, large-reply";
             return Err(why.into());
@@ -93,7 +93,7 @@ fn number(number: u64) -> Reply {
 
 pub(super) fn latency(call: &mut Call<'_>) -> Planned {
     let is_named = call.len() == 2 || (2..call.len()).any(|index| call.is(index, EVENT));
-    let spikes = &mut call.shared.tally.spikes;
+    let spikes = &mut call.shared.stats.spikes;
     match call.command.arg(1).to_ascii_uppercase().as_slice() {
         b"HISTOGRAM" => histogram(call),
         b"LATEST" => {
@@ -129,7 +129,7 @@ fn histogram(call: &Call<'_>) -> Planned {
         let command = row.name.split('|').next().unwrap_or(row.name);
         call.len() == 2 || (2..call.len()).any(|at| call.is(at, row.name) || call.is(at, command))
     };
-    let called = call.shared.tally.latencies();
+    let called = call.shared.stats.latencies();
     let shown = called
         .filter(|(row, _)| is_wanted(row))
         .map(|(row, count)| {
@@ -150,9 +150,9 @@ pub(super) fn memory(call: &mut Call<'_>) -> Planned {
         b"STATS" => {
             let clients = (
                 Reply::text("clients.normal"),
-                call.shared.untaken_bytes as u64,
+                call.shared.memory.untaken_bytes as u64,
             );
-            let usage = call.shared.usage().map(|usage| {
+            let usage = call.shared.stats.usage().map(|usage| {
                 [
                     (Reply::text("peak.allocated"), usage.memory_peak_bytes),
                     (Reply::text("total.allocated"), usage.memory_bytes),

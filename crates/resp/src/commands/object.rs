@@ -6,7 +6,9 @@ use super::{Call, Planned, Then, read};
 
 pub(super) fn object(call: &mut Call<'_>) -> Planned {
     let then = match Property::parse(call)? {
-        Some(Property::Frequency) => Then::Frequency(crate::activity::frequency(call, call.arg(2))),
+        Some(Property::Frequency) => {
+            Then::Frequency(crate::stats::activity::frequency(call, call.arg(2)))
+        }
         Some(property) => Then::Property(property),
         None => return call.other_subcommand(),
     };

@@ -19,7 +19,7 @@ const OLD_DUMP: &str = "ERR this server writes no RDB file, so the dump.rdb in i
     disk";
 
 fn check_durable(call: &Call<'_>) -> Result<(), Cow<'static, str>> {
-    match call.shared.settings.is_durable {
+    match call.shared.config.settings.is_durable {
         true => Ok(()),
         false => Err(NOT_SYNCED.into()),
     }
@@ -27,7 +27,7 @@ fn check_durable(call: &Call<'_>) -> Result<(), Cow<'static, str>> {
 
 fn check_save(call: &mut Call<'_>) -> Result<(), Cow<'static, str>> {
     check_durable(call)?;
-    if call.shared.settings.has_old_dump {
+    if call.shared.config.settings.has_old_dump {
         return Err(OLD_DUMP.into());
     }
     tracing::warn!(
@@ -66,9 +66,9 @@ pub(super) fn bgrewriteaof(call: &mut Call<'_>) -> Planned {
 
 /// The Unix time up to which all acknowledged writes are known to be on disk.
 pub(super) fn saved_until_s(call: &Call<'_>) -> u64 {
-    let until = match call.shared.settings.is_durable {
+    let until = match call.shared.config.settings.is_durable {
         true => call.now,
-        false => call.shared.started.unwrap_or(call.now),
+        false => call.shared.stats.started.unwrap_or(call.now),
     };
     until.wall_us / 1_000_000
 }

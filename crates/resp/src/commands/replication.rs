@@ -22,7 +22,7 @@ pub(super) fn replconf(call: &mut Call<'_>) -> Planned {
     if call.len().is_multiple_of(2) {
         return Err(SYNTAX_ERROR.into());
     }
-    let mut options = call.conn.rdb_options;
+    let mut options = call.conn.client.rdb_options;
     for at in (1..call.len()).step_by(2) {
         if call.is(at, "RDB-ONLY") {
             options.is_wanted = call.integer(at + 1)? == 1;
@@ -34,23 +34,23 @@ pub(super) fn replconf(call: &mut Call<'_>) -> Planned {
             return Err(format!("ERR REPLCONF {name} {why}").into());
         }
     }
-    call.conn.rdb_options = options;
+    call.conn.client.rdb_options = options;
     ok()
 }
 
 pub(super) fn sync(call: &mut Call<'_>) -> Planned {
     let conn = &call.conn;
-    if !conn.user.iter().any(|it| it.may_read_all_databases()) {
+    if !conn.auth.user.iter().any(|it| it.may_read_all_databases()) {
         return Err(NO_PERMISSION.into());
     }
     // The HTTP API has no socket to send the file on.
-    if !conn.rdb_options.is_wanted || conn.endpoint.is_none() {
+    if !conn.client.rdb_options.is_wanted || conn.endpoint.is_none() {
         return Err(NO_STREAM.into());
     }
     if conn.space.database().is_none() {
         return Err(NO_CLUSTER.into());
     }
-    if conn.is_monitor || conn.tracking.is_some() || !conn.listens_to.is_empty() {
+    if conn.is_monitor || conn.caching.tracking.is_some() || !conn.subscribed.is_empty() {
         return Err(NOT_ALONE.into());
     }
     acl::audit(call, "SYNC");

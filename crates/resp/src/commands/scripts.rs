@@ -7,8 +7,8 @@ use mds_node::wire::{News, Publish};
 
 use super::strings::words_of;
 use super::{Action, Call, Planned, connection, handlers, keyed, ok, reply};
-use crate::answer::Answer;
-use crate::jobs::{Asking, Job, Walk, WalkKind};
+use crate::jobs::{Job, ScriptQueries, Walk, WalkKind};
+use crate::pipeline::answer::Answer;
 
 /// The text of the script whose hash is given.
 fn known(call: &mut Call<'_>, hash: &str) -> Result<Bytes, std::borrow::Cow<'static, str>> {
@@ -58,7 +58,8 @@ pub(super) fn script_of(
 /// Whether the scripts of the command in hand return their calls: for a monitor, or because their
 /// client caches what they read.
 pub(super) fn is_traced(call: &Call<'_>) -> bool {
-    let is_cached = (call.conn.tracking.as_ref()).is_some_and(|tracking| tracking.tracks_next());
+    let is_cached =
+        (call.conn.caching.tracking.as_ref()).is_some_and(|tracking| tracking.tracks_next());
     (is_cached || !call.shared.monitors.ids.is_empty())
         && call.view.level >= mds_types::FeatureLevel::TRACED_SCRIPTS
 }
@@ -71,8 +72,10 @@ pub(super) fn eval(call: &mut Call<'_>, spec: &Spec) -> Planned {
     let program = Program::from(script);
     let (level, replicas) = (call.view.level, call.view.replicas_of_vote());
     let (is_cluster, is_traced) = (call.is_cluster(), is_traced(call));
-    if let Some(asking) = Asking::new(&keys, &program, is_cluster, level, replicas, is_traced) {
-        return Ok(Action::Run(Box::new(Job::Asking(asking))));
+    if let Some(queries) =
+        ScriptQueries::new(&keys, &program, is_cluster, level, replicas, is_traced)
+    {
+        return Ok(Action::Run(Box::new(Job::ScriptQueries(queries))));
     }
     if keys.is_empty() {
         keys = match keyed::run_without_keys(call.now, &program) {
@@ -101,9 +104,12 @@ pub(crate) fn plan_question(call: &mut Call<'_>) -> Result<Reply, Box<Job>> {
                 message: Bytes::new(),
                 is_sharded: spec.handler == Handler::Spublish,
             };
-            let others = call.shared.audiences_beside(call.conn.space, call.core);
-            let elsewhere: usize = others.map(|audience| audience.hearers(&message)).sum();
-            let here = call.shared.subscriptions.hearers(&message).len();
+            let others = call
+                .shared
+                .peers
+                .remote_subscribers(call.conn.space, call.core);
+            let elsewhere: usize = others.map(|remote| remote.receivers(&message)).sum();
+            let here = call.shared.subscriptions.receivers(&message).len();
             reply(Reply::length(here + elsewhere))
         }
         _ if !spec.is_question() || !spec.resolve(call.arg(1)).takes(call.len()) => {
@@ -135,7 +141,7 @@ pub(super) fn script(call: &mut Call<'_>) -> Planned {
     if call.is(1, "LOAD") {
         let text = call.command.share(2);
         mds_exec::check(&text)?;
-        call.shared.news.push(News {
+        call.shared.peers.outgoing.push(News {
             scripts: vec![text.clone()],
             ..News::default()
         });
@@ -153,7 +159,7 @@ pub(super) fn script(call: &mut Call<'_>) -> Planned {
             return Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into());
         }
         call.shared.scripts.forget_all();
-        call.shared.news.push(News {
+        call.shared.peers.outgoing.push(News {
             forgets_scripts: true,
             ..News::default()
         });

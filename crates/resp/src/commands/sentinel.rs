@@ -11,7 +11,7 @@ use super::cluster::long_id;
 use super::{Call, Planned, reply};
 
 pub(super) fn sentinel(call: &mut Call<'_>) -> Planned {
-    if call.shared.settings.single_port == 0 {
+    if call.shared.config.settings.single_port == 0 {
         return Err("ERR this node has no single-Redis port: set single_listen".into());
     }
     let sub = call.arg(1).to_ascii_uppercase();
@@ -88,7 +88,7 @@ fn master_name(call: &mut Call<'_>) -> Result<String, Refusal> {
     call.expect_len(3..=3)?;
     let name = String::from_utf8_lossy(call.arg(2)).into_owned();
     let news = call.shared.failover.note(std::slice::from_ref(&name), &[]);
-    call.shared.news.extend(news);
+    call.shared.peers.outgoing.extend(news);
     Ok(name)
 }
 

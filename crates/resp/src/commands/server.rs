@@ -8,7 +8,7 @@ use mds_commands::{Args, Categories, Flags, Need, Reply, Spec, all, find_public,
 
 use super::strings::words_of;
 use super::{Call, Planned, REDIS_VERSION, SYNTAX_ERROR, reply};
-use crate::tally::rows;
+use crate::stats::rows;
 
 pub(super) fn time(call: &mut Call<'_>) -> Planned {
     let now_us = call.now.wall_us;

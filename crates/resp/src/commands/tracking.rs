@@ -1,4 +1,4 @@
-//! `CLIENT TRACKING` and what belongs to it. What it comes to is said in [`crate::invalidations`].
+//! `CLIENT TRACKING` and what belongs to it. What it comes to is said in [`crate::pubsub::invalidations`].
 
 use std::borrow::Cow;
 
@@ -9,8 +9,8 @@ use mds_exec::Trace;
 
 use super::strings::words_of;
 use super::{Action, Call, Planned, SYNTAX_ERROR, ok, reply, scripts, shown};
-use crate::space::Space;
-use crate::tracking::{Kept, Mode, PREFIXES_MAX, Tracking};
+use crate::connection::space::Space;
+use crate::pubsub::tracking::{Mode, PREFIXES_MAX, ReadKeys, Tracking};
 
 const BOTH_MODES: &str = "ERR You can't specify both OPTIN mode and OPTOUT mode";
 const NOT_WITH_PREFIXES: &str = "ERR OPTIN and OPTOUT are not compatible with BCAST";
@@ -24,7 +24,7 @@ const NOT_CHOOSING: &str = "ERR CLIENT CACHING can be called only when the clien
 
 pub(super) fn tracking(call: &mut Call<'_>) -> Planned {
     if call.is(2, "OFF") {
-        call.conn.tracking = None;
+        call.conn.caching.tracking = None;
         return ok();
     }
     if !call.is(2, "ON") {
@@ -66,7 +66,10 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Planned {
         (_, false, true) => Mode::NotRefused,
         (_, false, false) => Mode::All,
     };
-    let mode = match (call.conn.tracking.as_ref().map(|now| &now.mode), mode) {
+    let mode = match (
+        call.conn.caching.tracking.as_ref().map(|now| &now.mode),
+        mode,
+    ) {
         (Some(Mode::Prefixes(known)), Mode::Prefixes(_)) => joined(known, prefixes)?,
         (Some(Mode::Prefixes(_)), _) | (Some(_), Mode::Prefixes(_)) => {
             return Err(OTHER_MODE.into());
@@ -79,7 +82,7 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Planned {
     };
     // Invalidations that are due stay so.
     let new = || Box::new(Tracking::new(mode.clone()));
-    let tracking = call.conn.tracking.get_or_insert_with(new);
+    let tracking = call.conn.caching.tracking.get_or_insert_with(new);
     (tracking.mode, tracking.next, tracking.is_broken) = (mode, None, false);
     (tracking.is_noloop, tracking.redirect) = (is_noloop, redirect);
     call.shared.trackers.add(call.now, call.conn.id);
@@ -117,17 +120,17 @@ fn joined(known: &[Bytes], named: Vec<Bytes>) -> Result<Mode, Cow<'static, str>>
 /// Notes which keys the command in hand reads, if its client keeps them. What `CLIENT CACHING` has
 /// said holds for the next command, or for all of a transaction.
 pub(super) fn note_read(call: &mut Call<'_>, action: &Action) {
-    if call.conn.queue.is_some() {
+    if call.conn.transaction.queue.is_some() {
         return;
     }
     let is_client = find_public(call.arg(0)).is_some_and(|it| it.handler == Handler::Client);
     let is_choice = is_client && (call.is(1, "TRACKING") || call.is(1, "CACHING"));
-    if (call.conn.tracking.as_ref()).is_some_and(|tracking| tracking.tracks_next()) {
-        call.conn.kept = read_by(call, action);
+    if (call.conn.caching.tracking.as_ref()).is_some_and(|tracking| tracking.tracks_next()) {
+        call.conn.caching.planned = read_by(call, action);
     }
-    if let Some(tracking) = &mut call.conn.tracking {
+    if let Some(tracking) = &mut call.conn.caching.tracking {
         // In a transaction it runs after the reads that it was meant for, which were not tracked.
-        tracking.is_flush_due |= is_choice && call.conn.epilogue.is_some();
+        tracking.is_flush_due |= is_choice && call.conn.transaction.deferred.is_some();
         if !is_client {
             tracking.next = None;
         }
@@ -135,8 +138,8 @@ pub(super) fn note_read(call: &mut Call<'_>, action: &Action) {
 }
 
 /// The keys that the command in hand reads. Those of a traced script are known only at its end.
-fn read_by(call: &Call<'_>, action: &Action) -> Kept {
-    let mut kept = Kept::default();
+fn read_by(call: &Call<'_>, action: &Action) -> ReadKeys {
+    let mut kept = ReadKeys::default();
     if let Action::Exec(queue, _) = action {
         let space = queue.space().unwrap_or(call.conn.space);
         queue.reads().for_each(|it| kept.extend(named(space, it)));
@@ -152,12 +155,12 @@ fn read_by(call: &Call<'_>, action: &Action) -> Kept {
 }
 
 /// The keys that a traced script has read.
-pub(crate) fn read_by_script(space: Space, trace: &Trace) -> Kept {
+pub(crate) fn read_by_script(space: Space, trace: &Trace) -> ReadKeys {
     let is_read = |words: &&Vec<Bytes>| {
         let row = find_public(&words[0]).map(|spec| spec.resolve(words.arg(1)));
         row.is_some_and(|row| row.has(Flags::READONLY))
     };
-    let mut kept = Kept::default();
+    let mut kept = ReadKeys::default();
     for words in trace.calls.iter().filter(is_read) {
         kept.extend(named(space, words));
     }
@@ -166,8 +169,8 @@ pub(crate) fn read_by_script(space: Space, trace: &Trace) -> Kept {
 }
 
 /// The keys that a read command names.
-fn named(space: Space, words: &[Bytes]) -> Kept {
-    let kept = Asked::of(words).map(|asked| Kept {
+fn named(space: Space, words: &[Bytes]) -> ReadKeys {
+    let kept = Asked::of(words).map(|asked| ReadKeys {
         keys: (asked.keys.iter().map(|(key, _)| space.stored_name(key))).collect(),
         has_others: asked.finds_keys,
     });
@@ -175,7 +178,7 @@ fn named(space: Space, words: &[Bytes]) -> Kept {
 }
 
 pub(super) fn caching(call: &mut Call<'_>) -> Planned {
-    let Some(tracking) = &mut call.conn.tracking else {
+    let Some(tracking) = &mut call.conn.caching.tracking else {
         return Err(NOT_CHOOSING.into());
     };
     let is_yes = match call.command.arg(2).to_ascii_uppercase().as_slice() {
@@ -205,7 +208,7 @@ pub(super) fn caching(call: &mut Call<'_>) -> Planned {
 
 /// The connection that hears of a client's keys: 0, if it is the client's own; -1, if nobody does.
 fn redirect(call: &Call<'_>) -> i64 {
-    let tracking = call.conn.tracking.as_ref();
+    let tracking = call.conn.caching.tracking.as_ref();
     tracking.map_or(-1, |tracking| {
         tracking
             .redirect
@@ -220,7 +223,7 @@ pub(super) fn get_redirect(call: &mut Call<'_>) -> Planned {
 pub(super) fn info(call: &mut Call<'_>) -> Planned {
     let mut flags = vec!["off"];
     let mut prefixes: &[Bytes] = &[];
-    if let Some(tracking) = &call.conn.tracking {
+    if let Some(tracking) = &call.conn.caching.tracking {
         flags = vec!["on"];
         match &tracking.mode {
             Mode::All => {}

@@ -1,7 +1,7 @@
 //! `MULTI`, `EXEC` and what belongs to them.
 //!
 //! The commands of a transaction are kept here and put to one vote on all of their keys. Those
-//! that no vote can run make its [epilogue](crate::epilogue).
+//! that no vote can run make its [epilogue](crate::pipeline::deferred).
 
 mod recheck;
 
@@ -17,13 +17,13 @@ use mds_node::api::{Now, Outcome, RequestError};
 use mds_types::{FeatureLevel, Hlc, Version};
 
 use super::{Action, Call, Planned, Then, connection, functions, keyed, ok, reply, scripts};
-use crate::action::body_of;
-use crate::answer::Answer;
-use crate::conn::Conn;
-use crate::epilogue::Aside;
-use crate::jobs::{Asking, GatherKind, Job};
-use crate::pause::is_held_write;
-use crate::space::Space;
+use crate::connection::Conn;
+use crate::connection::space::Space;
+use crate::jobs::{GatherKind, Job, ScriptQueries};
+use crate::pipeline::action::body_of;
+use crate::pipeline::answer::Answer;
+use crate::pipeline::deferred::DeferredStep;
+use crate::pipeline::pause::is_held_write;
 
 /// The most commands in a transaction of a database, and their bytes.
 const DATABASE_LIMITS: (usize, usize) = (COMMANDS_MAX, 192 * 1024 * 1024);
@@ -52,7 +52,7 @@ pub(crate) struct Queue {
     /// What the last `SELECT` among them chooses.
     selected: Option<Space>,
     /// Those that are no part of the vote, with their places among all.
-    asides: Vec<(usize, Aside)>,
+    deferred: Vec<(usize, DeferredStep)>,
     /// A deferred command that reads keys: it would see the writes that follow it.
     looking: Option<&'static str>,
     /// A deferred command that deletes keys: the commands that follow it would see them.
@@ -74,7 +74,7 @@ pub(crate) struct Queue {
 impl Queue {
     /// How many commands it holds.
     pub(crate) fn len(&self) -> usize {
-        self.commands.len() + self.asides.len()
+        self.commands.len() + self.deferred.len()
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -118,7 +118,7 @@ impl Queue {
     /// Whether its `EXEC` needs one request and nothing else.
     pub(crate) fn is_one_request(&self) -> bool {
         let asks = |program: &Program| program.needs() != Needs::default();
-        self.asides.is_empty() && self.writes && !self.commands.iter().any(asks)
+        self.deferred.is_empty() && self.writes && !self.commands.iter().any(asks)
     }
 
     /// Counts another command of so many bytes.
@@ -138,12 +138,12 @@ impl Queue {
         }
     }
 
-    fn put_aside(&mut self, aside: Aside) -> Result<(), Cow<'static, str>> {
-        self.admit(match &aside {
-            Aside::Command(command) => command.args_from(0).map(<[u8]>::len).sum(),
-            Aside::Failed(_) => 0,
+    fn defer(&mut self, step: DeferredStep) -> Result<(), Cow<'static, str>> {
+        self.admit(match &step {
+            DeferredStep::Command(command) => command.args_from(0).map(<[u8]>::len).sum(),
+            DeferredStep::Failed(_) => 0,
         })?;
-        self.asides.push((self.len(), aside));
+        self.deferred.push((self.len(), step));
         Ok(())
     }
 
@@ -205,7 +205,7 @@ impl Queue {
                 Ok(())
             }
             Err(why) if why == keyed::CROSS_SLOT => Err(why),
-            Err(why) => self.put_aside(Aside::Failed(Reply::Error(why))),
+            Err(why) => self.defer(DeferredStep::Failed(Reply::Error(why))),
         }
     }
 }
@@ -226,11 +226,11 @@ impl Watch {
 }
 
 pub(super) fn multi(call: &mut Call<'_>) -> Planned {
-    if call.conn.queue.is_some() {
+    if call.conn.transaction.queue.is_some() {
         return Err("ERR MULTI calls can not be nested".into());
     }
-    call.conn.queue = Some(Box::new(Queue {
-        user: call.conn.user.clone(),
+    call.conn.transaction.queue = Some(Box::new(Queue {
+        user: call.conn.auth.user.clone(),
         is_cluster: call.is_cluster(),
         texts: Transaction::shares_texts_at(call.view.level).then(BTreeSet::new),
         ..Queue::default()
@@ -239,16 +239,16 @@ pub(super) fn multi(call: &mut Call<'_>) -> Planned {
 }
 
 pub(super) fn discard(call: &mut Call<'_>) -> Planned {
-    if call.conn.queue.take().is_none() {
+    if call.conn.transaction.queue.take().is_none() {
         return Err("ERR DISCARD without MULTI".into());
     }
-    call.conn.watches.clear();
+    call.conn.transaction.watches.clear();
     ok()
 }
 
 /// What is watched is known when all commands before this one are answered.
 pub(super) fn exec(call: &mut Call<'_>) -> Planned {
-    match call.conn.queue.take() {
+    match call.conn.transaction.queue.take() {
         Some(mut queue) => {
             queue.is_traced = queue.has_scripts() && scripts::is_traced(call);
             Ok(Action::Exec(queue, call.view.replicas_of_vote()))
@@ -258,11 +258,11 @@ pub(super) fn exec(call: &mut Call<'_>) -> Planned {
 }
 
 pub(super) fn watch(call: &mut Call<'_>) -> Planned {
-    if call.conn.queue.is_some() {
+    if call.conn.transaction.queue.is_some() {
         return Err("ERR WATCH inside MULTI is not allowed".into());
     }
     // A read that ran beside it could see something older than what is watched.
-    call.conn.is_fenced = true;
+    call.conn.waits.is_fenced = true;
     let keys: Vec<Bytes> = (1..call.len()).map(|it| call.command.share(it)).collect();
     match &keys[..] {
         [key] => super::read(key.clone(), Then::Watching(call.conn.space)),
@@ -271,19 +271,19 @@ pub(super) fn watch(call: &mut Call<'_>) -> Planned {
 }
 
 pub(super) fn unwatch(call: &mut Call<'_>) -> Planned {
-    call.conn.watches.clear();
+    call.conn.transaction.watches.clear();
     ok()
 }
 
 /// Keeps a command for `EXEC`.
 pub(super) fn enqueue(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
     if spec.handler == Handler::Fcall {
-        call.conn.is_fenced = true;
+        call.conn.waits.is_fenced = true;
         return functions::fcall(call, spec);
     }
-    let mut queue = call.conn.queue.take().unwrap_or_default();
+    let mut queue = call.conn.transaction.queue.take().unwrap_or_default();
     let put = put_into(&mut queue, call, spec);
-    call.conn.queue = Some(queue);
+    call.conn.transaction.queue = Some(queue);
     put.and_then(|()| reply(QUEUED))
 }
 
@@ -338,7 +338,7 @@ fn put_into(
             return queue.put(space, program, keys);
         }
     }
-    queue.put_aside(Aside::Command(call.command.clone()))
+    queue.defer(DeferredStep::Command(call.command.clone()))
 }
 
 /// Keeps a function for `EXEC` that was looked up, unless that has failed with a reply.
@@ -346,12 +346,16 @@ pub(crate) fn enqueue_function(
     conn: &mut Conn,
     found: Result<Result<Script, String>, Reply>,
 ) -> Reply {
-    let Some(queue) = &mut conn.queue else {
+    let Some(queue) = &mut conn.transaction.queue else {
         return QUEUED;
     };
     let put = found.and_then(|script| {
         queue
-            .put_script(conn.space, conn.last_command, script.map_err(Cow::from))
+            .put_script(
+                conn.space,
+                conn.client.last_command.unwrap_or("NULL"),
+                script.map_err(Cow::from),
+            )
             .map_err(Reply::Error)
     });
     put.inspect_err(|_| break_off(conn)).err().unwrap_or(QUEUED)
@@ -359,7 +363,7 @@ pub(crate) fn enqueue_function(
 
 /// A command after `MULTI` was wrong.
 pub(super) fn break_off(conn: &mut Conn) {
-    if let Some(queue) = &mut conn.queue {
+    if let Some(queue) = &mut conn.transaction.queue {
         queue.is_broken = true;
         (queue.commands, queue.bytes) = (Vec::new(), 0);
         queue.scripts.clear();
@@ -390,7 +394,7 @@ pub(crate) fn watched(now: Now, read: &Result<Outcome, RequestError>) -> Watched
 
 /// Notes what is at a key from now on.
 pub(crate) fn begin_watch(conn: &mut Conn, space: Space, key: Bytes, was: Watched) {
-    conn.watches.push(Watch { space, key, was });
+    conn.transaction.watches.push(Watch { space, key, was });
 }
 
 /// What is to be done for `EXEC`.
@@ -401,7 +405,7 @@ pub(crate) fn execute(
     replicas: u8,
     level: FeatureLevel,
 ) -> Action {
-    let watches = std::mem::take(&mut conn.watches);
+    let watches = std::mem::take(&mut conn.transaction.watches);
     let said = |reply| Action::Answer(Answer::Reply(reply));
     let refuse = |why: &'static str| said(Reply::Error(why.into()));
     let space = queue.space.unwrap_or(conn.space);
@@ -414,8 +418,8 @@ pub(crate) fn execute(
         database",
         );
     }
-    if !queue.asides.is_empty() {
-        conn.begin_epilogue(queue.asides, space);
+    if !queue.deferred.is_empty() {
+        conn.begin_deferred(queue.deferred, space);
     }
     let mut keys = queue.keys;
     keys.extend(watches.iter().map(|watch| watch.key.clone()));
@@ -426,8 +430,10 @@ pub(crate) fn execute(
     let program = Program::from(transaction.at_level(level));
     let mut keys: Vec<Bytes> = keys.into_iter().collect();
     let (is_cluster, is_traced) = (space == Space::Cluster, queue.is_traced);
-    if let Some(asking) = Asking::new(&keys, &program, is_cluster, level, replicas, is_traced) {
-        return Action::Run(Box::new(Job::Asking(asking)));
+    if let Some(queries) =
+        ScriptQueries::new(&keys, &program, is_cluster, level, replicas, is_traced)
+    {
+        return Action::Run(Box::new(Job::ScriptQueries(queries)));
     }
     if keys.is_empty() {
         // A script among them may ask for keys that nobody has named.

@@ -11,17 +11,17 @@ use mds_commands::Reply;
 use mds_node::api::{Now, Submit};
 use mds_node::front::{Errand, ErrandDone, ErrandError};
 
-use super::action::AfterErrand;
-use super::answer::Answer;
-use super::commands::{greeting, wrong_password};
-use super::conn::Conn;
-use super::front::RespFront;
-use super::slab::Key;
-use super::subscriptions::Way;
+use super::Conn;
+use crate::commands::{greeting, wrong_password};
+use crate::front::RespFront;
+use crate::pipeline::action::AfterErrand;
+use crate::pipeline::answer::Answer;
+use crate::pubsub::subscriptions::SubscriptionKind;
+use crate::slab::Key;
 
 /// An errand that is out.
 #[derive(Debug)]
-pub(super) struct Running {
+pub(crate) struct Running {
     conn: Key,
     slot: u64,
     /// As whom its client wants to log in.
@@ -30,16 +30,16 @@ pub(super) struct Running {
 }
 
 impl RespFront {
-    pub(super) fn begin_errand(&mut self, key: Key, errand: Errand, after: AfterErrand) {
+    pub(crate) fn begin_errand(&mut self, key: Key, errand: Errand, after: AfterErrand) {
         let Some(conn) = self.conns.get_mut(key) else {
             return;
         };
-        conn.is_waiting_for_errand = true;
+        conn.waits.is_waiting_for_errand = true;
         let name = match &errand {
             Errand::LogIn { name, .. } => Some(name.clone()),
             _ => None,
         };
-        conn.is_logging_in = name.is_some();
+        conn.waits.is_logging_in = name.is_some();
         let running = Running {
             conn: key,
             slot: conn.reserve_slot(),
@@ -50,12 +50,12 @@ impl RespFront {
         self.wanted_errands.push((number, errand));
     }
 
-    pub(super) fn errand_client(&self, number: u64) -> Option<u64> {
+    pub(crate) fn errand_client(&self, number: u64) -> Option<u64> {
         let running = self.errands.get(Key::from_u64(number))?;
         Some(self.conns.get(running.conn)?.id)
     }
 
-    pub(super) fn end_errand(
+    pub(crate) fn end_errand(
         &mut self,
         now: Now,
         number: u64,
@@ -68,7 +68,7 @@ impl RespFront {
         let Some(conn) = self.conns.get_mut(running.conn) else {
             return;
         };
-        (conn.is_waiting_for_errand, conn.is_logging_in) = (false, false);
+        (conn.waits.is_waiting_for_errand, conn.waits.is_logging_in) = (false, false);
         let mut protocol = conn.protocol;
         // The user may have been changed or removed since its password was checked.
         let done = done.and_then(|done| match done {
@@ -88,7 +88,7 @@ impl RespFront {
                     AfterErrand::Greet(wanted, name) => {
                         (conn.protocol, protocol) = (wanted, wanted);
                         if let Some(name) = name {
-                            conn.name = name;
+                            conn.client.name = name;
                         }
                         greeting(conn)
                     }
@@ -106,15 +106,16 @@ impl RespFront {
         };
         let answer = Answer::Reply(said);
         self.shared
-            .tally
-            .answered(now, conn.begun(running.slot), true, &answer);
-        conn.answer_in(running.slot, protocol, answer);
+            .stats
+            .answered(now, conn.slots.begun_of(running.slot), true, &answer);
+        conn.slots.set_protocol(running.slot, protocol);
+        conn.answer(running.slot, answer);
         self.resume(now, running.conn, core);
     }
 
     /// Users have changed: connections have the rights that theirs has now, and those of users that
     /// are gone, or that may not hear any more what they listen to, are closed.
-    pub(super) fn take_users(&mut self, access: &Arc<Access>) {
+    pub(crate) fn take_users(&mut self, access: &Arc<Access>) {
         if Arc::ptr_eq(&self.shared.access, access) {
             return;
         }
@@ -126,7 +127,7 @@ impl RespFront {
             let Some(conn) = self.conns.get_mut(key) else {
                 continue;
             };
-            let user = match &conn.user {
+            let user = match &conn.auth.user {
                 Some(user) => users.find(user.name.as_bytes()),
                 None if users.is_open() => Some(users.default_user()),
                 None => continue,
@@ -134,7 +135,7 @@ impl RespFront {
             match user {
                 Some(user) if may_listen(conn, user) => conn.log_in(user),
                 // It may have made this change itself, and gets the reply first.
-                _ if conn.is_waiting_for_errand => conn.ending = true,
+                _ if conn.waits.is_waiting_for_errand => conn.ending = true,
                 _ => {
                     conn.is_cut = true;
                     self.mark_dirty(key);
@@ -152,10 +153,10 @@ fn may_listen(conn: &Conn, user: &User) -> bool {
     if conn.is_monitor && !may_monitor() {
         return false;
     }
-    conn.listens_to.iter().all(|(way, name)| {
+    conn.subscribed.iter().all(|(kind, name)| {
         let asked = Asked {
             channels: vec![name.clone()],
-            are_patterns: *way == Way::Pattern,
+            are_patterns: *kind == SubscriptionKind::Pattern,
             ..Asked::bare(subscribe)
         };
         !matches!(user.check(&asked), Err(Denied::Channel(_)))

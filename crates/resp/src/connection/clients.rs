@@ -6,25 +6,26 @@ use std::collections::BTreeSet;
 use mds_commands::Reply;
 use mds_node::api::{Now, Submit};
 
-use super::commands::{Which, client_line};
-use super::conn::Conn;
-use super::front::{RespFront, answer_later};
-use super::jobs::Job;
-use super::slab::Key;
+use super::Conn;
+use crate::commands::{Which, client_line};
+use crate::front::RespFront;
+use crate::jobs::Job;
+use crate::pipeline::answer_later;
+use crate::slab::Key;
 
 /// How many connections do what. They are counted for each `INFO`, so that no other command pays.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct ClientCounts {
-    pub(super) connected: usize,
-    pub(super) blocked: usize,
-    pub(super) blocking_keys: usize,
+pub(crate) struct ClientCounts {
+    pub(crate) connected: usize,
+    pub(crate) blocked: usize,
+    pub(crate) blocking_keys: usize,
     /// Those of them whose deletion ends a wait, as it does that of `XREADGROUP`.
-    pub(super) blocking_keys_on_nokey: usize,
-    pub(super) subscribed: usize,
-    pub(super) tracking: usize,
-    pub(super) prefixes: usize,
-    pub(super) watching: usize,
-    pub(super) watched_keys: usize,
+    pub(crate) blocking_keys_on_nokey: usize,
+    pub(crate) subscribed: usize,
+    pub(crate) tracking: usize,
+    pub(crate) prefixes: usize,
+    pub(crate) watching: usize,
+    pub(crate) watched_keys: usize,
 }
 
 impl RespFront {
@@ -35,20 +36,20 @@ impl RespFront {
         conns.filter(|(_, conn)| !conn.is_cut)
     }
 
-    pub(super) fn count_clients(&self) -> ClientCounts {
+    pub(crate) fn count_clients(&self) -> ClientCounts {
         let mut counts = ClientCounts::default();
         let (mut awaited, mut watched) = (BTreeSet::new(), BTreeSet::new());
         let mut needed = BTreeSet::new();
         for (_, conn) in self.open_conns() {
             counts.connected += 1;
-            counts.blocked += usize::from(conn.is_blocked());
-            counts.subscribed += usize::from(!conn.listens_to.is_empty());
-            counts.tracking += usize::from(conn.tracking.is_some());
-            let prefixes = conn.tracking.as_ref().and_then(|it| it.prefixes());
+            counts.blocked += usize::from(conn.waits.is_blocked());
+            counts.subscribed += usize::from(!conn.subscribed.is_empty());
+            counts.tracking += usize::from(conn.caching.tracking.is_some());
+            let prefixes = conn.caching.tracking.as_ref().and_then(|it| it.prefixes());
             counts.prefixes += prefixes.map_or(0, <[_]>::len);
-            counts.watching += usize::from(!conn.watches.is_empty());
-            watched.extend(conn.watched_keys());
-            if let Some(running) = conn.blocked.and_then(|job| self.jobs.get(job))
+            counts.watching += usize::from(!conn.transaction.watches.is_empty());
+            watched.extend(conn.transaction.watched_keys());
+            if let Some(running) = conn.waits.blocked.and_then(|job| self.jobs.get(job))
                 && let Job::Blocked(blocked) = &running.job
             {
                 let database = running.space.database();
@@ -63,14 +64,14 @@ impl RespFront {
     }
 
     /// The reply of `CLIENT LIST`.
-    pub(super) fn client_list(&self, now: Now, which: &Which) -> String {
+    pub(crate) fn client_list(&self, now: Now, which: &Which) -> String {
         let meant = self.open_conns().filter(|(_, conn)| which.means(conn, now));
         meant.map(|(_, conn)| client_line(conn, now)).collect()
     }
 
     /// Closes these connections, for a client that hears how many there were; or, if it has asked
     /// for one, whether there was any.
-    pub(super) fn kill(&mut self, now: Now, key: Key, which: &Which, is_one: bool) {
+    pub(crate) fn kill(&mut self, now: Now, key: Key, which: &Which, is_one: bool) {
         let meant = self.open_conns().filter(|(_, conn)| which.means(conn, now));
         let meant: Vec<Key> = meant.map(|(key, _)| key).collect();
         let said = match is_one {
@@ -90,14 +91,19 @@ impl RespFront {
     }
 
     /// Ends the blocking command of a connection. False if it has none.
-    pub(super) fn unblock(&mut self, now: Now, id: u64, is_error: bool) -> bool {
+    pub(crate) fn unblock(&mut self, now: Now, id: u64, is_error: bool) -> bool {
         let Some(&key) = self.by_id.get(&id) else {
             return false;
         };
         let Some(conn) = self.conns.get_mut(key) else {
             return false;
         };
-        let Some(running) = conn.blocked.take().and_then(|job| self.jobs.get_mut(job)) else {
+        let Some(running) = conn
+            .waits
+            .blocked
+            .take()
+            .and_then(|job| self.jobs.get_mut(job))
+        else {
             return false;
         };
         // An attempt in flight may take an element, so its job replies when it has the result.
@@ -116,7 +122,7 @@ impl RespFront {
 
     /// Goes on with the connections that the commands just run have unblocked or unpaused, and
     /// cancels the waits that have ended.
-    pub(super) fn resume_others(&mut self, now: Now, core: &mut dyn Submit) {
+    pub(crate) fn resume_others(&mut self, now: Now, core: &mut dyn Submit) {
         if std::mem::replace(&mut self.is_resuming, true) {
             return;
         }

@@ -8,11 +8,11 @@
 //!    flight is still answered.
 //! 3. A blocked client is read from whatever it has sent, because the end of its input comes last.
 
-use super::codec::COMMAND_BYTES_MAX;
-use super::conn::Conn;
-use super::front::RespFront;
-use super::jobs::Job;
-use super::slab::Key;
+use super::Conn;
+use crate::codec::COMMAND_BYTES_MAX;
+use crate::front::RespFront;
+use crate::jobs::Job;
+use crate::slab::Key;
 
 /// A client that sends more than this behind a blocked command is closed.
 const BLOCKED_INPUT_BYTES_MAX: usize = COMMAND_BYTES_MAX;
@@ -23,27 +23,27 @@ const HELD_INPUT_BYTES_MAX: usize = 64 * 1024;
 
 impl Conn {
     /// Whether the shell has to read from it even while it is paused.
-    pub(super) fn watches_input_end(&self) -> bool {
-        let is_held =
-            (self.is_held || self.is_logging_in) && self.input.len() < HELD_INPUT_BYTES_MAX;
-        (self.blocked.is_some() || is_held) && !self.is_input_closed
+    pub(crate) fn watches_input_end(&self) -> bool {
+        let is_held = (self.waits.is_held || self.waits.is_logging_in)
+            && self.input.bytes.len() < HELD_INPUT_BYTES_MAX;
+        (self.waits.blocked.is_some() || is_held) && !self.input.is_closed
     }
 }
 
 impl RespFront {
     /// No more input follows on a connection.
-    pub(super) fn close_input(&mut self, id: u64) {
+    pub(crate) fn close_input(&mut self, id: u64) {
         let Some(&key) = self.by_id.get(&id) else {
             return;
         };
         let Some(conn) = self.conns.get_mut(key) else {
             return;
         };
-        conn.is_input_closed = true;
-        if conn.is_held {
-            conn.end_before(conn.next_slot());
+        conn.input.is_closed = true;
+        if conn.waits.is_held {
+            conn.end_before(conn.slots.next_slot());
         }
-        if let Some(running) = conn.blocked.and_then(|job| self.jobs.get_mut(job))
+        if let Some(running) = conn.waits.blocked.and_then(|job| self.jobs.get_mut(job))
             && let Job::Blocked(blocked) = &mut running.job
             && blocked.has_waited()
         {
@@ -58,15 +58,15 @@ impl RespFront {
     }
 
     /// Closes a blocked client that has sent too much behind its command.
-    pub(super) fn limit_blocked_input(&mut self, key: Key) {
+    pub(crate) fn limit_blocked_input(&mut self, key: Key) {
         if let Some(conn) = self.conns.get_mut(key)
-            && conn.blocked.is_some()
-            && conn.input.len() > BLOCKED_INPUT_BYTES_MAX
+            && conn.waits.blocked.is_some()
+            && conn.input.bytes.len() > BLOCKED_INPUT_BYTES_MAX
             && !std::mem::replace(&mut conn.is_cut, true)
         {
             tracing::warn!(
                 client = %conn.peer,
-                bytes = conn.input.len(),
+                bytes = conn.input.bytes.len(),
                 "closing a client that has sent too much behind a blocked command"
             );
         }

@@ -16,7 +16,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use mds_commands::Reply;
 use mds_node::front::UnencodedOutput;
 
-use super::reply::{Protocol, encode, put_number};
+use crate::reply::{Protocol, encode, put_number};
 
 /// The approximate size of the pieces of a long reply. A shorter reply is encoded whole.
 const PIECE_BYTES: usize = 256 * 1024;
@@ -47,7 +47,7 @@ enum Deferred {
 
 /// The unsent replies of a connection.
 #[derive(Debug, Default)]
-pub(super) struct Output {
+pub(crate) struct Output {
     /// It comes first.
     deferred: VecDeque<Deferred>,
     /// The sum of its [`weight`]s and raw bytes.
@@ -62,7 +62,7 @@ pub(super) struct Output {
 
 /// Output for an I/O thread, and the size of its pieces.
 #[derive(Debug)]
-pub(super) struct Unencoded(Output, usize);
+pub(crate) struct Unencoded(Output, usize);
 
 impl UnencodedOutput for Unencoded {
     fn bytes(&self) -> usize {
@@ -76,18 +76,18 @@ impl UnencodedOutput for Unencoded {
 
 /// The approximate length of a reply's encoding. That of an aggregate is the sum of its elements'
 /// and [`ELEMENT_BYTES`].
-pub(super) fn weight(reply: &Reply) -> usize {
+pub(crate) fn weight(reply: &Reply) -> usize {
     reply.approximate_bytes(ELEMENT_BYTES)
 }
 
 impl Output {
     /// The approximate number of bytes.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.deferred_bytes + self.tail.len()
     }
 
     /// Appends a reply, and returns its [`weight`].
-    pub(super) fn put(&mut self, reply: Reply, protocol: Protocol) -> usize {
+    pub(crate) fn put(&mut self, reply: Reply, protocol: Protocol) -> usize {
         let bytes = weight(&reply);
         let deferred_from = match self.defers_more {
             true => HANDED_BYTES_MIN,
@@ -101,7 +101,7 @@ impl Output {
     }
 
     /// Appends a message that other connections get too, and returns the bytes that were copied.
-    pub(super) fn put_shared(&mut self, message: &Reply, protocol: Protocol) -> usize {
+    pub(crate) fn put_shared(&mut self, message: &Reply, protocol: Protocol) -> usize {
         let bytes = weight(message);
         if bytes < SHARED_BYTES_MIN {
             self.encode(message, protocol);
@@ -112,12 +112,12 @@ impl Output {
     }
 
     /// Leaves more replies for [`Output::take_unencoded`].
-    pub(super) fn defer_more(&mut self) {
+    pub(crate) fn defer_more(&mut self) {
         self.defers_more = true;
     }
 
     /// All of it, if an I/O thread has something to encode.
-    pub(super) fn take_unencoded(&mut self, piece_bytes: usize) -> Option<Unencoded> {
+    pub(crate) fn take_unencoded(&mut self, piece_bytes: usize) -> Option<Unencoded> {
         if !self.defers_more || self.deferred_bytes == 0 {
             return None;
         }
@@ -129,7 +129,7 @@ impl Output {
     }
 
     /// Appends all of another output.
-    pub(super) fn append(&mut self, later: Output) {
+    pub(crate) fn append(&mut self, later: Output) {
         if later.deferred_bytes > 0 {
             self.defer_tail();
             self.deferred.extend(later.deferred);
@@ -159,7 +159,7 @@ impl Output {
 
     /// The next bytes to send. Long replies are encoded only if the socket `has_room`, in pieces of
     /// about `piece_bytes`.
-    pub(super) fn take(&mut self, has_room: bool, piece_bytes: usize) -> Option<BytesMut> {
+    pub(crate) fn take(&mut self, has_room: bool, piece_bytes: usize) -> Option<BytesMut> {
         if self.deferred_bytes > 0 {
             return has_room.then(|| self.next_piece(piece_bytes.min(PIECE_BYTES)));
         }

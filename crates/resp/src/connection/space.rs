@@ -19,7 +19,7 @@ const DATABASES_END: &[u8] = b"\0|";
 
 /// What a connection, or a command, works on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Space {
+pub(crate) enum Space {
     /// The keys of the cluster that are in no database.
     #[default]
     Cluster,
@@ -33,7 +33,7 @@ pub(super) enum Space {
 
 impl Space {
     /// The database that is in use, if it is the single port.
-    pub(super) fn database(self) -> Option<u8> {
+    pub(crate) fn database(self) -> Option<u8> {
         match self {
             Space::Database(number) => Some(number),
             Space::Cluster | Space::Databases | Space::EachDatabase => None,
@@ -41,7 +41,7 @@ impl Space {
     }
 
     /// What to ask the core for this.
-    pub(super) fn inner(self, op: Op, partition_count: u16) -> Op {
+    pub(crate) fn inner(self, op: Op, partition_count: u16) -> Op {
         let number = match self {
             Space::Cluster => return op,
             Space::Database(number) => number,
@@ -104,12 +104,12 @@ impl Space {
     }
 
     /// The name under which the cluster stores a client's key.
-    pub(super) fn stored_name(self, key: &Bytes) -> Bytes {
+    pub(crate) fn stored_name(self, key: &Bytes) -> Bytes {
         (self.database()).map_or_else(|| key.clone(), |number| key_in(number, key))
     }
 
     /// What an answer of the core says here.
-    pub(super) fn outer(self, outcome: Outcome) -> Outcome {
+    pub(crate) fn outer(self, outcome: Outcome) -> Outcome {
         let Outcome::Page { mut records, next } = outcome else {
             return outcome;
         };

@@ -13,7 +13,7 @@ use mds_node::api::{Now, Op, Outcome, RequestError, Tag};
 use mds_types::planted;
 
 use super::{failed, unexpected};
-use crate::answer::Answer;
+use crate::pipeline::answer::Answer;
 
 /// A client looks again after so long, though nobody has said anything: whoever should have may be
 /// gone.

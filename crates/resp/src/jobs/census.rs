@@ -9,9 +9,9 @@ use mds_types::PartitionId;
 use mds_types::database::DATABASE_COUNT;
 
 use super::walk::WALK_IN_FLIGHT_MAX;
-use crate::census::{Keyspace, WAIT_MAX};
 use crate::commands::with_keyspace;
-use crate::space::Space;
+use crate::connection::space::Space;
+use crate::stats::key_counts::{Keyspace, WAIT_MAX};
 
 /// One count, for the client who has asked first.
 #[derive(Debug)]

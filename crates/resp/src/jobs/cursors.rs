@@ -14,22 +14,22 @@ use mds_types::PartitionId;
 
 /// Where a walk stands, as far as the cursor itself says.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Position {
+pub(crate) struct Position {
     /// The partition to go on in.
-    pub(super) partition: PartitionId,
+    pub(crate) partition: PartitionId,
     /// Hash of the last key returned from it; none at its beginning.
-    pub(super) key_hash: Option<u64>,
+    pub(crate) key_hash: Option<u64>,
 }
 
 impl Position {
-    pub(super) fn encode(self, partition_count: u16) -> u64 {
+    pub(crate) fn encode(self, partition_count: u16) -> u64 {
         let above = (u64::from(self.partition.0) + 1) << hash_bits(partition_count);
         above | self.key_hash.unwrap_or(0)
     }
 
     /// None for a number that is no cursor of a cluster with this many partitions. Zero is the
     /// beginning.
-    pub(super) fn decode(cursor: u64, partition_count: u16) -> Option<Position> {
+    pub(crate) fn decode(cursor: u64, partition_count: u16) -> Option<Position> {
         let bits = hash_bits(partition_count);
         let hash = cursor & ((1 << bits) - 1);
         let partition = match cursor >> bits {

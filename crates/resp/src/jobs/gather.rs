@@ -12,8 +12,8 @@ use mds_types::Collection;
 
 use super::read_window::ReadWindow;
 use super::{failed, unexpected};
-use crate::answer::Answer;
-use crate::hazards::Access;
+use crate::pipeline::answer::Answer;
+use crate::pipeline::hazards::Access;
 
 /// Requests of one command in flight at a time; the others wait for their turn.
 pub const GATHER_IN_FLIGHT_MAX: u32 = 256;

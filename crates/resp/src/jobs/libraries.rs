@@ -15,9 +15,9 @@ use mds_types::FeatureLevel;
 use mds_types::database::LIBRARIES;
 
 use super::snapshot::Snapshot;
-use super::{Asking, failed, unexpected};
-use crate::answer::Answer;
-use crate::space::Space;
+use super::{ScriptQueries, failed, unexpected};
+use crate::connection::space::Space;
+use crate::pipeline::answer::Answer;
 
 /// Somebody else may be faster so often.
 const TRIES_MAX: usize = 16;
@@ -108,7 +108,7 @@ enum Step {
     /// To read what a function that does not write looks at.
     CallToRead(Box<Snapshot>),
     /// To carry out a function that may have questions.
-    Asking(Box<Asking>),
+    ScriptQueries(Box<ScriptQueries>),
     /// Nothing more: the function was looked up.
     Queued(Box<Result<Script, String>>),
 }
@@ -130,13 +130,13 @@ impl OnLibraries {
         match self.step {
             Step::Read | Step::Change(_) | Step::Queued(_) => Space::Cluster,
             Step::Call | Step::CallToRead(_) => of_client,
-            Step::Asking(ref asking) => asking.space(of_client),
+            Step::ScriptQueries(ref queries) => queries.space(of_client),
         }
     }
 
-    pub(super) fn asking(&mut self) -> Option<&mut Asking> {
+    pub(super) fn queries(&mut self) -> Option<&mut ScriptQueries> {
         match &mut self.step {
-            Step::Asking(asking) => Some(asking),
+            Step::ScriptQueries(queries) => Some(queries),
             _ => None,
         }
     }
@@ -163,7 +163,7 @@ impl OnLibraries {
     ) {
         match &mut self.step {
             Step::CallToRead(snapshot) => return snapshot.on_done(part, result, wanted),
-            Step::Asking(asking) => return asking.on_done(now, part, result, wanted),
+            Step::ScriptQueries(queries) => return queries.on_done(now, part, result, wanted),
             _ => {}
         }
         self.answer = match (&self.step, result) {
@@ -175,7 +175,8 @@ impl OnLibraries {
                     Task::Flush | Task::Restore(_, Policy::Flush) => Ok(Arc::default()),
                     _ => Libraries::read(value.as_ref()).map_err(|why| damaged(&why)),
                 };
-                let said = libraries.and_then(|libraries| self.go_on(&libraries, was, wanted));
+                let said =
+                    libraries.and_then(|libraries| self.advance_job(&libraries, was, wanted));
                 said.unwrap_or_else(|why| Some(Answer::Reply(Reply::Error(why.into()))))
             }
             // Somebody else has changed them.
@@ -215,7 +216,7 @@ impl OnLibraries {
     }
 
     /// What follows from the libraries that there are: an answer, or a request.
-    fn go_on(
+    fn advance_job(
         &mut self,
         libraries: &Libraries,
         was: Watched,
@@ -287,7 +288,7 @@ impl OnLibraries {
         let is_read = script.is_read();
         let mut keys = crate::commands::each_once(script.keys().to_vec());
         let program = Program::from(script);
-        let asking = Asking::new(
+        let queries = ScriptQueries::new(
             &keys,
             &program,
             call.is_cluster,
@@ -295,9 +296,9 @@ impl OnLibraries {
             self.replicas,
             call.is_traced,
         );
-        if let Some(mut asking) = asking {
-            asking.start(self.now, wanted);
-            self.step = Step::Asking(asking);
+        if let Some(mut queries) = queries {
+            queries.start(self.now, wanted);
+            self.step = Step::ScriptQueries(queries);
             return Ok(None);
         }
         if keys.is_empty() {
@@ -342,7 +343,7 @@ impl OnLibraries {
         match (self.answer, self.step) {
             (Some(answer), _) => answer,
             (None, Step::CallToRead(snapshot)) => snapshot.finish(),
-            (None, Step::Asking(asking)) => asking.finish(),
+            (None, Step::ScriptQueries(queries)) => queries.finish(),
             (None, _) => Answer::Reply(Reply::Nil),
         }
     }

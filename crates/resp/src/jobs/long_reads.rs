@@ -15,19 +15,19 @@ use std::collections::VecDeque;
 use mds_node::api::{Now, Op, Submit};
 use mds_node::front::{Task, TaskResult};
 
-use super::front::RespFront;
-use super::jobs::{Evaluated, Snapshot};
-use super::slab::Key;
+use super::{Evaluated, Snapshot};
+use crate::front::RespFront;
+use crate::slab::Key;
 
 const INLINE_BYTES_MAX: usize = 256 * 1024;
 const INLINE_NS_MAX: u64 = 10_000_000;
-pub(super) const LONG_READS_MAX: usize = 4;
+pub(crate) const LONG_READS_MAX: usize = 4;
 
 /// The reads that wait for a worker thread, or for each other.
 #[derive(Debug, Default)]
-pub(super) struct LongReads {
+pub(crate) struct LongReads {
     /// Monotonic nanoseconds. `None` if the shell has no worker threads.
-    pub(super) clock: Option<fn() -> u64>,
+    pub(crate) clock: Option<fn() -> u64>,
     /// The time that evaluations have taken in this turn.
     inline_ns: u64,
     /// For the worker threads, each with its job.
@@ -40,7 +40,7 @@ pub(super) struct LongReads {
 
 impl LongReads {
     /// Evaluates the read of a job. `None`: a worker thread does.
-    pub(super) fn evaluate(&mut self, job: Key, snapshot: &Snapshot) -> Option<Evaluated> {
+    pub(crate) fn evaluate(&mut self, job: Key, snapshot: &Snapshot) -> Option<Evaluated> {
         let Some(clock) = self.clock else {
             return Some(snapshot.evaluate());
         };
@@ -55,7 +55,7 @@ impl LongReads {
     }
 
     /// Ends a turn, and returns its work for the worker threads.
-    pub(super) fn take_tasks(&mut self) -> Vec<Task> {
+    pub(crate) fn take_tasks(&mut self) -> Vec<Task> {
         self.inline_ns = 0;
         let task = |(job, snapshot): (Key, Snapshot)| -> Task {
             Box::new(move || Box::new((job, snapshot.evaluate())))
@@ -64,7 +64,7 @@ impl LongReads {
     }
 
     /// Whether a job may read many pages now. If not, its requests are kept for later.
-    pub(super) fn admit(&mut self, job: Key, wanted: &mut Vec<(u32, Op)>) -> bool {
+    pub(crate) fn admit(&mut self, job: Key, wanted: &mut Vec<(u32, Op)>) -> bool {
         if self.admitted.contains(&job) {
             return true;
         }
@@ -77,26 +77,26 @@ impl LongReads {
     }
 
     /// A job has ended.
-    pub(super) fn release(&mut self, job: Key) {
+    pub(crate) fn release(&mut self, job: Key) {
         self.admitted.retain(|admitted| *admitted != job);
     }
 }
 
 impl RespFront {
     /// Continues the reads whose turn has come.
-    pub(super) fn resume_long_reads(&mut self, now: Now, core: &mut dyn Submit) {
+    pub(crate) fn resume_long_reads(&mut self, now: Now, core: &mut dyn Submit) {
         while self.long_reads.admitted.len() < LONG_READS_MAX
             && let Some((job, wanted)) = self.long_reads.waiting.pop_front()
         {
             if self.jobs.get(job).is_some() {
                 self.long_reads.admitted.push(job);
-                self.go_on(now, job, wanted, core);
+                self.advance_job(now, job, wanted, core);
             }
         }
     }
 
     /// A worker thread has evaluated a read.
-    pub(super) fn end_task(&mut self, now: Now, result: TaskResult, core: &mut dyn Submit) {
+    pub(crate) fn end_task(&mut self, now: Now, result: TaskResult, core: &mut dyn Submit) {
         let Ok((job, evaluated)) = result.downcast::<(Key, Evaluated)>().map(|it| *it) else {
             return;
         };
@@ -108,8 +108,8 @@ impl RespFront {
         if let Some(snapshot) = running.job.snapshot() {
             snapshot.on_evaluated(evaluated, &mut wanted);
         }
-        self.shared.count_collected(running);
-        self.go_on(now, job, wanted, core);
+        self.shared.memory.count_collected(running);
+        self.advance_job(now, job, wanted, core);
         self.resume(now, conn, core);
         self.resume_long_reads(now, core);
     }

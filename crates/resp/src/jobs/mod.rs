@@ -9,13 +9,16 @@
 //! written by itself. If one request fails, no new ones are wanted, and the reply is the error of
 //! the earliest part that failed; what was written stays written.
 
-mod asking;
 mod blocked;
 mod census;
+pub(crate) mod cursors;
 mod gather;
 mod libraries;
+pub(crate) mod long_reads;
 mod read_window;
+pub(crate) mod running;
 mod scan;
+mod script_queries;
 mod snapshot;
 mod walk;
 
@@ -25,11 +28,10 @@ use mds_node::api::{Now, Op, Outcome, RequestError};
 
 use mds_exec::Watched;
 
-use super::answer::{Answer, error_reply};
-use super::hazards::Access;
-use super::space::Space;
+use crate::connection::space::Space;
+use crate::pipeline::answer::{Answer, error_reply};
+use crate::pipeline::hazards::Access;
 
-pub(super) use asking::{Asking, Informant};
 pub(super) use blocked::Blocked;
 pub(super) use census::Census;
 pub use gather::GATHER_IN_FLIGHT_MAX;
@@ -37,6 +39,7 @@ pub(super) use gather::{Gather, GatherKind};
 pub(super) use libraries::{Call as FunctionCall, OnLibraries, Task as LibraryTask};
 pub use scan::SCAN_PAGES_MAX;
 pub(super) use scan::{RandomKey, Scan};
+pub(super) use script_queries::{QueryHost, ScriptQueries};
 pub use snapshot::COMBINED_BYTES_MAX;
 pub(super) use snapshot::{Evaluated, Snapshot};
 pub use walk::{KEYS_MAX, WALK_IN_FLIGHT_MAX};
@@ -52,7 +55,7 @@ pub(super) enum Job {
     /// One that needs to know the libraries of functions.
     Libraries(OnLibraries),
     /// A script that may ask which keys there are, or about the server.
-    Asking(Box<Asking>),
+    ScriptQueries(Box<ScriptQueries>),
     /// Reads of some keys, as if at one moment.
     Snapshot(Snapshot),
     /// All partitions, several at a time.
@@ -83,7 +86,7 @@ impl Job {
             Job::Census(_) => Some((&[], Access::Read)),
             Job::Blocked(_)
             | Job::Libraries(_)
-            | Job::Asking(_)
+            | Job::ScriptQueries(_)
             | Job::Walk(_)
             | Job::Scan(_)
             | Job::RandomKey(_) => None,
@@ -116,10 +119,10 @@ impl Job {
     }
 
     /// The script in it that may have questions.
-    pub(super) fn asking(&mut self) -> Option<&mut Asking> {
+    pub(super) fn queries(&mut self) -> Option<&mut ScriptQueries> {
         match self {
-            Job::Asking(asking) => Some(asking),
-            Job::Libraries(libraries) => libraries.asking(),
+            Job::ScriptQueries(queries) => Some(queries),
+            Job::Libraries(libraries) => libraries.queries(),
             _ => None,
         }
     }
@@ -139,7 +142,7 @@ impl Job {
             Job::Gather(gather) => gather.bytes,
             Job::Snapshot(snapshot) => snapshot.bytes,
             Job::Walk(walk) => walk.bytes,
-            Job::Asking(asking) => asking.collected_bytes(),
+            Job::ScriptQueries(queries) => queries.collected_bytes(),
             _ => 0,
         }
     }
@@ -154,7 +157,7 @@ impl Job {
         match self {
             Job::Walk(walk) if walk.is_over_databases() => Space::Databases,
             Job::Libraries(libraries) => libraries.space(of_client),
-            Job::Asking(asking) => asking.space(of_client),
+            Job::ScriptQueries(queries) => queries.space(of_client),
             Job::Census(census) => census.space(),
             _ => of_client,
         }
@@ -167,7 +170,7 @@ impl Job {
             Job::Snapshot(snapshot) => snapshot.start(now, wanted),
             Job::Blocked(blocked) => blocked.start(now, wanted),
             Job::Libraries(libraries) => libraries.start(now, wanted),
-            Job::Asking(asking) => asking.start(now, wanted),
+            Job::ScriptQueries(queries) => queries.start(now, wanted),
             Job::Walk(walk) => walk.start(wanted),
             Job::Scan(scan) => wanted.push((0, scan.next_page())),
             Job::RandomKey(random) => wanted.push((0, random.next_page())),
@@ -188,7 +191,7 @@ impl Job {
             Job::Snapshot(snapshot) => snapshot.on_done(part, result, wanted),
             Job::Blocked(blocked) => blocked.on_done(now, result, wanted),
             Job::Libraries(libraries) => libraries.on_done(now, part, result, wanted),
-            Job::Asking(asking) => asking.on_done(now, part, result, wanted),
+            Job::ScriptQueries(queries) => queries.on_done(now, part, result, wanted),
             Job::Walk(walk) => walk.on_done(part, result, wanted),
             Job::Scan(scan) => wanted.extend(scan.on_done(result).map(|op| (0, op))),
             Job::RandomKey(random) => wanted.extend(random.on_done(result).map(|op| (0, op))),
@@ -209,7 +212,7 @@ impl Job {
             Job::Snapshot(snapshot) => reply_only(snapshot.finish()),
             Job::Blocked(blocked) => reply_only(blocked.finish()),
             Job::Libraries(libraries) => reply_only(libraries.finish()),
-            Job::Asking(asking) => reply_only(asking.finish()),
+            Job::ScriptQueries(queries) => reply_only(queries.finish()),
             Job::Walk(walk) => reply_only(Answer::Reply(walk.finish())),
             Job::Scan(scan) => reply_only(Answer::Reply(scan.finish())),
             Job::RandomKey(random) => reply_only(Answer::Reply(random.finish())),

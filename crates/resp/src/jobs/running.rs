@@ -7,39 +7,41 @@ use mds_commands::Reply;
 use mds_exec::{Question, Trace};
 use mds_node::api::{Now, Op, Submit};
 
-use super::answer::Answer;
-use super::codec::Command;
-use super::command_log::SLOW_KEYS_MAX;
-use super::commands::{self, Call, Shared};
-use super::conn::Conn;
-use super::front::{Pending, RespFront, answer_later, request_of};
-use super::hazards::Access;
-use super::jobs::{Informant, Job, JobReply};
-use super::slab::Key;
-use super::space::Space;
-use super::throttle::tag_of;
+use super::{Job, JobReply, QueryHost};
+use crate::codec::Command;
+use crate::commands::{self, Call};
+use crate::connection::Conn;
+use crate::connection::space::Space;
+use crate::front::{Pending, RespFront};
+use crate::limits::throttle::tag_of;
+use crate::pipeline::answer::Answer;
+use crate::pipeline::hazards::Access;
+use crate::pipeline::{answer_later, request_of};
+use crate::shared::Shared;
+use crate::slab::Key;
+use crate::stats::command_log::SLOW_KEYS_MAX;
 
 /// A command that needs several requests.
 #[derive(Debug)]
-pub(super) struct RunningJob {
-    pub(super) conn: Key,
-    pub(super) slot: u64,
-    pub(super) in_flight: usize,
+pub(crate) struct RunningJob {
+    pub(crate) conn: Key,
+    pub(crate) slot: u64,
+    pub(crate) in_flight: usize,
     /// Its part of the bytes that all jobs have collected.
-    pub(super) collected_bytes: usize,
+    pub(crate) collected_bytes: usize,
     /// Its client has its answer already.
-    pub(super) is_answered: bool,
-    pub(super) job: Job,
-    pub(super) space: Space,
-    /// Later reads of the same key that [share](super::batch) this one's record, with their slots.
-    pub(super) following: VecDeque<(u64, Box<Job>)>,
+    pub(crate) is_answered: bool,
+    pub(crate) job: Job,
+    pub(crate) space: Space,
+    /// Later reads of the same key that [share](crate::pipeline::coalesce) this one's record, with their slots.
+    pub(crate) following: VecDeque<(u64, Box<Job>)>,
 }
 
 impl RunningJob {
     /// Ends its connection in place of the reply to its blocking command.
-    pub(super) fn drop_blocked(&mut self, conn: &mut Conn) {
+    pub(crate) fn drop_blocked(&mut self, conn: &mut Conn) {
         self.is_answered = true;
-        conn.blocked = None;
+        conn.waits.blocked = None;
         conn.end_before(self.slot);
     }
 
@@ -78,7 +80,7 @@ struct ClientNode<'a> {
     core: &'a dyn Submit,
 }
 
-impl Informant for ClientNode<'_> {
+impl QueryHost for ClientNode<'_> {
     fn plan(&mut self, question: &Question) -> Result<Reply, Box<Job>> {
         commands::plan_question(&mut Call {
             now: self.now,
@@ -107,7 +109,7 @@ impl Informant for ClientNode<'_> {
 
 impl RespFront {
     /// Submits what a job wants next, or ends it if nothing is left to wait for.
-    pub(super) fn go_on(
+    pub(crate) fn advance_job(
         &mut self,
         now: Now,
         mut key: Key,
@@ -115,7 +117,7 @@ impl RespFront {
         core: &mut dyn Submit,
     ) {
         while let Some(running) = self.jobs.get_mut(key) {
-            if let Some(asking) = running.job.asking()
+            if let Some(queries) = running.job.queries()
                 && let Some(conn) = self.conns.get_mut(running.conn)
             {
                 let mut front = ClientNode {
@@ -125,12 +127,12 @@ impl RespFront {
                     shared: &mut self.shared,
                     core,
                 };
-                asking.advance(now, &mut front, &mut wanted);
+                queries.advance(now, &mut front, &mut wanted);
             }
             if matches!(&running.job, Job::Blocked(blocked) if blocked.is_waiting())
                 && !wanted.is_empty()
                 && let Some(conn) = self.conns.get_mut(running.conn)
-                && conn.is_input_closed
+                && conn.input.is_closed
             {
                 running.drop_blocked(conn);
                 wanted.clear();
@@ -170,7 +172,9 @@ impl RespFront {
                     running.in_flight += wanted.len();
                     for (part, op) in wanted.drain(..) {
                         let pending = Pending::Part { job: key, part };
-                        let mut options = conn.map(|conn| conn.options(&op)).unwrap_or_default();
+                        let mut options = conn
+                            .map(|conn| conn.session.options(&op))
+                            .unwrap_or_default();
                         if running.job.needs_one_replica(part) {
                             (options.read_quorum, options.seen) = (Some(1), None);
                         }
@@ -189,11 +193,11 @@ impl RespFront {
             if running.in_flight > 0 {
                 break;
             }
-            let may_be_traced = running.job.asking().is_some();
+            let may_be_traced = running.job.queries().is_some();
             let next = running.take_next();
             self.end_job(now, key);
             if may_be_traced {
-                self.tend_caches();
+                self.maintain_tracking();
                 self.feed_monitors();
             }
             let Some(mut next) = next else {
@@ -211,7 +215,7 @@ impl RespFront {
     }
 
     /// Continues reads of one key that have found a paged string, one after the other.
-    pub(super) fn read_pages(
+    pub(crate) fn read_pages(
         &mut self,
         now: Now,
         conn: Key,
@@ -240,11 +244,11 @@ impl RespFront {
             space,
             following,
         });
-        self.go_on(now, key, wanted, core);
+        self.advance_job(now, key, wanted, core);
     }
 
     /// Whoever has waited for a count for long enough hears the one before.
-    pub(super) fn answer_late_censuses(&mut self, now: Now) {
+    pub(crate) fn answer_late_censuses(&mut self, now: Now) {
         for job in std::mem::take(&mut self.censuses) {
             let Some(running) = self.jobs.get_mut(job) else {
                 continue;
@@ -269,7 +273,7 @@ impl RespFront {
         let Some(mut running) = self.jobs.remove(key) else {
             return;
         };
-        self.shared.collected_bytes -= running.collected_bytes;
+        self.shared.memory.collected_bytes -= running.collected_bytes;
         self.long_reads.release(key);
         let waits = running.job.waits();
         keep_count(now, &mut self.shared, &mut running.job);
@@ -277,7 +281,7 @@ impl RespFront {
         let Some(conn) = conn.filter(|conn| !running.is_answered && !conn.is_cut) else {
             return;
         };
-        conn.blocked.take_if(|blocked| *blocked == key);
+        conn.waits.blocked.take_if(|blocked| *blocked == key);
         let named = running.job.keys().map_or(&[][..], |(keys, _)| keys);
         let keys: Vec<Bytes> = named.iter().take(SLOW_KEYS_MAX).cloned().collect();
         match running.job.keys() {

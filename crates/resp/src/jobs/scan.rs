@@ -8,7 +8,7 @@ use mds_types::{PartitionId, Record};
 
 use super::walk::{PAGE_RECORDS, WHOLE_PAGE, keys_op};
 use super::{failed, unexpected};
-use crate::cursors::Position;
+use crate::jobs::cursors::Position;
 
 /// Pages that one `SCAN` reads at most: in an empty cluster it still returns soon, with a cursor.
 pub const SCAN_PAGES_MAX: u32 = 64;

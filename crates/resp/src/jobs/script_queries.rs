@@ -14,9 +14,9 @@ use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_types::FeatureLevel;
 
 use super::{Job, Walk, WalkKind, failed, unexpected};
-use crate::answer::Answer;
 use crate::commands::{check_one_slot, run_without_keys};
-use crate::space::Space;
+use crate::connection::space::Space;
+use crate::pipeline::answer::Answer;
 
 /// How often one script is run again. A pattern costs a walk through the database each time.
 const REPETITIONS_MAX: usize = 64;
@@ -41,7 +41,7 @@ struct Nested {
 
 /// One such script, or a transaction that contains some.
 #[derive(Debug)]
-pub(crate) struct Asking {
+pub(crate) struct ScriptQueries {
     keys: Vec<Bytes>,
     program: Program,
     is_cluster: bool,
@@ -56,13 +56,13 @@ pub(crate) struct Asking {
     replicas: u8,
     answer: Answer,
     is_traced: bool,
-    /// [`Informant::changes_seen`] before the first run.
+    /// [`QueryHost::changes_seen`] before the first run.
     changes_seen: Option<u64>,
     /// That of the last run, until the front-end has it.
     trace: Option<Trace>,
 }
 
-impl Asking {
+impl ScriptQueries {
     /// The job for a program with these keys, each named once, if it is traced, or may ask and can
     /// be answered.
     pub(crate) fn new(
@@ -72,7 +72,7 @@ impl Asking {
         level: FeatureLevel,
         replicas: u8,
         is_traced: bool,
-    ) -> Option<Box<Asking>> {
+    ) -> Option<Box<ScriptQueries>> {
         let takes_replies = level >= FeatureLevel::REDIS_7_4;
         // An older node does not abort a transaction for a listing.
         let takes_listings =
@@ -85,7 +85,7 @@ impl Asking {
         let asks =
             listings && takes_listings && !is_cluster || (replies || subscribers) && takes_replies;
         (asks || is_traced).then(|| {
-            Box::new(Asking {
+            Box::new(ScriptQueries {
                 keys: keys.to_vec(),
                 program: program.clone(),
                 is_cluster,
@@ -198,7 +198,7 @@ impl Asking {
     pub(crate) fn advance(
         &mut self,
         now: Now,
-        front: &mut impl Informant,
+        front: &mut impl QueryHost,
         wanted: &mut Vec<(u32, Op)>,
     ) {
         let changes_seen = *self.changes_seen.get_or_insert(front.changes_seen());
@@ -243,7 +243,7 @@ impl Asking {
 }
 
 /// The part of the front-end that answers questions.
-pub(crate) trait Informant {
+pub(crate) trait QueryHost {
     /// The reply to a question, or the job that finds it.
     fn plan(&mut self, question: &Question) -> Result<Reply, Box<Job>>;
 

@@ -22,9 +22,9 @@ use mds_types::{Body, Version, planted};
 use super::gather::GATHER_IN_FLIGHT_MAX;
 use super::read_window::ReadWindow;
 use super::{failed, unexpected};
-use crate::action::body_of;
-use crate::answer::Answer;
-use crate::pressure::out_of_memory;
+use crate::limits::memory::out_of_memory;
+use crate::pipeline::action::body_of;
+use crate::pipeline::answer::Answer;
 
 /// The values that one command reads are no longer than this together.
 pub const COMBINED_BYTES_MAX: usize = 128 * 1024 * 1024;

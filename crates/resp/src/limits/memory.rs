@@ -17,14 +17,14 @@ use std::cmp::Reverse;
 
 use mds_commands::{OUT_OF_MEMORY, Reply};
 use mds_node::api::{Now, Outcome, RequestError};
-use mds_node::memory::{LARGE_BYTES, Pressure};
+use mds_node::memory::{LARGE_BYTES, Memory, Pressure};
 use mds_types::Record;
 
-use super::codec::Command;
-use super::commands::Shared;
-use super::conn::{Conn, PIPELINE_MAX};
-use super::front::RespFront;
-use super::running::RunningJob;
+use crate::codec::Command;
+use crate::connection::Conn;
+use crate::connection::outbound::{OUTPUT_BYTES_PAUSE, OUTPUT_BYTES_PAUSE_CROWDED, Outbound};
+use crate::front::RespFront;
+use crate::jobs::running::RunningJob;
 
 /// The approximate memory of a command in progress, besides its arguments.
 const COMMAND_BYTES: usize = 1024;
@@ -36,7 +36,7 @@ const ARGUMENT_BYTES: usize = 128;
 const PIPELINE_UNDER_PRESSURE: usize = 8;
 
 /// Under critical pressure, a connection may hold this much without making progress.
-pub(super) const HARMLESS_BYTES: usize = 4 * 1024;
+const HARMLESS_BYTES: usize = 4 * 1024;
 
 /// A connection has stalled if its client has neither sent nor read anything for this long.
 const STALLED_AFTER_NS: u64 = 2_000_000_000;
@@ -44,36 +44,105 @@ const STALLED_AFTER_NS: u64 = 2_000_000_000;
 /// Closing clients visits all connections, so it is done no more often than this.
 const SHED_EVERY_NS: u64 = 20_000_000;
 
-impl Shared {
-    /// The most commands that a connection may have in progress.
-    pub(super) fn pipeline_max(&self, conn: &Conn) -> usize {
-        let share = self.throttle.share(conn).min(PIPELINE_MAX);
+/// The memory that clients hold, and the node's limit.
+#[derive(Debug)]
+pub(crate) struct ClientMemory {
+    pub(crate) node: Memory,
+    /// That of `node`. It changes only between commands, so that a connection is paused for as long
+    /// as its next command is not started.
+    pressure: Pressure,
+    /// Bytes of replies that clients have not taken, and their limit.
+    pub(crate) untaken_bytes: usize,
+    pub(crate) untaken_bytes_max: usize,
+    /// Bytes that all jobs have collected for their replies.
+    pub(crate) collected_bytes: usize,
+    /// When clients were last closed for lack of memory, monotonic nanoseconds.
+    shed_ns: u64,
+}
+
+impl ClientMemory {
+    pub(crate) fn new(untaken_bytes_max: usize) -> ClientMemory {
+        ClientMemory {
+            node: Memory::default(),
+            pressure: Pressure::Low,
+            untaken_bytes: 0,
+            untaken_bytes_max,
+            collected_bytes: 0,
+            shed_ns: 0,
+        }
+    }
+
+    pub(crate) fn update_pressure(&mut self) {
+        self.pressure = self.node.pressure();
+    }
+
+    /// Brings the sum of untaken bytes up to date with one connection's.
+    pub(crate) fn count_untaken(&mut self, output: &mut Outbound) {
+        let untaken = output.untaken_bytes();
+        self.untaken_bytes += untaken;
+        self.untaken_bytes -= std::mem::replace(&mut output.counted, untaken);
+    }
+
+    /// How much of a long reply is encoded at a time.
+    pub(crate) fn piece_bytes(&self) -> usize {
+        match self.node.pressure() {
+            Pressure::Low => usize::MAX,
+            Pressure::High | Pressure::Critical => HARMLESS_BYTES,
+        }
+    }
+
+    /// Bytes of replies that clients may leave untaken yet.
+    pub(crate) fn room_for_replies(&self) -> usize {
+        let max = self.untaken_bytes_max;
+        // The commands in progress need room too.
+        let free = self
+            .node
+            .room()
+            .saturating_sub(match self.node.is_limited() {
+                true => 2 * self.node.budget().pipeline,
+                false => 0,
+            });
+        max.saturating_sub(self.untaken_bytes).min(free)
+    }
+
+    /// Bytes of replies that may wait for one client before it is paused.
+    pub(crate) fn pause_bytes(&self) -> usize {
+        let is_crowded = self.untaken_bytes > self.untaken_bytes_max / 2;
+        match self.pressure {
+            Pressure::Low if !is_crowded => OUTPUT_BYTES_PAUSE,
+            Pressure::Low | Pressure::High => OUTPUT_BYTES_PAUSE_CROWDED,
+            Pressure::Critical => HARMLESS_BYTES,
+        }
+    }
+
+    /// The part of its `share` of commands in progress for which a connection's replies have room.
+    pub(crate) fn pipeline_max(&self, conn: &Conn, share: usize) -> usize {
         let commands_max = match self.pressure {
-            Pressure::Low if !self.memory.is_limited() => return share,
+            Pressure::Low if !self.node.is_limited() => return share,
             Pressure::Low => share,
             Pressure::High => share.min(PIPELINE_UNDER_PRESSURE),
             Pressure::Critical => 1,
         };
-        (self.memory.budget().pipeline / conn.reply_bytes.max(1)).clamp(1, commands_max)
+        (self.node.budget().pipeline / conn.output.reply_bytes.max(1)).clamp(1, commands_max)
     }
 
     /// Whether there is memory for running a command, or for adding it to a transaction.
-    pub(super) fn admits(&self, conn: &Conn, command: &Command, is_queued: bool) -> bool {
-        self.memory.note(COMMAND_BYTES);
-        let queued = conn.queue.as_ref().filter(|_| is_queued);
+    pub(crate) fn admits(&self, conn: &Conn, command: &Command, is_queued: bool) -> bool {
+        self.node.note(COMMAND_BYTES);
+        let queued = conn.transaction.queue.as_ref().filter(|_| is_queued);
         let total = command.bytes() + queued.map_or(0, |queue| queue.memory_bytes());
         // It is copied for the replicas and for the WAL.
         let more = 2 * command.bytes() + ARGUMENT_BYTES * command.len();
-        self.memory.admits_more(total, more)
+        self.node.admits_more(total, more)
     }
 
     /// Passes a result on to a job, or an error in its place if the job has collected too much.
-    pub(super) fn admit_part(
+    pub(crate) fn admit_part(
         &self,
         running: &RunningJob,
         result: Result<Outcome, RequestError>,
     ) -> Result<Outcome, RequestError> {
-        if !self.memory.is_limited() || running.collected_bytes <= LARGE_BYTES {
+        if !self.node.is_limited() || running.collected_bytes <= LARGE_BYTES {
             return result;
         }
         let more = match &result {
@@ -81,33 +150,33 @@ impl Shared {
             Ok(Outcome::Page { records, .. }) => records.iter().map(Record::encoded_len).sum(),
             _ => return result,
         };
-        if self.collected_bytes + more > self.memory.budget().collected {
-            self.memory.count_refusal();
+        if self.collected_bytes + more > self.node.budget().collected {
+            self.node.count_refusal();
             return Err(RequestError::OutOfMemory);
         }
-        match self.memory.admits_more(running.collected_bytes, more) {
+        match self.node.admits_more(running.collected_bytes, more) {
             true => result,
             false => Err(RequestError::OutOfMemory),
         }
     }
 
     /// Brings the sum over all jobs up to date after one of them has taken a result.
-    pub(super) fn count_collected(&mut self, running: &mut RunningJob) {
+    pub(crate) fn count_collected(&mut self, running: &mut RunningJob) {
         let bytes = running.job.collected_bytes();
         self.collected_bytes += bytes;
         self.collected_bytes -= std::mem::replace(&mut running.collected_bytes, bytes);
     }
 
     /// Sends a published message to a subscriber, unless that is behind and memory is short.
-    pub(super) fn push(&self, conn: &mut Conn, message: &Reply) {
-        let is_behind = match self.memory.pressure() {
+    pub(crate) fn push(&self, conn: &mut Conn, message: &Reply) {
+        let is_behind = match self.node.pressure() {
             Pressure::Low => false,
-            Pressure::High => conn.backlog > 0 && conn.untaken_bytes() > LARGE_BYTES,
-            Pressure::Critical => conn.untaken_bytes() > HARMLESS_BYTES,
+            Pressure::High => conn.output.backlog > 0 && conn.output.untaken_bytes() > LARGE_BYTES,
+            Pressure::Critical => conn.output.untaken_bytes() > HARMLESS_BYTES,
         };
         match is_behind {
             true => self.cut(conn),
-            false => self.memory.note(conn.push(message)),
+            false => self.node.note(conn.push(message)),
         }
     }
 
@@ -118,27 +187,27 @@ impl Shared {
                 bytes = conn.held_bytes(),
                 "closing a client whose buffers do not fit below memory_max"
             );
-            self.memory.count_refusal();
+            self.node.count_refusal();
             conn.is_cut = true;
         }
     }
 }
 
 /// The reply to a command that does not fit.
-pub(super) fn out_of_memory() -> Reply {
+pub(crate) fn out_of_memory() -> Reply {
     Reply::Error(OUT_OF_MEMORY.into())
 }
 
 impl RespFront {
     /// Closes the clients that hold the most, until that frees enough.
-    pub(super) fn shed_clients(&mut self, now: Now) {
-        let shared = &mut self.shared;
-        shared.pressure = shared.memory.pressure();
-        if shared.pressure == Pressure::Low || now.mono_ns < shared.shed_ns + SHED_EVERY_NS {
+    pub(crate) fn shed_clients(&mut self, now: Now) {
+        let memory = &mut self.shared.memory;
+        memory.update_pressure();
+        if memory.pressure == Pressure::Low || now.mono_ns < memory.shed_ns + SHED_EVERY_NS {
             return;
         }
-        shared.shed_ns = now.mono_ns;
-        let is_critical = shared.pressure == Pressure::Critical;
+        memory.shed_ns = now.mono_ns;
+        let is_critical = memory.pressure == Pressure::Critical;
         let mut candidates = Vec::new();
         for &key in self.by_id.values() {
             let Some(conn) = self.conns.get(key) else {
@@ -156,10 +225,10 @@ impl RespFront {
             }
         }
         candidates.sort_by_key(|(order, _)| *order);
-        let mut excess = shared.memory.excess();
+        let mut excess = memory.node.excess();
         for ((.., Reverse(bytes)), key) in candidates {
             if let Some(conn) = self.conns.get_mut(key) {
-                self.shared.cut(conn);
+                self.shared.memory.cut(conn);
             }
             self.mark_dirty(key);
             match excess.checked_sub(bytes) {

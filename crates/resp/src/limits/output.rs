@@ -2,22 +2,24 @@
 
 use std::fmt;
 
+use crate::connection::Conn;
+
 /// Unread bytes that close a subscriber or a monitor by default; as in Redis.
 pub const LISTENER_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The limits of one class of clients. 0 turns a limit off.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct OutputLimit {
-    pub(super) hard_bytes: u64,
+pub(crate) struct OutputLimit {
+    pub(crate) hard_bytes: u64,
     /// A connection may exceed this for `soft_s` seconds.
-    pub(super) soft_bytes: u64,
-    pub(super) soft_s: u64,
+    pub(crate) soft_bytes: u64,
+    pub(crate) soft_s: u64,
 }
 
 impl OutputLimit {
     /// Whether so much unread output is too much. `since_ns` is kept for each connection: when it
     /// went above the soft limit.
-    pub(super) fn is_exceeded(self, bytes: usize, now_ns: u64, since_ns: &mut Option<u64>) -> bool {
+    pub(crate) fn is_exceeded(self, bytes: usize, now_ns: u64, since_ns: &mut Option<u64>) -> bool {
         let is_above = |limit: u64| limit > 0 && bytes as u64 > limit;
         *since_ns = is_above(self.soft_bytes).then(|| since_ns.unwrap_or(now_ns));
         let is_too_long = |since_ns| now_ns.saturating_sub(since_ns) / 1_000_000_000 > self.soft_s;
@@ -27,12 +29,38 @@ impl OutputLimit {
 
 /// The limits of all classes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct OutputLimits {
-    pub(super) normal: OutputLimit,
+pub(crate) struct OutputLimits {
+    pub(crate) normal: OutputLimit,
     /// Only shown, because no connection is a replica.
-    pub(super) replica: OutputLimit,
+    pub(crate) replica: OutputLimit,
     /// For subscribers and monitors.
-    pub(super) pubsub: OutputLimit,
+    pub(crate) pubsub: OutputLimit,
+}
+
+impl OutputLimits {
+    /// Closes a connection that has too much unread output. True if this call has closed it.
+    pub(crate) fn enforce(&self, conn: &mut Conn, untaken_bytes_max: usize, now_ns: u64) -> bool {
+        let bytes = conn.output.untaken_bytes();
+        let is_listener = conn.is_monitor || !conn.subscribed.is_empty();
+        let limit = match is_listener {
+            true => self.pubsub,
+            false => self.normal,
+        };
+        // A client can hold back replies by not sending, but not pushes.
+        let is_flooded =
+            (is_listener || conn.caching.tracking.is_some()) && bytes > untaken_bytes_max;
+        let is_over = limit.is_exceeded(bytes, now_ns, &mut conn.output.above_soft_limit_ns);
+        let closes = (is_over || is_flooded) && !std::mem::replace(&mut conn.is_cut, true);
+        if closes {
+            let class = if is_listener { "subscriber" } else { "client" };
+            tracing::warn!(
+                            client = %conn.peer,
+                            bytes,
+                            "closing a {class} that does not read its messages"
+            );
+        }
+        closes
+    }
 }
 
 impl Default for OutputLimits {

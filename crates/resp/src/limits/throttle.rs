@@ -23,8 +23,8 @@ use mds_node::api::{FRONT_RESP, Load, Now, Op, Request, Submit, Tag};
 use mds_node::memory::LARGE_BYTES;
 use mds_types::database::{DATABASE_COUNT, database_of};
 
-use super::conn::Conn;
-use super::slab::Key;
+use crate::connection::Conn;
+use crate::slab::Key;
 
 /// One for each database, and the last one for all other keys.
 const QUEUES: usize = DATABASE_COUNT as usize + 1;
@@ -56,7 +56,7 @@ struct Permit {
 
 /// The requests between the front-end and the core.
 #[derive(Debug, Default)]
-pub(super) struct Throttle {
+pub(crate) struct Throttle {
     window: Load,
     /// By [`Pool`].
     in_flight: [Load; 2],
@@ -88,7 +88,7 @@ fn classify(op: &Op) -> (usize, usize) {
     (queue_of(database), bytes + WORD_BYTES)
 }
 
-pub(super) fn tag_of(pending: Key) -> Tag {
+pub(crate) fn tag_of(pending: Key) -> Tag {
     Tag {
         front: FRONT_RESP,
         id: pending.to_u64(),
@@ -97,13 +97,13 @@ pub(super) fn tag_of(pending: Key) -> Tag {
 
 impl Throttle {
     /// Takes the core's current window.
-    pub(super) fn follow(&mut self, core: &dyn Submit) {
+    pub(crate) fn follow(&mut self, core: &dyn Submit) {
         self.window = core.window();
     }
 
     /// Submits a request now, or when there is room. `is_alone` tells whether its connection has no
     /// other command in progress.
-    pub(super) fn submit(
+    pub(crate) fn submit(
         &mut self,
         now: Now,
         (pending, request): (Key, Request),
@@ -128,7 +128,7 @@ impl Throttle {
     }
 
     /// A request is answered. Submits those that have waited for its room.
-    pub(super) fn on_done(&mut self, now: Now, pending: Key, core: &mut dyn Submit) {
+    pub(crate) fn on_done(&mut self, now: Now, pending: Key, core: &mut dyn Submit) {
         let permit = self.permits.get_mut(pending.index()).and_then(Option::take);
         if let Some(Permit { pool, queue, bytes }) = permit {
             self.in_flight[pool as usize].remove(bytes);
@@ -194,24 +194,24 @@ impl Throttle {
     }
 
     /// The commands that a connection may have in progress, judging by its recent ones.
-    pub(super) fn share(&self, conn: &Conn) -> usize {
+    pub(crate) fn share(&self, conn: &Conn) -> usize {
         let queue = &self.queues[queue_of(conn.space.database())];
         if queue.waiting.fills(self.part_of_queue()) {
             return 1;
         }
-        let by_bytes = self.window.bytes / (conn.command_bytes + WORD_BYTES);
+        let by_bytes = self.window.bytes / (conn.input.command_bytes + WORD_BYTES);
         (self.window.requests.min(by_bytes) / self.pipelines.max(1)).max(1)
     }
 
     /// Counts a connection among those that share the window, for as long as it pipelines.
-    pub(super) fn count(&mut self, conn: &mut Conn) {
+    pub(crate) fn count(&mut self, conn: &mut Conn) {
         self.forget(conn);
         conn.has_share = conn.is_pipelining();
         self.pipelines += usize::from(conn.has_share);
     }
 
     /// A connection is closed. Its requests keep their room until they are answered.
-    pub(super) fn forget(&mut self, conn: &Conn) {
+    pub(crate) fn forget(&mut self, conn: &Conn) {
         self.pipelines -= usize::from(conn.has_share);
     }
 }

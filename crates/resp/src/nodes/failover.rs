@@ -26,13 +26,13 @@ use mds_node::api::{Now, Submit};
 use mds_node::wire::{News, Publish};
 use mds_types::NodeId;
 
-use super::commands::host_and_port;
-use super::front::{Pending, RespFront};
-use super::slab::Key;
-use super::space::Space;
+use crate::commands::host_and_port;
+use crate::connection::space::Space;
+use crate::front::{Pending, RespFront};
+use crate::slab::Key;
 
 /// Where Sentinel announces a new master.
-pub(super) const SWITCH_CHANNEL: &str = "+switch-master";
+pub(crate) const SWITCH_CHANNEL: &str = "+switch-master";
 
 /// When a switch is published, after a member went down. The first delay keeps a slow reply from
 /// moving clients. The repetition overrules a node that named itself before it knew it was cut off.
@@ -82,8 +82,8 @@ impl<const MAX: usize> Latest<MAX> {
 
 /// What a front-end knows in order to move clients.
 #[derive(Debug, Default)]
-pub(super) struct Failover {
-    pub(super) settings: SentinelSettings,
+pub(crate) struct Failover {
+    pub(crate) settings: SentinelSettings,
     /// The other nodes' [`SentinelSettings::address`]. An older node reports none.
     addresses: BTreeMap<NodeId, String>,
     names: Latest<NAMES_MAX>,
@@ -99,7 +99,7 @@ pub(super) struct Failover {
 impl Failover {
     /// Remembers master names that clients have asked for, and hosts that have asked for the slot
     /// map. Returns those that are new, which other nodes may have to learn.
-    pub(super) fn note(&mut self, names: &[String], cluster_hosts: &[String]) -> Option<News> {
+    pub(crate) fn note(&mut self, names: &[String], cluster_hosts: &[String]) -> Option<News> {
         let news = News {
             master_names: self.names.add(names),
             cluster_hosts: self.cluster_hosts.add(cluster_hosts),
@@ -109,12 +109,12 @@ impl Failover {
     }
 
     /// Whether a Cluster client runs on the host of this `host:port`.
-    pub(super) fn has_cluster_client(&self, peer: &str) -> bool {
+    pub(crate) fn has_cluster_client(&self, peer: &str) -> bool {
         self.cluster_hosts.contains(host_and_port(peer).0)
     }
 
     /// The configured names, and then the others that are in use.
-    pub(super) fn listed_names(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn listed_names(&self) -> impl Iterator<Item = &String> {
         let configured = &self.settings.names;
         let asked = self.names.0.iter();
         let asked = asked.filter(|name| !configured.contains(name));
@@ -122,7 +122,7 @@ impl Failover {
     }
 
     /// Everything that a node needs which may have missed news.
-    pub(super) fn all_news(&self) -> News {
+    pub(crate) fn all_news(&self) -> News {
         News {
             single_addr: self.settings.address.clone(),
             master_names: self.names.0.iter().cloned().collect(),
@@ -131,7 +131,7 @@ impl Failover {
         }
     }
 
-    pub(super) fn on_news(&mut self, from: NodeId, news: &News) {
+    pub(crate) fn on_news(&mut self, from: NodeId, news: &News) {
         if !news.single_addr.is_empty() {
             self.addresses.insert(from, news.single_addr.clone());
         } else if news.begins {
@@ -141,12 +141,12 @@ impl Failover {
     }
 
     /// The node that Sentinel clients should use: this one while it serves.
-    pub(super) fn master(&self, core: &dyn Submit) -> Option<NodeId> {
+    pub(crate) fn master(&self, core: &dyn Submit) -> Option<NodeId> {
         first_serving(core).filter(|_| !(self.is_cut_off && are_most_down(core)))
     }
 
     /// Where clients reach a node's single-Redis port.
-    pub(super) fn address(&self, node: NodeId, core: &dyn Submit) -> Option<(String, u16)> {
+    pub(crate) fn address(&self, node: NodeId, core: &dyn Submit) -> Option<(String, u16)> {
         let view = core.view();
         let info = view.info(node)?;
         let own = &self.settings.address;
@@ -217,20 +217,20 @@ fn are_most_down(core: &dyn Submit) -> bool {
 impl RespFront {
     /// A request has found no quorum. A connection that was opened just now, as by `redis-cli`,
     /// gets the error in any case.
-    pub(super) fn on_no_quorum(&mut self, now: Now, pending: &Pending, core: &dyn Submit) {
+    pub(crate) fn on_no_quorum(&mut self, now: Now, pending: &Pending, core: &dyn Submit) {
         if !core.serves(core.view().me) || !are_most_down(core) {
             return;
         }
         self.shared.failover.is_cut_off = true;
         let key = match pending {
             Pending::Single { conn, .. } => Some(*conn),
-            Pending::Series(series) => Some(series.conn),
+            Pending::PipelineBatch(batch) => Some(batch.conn),
             Pending::Part { job, .. } => self.jobs.get(*job).map(|running| running.conn),
         };
         let is_lasting = |key: &Key| {
             self.conns
                 .get(*key)
-                .is_some_and(|conn| conn.age_and_idle(now).0 > 0)
+                .is_some_and(|conn| conn.client.age_and_idle(now).0 > 0)
         };
         if let Some(key) = key.filter(is_lasting) {
             self.cut_if_single(key);
@@ -247,7 +247,7 @@ impl RespFront {
     }
 
     /// Closes connections and publishes switches, if a node has stopped serving.
-    pub(super) fn fail_over(&mut self, now: Now, core: &dyn Submit) {
+    pub(crate) fn fail_over(&mut self, now: Now, core: &dyn Submit) {
         let failover = &mut self.shared.failover;
         let is_serving = core.serves(core.view().me);
         let has_stopped = std::mem::replace(&mut failover.was_serving, is_serving) && !is_serving;
@@ -257,7 +257,7 @@ impl RespFront {
         } else {
             failover.is_cut_off = false;
             for message in failover.switches(now, core) {
-                self.hand_out(&message);
+                self.deliver_message(&message);
             }
         }
         if has_stopped && !core.is_leaving() {

@@ -27,22 +27,32 @@ const CERTAIN_BITS: f32 = 42.0;
 const MISSES_MAX: u8 = 16;
 
 /// Between two `MOVED` on one connection.
-const TOLD_EVERY: Duration = Duration::from_secs(1);
+const MOVED_EVERY: Duration = Duration::from_secs(1);
 
 /// Between two looks at who serves.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The nodes that clients are sent to, and how often that has changed.
 #[derive(Debug, Default)]
-pub(super) struct Map {
+pub(crate) struct SlotMap {
     serving: Vec<NodeId>,
     changes: u32,
     next_look_ns: u64,
+    /// The cached result of [`SlotMap::own_bits`], with its ring version.
+    own_bits: (TopologyVersion, f32),
 }
 
-impl Map {
+impl SlotMap {
+    /// This node's [`share_bits`] in the complete map.
+    pub(crate) fn own_bits(&mut self, placement: &Placement, me: NodeId) -> f32 {
+        if self.own_bits.0 != placement.version() {
+            self.own_bits = (placement.version(), share_bits(placement, me, &[]));
+        }
+        self.own_bits.1
+    }
+
     /// How often it has changed, by a look at these nodes if the last one is old.
-    pub(super) fn changes(&mut self, now_ns: u64, serving: impl Iterator<Item = NodeId>) -> u32 {
+    pub(crate) fn changes(&mut self, now_ns: u64, serving: impl Iterator<Item = NodeId>) -> u32 {
         if now_ns >= self.next_look_ns {
             self.next_look_ns = now_ns + LOOK_EVERY.as_nanos() as u64;
             let serving: Vec<NodeId> = serving.collect();
@@ -57,7 +67,7 @@ impl Map {
 
 /// Different partitions that were named in a row, all of them this node's in one map.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub(super) struct Run {
+pub(crate) struct Run {
     partitions: Vec<PartitionId>,
     /// The nodes that this map has to omit.
     omitted: Vec<NodeId>,
@@ -99,7 +109,7 @@ impl Run {
 
 /// What one connection's keys say of its client.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub(super) enum Routing {
+pub(crate) enum Routing {
     /// It has sent no command yet.
     #[default]
     New,
@@ -126,8 +136,8 @@ pub(super) enum Routing {
 }
 
 impl Routing {
-    /// A connection at its first command, after so many changes of the [`Map`].
-    pub(super) fn watched(changes: u32) -> Routing {
+    /// A connection at its first command, after so many changes of the [`SlotMap`].
+    pub(crate) fn watched(changes: u32) -> Routing {
         Routing::Watched {
             run: Run::default(),
             ring: TopologyVersion(0),
@@ -137,7 +147,7 @@ impl Routing {
     }
 
     /// Its client reads from replicas, so it knows a cluster.
-    pub(super) fn reads_replicas(&mut self, reads: bool) {
+    pub(crate) fn reads_replicas(&mut self, reads: bool) {
         let (next_ns, heard) = match self {
             Routing::ByMap { next_ns, heard, .. } => (*next_ns, *heard),
             Routing::Watched { heard, .. } => (0, Some(*heard)),
@@ -151,7 +161,7 @@ impl Routing {
     }
 
     /// A key was named. `own_bits`: [`share_bits`] in the complete map.
-    pub(super) fn note(
+    pub(crate) fn note(
         &mut self,
         partition: PartitionId,
         placement: &Placement,
@@ -187,9 +197,9 @@ impl Routing {
         }
     }
 
-    /// The node that the client is to hear of. `changes`: of the [`Map`]; `serving`: the replicas
+    /// The node that the client is to hear of. `changes`: of the [`SlotMap`]; `serving`: the replicas
     /// of its key that can be asked, the first one first.
-    pub(super) fn hears_of(
+    pub(crate) fn redirect_target(
         &mut self,
         now_ns: u64,
         me: NodeId,
@@ -213,7 +223,7 @@ impl Routing {
             return None;
         }
         let other = serving.into_iter().find(|&node| node != me)?;
-        *next_ns = now_ns + TOLD_EVERY.as_nanos() as u64;
+        *next_ns = now_ns + MOVED_EVERY.as_nanos() as u64;
         *heard = Some(changes);
         Some(other)
     }
@@ -221,7 +231,7 @@ impl Routing {
 
 /// How many bits of chance it takes that a key is this node's, in a map without the `omitted`
 /// nodes: 1 if it comes first for half of the partitions.
-pub(super) fn share_bits(placement: &Placement, me: NodeId, omitted: &[NodeId]) -> f32 {
+fn share_bits(placement: &Placement, me: NodeId, omitted: &[NodeId]) -> f32 {
     let partitions = (0..placement.partition_count()).map(PartitionId);
     let own = partitions.filter(|&one| {
         let mut replicas = placement.replicas(one).iter();
@@ -317,15 +327,16 @@ mod tests {
 
     #[test]
     fn they_hear_once_in_a_while_that_another_node_comes_first() {
-        let second_ns = TOLD_EVERY.as_nanos() as u64;
+        let second_ns = MOVED_EVERY.as_nanos() as u64;
         let [me, other] = [ME, NodeId(2)];
         let mut routing = Routing::ByMap {
             reads: false,
             next_ns: 0,
             heard: None,
         };
-        let mut hears =
-            |now_ns, serving: &[NodeId]| routing.hears_of(now_ns, me, 7, serving.iter().copied());
+        let mut hears = |now_ns, serving: &[NodeId]| {
+            routing.redirect_target(now_ns, me, 7, serving.iter().copied())
+        };
         assert_eq!(hears(1, &[me, other]), None);
         assert_eq!(hears(2, &[]), None);
         assert_eq!(hears(3, &[other, me]), Some(other));
@@ -333,21 +344,27 @@ mod tests {
         assert_eq!(hears(3 + second_ns, &[other, me]), Some(other));
         let mut reader = Routing::default();
         reader.reads_replicas(true);
-        assert_eq!(reader.hears_of(1, me, 7, [other, me].into_iter()), None);
-        assert_eq!(reader.hears_of(1, me, 7, [other].into_iter()), Some(other));
+        assert_eq!(
+            reader.redirect_target(1, me, 7, [other, me].into_iter()),
+            None
+        );
+        assert_eq!(
+            reader.redirect_target(1, me, 7, [other].into_iter()),
+            Some(other)
+        );
         let mut plain = Routing::Anywhere;
-        assert_eq!(plain.hears_of(1, me, 7, [other].into_iter()), None);
+        assert_eq!(plain.redirect_target(1, me, 7, [other].into_iter()), None);
     }
 
     #[test]
     fn they_hear_once_that_a_node_has_gone() {
         let [me, other, third] = [1, 2, 3].map(NodeId);
-        let (mut map, mut routing) = (Map::default(), Routing::default());
+        let (mut map, mut routing) = (SlotMap::default(), Routing::default());
         routing.reads_replicas(false);
         let mut hears = |now_ms: u64, serving: &[NodeId]| {
             let now_ns = now_ms * 1_000_000;
             let changes = map.changes(now_ns, serving.iter().copied());
-            routing.hears_of(now_ns, me, changes, serving.iter().copied())
+            routing.redirect_target(now_ns, me, changes, serving.iter().copied())
         };
         assert_eq!(hears(0, &[me, other, third]), None);
         assert_eq!(hears(50, &[me, other]), None, "nobody has looked");

@@ -17,9 +17,9 @@ use mds_node::api::Submit;
 use mds_node::wire::{Listeners, News, Publish};
 use mds_types::NodeId;
 
-use super::commands::Shared;
-use super::space::Space;
-use super::subscriptions::Way;
+use crate::connection::space::Space;
+use crate::pubsub::subscriptions::SubscriptionKind;
+use crate::shared::Shared;
 
 /// Those who listen to a longer name are counted by their own node alone.
 const NAME_BYTES_MAX: usize = 4 * 1024;
@@ -31,54 +31,88 @@ const NAMES_MAX: usize = 1_024;
 const RETOLD_SCRIPTS_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// By their numbers between nodes.
-const WAYS: [Way; 3] = [Way::Channel, Way::Pattern, Way::Sharded];
+const KINDS: [SubscriptionKind; 3] = [
+    SubscriptionKind::Channel,
+    SubscriptionKind::Pattern,
+    SubscriptionKind::Sharded,
+];
 
 /// How many clients of another node listen to what.
 #[derive(Debug, Default)]
-pub(super) struct Audience([BTreeMap<Bytes, usize>; WAYS.len()]);
+pub(crate) struct RemoteSubscribers([BTreeMap<Bytes, usize>; KINDS.len()]);
 
-impl Audience {
-    pub(super) fn names(&self, way: Way) -> impl Iterator<Item = &Bytes> {
-        self.0[way as usize].keys()
+impl RemoteSubscribers {
+    pub(crate) fn names(&self, kind: SubscriptionKind) -> impl Iterator<Item = &Bytes> {
+        self.0[kind as usize].keys()
     }
 
-    pub(super) fn count(&self, way: Way, name: &[u8]) -> usize {
-        self.0[way as usize].get(name).copied().unwrap_or(0)
+    pub(crate) fn count(&self, kind: SubscriptionKind, name: &[u8]) -> usize {
+        self.0[kind as usize].get(name).copied().unwrap_or(0)
     }
 
     /// How many of them hear a message.
-    pub(super) fn hearers(&self, message: &Publish) -> usize {
+    pub(crate) fn receivers(&self, message: &Publish) -> usize {
         if message.is_sharded {
-            return self.count(Way::Sharded, &message.channel);
+            return self.count(SubscriptionKind::Sharded, &message.channel);
         }
-        let patterns = self.0[Way::Pattern as usize].iter();
+        let patterns = self.0[SubscriptionKind::Pattern as usize].iter();
         let matching = patterns.filter(|(pattern, _)| glob::matches(pattern, &message.channel));
-        self.count(Way::Channel, &message.channel) + matching.map(|(_, count)| count).sum::<usize>()
+        self.count(SubscriptionKind::Channel, &message.channel)
+            + matching.map(|(_, count)| count).sum::<usize>()
+    }
+}
+
+/// What this front-end knows of the others, and what it has yet to send them.
+#[derive(Debug, Default)]
+pub(crate) struct Peers {
+    subscribers: BTreeMap<NodeId, RemoteSubscribers>,
+    pub(crate) outgoing: Vec<News>,
+}
+
+impl Peers {
+    /// The listeners of other nodes that count for a client. That of a Redis Cluster asks each node
+    /// and adds up.
+    pub(crate) fn remote_subscribers<'a>(
+        &'a self,
+        space: Space,
+        core: &'a dyn Submit,
+    ) -> impl Iterator<Item = &'a RemoteSubscribers> {
+        let counts = move |node: NodeId| space != Space::Cluster && core.serves(node);
+        self.subscribers
+            .iter()
+            .filter_map(move |(node, remote)| counts(*node).then_some(remote))
+    }
+
+    /// Takes a node's subscriber counts. `begins`: they replace all its earlier ones.
+    fn on_listeners(&mut self, from: NodeId, begins: bool, listeners: Vec<Listeners>) {
+        if begins {
+            self.subscribers.remove(&from);
+        }
+        for Listeners {
+            way: kind,
+            name,
+            count,
+        } in listeners
+        {
+            let remote = self.subscribers.entry(from).or_default();
+            match (remote.0.get_mut(kind as usize), count) {
+                (Some(names), 0) => names.remove(&name),
+                (Some(names), _) => names.insert(Bytes::copy_from_slice(&name), count as usize),
+                (None, _) => None,
+            };
+        }
     }
 }
 
 impl Shared {
-    /// The listeners of other nodes that count for a client. That of a Redis Cluster asks each node
-    /// and adds up.
-    pub(super) fn audiences_beside<'a>(
-        &'a self,
-        space: Space,
-        core: &'a dyn Submit,
-    ) -> impl Iterator<Item = &'a Audience> {
-        let counts = move |node: NodeId| space != Space::Cluster && core.serves(node);
-        self.audiences
-            .iter()
-            .filter_map(move |(node, audience)| counts(*node).then_some(audience))
-    }
-
-    pub(super) fn take_news(&mut self) -> Vec<News> {
-        let mut news = std::mem::take(&mut self.news);
+    pub(crate) fn take_news(&mut self) -> Vec<News> {
+        let mut news = std::mem::take(&mut self.peers.outgoing);
         let changed = self.subscriptions.take_changed();
-        news.extend(self.of_listeners(changed.iter().map(|(way, name)| (*way, name))));
+        news.extend(self.of_listeners(changed.iter().map(|(kind, name)| (*kind, name))));
         news
     }
 
-    pub(super) fn all_news(&self) -> Vec<News> {
+    pub(crate) fn all_news(&self) -> Vec<News> {
         let scripts = self.scripts.loaded(RETOLD_SCRIPTS_BYTES_MAX);
         let mut news = vec![News {
             begins: true,
@@ -86,17 +120,20 @@ impl Shared {
             pause: self.pause.news(self.latest_ns),
             ..self.failover.all_news()
         }];
-        let of = |way| self.subscriptions.names(way).map(move |name| (way, name));
-        news.extend(self.of_listeners(WAYS.into_iter().flat_map(of)));
+        let of = |kind| self.subscriptions.names(kind).map(move |name| (kind, name));
+        news.extend(self.of_listeners(KINDS.into_iter().flat_map(of)));
         news
     }
 
-    fn of_listeners<'a>(&self, names: impl Iterator<Item = (Way, &'a Bytes)>) -> Vec<News> {
+    fn of_listeners<'a>(
+        &self,
+        names: impl Iterator<Item = (SubscriptionKind, &'a Bytes)>,
+    ) -> Vec<News> {
         let names = names.filter(|(_, name)| name.len() <= NAME_BYTES_MAX);
-        let all = names.map(|(way, name)| Listeners {
-            way: way as u32,
+        let all = names.map(|(kind, name)| Listeners {
+            way: kind as u32,
             name: name.clone(),
-            count: self.subscriptions.count(way, name) as u32,
+            count: self.subscriptions.count(kind, name) as u32,
         });
         let news = |some: &[Listeners]| News {
             listeners: some.to_vec(),
@@ -108,7 +145,7 @@ impl Shared {
             .collect()
     }
 
-    pub(super) fn on_news(&mut self, from: NodeId, news: News) {
+    pub(crate) fn on_news(&mut self, from: NodeId, news: News) {
         self.failover.on_news(from, &news);
         if news.forgets_scripts {
             self.scripts.forget_all();
@@ -119,16 +156,6 @@ impl Shared {
         if let Some(pause) = news.pause {
             self.pause.hear(self.latest_ns, pause);
         }
-        if news.begins {
-            self.audiences.remove(&from);
-        }
-        for Listeners { way, name, count } in news.listeners {
-            let audience = self.audiences.entry(from).or_default();
-            match (audience.0.get_mut(way as usize), count) {
-                (Some(names), 0) => names.remove(&name),
-                (Some(names), _) => names.insert(Bytes::copy_from_slice(&name), count as usize),
-                (None, _) => None,
-            };
-        }
+        self.peers.on_listeners(from, news.begins, news.listeners);
     }
 }

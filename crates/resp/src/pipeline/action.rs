@@ -9,15 +9,15 @@ use mds_node::wire::Publish;
 use mds_types::{Body, Collection};
 
 use super::answer::{Answer, error_reply};
-use super::commands::{Listening, Queue, Which};
 use super::hazards::Access;
-use super::jobs::{Job, Snapshot};
-use super::reply::Protocol;
-use super::space::Space;
+use crate::commands::{Listening, Queue, Which};
+use crate::connection::space::Space;
+use crate::jobs::{Job, Snapshot};
+use crate::reply::Protocol;
 
 /// What a command wants done.
 #[derive(Debug)]
-pub(super) enum Action {
+pub(crate) enum Action {
     /// The answer is known.
     Answer(Answer),
     /// Say OK and close.
@@ -58,7 +58,7 @@ pub(super) enum Action {
 
 /// What its client hears when an errand is done.
 #[derive(Clone, Debug)]
-pub(super) enum AfterErrand {
+pub(crate) enum AfterErrand {
     /// What there is to say of it.
     Ok,
     /// Who it talks to, in this protocol from now on. It may have a name for itself.
@@ -67,7 +67,7 @@ pub(super) enum AfterErrand {
 
 /// How the answer to a single request becomes a reply.
 #[derive(Clone, Debug)]
-pub(super) enum Then {
+pub(crate) enum Then {
     /// The value, or null.
     Value,
     /// OK. `has_ttl`: the write's expiry was given as a duration.
@@ -92,7 +92,7 @@ pub(super) enum Then {
 const BYTES_MAX: usize = 512 * 1024 * 1024;
 
 /// What a key holds, by what a read says of it.
-pub(super) fn body_of(collection: Option<Collection>, value: Bytes) -> Body {
+pub(crate) fn body_of(collection: Option<Collection>, value: Bytes) -> Body {
     match collection {
         Some(collection) => Body::Collection(collection, value),
         None => Body::Value(value),
@@ -101,7 +101,7 @@ pub(super) fn body_of(collection: Option<Collection>, value: Bytes) -> Body {
 
 impl Then {
     /// Whether the request is a client's own look at a key.
-    pub(super) fn looks_up(&self) -> bool {
+    pub(crate) fn looks_up(&self) -> bool {
         matches!(
             self,
             Then::Value | Then::Type | Then::Command(_) | Then::Property(_)
@@ -110,7 +110,7 @@ impl Then {
 
     /// The job that takes over if the read has found a paged string, and the reply may need its
     /// pages.
-    pub(super) fn job_for_pages(
+    pub(crate) fn job_for_pages(
         &self,
         key: &Bytes,
         result: &Result<Outcome, RequestError>,
@@ -139,7 +139,7 @@ impl Then {
     }
 
     /// `key`: what was asked about.
-    pub(super) fn answer(
+    pub(crate) fn answer(
         self,
         now: Now,
         key: &Bytes,

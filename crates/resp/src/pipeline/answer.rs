@@ -5,7 +5,7 @@ use mds_node::api::RequestError;
 
 /// What goes into a slot.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) enum Answer {
+pub(crate) enum Answer {
     /// The reply as it is.
     Reply(Reply),
     /// The reply to a write, and how many replicas are known to hold it.
@@ -21,7 +21,7 @@ const OUTCOME_UNKNOWN: &str = "UNKNOWN outcome unknown";
 
 impl Answer {
     /// Whether nobody can say what became of the command.
-    pub(super) fn is_of_unknown_outcome(&self) -> bool {
+    pub(crate) fn is_of_unknown_outcome(&self) -> bool {
         match self {
             Answer::Reply(Reply::Error(why)) | Answer::Written(Reply::Error(why), _) => {
                 why.starts_with(OUTCOME_UNKNOWN)
@@ -32,7 +32,7 @@ impl Answer {
 }
 
 /// The error that a client hears.
-pub(super) fn error_reply(error: &RequestError) -> Reply {
+pub(crate) fn error_reply(error: &RequestError) -> Reply {
     let code = match error {
         // An older node rejects the arguments of a string command with the command's own error.
         RequestError::BadRequest(why) if why.starts_with("ERR ") => {
@@ -42,7 +42,7 @@ pub(super) fn error_reply(error: &RequestError) -> Reply {
         RequestError::Unavailable { .. } => "QUORUM",
         RequestError::Overloaded(_) => "BUSY",
         RequestError::NotReady(_) => "LOADING",
-        RequestError::OutOfMemory => return crate::pressure::out_of_memory(),
+        RequestError::OutOfMemory => return crate::limits::memory::out_of_memory(),
         RequestError::DiskFull => return Reply::Error(mds_commands::OUT_OF_SPACE.into()),
         RequestError::Unknown { .. } | RequestError::Undecided => "UNKNOWN",
         RequestError::TimedOut { .. } => "TIMEOUT",

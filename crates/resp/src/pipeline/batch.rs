@@ -20,14 +20,15 @@ use mds_types::slot::slot_of;
 
 use super::action::{Action, Then};
 use super::answer::Answer;
-use super::commands::each_once;
-use super::front::{Pending, RespFront, answer_later, request_of, version_of};
 use super::hazards::Access;
-use super::slab::Key;
-use super::space::Space;
+use super::{answer_later, request_of, version_of};
+use crate::commands::each_once;
+use crate::connection::space::Space;
+use crate::front::{Pending, RespFront};
+use crate::slab::Key;
 
 /// What the words of a series may weigh together: each its length, and [`WORD_BYTES`].
-const SERIES_BYTES_MAX: usize = 96 * 1024;
+const BATCH_BYTES_MAX: usize = 96 * 1024;
 
 /// So that there are some thousand of them at most, however short.
 const WORD_BYTES: usize = 64;
@@ -40,12 +41,12 @@ const SCRIPTS_MAX: usize = 16;
 const SCRIPTS_BYTES_MAX: usize = 768 * 1024;
 
 /// Keys of a series, at most: others wait for them.
-const SERIES_KEYS_MAX: usize = 128;
+const BATCH_KEYS_MAX: usize = 128;
 
 /// Commands in flight as one.
 #[derive(Debug)]
-pub(super) struct Series {
-    pub(super) conn: Key,
+pub(crate) struct PipelineBatch {
+    pub(crate) conn: Key,
     /// Those that were not answered yet, with their slots.
     commands: VecDeque<(u64, Joinable)>,
     /// How many of them go to one vote.
@@ -59,7 +60,7 @@ pub(super) struct Series {
 
 /// A command that may be part of a series.
 #[derive(Debug)]
-pub(super) struct Joinable {
+pub(crate) struct Joinable {
     keys: Vec<Bytes>,
     access: Access,
     program: Program,
@@ -68,7 +69,7 @@ pub(super) struct Joinable {
 }
 
 impl Joinable {
-    pub(super) fn of(action: &Action, level: FeatureLevel) -> Option<Joinable> {
+    pub(crate) fn of(action: &Action, level: FeatureLevel) -> Option<Joinable> {
         let Action::Ask {
             op: Op::Update { keys, program },
             access,
@@ -116,7 +117,7 @@ impl Load {
             true => {
                 self.scripts < SCRIPTS_MAX && self.scripts_bytes + next.bytes() <= SCRIPTS_BYTES_MAX
             }
-            false => self.bytes + next.bytes() <= SERIES_BYTES_MAX,
+            false => self.bytes + next.bytes() <= BATCH_BYTES_MAX,
         };
         is_light && self.keys.len() + new_keys.count() <= keys_max
     }
@@ -132,7 +133,7 @@ impl Load {
     }
 }
 
-impl Series {
+impl PipelineBatch {
     /// The vote on its next commands.
     fn op(&self) -> Op {
         if self.count == 1 {
@@ -166,7 +167,7 @@ fn is_too_much(result: &Result<Outcome, RequestError>) -> bool {
 
 impl RespFront {
     /// Starts a command together with those behind it that can be joined with it.
-    pub(super) fn start_series(
+    pub(crate) fn start_batch(
         &mut self,
         now: Now,
         key: Key,
@@ -177,10 +178,10 @@ impl RespFront {
             return;
         };
         // Before the next command is looked at: that may choose others.
-        let (space, options) = (conn.space, conn.options(&first.op()));
+        let (space, options) = (conn.space, conn.session.options(&first.op()));
         let (keys_max, access) = match first.access {
-            Access::Everything => (SERIES_KEYS_MAX, Access::Everything),
-            Access::Handover => (SERIES_KEYS_MAX, Access::Write),
+            Access::Everything => (BATCH_KEYS_MAX, Access::Everything),
+            Access::Handover => (BATCH_KEYS_MAX, Access::Write),
             _ => (1, Access::Write),
         };
         let slot = (space == Space::Cluster).then(|| slot_of(&first.keys[0]));
@@ -197,7 +198,7 @@ impl RespFront {
                     && conn.hazards.allows_all(&next.keys, next.access)
             };
             let Some(next) = Joinable::of(&action, core.view().level).filter(fits) else {
-                conn.stalled = Some(action);
+                conn.input.stalled = Some(action);
                 break;
             };
             load.add(&next);
@@ -207,7 +208,7 @@ impl RespFront {
         if let Some(conn) = self.conns.get_mut(key) {
             conn.hazards.enter(&keys, access);
         }
-        let series = Series {
+        let batch = PipelineBatch {
             conn: key,
             count: commands.len(),
             commands,
@@ -216,33 +217,33 @@ impl RespFront {
             space,
             options,
         };
-        self.submit_series(now, Box::new(series), core);
+        self.submit_batch(now, Box::new(batch), core);
     }
 
-    fn submit_series(&mut self, now: Now, series: Box<Series>, core: &mut dyn Submit) {
-        let request = request_of((series.op(), series.space), series.options.clone(), core);
-        let pending = self.pending.insert(Pending::Series(series));
+    fn submit_batch(&mut self, now: Now, batch: Box<PipelineBatch>, core: &mut dyn Submit) {
+        let request = request_of((batch.op(), batch.space), batch.options.clone(), core);
+        let pending = self.pending.insert(Pending::PipelineBatch(batch));
         (self.shared.throttle).submit(now, (pending, request), || false, core);
     }
 
     /// Answers each command of a series' vote. If that has failed as a whole, each hears it.
-    pub(super) fn on_series_voted(
+    pub(crate) fn on_batch_done(
         &mut self,
         now: Now,
-        mut series: Box<Series>,
+        mut batch: Box<PipelineBatch>,
         result: Result<Outcome, RequestError>,
         core: &mut dyn Submit,
     ) {
-        let (key, count) = (series.conn, series.count);
+        let (key, count) = (batch.conn, batch.count);
         let Some(conn) = self.conns.get_mut(key) else {
             return;
         };
         if count > 1 && is_too_much(&result) {
-            series.count /= 2;
-            return self.submit_series(now, series, core);
+            batch.count /= 2;
+            return self.submit_batch(now, batch, core);
         }
-        conn.saw(version_of(&result));
-        let (_, first) = &series.commands[0];
+        conn.session.saw(version_of(&result));
+        let (_, first) = &batch.commands[0];
         let answers: Vec<Answer> =
             match Then::Updated(first.replicas).answer(now, &first.keys[0], result) {
                 Answer::Written(Reply::Array(each), replicas)
@@ -255,7 +256,7 @@ impl RespFront {
                 answer => vec![answer; count],
             };
         let answered = answers.len();
-        for ((slot, one), answer) in series.commands.drain(..answered).zip(answers) {
+        for ((slot, one), answer) in batch.commands.drain(..answered).zip(answers) {
             answer_later(
                 conn,
                 &mut self.shared,
@@ -266,10 +267,10 @@ impl RespFront {
             );
         }
         // Where scripts take long, not all that wait are sent along again with each.
-        series.count = count.min(4 * answered).min(series.commands.len());
-        match series.count {
-            0 => conn.hazards.leave(&series.keys, series.access),
-            _ => self.submit_series(now, series, core),
+        batch.count = count.min(4 * answered).min(batch.commands.len());
+        match batch.count {
+            0 => conn.hazards.leave(&batch.keys, batch.access),
+            _ => self.submit_batch(now, batch, core),
         }
         self.resume(now, key, core);
     }

@@ -18,25 +18,25 @@ use bytes::Bytes;
 use mds_node::api::{Now, Op, Request, Submit};
 
 use super::action::{Action, Then};
-use super::conn::Conn;
-use super::front::{Pending, RespFront};
-use super::jobs::Job;
-use super::slab::Key;
+use crate::connection::Conn;
+use crate::front::{Pending, RespFront};
+use crate::jobs::Job;
+use crate::slab::Key;
 
 /// A command looks for its key among this many of the latest requests. Beyond them it waits.
 const WINDOW: usize = 128;
 
 /// The requests of the pass in hand.
 #[derive(Debug, Default)]
-pub(super) struct Batch {
+pub(crate) struct Coalescer {
     /// Not submitted yet, with their places among the pending requests.
-    pub(super) requests: Vec<(Key, Request)>,
+    pub(crate) requests: Vec<(Key, Request)>,
     /// Jobs that read one key. Their requests are submitted, and cannot be answered in this pass.
-    pub(super) snapshots: Vec<Key>,
+    pub(crate) snapshots: Vec<Key>,
 }
 
 /// Whether an action may be part of a batch.
-pub(super) fn is_batched(action: &Action) -> bool {
+pub(crate) fn may_coalesce(action: &Action) -> bool {
     match action {
         Action::Ask { op, then, .. } => matches!(op, Op::Put { .. }) || then.looks_up(),
         Action::Run(job) => job.only_read().is_some(),
@@ -46,9 +46,9 @@ pub(super) fn is_batched(action: &Action) -> bool {
 
 impl RespFront {
     /// Submits the requests of the batch, and ends it.
-    pub(super) fn submit_batch(&mut self, now: Now, core: &mut dyn Submit) {
-        self.batch.snapshots.clear();
-        for (pending, request) in self.batch.requests.drain(..) {
+    pub(crate) fn submit_coalesced(&mut self, now: Now, core: &mut dyn Submit) {
+        self.coalescer.snapshots.clear();
+        for (pending, request) in self.coalescer.requests.drain(..) {
             let is_alone = || match self.pending.get(pending) {
                 Some(Pending::Single { conn, .. }) => {
                     self.conns.get(*conn).is_some_and(Conn::has_one_command)
@@ -60,9 +60,9 @@ impl RespFront {
     }
 
     /// Lets a command share an earlier request on its key. Returns the command if it cannot.
-    pub(super) fn share(&mut self, conn: Key, action: Action, core: &dyn Submit) -> Option<Action> {
+    pub(crate) fn share(&mut self, conn: Key, action: Action, core: &dyn Submit) -> Option<Action> {
         match action {
-            action if !is_batched(&action) => Some(action),
+            action if !may_coalesce(&action) => Some(action),
             Action::Ask {
                 ref op,
                 ref key,
@@ -85,7 +85,7 @@ impl RespFront {
         then: &Then,
         core: &dyn Submit,
     ) -> Option<()> {
-        let mut latest = self.batch.requests.iter_mut().rev().take(WINDOW);
+        let mut latest = self.coalescer.requests.iter_mut().rev().take(WINDOW);
         let (pending, request) = latest.find(|(pending, _)| {
             matches!(self.pending.get(*pending), Some(Pending::Single { key, .. }) if key == name)
         })?;
@@ -121,7 +121,7 @@ impl RespFront {
             let earlier = self.jobs.get(**earlier);
             earlier.is_some_and(|earlier| earlier.job.only_read() == job.only_read())
         };
-        let mut latest = self.batch.snapshots.iter().rev().take(WINDOW);
+        let mut latest = self.coalescer.snapshots.iter().rev().take(WINDOW);
         let earlier = latest.find(reads_same).copied();
         let earlier = earlier.and_then(|earlier| self.jobs.get_mut(earlier));
         let (Some(earlier), Some(conn)) = (earlier, self.conns.get_mut(conn)) else {

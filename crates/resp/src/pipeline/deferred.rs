@@ -13,9 +13,9 @@ use std::collections::VecDeque;
 use bytes::BytesMut;
 use mds_commands::Reply;
 
-use super::codec::Command;
-use super::reply::{Protocol, encode};
-use super::space::Space;
+use crate::codec::Command;
+use crate::connection::space::Space;
+use crate::reply::{Protocol, encode};
 
 /// Bytes of their replies together, at most: all are kept until the last one is there.
 const REPLIES_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -25,7 +25,7 @@ const TOO_LONG: &str = "ERR this reply was dropped, because the transaction's re
 
 /// A command of a transaction that is no part of its vote.
 #[derive(Clone, Debug)]
-pub(crate) enum Aside {
+pub(crate) enum DeferredStep {
     /// It is still to run.
     Command(Command),
     /// It has failed so, which leaves the others standing.
@@ -34,25 +34,29 @@ pub(crate) enum Aside {
 
 /// See the module's chapter.
 #[derive(Debug)]
-pub(super) struct Epilogue {
+pub(crate) struct DeferredCommands {
     /// With their places among all replies.
-    asides: VecDeque<(usize, Aside)>,
+    steps: VecDeque<(usize, DeferredStep)>,
     /// Those of the vote that have no place yet; none until it has answered.
-    voted: Option<std::vec::IntoIter<Reply>>,
+    round_replies: Option<std::vec::IntoIter<Reply>>,
     replies: Vec<Reply>,
     /// Of those among them that are not the vote's.
     bytes: usize,
     /// What the connection had selected at `MULTI`.
     space: Space,
     /// Whether its client does not want to hear the reply of `EXEC`.
-    pub(super) is_silent: bool,
+    pub(crate) is_silent: bool,
 }
 
-impl Epilogue {
-    pub(super) fn new(asides: Vec<(usize, Aside)>, space: Space, is_silent: bool) -> Epilogue {
-        Epilogue {
-            asides: asides.into(),
-            voted: None,
+impl DeferredCommands {
+    pub(crate) fn new(
+        steps: Vec<(usize, DeferredStep)>,
+        space: Space,
+        is_silent: bool,
+    ) -> DeferredCommands {
+        DeferredCommands {
+            steps: steps.into(),
+            round_replies: None,
             replies: Vec::new(),
             bytes: 0,
             space,
@@ -62,9 +66,9 @@ impl Epilogue {
 
     /// Takes the reply of the last step; returns that of `EXEC` once it is whole. `space` is the
     /// connection's, which was that of the transaction's keys for the time of the vote.
-    pub(super) fn take(&mut self, reply: Reply, space: &mut Space) -> Option<Reply> {
-        let voted = match &mut self.voted {
-            Some(voted) => {
+    pub(crate) fn take(&mut self, reply: Reply, space: &mut Space) -> Option<Reply> {
+        let round_replies = match &mut self.round_replies {
+            Some(round_replies) => {
                 let mut encoded = BytesMut::new();
                 encode(&reply, Protocol::Resp2, &mut encoded);
                 if self.bytes + encoded.len() <= REPLIES_BYTES_MAX {
@@ -73,26 +77,27 @@ impl Epilogue {
                 } else {
                     self.replies.push(Reply::Error(TOO_LONG.into()));
                 }
-                voted
+                round_replies
             }
             None => {
                 *space = self.space;
-                let Reply::Array(voted) = reply else {
+                let Reply::Array(round_replies) = reply else {
                     return Some(reply);
                 };
-                self.voted.insert(voted.into_iter())
+                self.round_replies.insert(round_replies.into_iter())
             }
         };
-        let place = self.asides.front().map_or(usize::MAX, |(place, _)| *place);
-        self.replies.extend(voted.take(place - self.replies.len()));
-        self.asides
+        let place = self.steps.front().map_or(usize::MAX, |(place, _)| *place);
+        self.replies
+            .extend(round_replies.take(place - self.replies.len()));
+        self.steps
             .is_empty()
             .then(|| Reply::Array(std::mem::take(&mut self.replies)))
     }
 
     /// The next step, once the last one is answered.
-    pub(super) fn next_step(&mut self) -> Option<Aside> {
-        Some(self.asides.pop_front()?.1)
+    pub(crate) fn next_step(&mut self) -> Option<DeferredStep> {
+        Some(self.steps.pop_front()?.1)
     }
 }
 
@@ -102,14 +107,14 @@ mod tests {
 
     #[test]
     fn a_reply_that_is_too_much_is_left_out_and_the_others_stay() {
-        let asides = (0..3).map(|place| (place, Aside::Command(Command::default())));
+        let steps = (0..3).map(|place| (place, DeferredStep::Command(Command::default())));
         let mut space = Space::Cluster;
-        let mut epilogue = Epilogue::new(asides.collect(), space, false);
-        let mut whole = epilogue.take(Reply::Array(Vec::new()), &mut space);
+        let mut deferred = DeferredCommands::new(steps.collect(), space, false);
+        let mut whole = deferred.take(Reply::Array(Vec::new()), &mut space);
         let long = Reply::Bulk(vec![0; REPLIES_BYTES_MAX / 2].into());
         for reply in [long.clone(), long.clone(), Reply::Ok] {
-            assert!(whole.is_none() && epilogue.next_step().is_some());
-            whole = epilogue.take(reply, &mut space);
+            assert!(whole.is_none() && deferred.next_step().is_some());
+            whole = deferred.take(reply, &mut space);
         }
         assert!(
             whole

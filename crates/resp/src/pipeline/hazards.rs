@@ -6,7 +6,7 @@
 //! order among such requests. A write can be refused and stamped again after its successor,
 //! or take a longer route; a read can be retried and return a newer value than its successor.
 //! Commands on one key are fast nevertheless, because they share requests
-//! ([`batch`](super::batch), [`series`](super::series)).
+//! ([`batch`](super::coalesce), [`batch`](super::batch)).
 
 use bytes::Bytes;
 use foldhash::HashSet;
@@ -17,7 +17,7 @@ const IDLE_KEYS_MAX: usize = 256;
 
 /// How a command uses its keys, for the order within a pipeline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Access {
+pub(crate) enum Access {
     /// It waits for earlier commands on its keys.
     Read,
     /// It waits for earlier commands on its keys, and a later handover waits for it.
@@ -33,7 +33,7 @@ pub(super) enum Access {
 
 /// The commands of a connection that are in flight.
 #[derive(Debug, Default)]
-pub(super) struct Hazards {
+pub(crate) struct Hazards {
     /// The hashes of their keys. Two keys with the same hash merely wait for each other.
     keys: HashSet<u64>,
     /// Commands in flight that have keys.
@@ -50,7 +50,7 @@ pub(super) struct Hazards {
 
 impl Hazards {
     /// Whether a command over these keys may start now.
-    pub(super) fn allows_all(&self, keys: &[Bytes], access: Access) -> bool {
+    pub(crate) fn allows_all(&self, keys: &[Bytes], access: Access) -> bool {
         let is_free = |key: &Bytes| !self.keys.contains(&xxh3_64(key));
         let allows_others = match access {
             Access::Read | Access::Write => true,
@@ -65,12 +65,12 @@ impl Hazards {
     }
 
     /// Whether a command that reads or writes keys is in flight.
-    pub(super) fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         self.running > self.counting
     }
 
     /// Whether all commands in flight only read, or all write.
-    pub(super) fn are_all(&self, access: Access) -> bool {
+    pub(crate) fn are_all(&self, access: Access) -> bool {
         let writing = if access == Access::Read {
             0
         } else {
@@ -80,11 +80,11 @@ impl Hazards {
     }
 
     /// Whether a command over all keys may start now.
-    pub(super) fn allows_everything(&self) -> bool {
+    pub(crate) fn allows_everything(&self) -> bool {
         self.running == 0
     }
 
-    pub(super) fn enter(&mut self, keys: &[Bytes], access: Access) {
+    pub(crate) fn enter(&mut self, keys: &[Bytes], access: Access) {
         if access == Access::Everything {
             return self.enter_everything();
         }
@@ -97,7 +97,7 @@ impl Hazards {
         }
     }
 
-    pub(super) fn leave(&mut self, keys: &[Bytes], access: Access) {
+    pub(crate) fn leave(&mut self, keys: &[Bytes], access: Access) {
         if access == Access::Everything {
             return self.leave_everything();
         }
@@ -115,12 +115,12 @@ impl Hazards {
         }
     }
 
-    pub(super) fn enter_everything(&mut self) {
+    pub(crate) fn enter_everything(&mut self) {
         self.running += 1;
         self.exclusive = true;
     }
 
-    pub(super) fn leave_everything(&mut self) {
+    pub(crate) fn leave_everything(&mut self) {
         self.running -= 1;
         self.exclusive = false;
     }

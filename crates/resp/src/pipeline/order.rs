@@ -13,20 +13,20 @@ use mds_node::api::Op;
 use mds_types::{FeatureLevel, planted};
 
 use super::action::{Action, Then};
-use super::conn::Conn;
 use super::hazards::Access;
-use super::jobs::Job;
+use crate::connection::Conn;
+use crate::jobs::Job;
 
 /// The database of a connection, if a sequencer orders its commands.
-pub(super) fn sequenced(conn: &Conn, level: FeatureLevel) -> Option<u8> {
+pub(crate) fn sequenced(conn: &Conn, level: FeatureLevel) -> Option<u8> {
     let is_on = level >= FeatureLevel::SEQUENCER && !planted!(PipelineOrderedByKey);
     conn.space.database().filter(|_| is_on)
 }
 
 /// Has the sequencer of `database` do an action, if it can and should.
-pub(super) fn through_sequencer(conn: &Conn, database: u8, action: Action) -> Action {
-    let is_weak = conn.consistency.read_quorum.is_some();
-    let is_pipelined = !conn.input.is_empty() || conn.hazards.is_busy();
+pub(crate) fn through_sequencer(conn: &Conn, database: u8, action: Action) -> Action {
+    let is_weak = conn.session.consistency.read_quorum.is_some();
+    let is_pipelined = !conn.input.bytes.is_empty() || conn.hazards.is_busy();
     let access = Access::Ordered(database);
     match action {
         Action::Ask {
@@ -68,8 +68,9 @@ fn read(keys: Vec<Bytes>, program: Program, access: Access) -> Action {
 }
 
 /// Whether an action of a connection with a sequencer has to wait, whatever its keys are.
-pub(super) fn has_to_wait(conn: &Conn, database: u8, action: &Action) -> Option<bool> {
-    let is_weak = conn.consistency.read_quorum.is_some() && conn.hazards.are_all(Access::Read);
+pub(crate) fn has_to_wait(conn: &Conn, database: u8, action: &Action) -> Option<bool> {
+    let is_weak =
+        conn.session.consistency.read_quorum.is_some() && conn.hazards.are_all(Access::Read);
     match action {
         Action::Exec(queue, _) if queue.is_one_request() => {
             Some(!conn.hazards.allows_all(&[], Access::Ordered(database)))

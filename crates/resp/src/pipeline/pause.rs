@@ -1,7 +1,7 @@
 //! `CLIENT PAUSE`: the commands of Redis clients wait, on all nodes, until a time or `UNPAUSE`.
 //!
 //! A paused command is parsed but not planned, so it sees the data and the permissions of the time
-//! when the pause ends. Nodes tell each other of a pause as [news](super::news), and the latest
+//! when the pause ends. Nodes tell each other of a pause as [news](crate::nodes::sync), and the latest
 //! change wins.
 //!
 //! **Invariants**
@@ -14,15 +14,15 @@ use mds_commands::{Flags, Handler, Spec, find_public};
 use mds_node::api::{Now, Op, Submit};
 use mds_node::wire;
 
-use super::codec::Command;
-use super::commands::Shared;
-use super::conn::Conn;
-use super::front::RespFront;
-use super::slab::Key;
+use crate::codec::Command;
+use crate::commands::known_scripts::KnownScripts;
+use crate::connection::Conn;
+use crate::front::RespFront;
+use crate::slab::Key;
 
 /// The latest pause, and what waits for its end.
 #[derive(Debug, Default)]
-pub(super) struct Pause {
+pub(crate) struct Pause {
     /// When a client last changed it, microseconds since 1970; zero if none has.
     changed_us: u64,
     /// Its end, monotonic nanoseconds.
@@ -36,16 +36,16 @@ pub(super) struct Pause {
 }
 
 impl Pause {
-    pub(super) fn left_ms(&self, now_ns: u64) -> u64 {
+    pub(crate) fn left_ms(&self, now_ns: u64) -> u64 {
         self.until_ns.saturating_sub(now_ns).div_ceil(1_000_000)
     }
 
-    pub(super) fn is_on(&self, now_ns: u64) -> bool {
+    pub(crate) fn is_on(&self, now_ns: u64) -> bool {
         self.until_ns > now_ns
     }
 
     /// What waits, as `INFO` shows it.
-    pub(super) fn actions(&self, now_ns: u64) -> &'static str {
+    pub(crate) fn actions(&self, now_ns: u64) -> &'static str {
         match (self.is_on(now_ns), self.is_all) {
             (false, _) => "none",
             (true, false) => "write",
@@ -54,19 +54,19 @@ impl Pause {
     }
 
     /// Starts a pause. As in Redis, it neither shortens nor narrows one that is on.
-    pub(super) fn begin(&mut self, now: Now, ms: u64, is_all: bool) {
+    pub(crate) fn begin(&mut self, now: Now, ms: u64, is_all: bool) {
         self.is_all = is_all || self.is_all && self.is_on(now.mono_ns);
         self.until_ns = self.until_ns.max(after(now.mono_ns, ms));
         self.changed_us = now.wall_us.max(self.changed_us + 1);
     }
 
-    pub(super) fn end(&mut self, now: Now) {
+    pub(crate) fn end(&mut self, now: Now) {
         self.until_ns = 0;
         self.changed_us = now.wall_us.max(self.changed_us + 1);
     }
 
     /// What other nodes are told, if a client has ever paused or unpaused.
-    pub(super) fn news(&self, now_ns: u64) -> Option<wire::Pause> {
+    pub(crate) fn news(&self, now_ns: u64) -> Option<wire::Pause> {
         (self.changed_us > 0).then(|| wire::Pause {
             changed_us: self.changed_us,
             left_ms: self.left_ms(now_ns),
@@ -74,30 +74,25 @@ impl Pause {
         })
     }
 
-    pub(super) fn hear(&mut self, now_ns: u64, news: wire::Pause) {
+    pub(crate) fn hear(&mut self, now_ns: u64, news: wire::Pause) {
         if news.changed_us > self.changed_us {
             (self.changed_us, self.is_all) = (news.changed_us, news.is_all);
             self.until_ns = after(now_ns, news.left_ms);
         }
     }
 
-    pub(super) fn hold_connection(&mut self, key: Key) {
-        self.conns.push(key);
-    }
-
-    pub(super) fn hold_job(&mut self, key: Key, wanted: Vec<(u32, Op)>) {
-        self.jobs.push((key, wanted));
-    }
-}
-
-fn after(now_ns: u64, ms: u64) -> u64 {
-    now_ns.saturating_add(ms.saturating_mul(1_000_000))
-}
-
-impl Shared {
     /// Whether a command has to wait for the end of a pause.
-    pub(super) fn is_paused(&mut self, now: Now, conn: &Conn, command: &Command) -> bool {
-        if !self.pause.is_on(now.mono_ns) || conn.epilogue.is_some() || conn.user.is_none() {
+    pub(crate) fn holds(
+        &self,
+        now: Now,
+        conn: &Conn,
+        command: &Command,
+        scripts: &mut KnownScripts,
+    ) -> bool {
+        if !self.is_on(now.mono_ns)
+            || conn.transaction.deferred.is_some()
+            || conn.auth.user.is_none()
+        {
             return false;
         }
         let Some(spec) = find_public(command.arg(0)) else {
@@ -107,31 +102,43 @@ impl Shared {
         if !row.takes(command.len()) || row.has(Flags::NO_AUTH) || row.name == "CLIENT|UNPAUSE" {
             return false;
         }
-        self.pause.is_all
-            || match &conn.queue {
+        self.is_all
+            || match &conn.transaction.queue {
                 Some(queue) => spec.handler == Handler::Exec && queue.may_write(),
-                None => self.may_write(row, command),
+                None => may_write(row, command, scripts),
             }
     }
 
-    /// Whether Redis' `PAUSE WRITE` holds this command. `FCALL` is held when its function is known.
-    fn may_write(&mut self, row: &Spec, command: &Command) -> bool {
-        let text = match row.handler {
-            Handler::Eval | Handler::EvalSha if row.has(Flags::READONLY) => return false,
-            Handler::Eval => Some(command.share(1)),
-            Handler::EvalSha => {
-                let hash = String::from_utf8_lossy(command.arg(1)).to_ascii_lowercase();
-                self.scripts.find(&hash)
-            }
-            _ => return is_held_write(row),
-        };
-        let script = text.and_then(|text| mds_exec::Script::new(text, Vec::new(), Vec::new()).ok());
-        script.is_some_and(|script| !script.is_read())
+    pub(crate) fn hold_connection(&mut self, key: Key) {
+        self.conns.push(key);
+    }
+
+    pub(crate) fn hold_job(&mut self, key: Key, wanted: Vec<(u32, Op)>) {
+        self.jobs.push((key, wanted));
     }
 }
 
+fn after(now_ns: u64, ms: u64) -> u64 {
+    now_ns.saturating_add(ms.saturating_mul(1_000_000))
+}
+
+/// Whether Redis' `PAUSE WRITE` holds this command. `FCALL` is held when its function is known.
+fn may_write(row: &Spec, command: &Command, scripts: &mut KnownScripts) -> bool {
+    let text = match row.handler {
+        Handler::Eval | Handler::EvalSha if row.has(Flags::READONLY) => return false,
+        Handler::Eval => Some(command.share(1)),
+        Handler::EvalSha => {
+            let hash = String::from_utf8_lossy(command.arg(1)).to_ascii_lowercase();
+            scripts.find(&hash)
+        }
+        _ => return is_held_write(row),
+    };
+    let script = text.and_then(|text| mds_exec::Script::new(text, Vec::new(), Vec::new()).ok());
+    script.is_some_and(|script| !script.is_read())
+}
+
 /// Whether a command other than a script counts as a write. Redis' `PFCOUNT` may change its key.
-pub(super) fn is_held_write(row: &Spec) -> bool {
+pub(crate) fn is_held_write(row: &Spec) -> bool {
     row.has(Flags::WRITE)
         || matches!(row.handler, Handler::Publish | Handler::Spublish)
         || row.name == "PFCOUNT"
@@ -139,16 +146,16 @@ pub(super) fn is_held_write(row: &Spec) -> bool {
 
 impl RespFront {
     /// Starts what has waited, if the pause is over.
-    pub(super) fn end_pause(&mut self, now: Now, core: &mut dyn Submit) {
+    pub(crate) fn end_pause(&mut self, now: Now, core: &mut dyn Submit) {
         if self.shared.pause.is_on(now.mono_ns) {
             return;
         }
         for (job, wanted) in std::mem::take(&mut self.shared.pause.jobs) {
-            self.go_on(now, job, wanted, core);
+            self.advance_job(now, job, wanted, core);
         }
         for key in std::mem::take(&mut self.shared.pause.conns) {
             if let Some(conn) = self.conns.get_mut(key) {
-                conn.is_held = false;
+                conn.waits.is_held = false;
                 self.resume(now, key, core);
             }
         }

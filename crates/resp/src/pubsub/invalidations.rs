@@ -23,14 +23,14 @@ use mds_node::front::{ChangeReport, KeyChange};
 use mds_types::database::{LIBRARIES, client_key, database_of};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::conn::Conn;
-use super::front::{Pending, RespFront};
-use super::reply::Protocol;
-use super::slab::Key;
-use super::tracking::{Kept, Stale, list};
+use super::tracking::{ReadKeys, Stale, list};
+use crate::connection::Conn;
+use crate::front::{Pending, RespFront};
+use crate::reply::Protocol;
+use crate::slab::Key;
 
 /// Where clients that speak RESP 2 hear which keys are old.
-pub(super) const INVALIDATE_CHANNEL: &str = "__redis__:invalidate";
+pub(crate) const INVALIDATE_CHANNEL: &str = "__redis__:invalidate";
 
 /// The least time between two rounds. With the shell's timer they are at most 400 ms apart.
 const ROUND_EVERY: Duration = Duration::from_millis(150);
@@ -87,7 +87,7 @@ struct Entry {
 
 /// The keys that clients cache, as the cluster stores them.
 #[derive(Debug, Default)]
-pub(super) struct Table {
+pub(crate) struct Table {
     entries: BTreeMap<Bytes, Entry>,
     expiries: BTreeSet<(u64, Bytes)>,
     /// The clients that have read keys which are not known. Any change flushes their caches.
@@ -98,7 +98,7 @@ pub(super) struct Table {
 
 impl Table {
     /// How many keys there are, and how many pairs of a key and a reader.
-    pub(super) fn counts(&self) -> (usize, usize) {
+    pub(crate) fn counts(&self) -> (usize, usize) {
         (self.entries.len(), self.readers)
     }
 
@@ -128,7 +128,7 @@ impl Table {
     }
 
     /// A read has found that a key expires. Garbage collection would report it only later.
-    pub(super) fn note_expiry(&mut self, key: &[u8], at_ms: u64) {
+    pub(crate) fn note_expiry(&mut self, key: &[u8], at_ms: u64) {
         let Some((key, _)) = self.entries.get_key_value(key) else {
             return;
         };
@@ -144,15 +144,15 @@ impl Table {
 
 /// The connections that have turned tracking on, and what they cache.
 #[derive(Debug)]
-pub(super) struct Trackers {
+pub(crate) struct Trackers {
     /// Those that are closed, or have turned it off, are removed in the next round.
     ids: BTreeSet<u64>,
-    pub(super) table: Table,
+    pub(crate) table: Table,
     recent: RecentChanges,
     /// `tracking-table-max-keys`. 0: only the memory is limited.
-    pub(super) keys_max: usize,
+    pub(crate) keys_max: usize,
     /// A client is deleting a database, which flushes all caches as in Redis.
-    pub(super) is_flush_due: bool,
+    pub(crate) is_flush_due: bool,
     is_complete: bool,
     /// When all caches are flushed next. None: no reports are wanted.
     next_flush_ns: Option<u64>,
@@ -175,25 +175,25 @@ impl Default for Trackers {
 }
 
 impl Trackers {
-    pub(super) fn add(&mut self, now: Now, id: u64) {
+    pub(crate) fn add(&mut self, now: Now, id: u64) {
         self.ids.insert(id);
         let first_ns = now.mono_ns + CACHED_FOR_MAX.as_nanos() as u64;
         self.next_flush_ns.get_or_insert(first_ns);
     }
 
     /// Whether the core has to report changes. That outlasts the last client until the next flush.
-    pub(super) fn wants_changes(&self) -> bool {
+    pub(crate) fn wants_changes(&self) -> bool {
         self.next_flush_ns.is_some()
     }
 
     /// The number of changed keys that have been reported so far.
-    pub(super) fn changes_seen(&self) -> u64 {
+    pub(crate) fn changes_seen(&self) -> u64 {
         self.recent.count
     }
 
     /// Tracks the keys that a script has read, which began after `changes_seen` changes.
-    pub(super) fn track_late(&mut self, conn: &mut Conn, kept: Kept, changes_seen: u64) {
-        let tracking = conn.tracking.as_ref();
+    pub(crate) fn track_late(&mut self, conn: &mut Conn, kept: ReadKeys, changes_seen: u64) {
+        let tracking = conn.caching.tracking.as_ref();
         let Some(tracking) = tracking.filter(|it| it.prefixes().is_none() && !kept.is_empty())
         else {
             return;
@@ -207,8 +207,8 @@ impl Trackers {
                 false => self.table.add(key, conn.id),
             }
         }
-        let slot = conn.next_slot();
-        if let Some(tracking) = &mut conn.tracking {
+        let slot = conn.slots.next_slot();
+        if let Some(tracking) = &mut conn.caching.tracking {
             tracking.has_read = true;
             if kept.has_others {
                 tracking.invalidate(slot, None);
@@ -241,12 +241,15 @@ fn name_for(conn: &Conn, key: &Bytes) -> Bytes {
 impl RespFront {
     /// Tracks the keys of the reads that a connection has just started, and sends the invalidations
     /// that have waited for its replies.
-    pub(super) fn track(&mut self, key: Key) {
+    pub(crate) fn track(&mut self, key: Key) {
         let Some(conn) = self.conns.get_mut(key) else {
             return;
         };
-        let (started, written) = (std::mem::take(&mut conn.started), conn.written_slots());
-        let Some(tracking) = &mut conn.tracking else {
+        let (started, written) = (
+            std::mem::take(&mut conn.caching.started),
+            conn.written_slots(),
+        );
+        let Some(tracking) = &mut conn.caching.tracking else {
             return;
         };
         tracking.has_read |= !started.is_empty();
@@ -262,17 +265,17 @@ impl RespFront {
     }
 
     /// Does what the commands just run have made necessary.
-    pub(super) fn tend_caches(&mut self) {
+    pub(crate) fn maintain_tracking(&mut self) {
         if std::mem::take(&mut self.shared.trackers.is_flush_due) {
             self.flush_caches();
         }
-        let bytes_max = self.shared.memory.budget().tracking;
+        let bytes_max = self.shared.memory.node.budget().tracking;
         while let Some(key) = self.shared.trackers.surplus(bytes_max) {
             self.invalidate_readers(&key, None);
         }
     }
 
-    pub(super) fn invalidate_changed(&mut self, report: ChangeReport) {
+    pub(crate) fn invalidate_changed(&mut self, report: ChangeReport) {
         self.shared.trackers.is_complete = report.is_complete;
         if report.has_gap {
             return self.flush_caches();
@@ -299,7 +302,7 @@ impl RespFront {
         let pending = self.pending.get(Key::from_u64(tag.id));
         let key = match pending.filter(|_| tag.front == FRONT_RESP)? {
             Pending::Single { conn, .. } => *conn,
-            Pending::Series(series) => series.conn,
+            Pending::PipelineBatch(batch) => batch.conn,
             Pending::Part { job, .. } => self.jobs.get(*job)?.conn,
         };
         Some(self.conns.get(key)?.id)
@@ -309,7 +312,8 @@ impl RespFront {
     fn broadcast(&self, id: u64, changes: &[(&Bytes, Option<u64>)]) -> BTreeMap<usize, Vec<Bytes>> {
         let mut by_prefix: BTreeMap<usize, Vec<Bytes>> = BTreeMap::new();
         let conn = self.by_id.get(&id).and_then(|key| self.conns.get(*key));
-        let Some((conn, tracking)) = conn.and_then(|it| Some((it, it.tracking.as_ref()?))) else {
+        let Some((conn, tracking)) = conn.and_then(|it| Some((it, it.caching.tracking.as_ref()?)))
+        else {
             return by_prefix;
         };
         let Some(prefixes) = tracking.prefixes() else {
@@ -319,7 +323,11 @@ impl RespFront {
             let is_seen = database_of(key).is_some() == conn.space.database().is_some()
                 && **key != LIBRARIES
                 && !(tracking.is_noloop && *writer == Some(id))
-                && conn.user.as_ref().is_some_and(|user| user.may_read(key));
+                && conn
+                    .auth
+                    .user
+                    .as_ref()
+                    .is_some_and(|user| user.may_read(key));
             let name = client_key(key);
             let prefix = prefixes.iter().position(|prefix| name.starts_with(prefix));
             if let Some(prefix) = prefix.filter(|_| is_seen) {
@@ -333,7 +341,7 @@ impl RespFront {
     fn invalidate_readers(&mut self, key: &Bytes, writer: Option<u64>) {
         for id in self.shared.trackers.table.remove(key) {
             self.invalidate(id, |conn| {
-                let tracking = conn.tracking.as_ref()?;
+                let tracking = conn.caching.tracking.as_ref()?;
                 let is_own = tracking.is_noloop && writer == Some(id);
                 let is_told = !is_own && tracking.prefixes().is_none();
                 is_told.then(|| Some(vec![name_for(conn, key)]))
@@ -347,7 +355,7 @@ impl RespFront {
         self.shared.trackers.recent.add_gap();
         for id in self.shared.trackers.ids.clone() {
             self.invalidate(id, |conn| {
-                let tracking = conn.tracking.as_ref()?;
+                let tracking = conn.caching.tracking.as_ref()?;
                 (tracking.has_read || tracking.prefixes().is_some()).then_some(None)
             });
         }
@@ -357,8 +365,8 @@ impl RespFront {
     fn invalidate(&mut self, id: u64, choose: impl FnOnce(&Conn) -> Option<Stale>) {
         if let Some(&key) = self.by_id.get(&id)
             && let Some(conn) = self.conns.get_mut(key)
-            && let (Some(stale), slot) = (choose(conn), conn.next_slot())
-            && let Some(tracking) = &mut conn.tracking
+            && let (Some(stale), slot) = (choose(conn), conn.slots.next_slot())
+            && let Some(tracking) = &mut conn.caching.tracking
         {
             tracking.has_read &= stale.is_some();
             tracking.invalidate(slot, stale);
@@ -367,7 +375,7 @@ impl RespFront {
     }
 
     /// Sends the invalidations that time has made due, if it is time for a round.
-    pub(super) fn invalidate_due(&mut self, now: Now) {
+    pub(crate) fn invalidate_due(&mut self, now: Now) {
         let trackers = &mut self.shared.trackers;
         let Some(flush_ns) = trackers.next_flush_ns else {
             return;
@@ -379,7 +387,7 @@ impl RespFront {
         let (mut flushed, mut early) = (Vec::new(), Vec::new());
         trackers.ids.retain(|id| {
             let key = self.by_id.get(id).copied();
-            let tracking = key.and_then(|key| self.conns.get_mut(key)?.tracking.as_mut());
+            let tracking = key.and_then(|key| self.conns.get_mut(key)?.caching.tracking.as_mut());
             let (Some(key), Some(tracking)) = (key, tracking) else {
                 return false;
             };
@@ -413,7 +421,7 @@ impl RespFront {
         let Some(conn) = self.conns.get(key) else {
             return;
         };
-        let redirect = conn.tracking.as_ref().and_then(|it| it.redirect);
+        let redirect = conn.caching.tracking.as_ref().and_then(|it| it.redirect);
         let id = redirect.unwrap_or(conn.id);
         let target = self.by_id.get(&id).copied();
         let listener = target.and_then(|it| Some((it, self.conns.get_mut(it)?)));
@@ -423,7 +431,7 @@ impl RespFront {
         };
         let head = if listener.protocol == Protocol::Resp3 {
             &["invalidate"][..]
-        } else if redirect.is_some() && !listener.listens_to.is_empty() {
+        } else if redirect.is_some() && !listener.subscribed.is_empty() {
             // As in Redis, any subscription will do.
             &["message", INVALIDATE_CHANNEL]
         } else {
@@ -435,7 +443,11 @@ impl RespFront {
     }
 
     fn retry_invalidation(&mut self, key: Key) {
-        if let Some(tracking) = self.conns.get_mut(key).and_then(|it| it.tracking.as_mut()) {
+        if let Some(tracking) = self
+            .conns
+            .get_mut(key)
+            .and_then(|it| it.caching.tracking.as_mut())
+        {
             tracking.is_flush_due = true;
         }
     }
@@ -444,7 +456,7 @@ impl RespFront {
         let Some(conn) = self.conns.get_mut(key) else {
             return;
         };
-        let Some(tracking) = &mut conn.tracking else {
+        let Some(tracking) = &mut conn.caching.tracking else {
             return;
         };
         let was_broken = std::mem::replace(&mut tracking.is_broken, true);

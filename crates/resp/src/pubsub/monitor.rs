@@ -15,27 +15,27 @@ use mds_exec::Trace;
 use mds_node::api::Now;
 use mds_node::front::Endpoint;
 
-use super::codec::Command;
-use super::conn::Conn;
-use super::front::RespFront;
-use super::space::Space;
+use crate::codec::Command;
+use crate::connection::Conn;
+use crate::connection::space::Space;
+use crate::front::RespFront;
 
 /// Bytes of a command's arguments that a line shows, at most, counting its quotes.
 pub const MONITOR_LINE_BYTES_MAX: usize = 64 * 1024;
 
 /// The connections that have sent `MONITOR`.
 #[derive(Debug, Default)]
-pub(super) struct Monitors {
-    pub(super) ids: BTreeSet<u64>,
+pub(crate) struct Monitors {
+    pub(crate) ids: BTreeSet<u64>,
     /// The lines of the current pass over a connection's input.
     lines: Vec<Reply>,
 }
 
 impl Monitors {
     /// Notes a command that has passed its checks. `row` is that of its subcommand, if any.
-    pub(super) fn note(&mut self, now: Now, conn: &Conn, row: &Spec, command: &Command) {
+    pub(crate) fn note(&mut self, now: Now, conn: &Conn, row: &Spec, command: &Command) {
         // A deferred command of a transaction was shown when it was queued.
-        if !self.ids.is_empty() && !row.has(Flags::ADMIN) && conn.epilogue.is_none() {
+        if !self.ids.is_empty() && !row.has(Flags::ADMIN) && conn.transaction.deferred.is_none() {
             let from = match &conn.endpoint {
                 Some(Endpoint::Unix(path)) => format!("unix:{}", path.display()),
                 _ => conn.peer.clone(),
@@ -47,7 +47,7 @@ impl Monitors {
     }
 
     /// Notes the calls of a script. It cannot call a command that takes a password.
-    pub(super) fn note_calls(&mut self, now: Now, space: Space, trace: &Trace) {
+    pub(crate) fn note_calls(&mut self, now: Now, space: Space, trace: &Trace) {
         if self.ids.is_empty() {
             return;
         }
@@ -123,7 +123,7 @@ fn quote(word: &[u8], room: usize, line: &mut Vec<u8>) {
 
 impl RespFront {
     /// Sends the lines that have been noted to all monitors.
-    pub(super) fn feed_monitors(&mut self) {
+    pub(crate) fn feed_monitors(&mut self) {
         if self.shared.monitors.lines.is_empty() {
             return;
         }
@@ -132,7 +132,9 @@ impl RespFront {
             if let Some(&key) = self.by_id.get(&id)
                 && let Some(conn) = self.conns.get_mut(key)
             {
-                lines.iter().for_each(|line| self.shared.push(conn, line));
+                lines
+                    .iter()
+                    .for_each(|line| self.shared.memory.push(conn, line));
                 self.mark_dirty(key);
             }
         }

@@ -5,39 +5,43 @@ use mds_commands::Reply;
 use mds_node::api::{Change, Now, Outcome, RequestError, Submit};
 use mds_node::wire::Publish;
 
-use super::conn::Conn;
-use super::failover::SWITCH_CHANNEL;
-use super::front::RespFront;
 use super::invalidations::INVALIDATE_CHANNEL;
-use super::slab::Key;
-use super::space::Space;
+use crate::connection::Conn;
+use crate::connection::space::Space;
+use crate::front::RespFront;
+use crate::nodes::failover::SWITCH_CHANNEL;
+use crate::slab::Key;
 
 /// Whether a connection depends on messages of other nodes. Invalidations recover from a loss by
 /// themselves, and a Sentinel client has to stay for this node's own `+switch-master`.
-fn hears_other_nodes(conn: &Conn) -> bool {
-    let names = || conn.listens_to.iter().map(|(_, name)| name);
+fn needs_other_nodes(conn: &Conn) -> bool {
+    let names = || conn.subscribed.iter().map(|(_, name)| name);
     names().any(|name| name != INVALIDATE_CHANNEL) && names().all(|name| name != SWITCH_CHANNEL)
 }
 
 impl RespFront {
     /// Publishes a client's message. If the client is a subscriber too, the reply comes first.
-    pub(super) fn publish(&mut self, now: Now, key: Key, message: Publish, core: &mut dyn Submit) {
+    pub(crate) fn publish(&mut self, now: Now, key: Key, message: Publish, core: &mut dyn Submit) {
         let Some(conn) = self.conns.get(key) else {
             return;
         };
-        let others = self.shared.audiences_beside(conn.space, core);
-        let elsewhere: usize = others.map(|audience| audience.hearers(&message)).sum();
-        let hearers = self.shared.subscriptions.hearers(&message);
-        self.reply_now(now, key, Reply::Integer((hearers.len() + elsewhere) as i64));
+        let others = self.shared.peers.remote_subscribers(conn.space, core);
+        let elsewhere: usize = others.map(|remote| remote.receivers(&message)).sum();
+        let receivers = self.shared.subscriptions.receivers(&message);
+        self.reply_now(
+            now,
+            key,
+            Reply::Integer((receivers.len() + elsewhere) as i64),
+        );
         if core.publish(now, message) {
-            self.deliver(hearers);
+            self.deliver(receivers);
         }
     }
 
     /// Closes the subscribers that may have missed messages, which is how a client of Redis learns
     /// of a loss.
-    pub(super) fn close_subscribers(&mut self) {
-        let is_affected = |key: &Key| self.conns.get(*key).is_some_and(hears_other_nodes);
+    pub(crate) fn close_subscribers(&mut self) {
+        let is_affected = |key: &Key| self.conns.get(*key).is_some_and(needs_other_nodes);
         let affected: Vec<Key> = self.by_id.values().copied().filter(is_affected).collect();
         if !affected.is_empty() {
             let subscribers = affected.len();
@@ -55,7 +59,7 @@ impl RespFront {
     }
 
     /// A client has read a key.
-    pub(super) fn note_look(
+    pub(crate) fn note_read(
         &mut self,
         now: Now,
         space: Space,
@@ -80,7 +84,7 @@ impl RespFront {
     }
 
     /// A client has read a key. `found`: whether that exists, and when it expires.
-    pub(super) fn note_found(
+    pub(crate) fn note_found(
         &mut self,
         now: Now,
         space: Space,
@@ -89,10 +93,10 @@ impl RespFront {
         core: &mut dyn Submit,
     ) {
         let Some(expires_at_ms) = found else {
-            self.shared.tally.misses += 1;
-            return self.tell_of_miss(now, space, key, core);
+            self.shared.stats.misses += 1;
+            return self.publish_miss(now, space, key, core);
         };
-        self.shared.tally.hits += 1;
+        self.shared.stats.hits += 1;
         let trackers = &mut self.shared.trackers;
         if let Some(at_ms) = expires_at_ms.filter(|_| trackers.wants_changes()) {
             trackers.table.note_expiry(&space.stored_name(key), at_ms);
@@ -100,27 +104,27 @@ impl RespFront {
     }
 
     /// A client has read a key, and nothing was there.
-    fn tell_of_miss(&mut self, now: Now, space: Space, key: &Bytes, core: &mut dyn Submit) {
+    fn publish_miss(&mut self, now: Now, space: Space, key: &Bytes, core: &mut dyn Submit) {
         let database = space.database().unwrap_or(0);
         let said = core
             .events()
             .messages(Change::Missed, "keymiss", database, key);
         for message in said.into_iter().map(Publish::from) {
             if core.publish(now, message.clone()) {
-                self.hand_out(&message);
+                self.deliver_message(&message);
             }
         }
     }
 
-    pub(super) fn hand_out(&mut self, message: &Publish) {
-        self.deliver(self.shared.subscriptions.hearers(message));
+    pub(crate) fn deliver_message(&mut self, message: &Publish) {
+        self.deliver(self.shared.subscriptions.receivers(message));
     }
 
-    fn deliver(&mut self, hearers: Vec<(u64, Reply)>) {
-        for (id, said) in hearers {
+    fn deliver(&mut self, receivers: Vec<(u64, Reply)>) {
+        for (id, said) in receivers {
             if let Some(&key) = self.by_id.get(&id) {
                 if let Some(conn) = self.conns.get_mut(key) {
-                    self.shared.push(conn, &said);
+                    self.shared.memory.push(conn, &said);
                 }
                 self.mark_dirty(key);
             }

@@ -12,7 +12,7 @@ pub const SUBSCRIPTION_OVERHEAD_BYTES: usize = 320;
 
 /// How a client listens. Nodes tell each other by the place in this list.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Way {
+pub(crate) enum SubscriptionKind {
     /// To a channel.
     Channel,
     /// To all channels that match a pattern.
@@ -22,12 +22,54 @@ pub(super) enum Way {
 }
 
 /// Channels and patterns, by how they are listened to.
-pub(super) type Names = BTreeSet<(Way, Bytes)>;
+pub(crate) type Names = BTreeSet<(SubscriptionKind, Bytes)>;
+
+/// The subscriptions of one connection.
+#[derive(Debug, Default)]
+pub(crate) struct Subscribed {
+    names: Names,
+    /// The sharded channels among them.
+    sharded: usize,
+}
+
+impl Subscribed {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.names.is_empty()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.names.len()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &(SubscriptionKind, Bytes)> {
+        self.names.iter()
+    }
+
+    pub(crate) fn add(&mut self, kind: SubscriptionKind, name: Bytes) {
+        let is_new = self.names.insert((kind, name));
+        self.sharded += usize::from(is_new && kind == SubscriptionKind::Sharded);
+    }
+
+    pub(crate) fn remove(&mut self, kind: SubscriptionKind, name: Bytes) {
+        let was_there = self.names.remove(&(kind, name));
+        self.sharded -= usize::from(was_there && kind == SubscriptionKind::Sharded);
+    }
+
+    /// The count in the reply to a subscription. Redis counts sharded channels separately.
+    pub(crate) fn count(&self, kind: SubscriptionKind) -> usize {
+        match kind {
+            SubscriptionKind::Sharded => self.sharded,
+            SubscriptionKind::Channel | SubscriptionKind::Pattern => {
+                self.names.len() - self.sharded
+            }
+        }
+    }
+}
 
 /// All that clients of this node listen to, with the numbers of their connections.
 #[derive(Debug, Default)]
-pub(super) struct Subscriptions {
-    listeners: BTreeMap<(Way, Bytes), BTreeSet<u64>>,
+pub(crate) struct Subscriptions {
+    listeners: BTreeMap<(SubscriptionKind, Bytes), BTreeSet<u64>>,
     patterns: usize,
     /// The memory of all subscriptions.
     bytes: usize,
@@ -41,23 +83,23 @@ fn bytes_of(name: &[u8]) -> usize {
 
 impl Subscriptions {
     /// The memory that all subscriptions would take with these in addition.
-    pub(super) fn bytes_with<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> usize {
+    pub(crate) fn bytes_with<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> usize {
         self.bytes + names.map(bytes_of).sum::<usize>()
     }
 
-    pub(super) fn add(&mut self, conn: u64, way: Way, name: &Bytes) {
-        let listeners = self.listeners.entry((way, name.clone())).or_default();
-        if listeners.is_empty() && way == Way::Pattern {
+    pub(crate) fn add(&mut self, conn: u64, kind: SubscriptionKind, name: &Bytes) {
+        let listeners = self.listeners.entry((kind, name.clone())).or_default();
+        if listeners.is_empty() && kind == SubscriptionKind::Pattern {
             self.patterns += 1;
         }
         if listeners.insert(conn) {
             self.bytes += bytes_of(name);
         }
-        self.changed.insert((way, name.clone()));
+        self.changed.insert((kind, name.clone()));
     }
 
-    pub(super) fn remove(&mut self, conn: u64, way: Way, name: &Bytes) {
-        let name = (way, name.clone());
+    pub(crate) fn remove(&mut self, conn: u64, kind: SubscriptionKind, name: &Bytes) {
+        let name = (kind, name.clone());
         let Some(listeners) = self.listeners.get_mut(&name) else {
             return;
         };
@@ -67,62 +109,64 @@ impl Subscriptions {
         self.changed.insert(name.clone());
         if listeners.is_empty() {
             self.listeners.remove(&name);
-            self.patterns -= usize::from(way == Way::Pattern);
+            self.patterns -= usize::from(kind == SubscriptionKind::Pattern);
         }
     }
 
     /// What more or fewer listen to since the last call.
-    pub(super) fn take_changed(&mut self) -> Names {
+    pub(crate) fn take_changed(&mut self) -> Names {
         std::mem::take(&mut self.changed)
     }
 
     /// How many clients listen to exactly this.
-    pub(super) fn count(&self, way: Way, name: &[u8]) -> usize {
-        let name = (way, Bytes::copy_from_slice(name));
+    pub(crate) fn count(&self, kind: SubscriptionKind, name: &[u8]) -> usize {
+        let name = (kind, Bytes::copy_from_slice(name));
         self.listeners.get(&name).map_or(0, BTreeSet::len)
     }
 
     /// What is listened to in this way.
-    pub(super) fn names(&self, way: Way) -> impl Iterator<Item = &Bytes> {
-        let all = self.listeners.range((way, Bytes::new())..);
-        all.take_while(move |((its, _), _)| *its == way)
+    pub(crate) fn names(&self, kind: SubscriptionKind) -> impl Iterator<Item = &Bytes> {
+        let all = self.listeners.range((kind, Bytes::new())..);
+        all.take_while(move |((its, _), _)| *its == kind)
             .map(|((_, name), _)| name)
     }
 
-    pub(super) fn pattern_count(&self) -> usize {
+    pub(crate) fn pattern_count(&self) -> usize {
         self.patterns
     }
 
     /// Who is to hear a message, and in which words.
-    pub(super) fn hearers(&self, message: &Publish) -> Vec<(u64, Reply)> {
-        let mut hearers = Vec::new();
+    pub(crate) fn receivers(&self, message: &Publish) -> Vec<(u64, Reply)> {
+        let mut receivers = Vec::new();
         let mut add = |listeners: &BTreeSet<u64>, words: Vec<Reply>| {
             let said = Reply::Push(words);
-            hearers.extend(listeners.iter().map(|conn| (*conn, said.clone())));
+            receivers.extend(listeners.iter().map(|conn| (*conn, said.clone())));
         };
         let (channel, text) = (&message.channel, &message.message);
         let bulk = |bytes: &Bytes| Reply::Bulk(bytes.clone());
-        let (way, kind) = match message.is_sharded {
-            true => (Way::Sharded, "smessage"),
-            false => (Way::Channel, "message"),
+        let (kind, word) = match message.is_sharded {
+            true => (SubscriptionKind::Sharded, "smessage"),
+            false => (SubscriptionKind::Channel, "message"),
         };
-        if let Some(listeners) = self.listeners.get(&(way, channel.clone())) {
+        if let Some(listeners) = self.listeners.get(&(kind, channel.clone())) {
             add(
                 listeners,
-                vec![Reply::text(kind), bulk(channel), bulk(text)],
+                vec![Reply::text(word), bulk(channel), bulk(text)],
             );
         }
         if self.patterns > 0 && !message.is_sharded {
-            let patterns = self.listeners.range((Way::Pattern, Bytes::new())..);
-            let patterns = patterns.take_while(|((way, _), _)| *way == Way::Pattern);
+            let patterns = self
+                .listeners
+                .range((SubscriptionKind::Pattern, Bytes::new())..);
+            let patterns = patterns.take_while(|((kind, _), _)| *kind == SubscriptionKind::Pattern);
             for ((_, pattern), listeners) in patterns {
                 if glob::matches(pattern, channel) {
                     let words = [pattern, channel, text].map(bulk);
-                    let kind = std::iter::once(Reply::text("pmessage"));
-                    add(listeners, kind.chain(words).collect());
+                    let word = std::iter::once(Reply::text("pmessage"));
+                    add(listeners, word.chain(words).collect());
                 }
             }
         }
-        hearers
+        receivers
     }
 }

@@ -22,7 +22,7 @@ const DUE_KEYS_MAX: usize = 16 * 1024;
 
 /// Which reads a client keeps.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Mode {
+pub(crate) enum Mode {
     /// All.
     All,
     /// Those behind `CLIENT CACHING YES`.
@@ -35,26 +35,46 @@ pub(super) enum Mode {
 
 /// The keys that a client may cache from one or more replies.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Kept {
+pub(crate) struct ReadKeys {
     /// As the cluster stores them.
-    pub(super) keys: Vec<Bytes>,
+    pub(crate) keys: Vec<Bytes>,
     /// There may be others, which the command does not name.
-    pub(super) has_others: bool,
+    pub(crate) has_others: bool,
 }
 
-impl Kept {
-    pub(super) fn is_empty(&self) -> bool {
+impl ReadKeys {
+    pub(crate) fn is_empty(&self) -> bool {
         self.keys.is_empty() && !self.has_others
     }
 
-    pub(super) fn extend(&mut self, other: Kept) {
+    pub(crate) fn extend(&mut self, other: ReadKeys) {
         self.keys.extend(other.keys);
         self.has_others |= other.has_others;
     }
 }
 
+/// A connection's state for client-side caching.
+#[derive(Debug, Default)]
+pub(crate) struct Caching {
+    /// `None` while `CLIENT TRACKING` is off.
+    pub(crate) tracking: Option<Box<Tracking>>,
+    /// The keys that the current command reads, and that the client may cache.
+    pub(crate) planned: ReadKeys,
+    /// Such keys of commands that have just started.
+    pub(super) started: ReadKeys,
+}
+
+impl Caching {
+    /// The current command starts.
+    pub(crate) fn start_reading(&mut self) {
+        if !self.planned.is_empty() {
+            self.started.extend(std::mem::take(&mut self.planned));
+        }
+    }
+}
+
 /// The keys of one invalidation, as their client names them. None: all keys.
-pub(super) type Stale = Option<Vec<Bytes>>;
+pub(crate) type Stale = Option<Vec<Bytes>>;
 
 /// An invalidation that waits for replies.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -68,25 +88,25 @@ struct Due {
 
 /// What a client has asked for.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Tracking {
-    pub(super) mode: Mode,
-    pub(super) is_noloop: bool,
+pub(crate) struct Tracking {
+    pub(crate) mode: Mode,
+    pub(crate) is_noloop: bool,
     /// The connection that hears it instead.
-    pub(super) redirect: Option<u64>,
+    pub(crate) redirect: Option<u64>,
     /// That one is gone.
-    pub(super) is_broken: bool,
+    pub(crate) is_broken: bool,
     /// What `CLIENT CACHING` has said of the next command.
-    pub(super) next: Option<bool>,
+    pub(crate) next: Option<bool>,
     /// It has read something since all its keys were last invalidated.
-    pub(super) has_read: bool,
+    pub(crate) has_read: bool,
     /// All its keys are invalidated in the next round.
-    pub(super) is_flush_due: bool,
+    pub(crate) is_flush_due: bool,
     due: VecDeque<Due>,
     due_keys: usize,
 }
 
 impl Tracking {
-    pub(super) fn new(mode: Mode) -> Tracking {
+    pub(crate) fn new(mode: Mode) -> Tracking {
         Tracking {
             mode,
             is_noloop: false,
@@ -101,7 +121,7 @@ impl Tracking {
     }
 
     /// Whether the keys that the command in hand reads have to be remembered.
-    pub(super) fn tracks_next(&self) -> bool {
+    pub(crate) fn tracks_next(&self) -> bool {
         match self.mode {
             Mode::All => true,
             Mode::Chosen => self.next == Some(true),
@@ -111,7 +131,7 @@ impl Tracking {
     }
 
     /// Its prefixes, if it is in `BCAST` mode.
-    pub(super) fn prefixes(&self) -> Option<&[Bytes]> {
+    pub(crate) fn prefixes(&self) -> Option<&[Bytes]> {
         static ANY: [Bytes; 1] = [Bytes::new()];
         match &self.mode {
             Mode::Prefixes(prefixes) if prefixes.is_empty() => Some(&ANY),
@@ -121,7 +141,7 @@ impl Tracking {
     }
 
     /// Queues an invalidation behind the replies before this slot.
-    pub(super) fn invalidate(&mut self, slot: u64, stale: Stale) {
+    pub(crate) fn invalidate(&mut self, slot: u64, stale: Stale) {
         let keys = self.due_keys + stale.as_ref().map_or(0, Vec::len);
         let stale = stale.filter(|_| keys <= DUE_KEYS_MAX);
         let mut rounds = 0;
@@ -144,14 +164,14 @@ impl Tracking {
     }
 
     /// The next invalidation, if the replies before this slot have been written.
-    pub(super) fn take_due(&mut self, written: u64) -> Option<Stale> {
+    pub(crate) fn take_due(&mut self, written: u64) -> Option<Stale> {
         let due = self.due.pop_front_if(|due| due.slot <= written)?;
         self.due_keys -= due.stale.as_ref().map_or(0, Vec::len);
         Some(due.stale)
     }
 
     /// A round has come: those that have waited since the one before, to be sent early.
-    pub(super) fn overdue(&mut self) -> Vec<Stale> {
+    pub(crate) fn overdue(&mut self) -> Vec<Stale> {
         let waiting = self.due.iter_mut().filter_map(|due| {
             due.rounds = due.rounds.saturating_add(1);
             (due.rounds == 2).then(|| due.stale.clone())
@@ -161,7 +181,7 @@ impl Tracking {
 }
 
 /// The keys as an invalidation names them.
-pub(super) fn list(stale: Stale) -> Reply {
+pub(crate) fn list(stale: Stale) -> Reply {
     let array = |keys: Vec<Bytes>| Reply::Array(keys.into_iter().map(Reply::Bulk).collect());
     stale.map_or(Reply::Nil, array)
 }

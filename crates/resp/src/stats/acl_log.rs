@@ -6,8 +6,10 @@ use mds_access::{Asked, Denied};
 use mds_commands::Reply;
 use mds_node::api::Now;
 
-use super::commands::client_line;
-use super::conn::Conn;
+use super::Begun;
+use crate::commands::{client_line, name_of};
+use crate::connection::Conn;
+use crate::pipeline::answer::Answer;
 
 /// The highest `acllog-max-len`.
 pub const REFUSALS_MAX: usize = 4_096;
@@ -17,7 +19,7 @@ const SAME_WITHIN_NS: u64 = 60_000_000_000;
 
 /// What was refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Reason {
+pub(crate) enum Reason {
     Auth,
     Command,
     Key,
@@ -38,7 +40,7 @@ const BY_SCRIPT: &str = "ERR ACL failure in script: ";
 
 /// One refusal, or several that are alike.
 #[derive(Clone, Debug)]
-pub(super) struct Refusal {
+pub(crate) struct Refusal {
     reason: Reason,
     object: String,
     user: String,
@@ -51,16 +53,16 @@ pub(super) struct Refusal {
 }
 
 impl Refusal {
-    pub(super) fn new(reason: Reason, object: String, conn: &Conn, user: &str) -> Refusal {
+    pub(crate) fn new(reason: Reason, object: String, conn: &Conn, user: &str) -> Refusal {
         Refusal {
             reason,
             object,
             user: user.to_owned(),
-            context: match conn.queue {
+            context: match conn.transaction.queue {
                 Some(_) => Context::Transaction,
                 None => Context::TopLevel,
             },
-            client: Some(client_line(conn, conn.active).trim_end().to_owned()),
+            client: Some(client_line(conn, conn.client.active).trim_end().to_owned()),
             id: 0,
             count: 1,
             first: Now::default(),
@@ -69,7 +71,7 @@ impl Refusal {
     }
 
     /// That a command was denied.
-    pub(super) fn of(denied: &Denied, asked: &Asked, conn: &Conn, user: &str) -> Refusal {
+    pub(crate) fn of(denied: &Denied, asked: &Asked, conn: &Conn, user: &str) -> Refusal {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let command = asked.command.entry().name.to_lowercase();
         let (reason, object) = match denied {
@@ -84,7 +86,7 @@ impl Refusal {
     }
 
     /// This refusal, for a command of a transaction that is being executed.
-    pub(super) fn in_transaction(self) -> Refusal {
+    pub(crate) fn in_transaction(self) -> Refusal {
         Refusal {
             context: Context::Transaction,
             ..self
@@ -93,7 +95,7 @@ impl Refusal {
 
     /// That a script was denied something, if that is what its error says. The error names a
     /// command and no key: `given_by`, the command that gave the script, stands for that.
-    pub(super) fn by_script(error: &str, given_by: &str, conn: &Conn) -> Option<Refusal> {
+    pub(crate) fn by_script(error: &str, given_by: &str, conn: &Conn) -> Option<Refusal> {
         let why = error.strip_prefix(BY_SCRIPT)?;
         let (reason, object) = match why.split('\'').nth(1) {
             Some(command) => (Reason::Command, command.to_owned()),
@@ -102,7 +104,7 @@ impl Refusal {
             }
             None => (Reason::Key, given_by.to_lowercase()),
         };
-        let user = conn.user.as_ref().map_or("", |user| &user.name);
+        let user = conn.auth.user.as_ref().map_or("", |user| &user.name);
         Some(Refusal {
             context: Context::Script,
             ..Refusal::new(reason, object, conn, user)
@@ -116,7 +118,7 @@ impl Refusal {
             && self.context == other.context
     }
 
-    pub(super) fn show(&self, now: Now) -> Reply {
+    pub(crate) fn show(&self, now: Now) -> Reply {
         let reason = match self.reason {
             Reason::Auth => "auth",
             Reason::Command => "command",
@@ -154,12 +156,12 @@ impl Refusal {
 
 /// The latest refusals, the newest first.
 #[derive(Debug)]
-pub(super) struct Refusals {
+pub(crate) struct Refusals {
     entries: VecDeque<Refusal>,
     next_id: i64,
-    pub(super) len_max: usize,
+    pub(crate) len_max: usize,
     /// How many there were, by [`Reason`].
-    pub(super) counts: [u64; 5],
+    pub(crate) counts: [u64; 5],
 }
 
 impl Default for Refusals {
@@ -174,7 +176,7 @@ impl Default for Refusals {
 }
 
 impl Refusals {
-    pub(super) fn note(&mut self, now: Now, mut refusal: Refusal) {
+    pub(crate) fn note(&mut self, now: Now, mut refusal: Refusal) {
         self.counts[refusal.reason as usize] += 1;
         let is_same = |known: &Refusal| {
             known.is_like(&refusal)
@@ -197,11 +199,40 @@ impl Refusals {
         self.entries.truncate(self.len_max);
     }
 
-    pub(super) fn latest(&self, count: usize) -> impl Iterator<Item = &Refusal> {
+    /// Notes for `ACL LOG` that a script was refused what its user may not do. It ran at whatever
+    /// node led the vote: this one knows the client.
+    pub(crate) fn note_script_errors(
+        &mut self,
+        now: Now,
+        conn: &Conn,
+        begun: Begun,
+        answer: &Answer,
+    ) {
+        let (Answer::Reply(reply) | Answer::Written(reply, _)) = answer else {
+            return;
+        };
+        if conn.auth.may_do_everything {
+            return;
+        }
+        // What `EXEC` answers holds the scripts' errors.
+        let replies = match reply {
+            Reply::Array(replies) => replies.as_slice(),
+            one => std::slice::from_ref(one),
+        };
+        for reply in replies {
+            if let Reply::Error(text) = reply
+                && let Some(refusal) = Refusal::by_script(text, name_of(begun), conn)
+            {
+                self.note(now, refusal);
+            }
+        }
+    }
+
+    pub(crate) fn latest(&self, count: usize) -> impl Iterator<Item = &Refusal> {
         self.entries.iter().take(count)
     }
 
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.entries.clear();
     }
 }

@@ -11,39 +11,40 @@ use mds_node::activity::{
 };
 use mds_node::api::{Now, Op};
 
-use super::commands::Call;
-use super::conn::Conn;
-use super::front::RespFront;
+use crate::commands::Call;
+use crate::connection::Conn;
+use crate::front::RespFront;
 
 /// The buffer for the words of a sampled command keeps this capacity.
 const WORDS_KEPT: usize = 64;
 
 /// Offers the command in hand to the sampler of hot keys. This comes before commands on the same
 /// key share a request, so that each of them counts.
-pub(super) fn sample(call: &mut Call<'_>, spec: &Spec, row: &Spec) {
+pub(crate) fn sample(call: &mut Call<'_>, spec: &Spec, row: &Spec) {
     let shared = &mut *call.shared;
     // `OBJECT FREQ` must not change what it reports, and an epilogue repeats queued commands.
-    if !shared.hot_keys.takes_next()
+    if !shared.stats.hot_keys.takes_next()
         || spec.handler == Handler::Object
-        || call.conn.epilogue.is_some()
+        || call.conn.transaction.deferred.is_some()
     {
         return;
     }
-    let words = &mut shared.sampled_words;
+    let words = &mut shared.stats.sampled_words;
     words.extend((0..call.command.len()).map(|index| call.command.share(index)));
     let keys = row.accesses(words);
     let keys = keys.map(|(index, need)| (&words[index][..], need.writes));
     let database = call.conn.space.database();
-    shared.hot_keys.record(call.now, database, keys);
+    shared.stats.hot_keys.record(call.now, database, keys);
     words.clear();
     words.shrink_to(WORDS_KEPT);
 }
 
 /// What `OBJECT FREQ` says of a key: its recent accesses through this node, on the scale of Redis'
 /// LFU counter. That counter starts at 5, and needs about 5 n² accesses to rise by n.
-pub(super) fn frequency(call: &Call<'_>, key: &[u8]) -> u8 {
+pub(crate) fn frequency(call: &Call<'_>, key: &[u8]) -> u8 {
     match call
         .shared
+        .stats
         .hot_keys
         .accesses(call.conn.space.database(), key)
     {
@@ -54,7 +55,7 @@ pub(super) fn frequency(call: &Call<'_>, key: &[u8]) -> u8 {
 
 impl RespFront {
     /// Offers a request of another protocol to the sampler of hot keys.
-    pub(super) fn sample_request(&mut self, now: Now, op: &Op) {
+    pub(crate) fn sample_request(&mut self, now: Now, op: &Op) {
         let (keys, is_write) = match op {
             Op::Get { key } => (std::slice::from_ref(key), false),
             Op::Put { key, .. } | Op::Delete { key } => (std::slice::from_ref(key), true),
@@ -68,23 +69,23 @@ impl RespFront {
             | Op::Survey(_)
             | Op::Cut(_) => return,
         };
-        if self.shared.hot_keys.takes_next() {
+        if self.shared.stats.hot_keys.takes_next() {
             let keys = keys.iter().map(|key| (&key[..], is_write));
-            self.shared.hot_keys.record(now, None, keys);
+            self.shared.stats.hot_keys.record(now, None, keys);
         }
     }
 
-    pub(super) fn report(&self, now: Now, topic: Topic) -> Activity {
+    pub(crate) fn report(&self, now: Now, topic: Topic) -> Activity {
         match topic {
-            Topic::HotKeys => Activity::HotKeys(self.shared.hot_keys.report(now)),
+            Topic::HotKeys => Activity::HotKeys(self.shared.stats.hot_keys.report(now)),
             Topic::Latencies => Activity::Latencies(self.latencies()),
             Topic::Clients => Activity::Clients(self.clients(now)),
         }
     }
 
     fn latencies(&self) -> Latencies {
-        let tally = &self.shared.tally;
-        let slow = tally.slow.entries.iter().take(SLOW_COMMANDS_MAX);
+        let stats = &self.shared.stats;
+        let slow = stats.slow.entries.iter().take(SLOW_COMMANDS_MAX);
         let slow = slow.map(|slow| SlowCommand {
             at_s: slow.at_s,
             took_us: slow.amount,
@@ -93,10 +94,10 @@ impl RespFront {
             address: slow.client.clone(),
             client_name: slow.name.slice(..slow.name.len().min(NAME_BYTES_MAX)),
         });
-        let called = tally.commands().filter(|(_, count)| count.calls > 0);
+        let called = stats.commands().filter(|(_, count)| count.calls > 0);
         let commands = called.map(|(row, count)| (row.name, count.latency));
         Latencies {
-            threshold_us: u64::try_from(tally.slow.threshold).ok(),
+            threshold_us: u64::try_from(stats.slow.threshold).ok(),
             slow: slow.collect(),
             commands: commands.collect(),
         }
@@ -113,7 +114,7 @@ impl RespFront {
         let mut hosts: Vec<(&str, usize)> = hosts.into_iter().collect();
         hosts.sort_by_key(|(_, count)| Reverse(*count));
         let hosts = hosts.into_iter().take(CONNECTIONS_MAX);
-        conns.sort_unstable_by_key(|conn| (Reverse(conn.active.mono_ns), conn.id));
+        conns.sort_unstable_by_key(|conn| (Reverse(conn.client.active.mono_ns), conn.id));
         let listed = conns.iter().take(CONNECTIONS_MAX);
         Clients {
             total: conns.len(),
@@ -127,20 +128,24 @@ fn connection(conn: &Conn, now: Now) -> Connection {
     let text = |bytes: &Bytes| {
         String::from_utf8_lossy(&bytes[..bytes.len().min(NAME_BYTES_MAX)]).into_owned()
     };
-    let library = format!("{} {}", text(&conn.library), text(&conn.library_version));
-    let (age_s, idle_s) = conn.age_and_idle(now);
+    let library = format!(
+        "{} {}",
+        text(&conn.client.library),
+        text(&conn.client.library_version)
+    );
+    let (age_s, idle_s) = conn.client.age_and_idle(now);
     Connection {
         id: conn.id,
         address: conn.peer.clone(),
-        name: text(&conn.name),
+        name: text(&conn.client.name),
         library: library.trim().to_owned(),
-        user: conn.user.as_ref().map(|user| user.name.clone()),
+        user: conn.auth.user.as_ref().map(|user| user.name.clone()),
         database: conn.space.database(),
         age_s,
         // It has been idle since the start of the process if it has sent nothing.
         idle_s: idle_s.min(age_s),
-        command: Some(conn.last_command).filter(|name| *name != "NULL"),
-        subscriptions: conn.listens_to.len(),
-        unread_bytes: conn.untaken_bytes(),
+        command: conn.client.last_command,
+        subscriptions: conn.subscribed.len(),
+        unread_bytes: conn.output.untaken_bytes(),
     }
 }

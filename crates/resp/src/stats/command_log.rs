@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use mds_node::api::Now;
 
-use super::conn::Conn;
+use crate::connection::Conn;
 
 /// Entries that one log can hold, at most.
 pub const SLOW_MAX: usize = 4_096;
 
 /// Keys of a command that an entry holds, at most.
-pub(super) const SLOW_KEYS_MAX: usize = 16;
+pub(crate) const SLOW_KEYS_MAX: usize = 16;
 
 /// Bytes of one key in an entry, at most; as in Redis.
 const WORD_BYTES_MAX: usize = 128;
@@ -21,30 +21,30 @@ const SPIKES_MAX: usize = 160;
 
 /// A logged command.
 #[derive(Clone, Debug)]
-pub(super) struct Logged {
-    pub(super) id: i64,
-    pub(super) at_s: u64,
+pub(crate) struct Logged {
+    pub(crate) id: i64,
+    pub(crate) at_s: u64,
     /// Microseconds or bytes, depending on the log.
-    pub(super) amount: u64,
-    pub(super) database: Option<u8>,
+    pub(crate) amount: u64,
+    pub(crate) database: Option<u8>,
     /// Its name and its keys. Values are never logged.
-    pub(super) words: Vec<Bytes>,
-    pub(super) client: String,
-    pub(super) name: Bytes,
+    pub(crate) words: Vec<Bytes>,
+    pub(crate) client: String,
+    pub(crate) name: Bytes,
 }
 
 /// The latest commands that have reached a threshold, the newest first.
 #[derive(Debug)]
-pub(super) struct CommandLog {
-    pub(super) entries: VecDeque<Logged>,
+pub(crate) struct CommandLog {
+    pub(crate) entries: VecDeque<Logged>,
     next_id: i64,
     /// Negative: nothing is logged.
-    pub(super) threshold: i64,
+    pub(crate) threshold: i64,
     len_max: usize,
 }
 
 impl CommandLog {
-    pub(super) fn new(threshold: i64) -> CommandLog {
+    pub(crate) fn new(threshold: i64) -> CommandLog {
         CommandLog {
             entries: VecDeque::new(),
             next_id: 0,
@@ -53,22 +53,22 @@ impl CommandLog {
         }
     }
 
-    pub(super) fn len_max(&self) -> usize {
+    pub(crate) fn len_max(&self) -> usize {
         self.len_max
     }
 
-    pub(super) fn set_len_max(&mut self, len_max: usize) {
+    pub(crate) fn set_len_max(&mut self, len_max: usize) {
         self.len_max = len_max;
         self.entries.truncate(len_max);
     }
 
     /// Whether a command that took so many microseconds or bytes belongs in this log.
-    pub(super) fn wants(&self, amount: u64) -> bool {
+    pub(crate) fn wants(&self, amount: u64) -> bool {
         u64::try_from(self.threshold).is_ok_and(|threshold| amount >= threshold)
     }
 
     /// Adds a command. `command` is its name in the table.
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         now: Now,
         amount: u64,
@@ -85,7 +85,7 @@ impl CommandLog {
             database: conn.space.database(),
             words: names.chain(keys).collect(),
             client: conn.peer.clone(),
-            name: conn.name.clone(),
+            name: conn.client.name.clone(),
         });
         self.next_id += 1;
         self.entries.truncate(self.len_max);
@@ -103,16 +103,16 @@ fn short(word: &Bytes) -> Bytes {
 
 /// The event `command` of Redis' latency monitor.
 #[derive(Debug, Default)]
-pub(super) struct Spikes {
+pub(crate) struct Spikes {
     /// `latency-monitor-threshold`. 0: nothing is recorded.
-    pub(super) threshold_ms: u64,
+    pub(crate) threshold_ms: u64,
     /// The Unix time and the longest command of that second in milliseconds, the oldest first.
-    pub(super) samples: VecDeque<(u64, u64)>,
-    pub(super) worst_ms: u64,
+    pub(crate) samples: VecDeque<(u64, u64)>,
+    pub(crate) worst_ms: u64,
 }
 
 impl Spikes {
-    pub(super) fn note(&mut self, now: Now, took_us: u64) {
+    pub(crate) fn note(&mut self, now: Now, took_us: u64) {
         let took_ms = took_us / 1_000;
         if self.threshold_ms == 0 || took_ms < self.threshold_ms {
             return;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use mds_node::api::Now;
 use mds_types::Census;
 
-use super::space::Space;
+use crate::connection::space::Space;
 
 /// What was counted is good for so long at least.
 const FRESH: Duration = Duration::from_secs(5);
@@ -18,11 +18,11 @@ const FRESH: Duration = Duration::from_secs(5);
 const REST_TIMES: u64 = 20;
 
 /// A client waits for so long at most.
-pub(super) const WAIT_MAX: Duration = Duration::from_secs(1);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The keys of one port, by database.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Keyspace {
+pub(crate) struct Keyspace {
     counted: BTreeMap<u8, Census>,
     /// While it is being counted: since when, monotonic nanoseconds.
     since_ns: Option<u64>,
@@ -32,17 +32,17 @@ pub(super) struct Keyspace {
 
 impl Keyspace {
     /// Whether to count now.
-    pub(super) fn is_due(&self, now: Now) -> bool {
+    pub(crate) fn is_due(&self, now: Now) -> bool {
         self.since_ns.is_none() && now.mono_ns >= self.next_ns
     }
 
     /// The count has begun: nobody else begins one before it is over.
-    pub(super) fn begin(&mut self, now: Now) {
+    pub(crate) fn begin(&mut self, now: Now) {
         self.since_ns = Some(now.mono_ns);
     }
 
     /// The count is over; none: it has failed.
-    pub(super) fn end(&mut self, now: Now, counted: Option<BTreeMap<u8, Census>>) {
+    pub(crate) fn end(&mut self, now: Now, counted: Option<BTreeMap<u8, Census>>) {
         let took_ns = now.mono_ns - self.since_ns.take().unwrap_or(now.mono_ns);
         let rest_ns = (took_ns * REST_TIMES).max(FRESH.as_nanos() as u64);
         self.next_ns = now.mono_ns + rest_ns;
@@ -52,7 +52,7 @@ impl Keyspace {
     }
 
     /// A line for each database that has keys.
-    pub(super) fn show(&self) -> String {
+    pub(crate) fn show(&self) -> String {
         let counted = self.counted.iter().filter(|(_, census)| census.keys > 0);
         let lines = counted.map(|(database, census)| {
             let Census {
@@ -69,14 +69,14 @@ impl Keyspace {
 
 /// Those of both ports.
 #[derive(Default, Debug)]
-pub(super) struct Keyspaces {
+pub(crate) struct Keyspaces {
     cluster: Keyspace,
     databases: Keyspace,
 }
 
 impl Keyspaces {
     /// What a client sees.
-    pub(super) fn of(&mut self, space: Space) -> &mut Keyspace {
+    pub(crate) fn of(&mut self, space: Space) -> &mut Keyspace {
         match space {
             Space::Cluster => &mut self.cluster,
             Space::Database(_) | Space::Databases | Space::EachDatabase => &mut self.databases,

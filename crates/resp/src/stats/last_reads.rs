@@ -9,8 +9,8 @@ use mds_commands::{Flags, Group, Reply, Spec};
 use mds_node::api::Now;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::answer::Answer;
-use super::conn::Conn;
+use crate::connection::Conn;
+use crate::pipeline::answer::Answer;
 
 /// Places in the table, of 8 bytes each.
 const PLACES: usize = 64 * 1024;
@@ -19,7 +19,7 @@ const PLACES: usize = 64 * 1024;
 const QUEUED_MAX: usize = 64;
 
 #[derive(Debug, Default)]
-pub(super) struct LastReads {
+pub(crate) struct LastReads {
     /// For each place, a fingerprint of its key and the second of the read. Empty until it is used.
     table: Vec<(u32, u32)>,
     /// The latest reads, with their places.
@@ -43,7 +43,7 @@ impl LastReads {
     }
 
     /// Notes the keys that a command has read, or corrects the answer of `OBJECT IDLETIME`.
-    pub(super) fn apply(
+    pub(crate) fn apply(
         &mut self,
         now: Now,
         conn: &Conn,
@@ -55,7 +55,8 @@ impl LastReads {
             return;
         }
         // As in Redis, commands such as `TYPE` and `TTL` do not count.
-        let is_use = !matches!(row.group, Group::Generic | Group::Server) && !conn.is_no_touch;
+        let is_use =
+            !matches!(row.group, Group::Generic | Group::Server) && !conn.client.is_no_touch;
         if is_use || row.name == "TOUCH" {
             for (place, fingerprint) in keys.iter().map(|key| locate(conn, key)) {
                 self.queued.push((place, (fingerprint, now_s)));

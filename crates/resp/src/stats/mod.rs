@@ -3,18 +3,28 @@
 //! The time of a command goes from where it was begun to where its answer was known, other nodes
 //! included. Plain numbers, except for what goes wrong or takes long.
 
+pub(crate) mod acl_log;
+pub(crate) mod activity;
+pub(crate) mod command_log;
+pub(crate) mod key_counts;
+pub(crate) mod last_reads;
+pub(crate) mod usage;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use mds_commands::{Flags, Reply, Spec, all};
+use mds_node::activity::HotKeySampler;
 use mds_node::api::Now;
 use mds_node::core::LatencyHistogram;
 
-use super::answer::Answer;
-use super::command_log::{CommandLog, Spikes};
-use super::conn::Conn;
-use super::reply::size_of;
+use self::command_log::{CommandLog, Spikes};
+use self::usage::{Usage, UsageGauge};
+use crate::connection::Conn;
+use crate::connection::clients::ClientCounts;
+use crate::pipeline::answer::Answer;
+use crate::reply::size_of;
 
 /// Different codes of errors that are counted, at most: a script can make up its own.
 const ERRORS_MAX: usize = 128;
@@ -27,23 +37,23 @@ const OTHER_ERRORS: &str = "ERRORSTATS_OVERFLOW";
 
 /// One command, whoever has given it.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Count {
-    pub(super) calls: u64,
+pub(crate) struct Count {
+    pub(crate) calls: u64,
     /// Refused before they were begun.
-    pub(super) rejected: u64,
+    pub(crate) rejected: u64,
     /// Answered with an error.
-    pub(super) failed: u64,
-    pub(super) latency: LatencyHistogram,
+    pub(crate) failed: u64,
+    pub(crate) latency: LatencyHistogram,
 }
 
 /// A command in hand.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Begun {
+pub(crate) struct Begun {
     /// Its place in the table; none that is there, if it is no command.
-    pub(super) place: u16,
+    pub(crate) place: u16,
     /// The position of its subcommand, from 1; 0 if it has none.
     sub: u8,
-    pub(super) at_ns: u64,
+    pub(crate) at_ns: u64,
 }
 
 impl Default for Begun {
@@ -58,7 +68,7 @@ impl Default for Begun {
 
 impl Begun {
     /// A command that starts now. `row`: that of its subcommand, or its own.
-    pub(super) fn new(now: Now, spec: &Spec, row: &Spec) -> Begun {
+    pub(crate) fn new(now: Now, spec: &Spec, row: &Spec) -> Begun {
         let sub = spec.subcommands.iter().position(|it| std::ptr::eq(it, row));
         Begun {
             place: spec.id,
@@ -68,44 +78,65 @@ impl Begun {
     }
 
     /// The row of the command or subcommand.
-    pub(super) fn row(self) -> Option<&'static Spec> {
+    pub(crate) fn row(self) -> Option<&'static Spec> {
         let spec = all().get(usize::from(self.place))?;
         rows(spec).nth(self.sub.into())
     }
 }
 
 /// A command and its subcommands.
-pub(super) fn rows(spec: &'static Spec) -> impl Iterator<Item = &'static Spec> {
+pub(crate) fn rows(spec: &'static Spec) -> impl Iterator<Item = &'static Spec> {
     std::iter::once(spec).chain(spec.subcommands)
 }
 
 /// All that is counted.
 #[derive(Debug)]
-pub(super) struct Tally {
+pub(crate) struct Statistics {
     /// By command, and then by subcommand.
     commands: Vec<Vec<Count>>,
-    pub(super) errors: BTreeMap<String, u64>,
-    pub(super) hits: u64,
-    pub(super) misses: u64,
-    pub(super) input_bytes: u64,
-    pub(super) output_bytes: u64,
-    pub(super) rejected_connections: u64,
+    /// All commands, without the deferred ones of transactions.
+    pub(crate) total_commands: u64,
+    pub(crate) total_connections: u64,
+    /// Commands, input bytes and output bytes per second.
+    pub(crate) rates: [Rate; 3],
+    /// As of the latest `INFO`.
+    pub(crate) client_counts: ClientCounts,
+    /// The time of the first input.
+    pub(crate) started: Option<Now>,
+    pub(crate) gauge: Option<UsageGauge>,
+    hot_keys: HotKeySampler,
+    /// The words of a sampled command; kept for its memory.
+    sampled_words: Vec<Bytes>,
+    pub(crate) errors: BTreeMap<String, u64>,
+    pub(crate) hits: u64,
+    pub(crate) misses: u64,
+    pub(crate) input_bytes: u64,
+    pub(crate) output_bytes: u64,
+    pub(crate) rejected_connections: u64,
     /// Connections that `client-output-buffer-limit` has closed.
-    pub(super) output_disconnections: u64,
-    pub(super) slow: CommandLog,
-    pub(super) large_requests: CommandLog,
-    pub(super) large_replies: CommandLog,
-    pub(super) spikes: Spikes,
+    pub(crate) output_disconnections: u64,
+    pub(crate) slow: CommandLog,
+    pub(crate) large_requests: CommandLog,
+    pub(crate) large_replies: CommandLog,
+    pub(crate) spikes: Spikes,
     /// Whether `INFO latencystats` and `LATENCY HISTOGRAM` show anything.
-    pub(super) tracks_latency: bool,
-    pub(super) percentiles: Vec<f64>,
+    pub(crate) tracks_latency: bool,
+    pub(crate) percentiles: Vec<f64>,
 }
 
-impl Tally {
-    pub(super) fn new() -> Tally {
+impl Statistics {
+    pub(crate) fn new(seed: u64) -> Statistics {
         let counts = |spec| rows(spec).map(|_| Count::default()).collect();
-        Tally {
+        Statistics {
             commands: all().iter().map(counts).collect(),
+            total_commands: 0,
+            total_connections: 0,
+            rates: [Rate::default(); 3],
+            client_counts: ClientCounts::default(),
+            started: None,
+            gauge: None,
+            hot_keys: HotKeySampler::new(seed),
+            sampled_words: Vec::new(),
             errors: BTreeMap::new(),
             hits: 0,
             misses: 0,
@@ -122,31 +153,46 @@ impl Tally {
         }
     }
 
+    /// Updates the rates, and ages the sample of hot keys.
+    pub(crate) fn on_time(&mut self, now: Now) {
+        self.hot_keys.on_time(now);
+        let counted = [self.total_commands, self.input_bytes, self.output_bytes];
+        for (rate, counted) in self.rates.iter_mut().zip(counted) {
+            rate.look(now, counted);
+        }
+    }
+
+    /// The resources that the process uses, if the shell reports them.
+    pub(crate) fn usage(&self) -> Option<Usage> {
+        self.gauge.and_then(|gauge| gauge())
+    }
+
     /// `CONFIG RESETSTAT`.
-    pub(super) fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         for counts in &mut self.commands {
             counts.fill(Count::default());
         }
         self.errors.clear();
+        (self.total_commands, self.total_connections) = (0, 0);
         (self.hits, self.misses) = (0, 0);
         (self.input_bytes, self.output_bytes) = (0, 0);
         (self.rejected_connections, self.output_disconnections) = (0, 0);
     }
 
     /// The commands and subcommands that were given at all.
-    pub(super) fn commands(&self) -> impl Iterator<Item = (&'static Spec, &Count)> {
+    pub(crate) fn commands(&self) -> impl Iterator<Item = (&'static Spec, &Count)> {
         let by_command = all().iter().zip(&self.commands);
         let counts = by_command.flat_map(|(spec, counts)| rows(spec).zip(counts));
         counts.filter(|(_, count)| count.calls + count.rejected > 0)
     }
 
     /// Those of them whose latency is shown.
-    pub(super) fn latencies(&self) -> impl Iterator<Item = (&'static Spec, &Count)> {
+    pub(crate) fn latencies(&self) -> impl Iterator<Item = (&'static Spec, &Count)> {
         let counts = self.commands();
         counts.filter(|(_, count)| self.tracks_latency && count.calls > 0)
     }
 
-    pub(super) fn total_errors(&self) -> u64 {
+    pub(crate) fn total_errors(&self) -> u64 {
         self.errors.values().sum()
     }
 
@@ -156,14 +202,14 @@ impl Tally {
     }
 
     /// A command was refused before it was begun.
-    pub(super) fn reject(&mut self, begun: Begun) {
+    pub(crate) fn reject(&mut self, begun: Begun) {
         if let Some(count) = self.count_of(begun) {
             count.rejected += 1;
         }
     }
 
     /// An answer is known. `waited`: its client has waited for others, which is no slowness.
-    pub(super) fn answered(
+    pub(crate) fn answered(
         &mut self,
         now: Now,
         begun: Begun,
@@ -191,7 +237,7 @@ impl Tally {
         took_ns / 1_000
     }
 
-    pub(super) fn note_error(&mut self, text: &str) {
+    pub(crate) fn note_error(&mut self, text: &str) {
         let code = text.split(' ').next().unwrap_or_default();
         if let Some(count) = self.errors.get_mut(code) {
             *count += 1;
@@ -203,7 +249,7 @@ impl Tally {
     }
 
     /// Logs a command that was slow or has a large reply.
-    pub(super) fn log(
+    pub(crate) fn log(
         &mut self,
         now: Now,
         conn: &Conn,
@@ -227,7 +273,7 @@ impl Tally {
 
 impl Count {
     /// As `INFO commandstats` shows it.
-    pub(super) fn show(&self) -> String {
+    pub(crate) fn show(&self) -> String {
         let usec = self.latency.sum_us;
         let each = usec as f64 / self.calls.max(1) as f64;
         format!(
@@ -250,13 +296,13 @@ impl Count {
     }
 
     /// As `INFO latencystats` shows it.
-    pub(super) fn percentiles(&self, wanted: &[f64]) -> String {
+    pub(crate) fn percentiles(&self, wanted: &[f64]) -> String {
         let show = |percent: &f64| format!("p{percent}={}.000", self.bound_us(*percent));
         wanted.iter().map(show).collect::<Vec<_>>().join(",")
     }
 
     /// How many calls have stayed below which time: for each time that has more of them.
-    pub(super) fn distribution(&self) -> Vec<(u64, u64)> {
+    pub(crate) fn distribution(&self) -> Vec<(u64, u64)> {
         let mut seen = 0;
         let mut distribution = Vec::new();
         for (index, count) in self.latency.buckets.iter().enumerate() {
@@ -272,7 +318,7 @@ impl Count {
 
 /// How much of something there is in a second, by what was counted a while ago.
 #[derive(Clone, Copy, Default, Debug)]
-pub(super) struct Rate {
+pub(crate) struct Rate {
     at_ns: u64,
     counted: u64,
     per_s: u64,
@@ -283,7 +329,7 @@ const RATE_OVER: Duration = Duration::from_secs(1);
 
 impl Rate {
     /// Looks at what is counted now.
-    pub(super) fn look(&mut self, now: Now, counted: u64) {
+    pub(crate) fn look(&mut self, now: Now, counted: u64) {
         let since_ns = now.mono_ns.saturating_sub(self.at_ns);
         if since_ns >= RATE_OVER.as_nanos() as u64 {
             let more = u128::from(counted.saturating_sub(self.counted));
@@ -296,7 +342,7 @@ impl Rate {
         }
     }
 
-    pub(super) fn per_s(self) -> u64 {
+    pub(crate) fn per_s(self) -> u64 {
         self.per_s
     }
 }
@@ -314,39 +360,39 @@ mod tests {
 
     #[test]
     fn calls_are_counted_by_how_they_went() {
-        let mut tally = Tally::new();
+        let mut stats = Statistics::new(0);
         let client = mds_commands::find(b"client").unwrap();
         let begun = Begun::new(at_us(0), client, client.resolve(b"id"));
         let fine = Answer::Reply(Reply::Ok);
         for took_us in [1, 2, 3, 5_000] {
-            assert_eq!(tally.answered(at_us(took_us), begun, false, &fine), took_us);
+            assert_eq!(stats.answered(at_us(took_us), begun, false, &fine), took_us);
         }
         let wrong = Answer::Written(Reply::Error("QUORUM needed 2".into()), 0);
-        tally.answered(at_us(9_000_000), begun, true, &wrong);
-        tally.reject(begun);
-        let (row, count) = tally.commands().next().unwrap();
+        stats.answered(at_us(9_000_000), begun, true, &wrong);
+        stats.reject(begun);
+        let (row, count) = stats.commands().next().unwrap();
         assert_eq!(row.name, "CLIENT|ID");
         let shown = "calls=5,usec=5006,usec_per_call=1001.20,rejected_calls=1,failed_calls=1";
         assert_eq!(count.show(), shown);
         assert_eq!(
-            count.percentiles(&tally.percentiles),
+            count.percentiles(&stats.percentiles),
             "p50=16.000,p99=8192.000,p99.9=8192.000"
         );
         assert_eq!(count.distribution(), [(16, 4), (8_192, 5)]);
-        assert_eq!(tally.errors["QUORUM"], 1);
-        tally.reset();
-        assert_eq!(tally.commands().count() + tally.errors.len(), 0);
+        assert_eq!(stats.errors["QUORUM"], 1);
+        stats.reset();
+        assert_eq!(stats.commands().count() + stats.errors.len(), 0);
     }
 
     #[test]
     fn errors_of_scripts_do_not_fill_the_memory() {
-        let mut tally = Tally::new();
+        let mut stats = Statistics::new(0);
         for number in 0..2 * ERRORS_MAX {
-            tally.note_error(&format!("CODE{number} text"));
+            stats.note_error(&format!("CODE{number} text"));
         }
-        tally.note_error(&"x".repeat(ERROR_BYTES_MAX + 1));
-        assert_eq!(tally.errors.len(), ERRORS_MAX + 1);
-        assert_eq!(tally.total_errors(), 2 * ERRORS_MAX as u64 + 1);
+        stats.note_error(&"x".repeat(ERROR_BYTES_MAX + 1));
+        assert_eq!(stats.errors.len(), ERRORS_MAX + 1);
+        assert_eq!(stats.total_errors(), 2 * ERRORS_MAX as u64 + 1);
     }
 
     #[test]

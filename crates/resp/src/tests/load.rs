@@ -10,7 +10,7 @@ use mds_types::random::SplitMix64;
 use mds_types::{Epoch, Record, Version};
 
 use super::*;
-use crate::long_reads::LONG_READS_MAX;
+use crate::jobs::long_reads::LONG_READS_MAX;
 
 impl Client {
     fn with_window(requests: usize, bytes: usize) -> Client {

@@ -46,7 +46,7 @@ impl Limited {
 
     fn using(&mut self, mib: u64) -> &mut Client {
         self.gauge.store(mib << 20, Relaxed);
-        self.client.front.shared.memory.measure();
+        self.client.front.shared.memory.node.measure();
         &mut self.client
     }
 }
@@ -102,7 +102,7 @@ fn many_values_are_collected_only_while_there_is_room() {
     assert!(client.text("MGET a b c d").len() > 400_000);
     assert_eq!(client.text("MGET a b c d e f"), oom());
     assert_eq!(limited.using(HIGH_MIB).text("MGET a b c d"), oom());
-    assert_eq!(limited.client.front.shared.collected_bytes, 0);
+    assert_eq!(limited.client.front.shared.memory.collected_bytes, 0);
 }
 
 #[test]

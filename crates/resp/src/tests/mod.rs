@@ -2,13 +2,14 @@
 
 mod activity;
 mod administration;
-mod batches;
 mod blocked;
+mod coalescing;
 mod failover;
 mod fake;
 mod load;
 mod memory;
 mod one_slot;
+mod pipeline_batches;
 mod pipelines;
 #[cfg(feature = "mutations")]
 mod planted;
@@ -17,13 +18,12 @@ mod replication;
 mod rights;
 mod scans;
 mod scripts;
-mod series;
 mod single;
-mod strangers;
 mod subscribers;
 mod table;
 mod tracking;
 mod transactions;
+mod unauthenticated;
 
 use bytes::BytesMut;
 use mds_node::api::Now;

@@ -12,7 +12,8 @@ use proptest::prelude::*;
 use super::{CONN, Client};
 use crate::ClientSettings;
 use crate::codec::{Command, Parser};
-use crate::conn::{OUTPUT_BYTES_PAUSE, PIPELINE_MAX};
+use crate::connection::PIPELINE_MAX;
+use crate::connection::outbound::OUTPUT_BYTES_PAUSE;
 use crate::jobs::GATHER_IN_FLIGHT_MAX;
 
 pub(super) fn encode(words: &[&[u8]]) -> Vec<u8> {

@@ -117,7 +117,7 @@ fn info_does_not_wait_for_the_count_of_a_large_database() {
     let mut client = Client::single();
     client.send(b"info keyspace\r\n");
     assert!(client.output().is_empty());
-    client.now.mono_ns += crate::census::WAIT_MAX.as_nanos() as u64;
+    client.now.mono_ns += crate::stats::key_counts::WAIT_MAX.as_nanos() as u64;
     client.front.on_time(client.now, &client.core);
     assert!(client.output().starts_with(b"$"));
     assert_eq!(client.text("ping"), "+PONG\r\n");

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::*;
 
 /// A client of a cluster whose default user has a password.
-fn stranger() -> Client {
+fn unauthenticated() -> Client {
     let mut client = Client::new();
     client.text("config set requirepass secret");
     client.front.close(CONN);
@@ -27,13 +27,13 @@ fn command() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn whatever_a_stranger_says_nothing_is_asked_of_the_database(
+    fn no_input_of_an_unauthenticated_client_reaches_the_database(
         said in prop::collection::vec(
             prop_oneof![4 => command(), 1 => prop::collection::vec(any::<u8>(), 0..200)],
             1..20,
         ),
     ) {
-        let mut client = stranger();
+        let mut client = unauthenticated();
         for said in said {
             let answer = client.roundtrip(&said);
             prop_assert!(client.core.log.is_empty(), "{}", String::from_utf8_lossy(&said));
@@ -47,7 +47,7 @@ proptest! {
 
 #[test]
 fn the_end_of_the_input_is_seen_during_a_login_which_is_still_answered() {
-    let mut client = stranger();
+    let mut client = unauthenticated();
     let mut input = BytesMut::from("AUTH secret\r\nPING\r\n");
     (client.front).on_bytes(client.now, CONN, &mut input, &mut client.core);
     assert!(client.front.is_paused(CONN) && client.front.watches_input_end(CONN));

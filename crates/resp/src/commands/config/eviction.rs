@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use mds_node::front::Errand;
 
 use super::{Action, Call, failed};
-use crate::action::AfterErrand;
+use crate::pipeline::action::AfterErrand;
 
 const LRU: &str = "allkeys-lru";
 const NO_EVICTION: &str = "noeviction";
@@ -37,7 +37,11 @@ pub(crate) fn maxmemory(call: &Call<'_>) -> (u64, &'static str) {
         Some(bytes) => (*bytes, LRU),
         None => (
             0,
-            call.shared.policies.get(&database).unwrap_or(&NO_EVICTION),
+            call.shared
+                .config
+                .policies
+                .get(&database)
+                .unwrap_or(&NO_EVICTION),
         ),
     }
 }
@@ -68,5 +72,8 @@ pub(super) fn plan(
 
 pub(super) fn keep_policy(call: &mut Call<'_>, policy: Option<&'static str>) {
     let database = call.conn.space.database();
-    call.shared.policies.extend(policy.map(|it| (database, it)));
+    call.shared
+        .config
+        .policies
+        .extend(policy.map(|it| (database, it)));
 }

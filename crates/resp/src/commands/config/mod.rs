@@ -12,15 +12,47 @@ mod settings;
 mod tuning;
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use mds_commands::{Args, Events, Reply, glob};
+use mds_node::front::KEEPALIVE;
 
 pub(super) use self::eviction::maxmemory;
 use self::settings::SETTINGS;
 use self::tuning::Choice;
 pub(crate) use self::tuning::Tuning;
-use super::{Action, Call, Planned, Shared, acl, ok, reply, shown};
+use super::{Action, Call, Planned, acl, ok, reply, shown};
+use crate::limits::output::OutputLimits;
+use crate::settings::ClientSettings;
+use crate::shared::Shared;
+
+/// The front-end's settings, with the changes of `CONFIG SET`.
+#[derive(Debug)]
+pub(crate) struct Config {
+    pub(crate) settings: ClientSettings,
+    /// `maxclients`, at most that of `settings`.
+    pub(crate) clients_max: usize,
+    pub(crate) keepalive: Option<Duration>,
+    pub(crate) output_limits: OutputLimits,
+    /// `maxmemory-policy` by database, where it has no effect.
+    policies: BTreeMap<Option<u8>, &'static str>,
+    tuning: Tuning,
+}
+
+impl Config {
+    pub(crate) fn new(settings: ClientSettings) -> Config {
+        Config {
+            settings,
+            clients_max: settings.clients_max,
+            keepalive: Some(KEEPALIVE),
+            output_limits: OutputLimits::default(),
+            policies: BTreeMap::new(),
+            tuning: Tuning::default(),
+        }
+    }
+}
 
 const PASSWORD: &str = "requirepass";
 
@@ -50,9 +82,8 @@ pub(super) fn config(call: &mut Call<'_>) -> Planned {
         }
         b"RESETSTAT" => {
             let shared = &mut *call.shared;
-            shared.tally.reset();
+            shared.stats.reset();
             shared.refusals.counts = Default::default();
-            (shared.commands, shared.connections) = (0, 0);
             ok()
         }
         b"REWRITE" => Err("ERR The server is running without a config file".into()),
@@ -68,7 +99,7 @@ fn get(call: &Call<'_>) -> Planned {
         names.map(|name| ((*name).to_owned(), (setting.get)(call)))
     });
     let found = settings
-        .chain(call.shared.tuning.all())
+        .chain(call.shared.config.tuning.all())
         .filter(|(name, _)| {
             let mut patterns = patterns.iter();
             patterns.any(|pattern| glob::matches(pattern, name.as_bytes()))
@@ -121,7 +152,7 @@ fn change_of(
 ) -> Result<Option<Change>, Cow<'static, str>> {
     if let Some(choice) = Choice::parse(name.as_bytes(), value) {
         let choice = choice.map_err(|why| failed(name, why))?;
-        let keep = move |shared: &mut Shared| shared.tuning.keep(choice);
+        let keep = move |shared: &mut Shared| shared.config.tuning.keep(choice);
         return Ok(Some(Change::Local(Box::new(keep))));
     }
     if WITHOUT_VALUE.contains(&name) {

@@ -9,9 +9,9 @@ use mds_types::database::DATABASE_COUNT;
 use super::eviction::{POLICIES, maxmemory};
 use super::{Call, Change, PASSWORD, Shared};
 use crate::codec::BULK_BYTES_MAX;
-use crate::command_log::{CommandLog, SLOW_MAX};
-use crate::output_limit::OutputLimit;
-use crate::refusals::REFUSALS_MAX;
+use crate::limits::output::OutputLimit;
+use crate::stats::acl_log::REFUSALS_MAX;
+use crate::stats::command_log::{CommandLog, SLOW_MAX};
 
 /// The longest idle time that Linux accepts before keepalive probes, seconds.
 const KEEPALIVE_S_MAX: i64 = 32_767;
@@ -39,35 +39,35 @@ macro_rules! settings {
 pub(super) const SETTINGS: &[Setting] = settings! {
     "acllog-max-len": |call| call.shared.refusals.len_max,
         |_, text| number(text, 0..=REFUSALS_MAX as i64, |it, n| it.refusals.len_max = n as usize);
-    "appendfsync": |call| if call.shared.settings.is_durable { "always" } else { "no" },
+    "appendfsync": |call| if call.shared.config.settings.is_durable { "always" } else { "no" },
         |_, _| immutable("it follows the node's setting fsync");
     "appendonly": |_| "yes",
         |_, _| immutable("every write goes to the WAL; see the node's settings fsync and engine");
-    "client-output-buffer-limit": |call| call.shared.output_limits, output_limits;
+    "client-output-buffer-limit": |call| call.shared.config.output_limits, output_limits;
     "cluster-enabled": |call| yes_or_no(call.is_cluster()),
         |_, _| immutable("it depends on the port: see resp_listen and single_listen");
     "commandlog-execution-slower-than" | "slowlog-log-slower-than":
-        |call| call.shared.tally.slow.threshold, |_, text| threshold(text, |it| &mut it.tally.slow);
+        |call| call.shared.stats.slow.threshold, |_, text| threshold(text, |it| &mut it.stats.slow);
     "commandlog-slow-execution-max-len" | "slowlog-max-len":
-        |call| call.shared.tally.slow.len_max(), |_, text| length(text, |it| &mut it.tally.slow);
-    "commandlog-request-larger-than": |call| call.shared.tally.large_requests.threshold,
-        |_, text| threshold(text, |it| &mut it.tally.large_requests);
-    "commandlog-large-request-max-len": |call| call.shared.tally.large_requests.len_max(),
-        |_, text| length(text, |it| &mut it.tally.large_requests);
-    "commandlog-reply-larger-than": |call| call.shared.tally.large_replies.threshold,
-        |_, text| threshold(text, |it| &mut it.tally.large_replies);
-    "commandlog-large-reply-max-len": |call| call.shared.tally.large_replies.len_max(),
-        |_, text| length(text, |it| &mut it.tally.large_replies);
+        |call| call.shared.stats.slow.len_max(), |_, text| length(text, |it| &mut it.stats.slow);
+    "commandlog-request-larger-than": |call| call.shared.stats.large_requests.threshold,
+        |_, text| threshold(text, |it| &mut it.stats.large_requests);
+    "commandlog-large-request-max-len": |call| call.shared.stats.large_requests.len_max(),
+        |_, text| length(text, |it| &mut it.stats.large_requests);
+    "commandlog-reply-larger-than": |call| call.shared.stats.large_replies.threshold,
+        |_, text| threshold(text, |it| &mut it.stats.large_replies);
+    "commandlog-large-reply-max-len": |call| call.shared.stats.large_replies.len_max(),
+        |_, text| length(text, |it| &mut it.stats.large_replies);
     "daemonize": |_| "no", |_, _| immutable("a node always runs in the foreground");
     "databases": |call| if call.is_cluster() { 1 } else { DATABASE_COUNT },
         |_, _| immutable("the number of databases is fixed");
-    "latency-monitor-threshold": |call| call.shared.tally.spikes.threshold_ms,
-        |_, text| number(text, 0..=i64::MAX, |it, ms| it.tally.spikes.threshold_ms = ms as u64);
-    "latency-tracking": |call| yes_or_no(call.shared.tally.tracks_latency), latency_tracking;
-    "latency-tracking-info-percentiles": |call| spaced(&call.shared.tally.percentiles), percentiles;
-    "maxclients": |call| call.shared.clients_max, maxclients;
+    "latency-monitor-threshold": |call| call.shared.stats.spikes.threshold_ms,
+        |_, text| number(text, 0..=i64::MAX, |it, ms| it.stats.spikes.threshold_ms = ms as u64);
+    "latency-tracking": |call| yes_or_no(call.shared.stats.tracks_latency), latency_tracking;
+    "latency-tracking-info-percentiles": |call| spaced(&call.shared.stats.percentiles), percentiles;
+    "maxclients": |call| call.shared.config.clients_max, maxclients;
     "maxmemory": |call| maxmemory(call).0, |_, text| size(text).map(Change::Limit);
-    "maxmemory-clients": |call| call.shared.settings.untaken_bytes_max,
+    "maxmemory-clients": |call| call.shared.memory.untaken_bytes_max,
         |_, _| immutable("it follows the node's setting resp_untaken_bytes_max");
     "maxmemory-policy": |call| maxmemory(call).1, policy;
     "notify-keyspace-events": |call| call.core.events(), events;
@@ -80,10 +80,10 @@ pub(super) const SETTINGS: &[Setting] = settings! {
         |_, _| Err("it cannot be combined with other settings".to_owned());
     "save": |_| "",
         |_, _| immutable("no RDB files are written, because every write goes to the WAL");
-    "tcp-keepalive": |call| seconds(call.shared.keepalive),
-        |_, text| number(text, 0..=KEEPALIVE_S_MAX, |it, s| it.keepalive = duration(s));
-    "timeout": |call| seconds(call.shared.settings.idle_max),
-        |_, text| number(text, 0..=i32::MAX.into(), |it, s| it.settings.idle_max = duration(s));
+    "tcp-keepalive": |call| seconds(call.shared.config.keepalive),
+        |_, text| number(text, 0..=KEEPALIVE_S_MAX, |it, s| it.config.keepalive = duration(s));
+    "timeout": |call| seconds(call.shared.config.settings.idle_max),
+        |_, text| number(text, 0..=i32::MAX.into(), |it, s| it.config.settings.idle_max = duration(s));
     "tracking-table-max-keys": |call| call.shared.trackers.keys_max,
         |_, text| number(text, 0..=i64::MAX, |it, n| it.trackers.keys_max = n as usize);
 };
@@ -156,8 +156,8 @@ fn length(text: &str, log: fn(&mut Shared) -> &mut CommandLog) -> Parsed {
 
 /// Open files were reserved for the limit that the node was started with.
 fn maxclients(call: &Call<'_>, text: &str) -> Parsed {
-    let range = 1..=call.shared.settings.clients_max as i64;
-    let change = number(text, range, |it, n| it.clients_max = n as usize);
+    let range = 1..=call.shared.config.settings.clients_max as i64;
+    let change = number(text, range, |it, n| it.config.clients_max = n as usize);
     change.map_err(|why| format!("{why}: a higher limit needs the setting resp_connections_max"))
 }
 
@@ -178,7 +178,7 @@ fn latency_tracking(_: &Call<'_>, text: &str) -> Parsed {
     if !is_on && !text.eq_ignore_ascii_case("no") {
         return Err("argument must be 'yes' or 'no'".to_owned());
     }
-    local(move |shared| shared.tally.tracks_latency = is_on)
+    local(move |shared| shared.stats.tracks_latency = is_on)
 }
 
 fn percentiles(_: &Call<'_>, text: &str) -> Parsed {
@@ -187,11 +187,11 @@ fn percentiles(_: &Call<'_>, text: &str) -> Parsed {
     let all = all.filter(|all| all.len() <= PERCENTILES_MAX);
     let why = format!("argument must be at most {PERCENTILES_MAX} numbers between 0 and 100");
     let all = all.ok_or(why)?;
-    local(move |shared| shared.tally.percentiles = all)
+    local(move |shared| shared.stats.percentiles = all)
 }
 
 fn output_limits(call: &Call<'_>, text: &str) -> Parsed {
-    let mut limits = call.shared.output_limits;
+    let mut limits = call.shared.config.output_limits;
     let words: Vec<&str> = text.split_ascii_whitespace().collect();
     for class in words.chunks(4) {
         let [class, hard, soft, soft_s] = class else {
@@ -216,5 +216,5 @@ fn output_limits(call: &Call<'_>, text: &str) -> Parsed {
             soft_s,
         };
     }
-    local(move |shared| shared.output_limits = limits)
+    local(move |shared| shared.config.output_limits = limits)
 }

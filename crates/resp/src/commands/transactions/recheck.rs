@@ -12,10 +12,10 @@ use mds_node::api::Now;
 
 use super::Queue;
 use crate::commands::acl;
-use crate::conn::Conn;
-use crate::epilogue::Aside;
-use crate::refusals::Refusals;
-use crate::space::Space;
+use crate::connection::Conn;
+use crate::connection::space::Space;
+use crate::pipeline::deferred::DeferredStep;
+use crate::stats::acl_log::Refusals;
 
 /// The words of the command that gave a script, as far as access control reads them.
 fn call_of(given_by: &'static str, script: &Script) -> Vec<Bytes> {
@@ -27,7 +27,7 @@ fn call_of(given_by: &'static str, script: &Script) -> Vec<Bytes> {
 impl Queue {
     /// Applies the rights that the connection's user has now.
     pub(crate) fn recheck(&mut self, now: Now, conn: &Conn, refusals: &mut Refusals) {
-        let Some(user) = &conn.user else {
+        let Some(user) = &conn.auth.user else {
             return;
         };
         if self.is_broken || self.user.as_ref().is_some_and(|it| Arc::ptr_eq(it, user)) {
@@ -53,7 +53,7 @@ impl Queue {
             return;
         }
         // Commands outside the vote are checked when they run.
-        let others: Vec<usize> = self.asides.iter().map(|(place, _)| *place).collect();
+        let others: Vec<usize> = self.deferred.iter().map(|(place, _)| *place).collect();
         let places = (0..).filter(|place| others.binary_search(place).is_err());
         let commands = std::mem::take(&mut self.commands).into_iter().enumerate();
         for ((index, program), place) in commands.zip(places) {
@@ -65,10 +65,12 @@ impl Queue {
                 None => (refusal(program.words()), program),
             };
             match refused {
-                Some(why) => self.asides.push((place, Aside::Failed(Reply::Error(why)))),
+                Some(why) => self
+                    .deferred
+                    .push((place, DeferredStep::Failed(Reply::Error(why)))),
                 None => self.commands.push(program),
             }
         }
-        self.asides.sort_by_key(|(place, _)| *place);
+        self.deferred.sort_by_key(|(place, _)| *place);
     }
 }

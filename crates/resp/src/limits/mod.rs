@@ -1,0 +1,5 @@
+//! The limits on what clients hold: memory, unread output, and requests in flight.
+
+pub(crate) mod memory;
+pub(crate) mod output;
+pub(crate) mod throttle;

@@ -1,0 +1,486 @@
+//! Runs the commands of a connection: parses and plans each, and starts it when the earlier ones
+//! allow.
+//!
+//! Requests complete in any order; replies leave in the order of the commands. Each command has a
+//! slot in its connection; a reply that comes early waits in it. In a database, the sequencer runs
+//! a connection's commands in their [`order`]. On the Cluster port a command waits for earlier ones
+//! on the same key, and the commands behind it wait too ([`Hazards`](crate::pipeline::hazards)), unless it
+//! can share their request ([`batch`](crate::pipeline::coalesce), [`batch`](crate::pipeline::batch)).
+
+pub(crate) mod action;
+pub(crate) mod answer;
+pub(crate) mod batch;
+pub(crate) mod coalesce;
+pub(crate) mod deferred;
+pub(crate) mod hazards;
+mod order;
+pub(crate) mod pause;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use mds_cluster::state::Access;
+use mds_commands::Reply;
+use mds_node::activity::{Activity, Topic};
+use mds_node::api::{Now, Op, Outcome, Request, RequestError, RequestOptions, Submit, Tag};
+use mds_node::front::{
+    Caller, ChangeReport, Endpoint, Errand, ErrandDone, ErrandError, Frontend, Layout,
+    LayoutParser, RdbOptions, Task, TaskResult, UnencodedOutput,
+};
+use mds_node::memory::{LARGE_BYTES, Memory, Pressure};
+use mds_node::wire::{News, Publish};
+use mds_types::{NodeId, planted};
+
+use self::action::{Action, Then};
+use self::answer::Answer;
+use self::batch::{Joinable, PipelineBatch};
+use self::coalesce::{Coalescer, may_coalesce};
+use self::deferred::DeferredStep;
+use self::hazards::Access;
+use crate::codec::Command;
+use crate::commands;
+use crate::commands::Call;
+use crate::connection::Conn;
+use crate::connection::admin_tasks::Running;
+use crate::connection::ids::ConnectionIds;
+use crate::connection::space::Space;
+use crate::front::{Pending, RespFront};
+use crate::jobs::Job;
+use crate::jobs::long_reads::LongReads;
+use crate::jobs::running::RunningJob;
+use crate::limits::memory::HARMLESS_BYTES;
+use crate::nodes::failover::SentinelSettings;
+use crate::settings::ClientSettings;
+use crate::shared::Shared;
+use crate::slab::{Key, Slab};
+use crate::stats::Begun;
+use crate::stats::usage::UsageGauge;
+
+impl RespFront {
+    /// Runs a connection's commands until there are no more, or one has to wait.
+    pub(crate) fn advance(&mut self, now: Now, key: Key, core: &mut dyn Submit) {
+        self.shared.latest_ns = now.mono_ns;
+        self.shared.throttle.follow(core);
+        while let Some(action) = self.next_action(now, key, core) {
+            let Some(conn) = self.conns.get_mut(key) else {
+                return;
+            };
+            let database = order::sequenced(conn, core.view().level);
+            let action = match database {
+                Some(database) => order::through_sequencer(conn, database, action),
+                None => action,
+            };
+            let has_to_wait = database.and_then(|it| order::has_to_wait(conn, it, &action));
+            if has_to_wait.unwrap_or_else(|| !may_start(conn, &action)) {
+                let unshared = match database {
+                    Some(_) => Some(action),
+                    None => self.share(key, action, core),
+                };
+                let Some(action) = unshared else {
+                    continue;
+                };
+                if let Some(conn) = self.conns.get_mut(key) {
+                    conn.input.stalled = Some(action);
+                }
+                break;
+            }
+            let has_more = !conn.input.bytes.is_empty() && database.is_none();
+            if !may_coalesce(&action) {
+                self.submit_coalesced(now, core);
+            }
+            match has_more
+                .then(|| Joinable::of(&action, core.view().level))
+                .flatten()
+            {
+                Some(first) => self.start_batch(now, key, first, core),
+                None => self.start(now, key, action, core),
+            }
+        }
+        self.submit_coalesced(now, core);
+        if let Some(conn) = self.conns.get_mut(key)
+            && conn.input.stalled.is_some()
+            && !self.command.is_empty()
+        {
+            std::mem::swap(&mut conn.input.stalled_command, &mut self.command);
+        }
+        self.command.clear();
+        if let Some(conn) = self.conns.get_mut(key)
+            && conn.input.bytes.is_empty()
+        {
+            // It may be the end of a large buffer.
+            conn.input.bytes = BytesMut::new();
+        }
+        self.mark_dirty(key);
+        self.maintain_tracking();
+        self.feed_monitors();
+        self.resume_others(now, core);
+    }
+
+    /// What the next command of a connection wants done.
+    fn next_action(&mut self, now: Now, key: Key, core: &dyn Submit) -> Option<Action> {
+        let conn = self.conns.get_mut(key)?;
+        self.shared.memory.update_pressure();
+        if conn.ending
+            || conn.is_cut
+            || conn.waits.is_held
+            || conn.waits.is_waiting_for_errand
+            || conn.is_full(self.shared.pipeline_max(conn))
+            || conn.output.is_high(self.shared.memory.pause_bytes())
+        {
+            return None;
+        }
+        if let Some(action) = conn.input.stalled.take() {
+            if self.command.is_empty() {
+                std::mem::swap(&mut conn.input.stalled_command, &mut self.command);
+            }
+            conn.input.stalled_command.clear();
+            if !conn.auth.is_user_changed {
+                return Some(action);
+            }
+            let mut call = Call {
+                now,
+                command: &self.command,
+                conn,
+                shared: &mut self.shared,
+                view: core.view(),
+                core,
+            };
+            return Some(commands::replan(&mut call, action));
+        }
+        if conn.is_at_fence() {
+            return None;
+        }
+        conn.waits.is_fenced = false;
+        let parsed = match conn
+            .transaction
+            .deferred
+            .as_mut()
+            .and_then(|deferred| deferred.next_step())
+        {
+            Some(DeferredStep::Failed(reply)) => {
+                conn.slots.begun = Begun::default();
+                return Some(Action::Answer(Answer::Reply(reply)));
+            }
+            Some(DeferredStep::Command(command)) => {
+                self.command = command;
+                Ok(true)
+            }
+            None if !conn.input.stalled_command.is_empty() => {
+                self.command = std::mem::take(&mut conn.input.stalled_command);
+                Ok(true)
+            }
+            None => conn
+                .input
+                .parser
+                .next(&mut conn.input.bytes, &mut self.command),
+        };
+        match parsed {
+            Ok(true)
+                if (self.shared.pause).holds(
+                    now,
+                    conn,
+                    &self.command,
+                    &mut self.shared.scripts,
+                ) =>
+            {
+                conn.input.stalled_command = std::mem::take(&mut self.command);
+                conn.waits.is_held = true;
+                self.shared.pause.hold_connection(key);
+                None
+            }
+            Ok(true) => {
+                self.shared.stats.total_commands += u64::from(conn.transaction.deferred.is_none());
+                conn.client.active = now;
+                conn.input.command_bytes =
+                    (conn.input.command_bytes / 8 * 7).max(self.command.bytes());
+                if self.command.arg(0).eq_ignore_ascii_case(b"INFO") {
+                    self.shared.stats.client_counts = self.count_clients();
+                }
+                let conn = self.conns.get_mut(key)?;
+                let mut call = Call {
+                    now,
+                    command: &self.command,
+                    conn,
+                    shared: &mut self.shared,
+                    view: core.view(),
+                    core,
+                };
+                Some(commands::plan(&mut call))
+            }
+            Ok(false) if conn.input.is_closed => {
+                conn.end_before(conn.slots.next_slot());
+                None
+            }
+            Ok(false) => {
+                // Its buffer may have to be copied when it grows.
+                let bytes = conn.input.bytes.len();
+                if bytes > LARGE_BYTES && !self.shared.memory.node.admits(bytes) {
+                    conn.input.parser.discard(&mut conn.input.bytes);
+                }
+                None
+            }
+            Err(error) => {
+                conn.end_with(Reply::Error(error.to_string().into()));
+                None
+            }
+        }
+    }
+
+    fn start(&mut self, now: Now, key: Key, action: Action, core: &mut dyn Submit) {
+        let Some(conn) = self.conns.get_mut(key) else {
+            return;
+        };
+        let space = conn.space;
+        match action {
+            Action::Answer(answer) => answer_now(conn, &mut self.shared, now, answer),
+            Action::Quit => {
+                conn.end_with(Reply::Ok);
+            }
+            Action::ClientList(which) => {
+                let list = Reply::verbatim(self.client_list(now, &which).into());
+                self.reply_now(now, key, list);
+            }
+            Action::ClientKill(which, is_one) => self.kill(now, key, &which, is_one),
+            Action::ClientUnblock { id, is_error } => {
+                let was_blocked = self.unblock(now, id, is_error);
+                self.reply_now(now, key, Reply::Integer(was_blocked.into()));
+            }
+            Action::Monitor => {
+                conn.is_monitor = true;
+                let id = conn.id;
+                self.reply_now(now, key, Reply::Ok);
+                // It does not see the commands before its own.
+                self.feed_monitors();
+                self.shared.monitors.ids.insert(id);
+            }
+            Action::Shutdown => {
+                // As in Redis, the connection ends when the server does.
+                conn.reserve_slot();
+                conn.waits.is_waiting_for_errand = true;
+                self.is_shutdown_wanted = true;
+            }
+            Action::SendRdb => {
+                conn.reserve_slot();
+                conn.waits.is_waiting_for_errand = true;
+                self.wanted_rdbs.push((conn.id, conn.client.rdb_options));
+            }
+            Action::Ask {
+                op,
+                access,
+                key: name,
+                then,
+            } => {
+                let is_pipelined = matches!(access, Access::Ordered(_))
+                    && (conn.hazards.is_busy() || matches!(op, Op::Get { .. }));
+                let is_read_command = matches!(then, Then::Value | Then::Read(_));
+                let has_ttl = matches!(then, Then::Written { has_ttl: true });
+                conn.hazards.enter(std::slice::from_ref(&name), access);
+                let pending = Pending::Single {
+                    conn: key,
+                    slot: conn.reserve_slot(),
+                    key: name,
+                    space,
+                    access,
+                    then,
+                    sharing: Vec::new(),
+                };
+                let options = RequestOptions {
+                    is_pipelined,
+                    is_read_command,
+                    has_ttl,
+                    ..conn.session.options(&op)
+                };
+                let request = request_of((op, space), options, core);
+                let pending = self.pending.insert(pending);
+                self.coalescer.requests.push((pending, request));
+            }
+            Action::Exec(mut queue, replicas) => {
+                queue.recheck(now, conn, &mut self.shared.refusals);
+                let level = core.view().level;
+                let mut action = commands::execute(now, conn, *queue, replicas, level);
+                if let Some(database) = order::sequenced(conn, level) {
+                    action = order::through_sequencer(conn, database, action);
+                }
+                self.start(now, key, action, core);
+            }
+            Action::Listen(listening) => {
+                let all = commands::listen(conn, &mut self.shared.subscriptions, listening);
+                let mut all = all.into_iter();
+                // In a transaction the command has one place, and further replies follow `EXEC`'s.
+                let is_queued = conn.transaction.deferred.is_some();
+                if let Some(first) = all.next() {
+                    answer_now(conn, &mut self.shared, now, Answer::Reply(first));
+                }
+                for said in all {
+                    match is_queued {
+                        true => self.shared.memory.push(conn, &said),
+                        false => conn.answer_now(Answer::Reply(said)),
+                    }
+                }
+            }
+            Action::Publish(message) => self.publish(now, key, message, core),
+            Action::ChooseEvents(events) => {
+                core.choose_events(now, events);
+                self.reply_now(now, key, Reply::Ok);
+            }
+            Action::Errand(errand, after) => self.begin_errand(key, errand, after),
+            Action::Run(mut job) => {
+                if let Job::Snapshot(snapshot) = &mut *job {
+                    snapshot.pages = core.pages().cloned();
+                }
+                match job.keys() {
+                    Some((keys, access)) => conn.hazards.enter(keys, access),
+                    None => conn.hazards.enter_everything(),
+                }
+                let running = RunningJob {
+                    conn: key,
+                    slot: conn.reserve_slot(),
+                    in_flight: 0,
+                    collected_bytes: 0,
+                    is_answered: false,
+                    space: conn.space,
+                    job: *job,
+                    following: VecDeque::new(),
+                };
+                let reads_one_key = running.job.only_read().is_some();
+                let is_census = matches!(running.job, Job::Census(_));
+                if is_census {
+                    self.shared
+                        .keyspaces
+                        .of(running.job.space(running.space))
+                        .begin(now);
+                }
+                let waits = running.job.waits();
+                let job = self.jobs.insert(running);
+                conn.waits.blocked = waits.then_some(job);
+                if is_census {
+                    self.censuses.push(job);
+                }
+                if reads_one_key {
+                    self.coalescer.snapshots.push(job);
+                }
+                let mut wanted = std::mem::take(&mut self.wanted);
+                if let Some(running) = self.jobs.get_mut(job) {
+                    running.job.start(now, &mut wanted);
+                }
+                self.advance_job(now, job, wanted, core);
+            }
+        }
+    }
+
+    /// Answers the command in hand with this.
+    pub(crate) fn reply_now(&mut self, now: Now, key: Key, reply: Reply) {
+        if let Some(conn) = self.conns.get_mut(key) {
+            answer_now(conn, &mut self.shared, now, Answer::Reply(reply));
+        }
+    }
+
+    /// After an answer: says that there is output, and runs commands that had to wait.
+    pub(crate) fn resume(&mut self, now: Now, key: Key, core: &mut dyn Submit) {
+        let Some(conn) = self.conns.get_mut(key) else {
+            return;
+        };
+        self.shared.latest_ns = now.mono_ns;
+        self.shared.throttle.count(conn);
+        if conn.has_more() {
+            self.advance(now, key, core);
+        } else if conn.output.has_bytes()
+            || conn.caching.tracking.is_some()
+            || conn.ending
+            || conn.input.is_closed
+            || conn.waits.is_fenced
+        {
+            self.mark_dirty(key);
+        }
+    }
+}
+
+/// Answers the command in hand.
+fn answer_now(conn: &mut Conn, shared: &mut Shared, now: Now, answer: Answer) {
+    shared
+        .refusals
+        .note_script_errors(now, conn, conn.slots.begun, &answer);
+    let took_us = shared.stats.answered(now, conn.slots.begun, false, &answer);
+    let stats = &mut shared.stats;
+    stats.log(now, conn, (conn.slots.begun, &[]), (took_us, &answer));
+    conn.answer_now(answer);
+}
+
+/// Answers a command on these keys, whose client may have waited for others.
+pub(crate) fn answer_later(
+    conn: &mut Conn,
+    shared: &mut Shared,
+    now: Now,
+    slot: u64,
+    (keys, waited): (&[Bytes], bool),
+    mut answer: Answer,
+) {
+    let begun = conn.slots.begun_of(slot);
+    if let Some(row) = begun.row() {
+        shared.last_reads.apply(now, conn, (row, keys), &mut answer);
+    }
+    shared
+        .refusals
+        .note_script_errors(now, conn, begun, &answer);
+    let stats = &mut shared.stats;
+    let took_us = stats.answered(now, begun, waited, &answer);
+    stats.log(now, conn, (begun, keys), (took_us, &answer));
+    conn.answer(slot, answer);
+}
+
+/// Whether a command may start beside those of its connection that are in flight.
+fn may_start(conn: &Conn, action: &Action) -> bool {
+    match action {
+        Action::Answer(_)
+        | Action::Quit
+        | Action::ClientList(_)
+        | Action::ClientKill(..)
+        | Action::ClientUnblock { .. } => true,
+        Action::Ask {
+            op, key, access, ..
+        } => {
+            conn.hazards.allows_all(std::slice::from_ref(key), *access)
+                || planted!(PipelinedWritesRace)
+                    && matches!(op, Op::Put { .. })
+                    && conn.hazards.are_all(Access::Write)
+                || planted!(PipelinedReadsRace)
+                    && matches!(op, Op::Get { .. })
+                    && conn.hazards.are_all(Access::Read)
+        }
+        Action::Exec(..)
+        | Action::Listen(_)
+        | Action::Monitor
+        | Action::Shutdown
+        | Action::SendRdb
+        | Action::Publish(_)
+        | Action::ChooseEvents(_)
+        | Action::Errand(..) => conn.hazards.allows_everything(),
+        Action::Run(job) => match job.keys() {
+            Some((keys, access)) => conn.hazards.allows_all(keys, access),
+            None => conn.hazards.allows_everything(),
+        },
+    }
+}
+
+/// A request with the names that its keys have in the cluster.
+pub(crate) fn request_of(
+    (op, space): (Op, Space),
+    options: RequestOptions,
+    core: &dyn Submit,
+) -> Request {
+    let config = core.view().config.as_ref();
+    let op = space.inner(op, config.map_or(1, |config| config.partition_count));
+    Request { op, options }
+}
+
+/// The version that an answer lets the client know of.
+pub(crate) fn version_of(result: &Result<Outcome, RequestError>) -> Option<mds_types::Version> {
+    match result {
+        Ok(Outcome::Read { version, .. }) => *version,
+        Ok(Outcome::Written { version, .. } | Outcome::Updated { version, .. }) => Some(*version),
+        Err(RequestError::Unknown { stamp, .. }) => Some(stamp.version),
+        _ => None,
+    }
+}
