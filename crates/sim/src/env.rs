@@ -21,6 +21,7 @@ use crate::random::Random;
 use crate::stalls::{Stalls, Work};
 use crate::trace::Trace;
 use crate::under_hood::Loss;
+use crate::upgrade::Upgrade;
 
 /// Which start of which node has surveyed the members, and what each of them said.
 pub(crate) type Surveyed = ((usize, u64), Vec<(NodeId, Described)>);
@@ -93,8 +94,8 @@ pub(crate) struct Env {
     pub(crate) acknowledged_at_ns: BTreeMap<usize, u64>,
     /// Nodes know votes, and clients count.
     pub(crate) votes: bool,
-    /// Until this time the nodes hold the feature level below that of the sequencer.
-    pub(crate) sequencer_from_ns: u64,
+    /// None: the nodes hold no feature level.
+    pub(crate) upgrade: Option<Upgrade>,
     /// All nodes had heard of votes when the clients began.
     pub(crate) votes_from_start: bool,
     /// The greatest N that any ring had, or was to have: smaller quorums need not have met.
@@ -118,10 +119,13 @@ const FAR_US: u64 = 1_000_000;
 impl Env {
     /// The feature level that the nodes allow now.
     pub(crate) fn level_max(&self) -> FeatureLevel {
-        match self.now_ns < self.sequencer_from_ns {
-            true => FeatureLevel(FeatureLevel::SEQUENCER.0 - 1),
-            false => FeatureLevel::KNOWN,
-        }
+        let pending = self.upgrade.filter(|it| self.now_ns < it.at_ns);
+        pending.map_or(FeatureLevel::KNOWN, |it| it.from)
+    }
+
+    /// Whether the run begins with an upgrade from below this level.
+    pub(crate) fn begins_below(&self, level: FeatureLevel) -> bool {
+        self.upgrade.is_some_and(|it| it.from < level)
     }
 
     /// A machine's wall clock is made wrong, by so much.
@@ -186,7 +190,7 @@ impl Env {
             run_files_max: None,
             acknowledged_at_ns: BTreeMap::new(),
             votes: false,
-            sequencer_from_ns: 0,
+            upgrade: None,
             votes_from_start: false,
             replicas_max: 0,
             lost_record: None,

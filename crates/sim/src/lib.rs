@@ -47,6 +47,7 @@ mod repairs;
 mod stalls;
 mod trace;
 mod under_hood;
+mod upgrade;
 mod world;
 
 pub use client::Workload;

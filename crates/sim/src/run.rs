@@ -32,6 +32,7 @@ use crate::random::Random;
 use crate::redis::{self, progress};
 use crate::rings::RingConfig;
 use crate::trace::Detail;
+use crate::upgrade::Upgrade;
 use crate::world::{INIT_AGAIN_NS, World};
 pub(crate) use healing::bounded;
 use healing::heal;
@@ -45,7 +46,7 @@ const BIRTH_CRASH_ONE_IN: u64 = 6;
 /// Keys have one writer each in one of so many runs.
 const ONE_WRITER_ONE_IN: u64 = 5;
 
-/// Nodes know no votes, as those of the first release, in one of so many runs.
+/// The cluster begins without Paxos, as in the first release, in one of so many runs.
 const FIRST_LEVEL_ONE_IN: u64 = 4;
 
 /// Nodes do not scrub in one of so many runs.
@@ -323,7 +324,15 @@ fn live(seed: u64, settings: &Settings) -> Report {
     let is_damaged = may_damage && random.part("damage", 0).below(DAMAGE_ONE_IN) == 0;
     world.env.repairs.are_drawn = settings.has_damage.unwrap_or(is_damaged);
     prepare_for_long_fault(&mut world, settings.long_fault);
-    if votes {
+    world.env.upgrade = match settings.trial {
+        Some(Trial::OneSickNode) => None,
+        _ if settings.is_resp => Upgrade::draw_later(&random),
+        _ if is_old && settings.votes.is_none() && is_drawn && is_short => {
+            Upgrade::draw_first(&random)
+        }
+        _ => None,
+    };
+    if votes || world.env.upgrade.is_some() {
         world.env.votes = true;
         world.env.watch.expect_votes();
     }
@@ -333,9 +342,6 @@ fn live(seed: u64, settings: &Settings) -> Report {
     let one_sick_node = deployment
         .as_ref()
         .filter(|it| it.trial == Trial::OneSickNode);
-    if settings.is_resp && one_sick_node.is_none() && redis::draw_upgrade(&random) {
-        world.env.sequencer_from_ns = u64::MAX;
-    }
     if world.machines.len() > usize::from(world.config.replicas) {
         world.env.reached.count("more nodes than replicas");
     }
@@ -551,7 +557,8 @@ pub(crate) fn start_backups(world: &mut World, random: &Random, settings: &Setti
 fn suffer(world: &mut World, random: &Random, settings: &Settings, rings: &RingConfig) {
     let drawn = draw_faults(world, random, settings, rings);
     plan_faults(world, drawn, settings);
-    if world.env.votes {
+    world.plan_upgrade(random, settings.faults_ns);
+    if world.env.votes && !world.env.begins_below(FeatureLevel::VOTES) {
         // What was written before all have heard that there are votes, the last write wins.
         let has_heard = |process: &Process| process.view().level >= FeatureLevel::VOTES;
         // Faults may have ended all processes: nobody has heard anything then.
@@ -593,6 +600,7 @@ fn report(seed: u64, mut world: World) -> Report {
     {
         process.tally(&mut world.env);
     }
+    world.count_upgrade();
     let told = told(seed, &mut world);
     Report {
         seed,

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use mds_types::FeatureLevel;
 
 use super::history::{Ending, Group, Operation, Port, Request};
 use super::reply::Reply;
@@ -243,6 +244,7 @@ impl RedisClients {
             group: &self.groups[group],
             values: &mut self.values,
             is_wide: self.is_wide,
+            has_field_expiry: !env.begins_below(FeatureLevel::REDIS_7_4),
         };
         let pipeline = match self.duel {
             Some(_) if !group.is_multiple_of(3) => workload.duel(client % 2),

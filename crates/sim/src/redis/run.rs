@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use mds_types::Collection;
 use mds_types::database::key_in;
 use mds_types::limits::CLOCK_SKEW_US_MAX;
+use mds_types::{Collection, FeatureLevel};
 
 use super::history::{Ending, Group, Operation, Port, Request};
 use super::model::Rules;
@@ -39,13 +39,10 @@ const DUEL_ONE_IN: u64 = 3;
 /// One clock is wrong by an hour throughout one run in this many.
 const WRONG_CLOCK_ONE_IN: u64 = 6;
 
-/// In one run in this many, the databases get their sequencers during the faults.
-const UPGRADE_ONE_IN: u64 = 4;
-
 /// In one run in this many, the databases are first used during the faults.
 const UNCOUNTED_ONE_IN: u64 = 3;
 
-/// One run with backups in this many has an import, unless it begins with an upgrade.
+/// One run with backups in this many has an import, unless it begins without sequencers.
 const IMPORT_ONE_IN: u64 = 2;
 
 /// In one run with damage in this many, some writes are only on the damaged replica and one other.
@@ -65,11 +62,6 @@ const HOUR_US: i64 = 3_600_000_000;
 /// With four or five nodes, some coordinators are not replicas.
 pub(crate) fn draw_nodes(random: &Random) -> usize {
     [3, 3, 4, 4, 5][random.part("nodes", 0).index(5)]
-}
-
-/// Whether a run begins at the feature level before the sequencer.
-pub(crate) fn draw_upgrade(random: &Random) -> bool {
-    random.part("upgrade", 0).below(UPGRADE_ONE_IN) == 0
 }
 
 /// Chooses a slot's first replica, and a node that is no replica of it if there is one.
@@ -151,16 +143,13 @@ pub(crate) fn suffer(world: &mut World, random: &Random, settings: &Settings, ri
     if let Some(deployment) = &deployment {
         progress::prepare(world, deployment);
     }
-    if world.env.sequencer_from_ns > 0 {
-        let after_ns = random.part("upgrade", 1).below(settings.faults_ns.max(1));
-        world.env.sequencer_from_ns = world.env.now_ns + after_ns;
-        world.env.reached.count("switch to the sequencer");
-    } else {
+    if !world.env.begins_below(FeatureLevel::SEQUENCER) {
         if random.part("first use", 0).below(UNCOUNTED_ONE_IN) > 0 {
             count_databases(world, 1..=OWN_DATABASES);
         }
         world.redis.has_databases = true;
     }
+    world.plan_upgrade(random, settings.faults_ns);
     let mut drawn = draw_faults(world, random, settings, rings);
     // Keys are linearizable only while R and W are majorities.
     drawn.retain(|(_, action)| !matches!(action, Action::Ring(act) if act.ends_majorities()));
@@ -277,7 +266,7 @@ fn clock_error_ns(env: &Env) -> u64 {
 fn rules_of(group: &Group, env: &Env) -> Rules {
     Rules {
         port: group.port,
-        keeps_order: group.port == Port::Single && env.sequencer_from_ns == 0,
+        keeps_order: group.port == Port::Single && !env.begins_below(FeatureLevel::SEQUENCER),
         clock_error_ns: clock_error_ns(env),
     }
 }
