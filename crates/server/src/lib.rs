@@ -20,6 +20,7 @@ mod memory;
 mod output;
 pub mod serve;
 mod start;
+mod wait;
 
 pub use mds_http::database;
 pub use mds_resp as resp;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
@@ -14,6 +14,7 @@ use crate::config::units;
 use crate::database::PartitionDigest;
 use crate::http::bodies::{ConfigBody, DigestBody, InitBody, MembersBody, RingBody, StatusBody};
 use crate::output::{self, Failure, good_or_bad};
+use crate::wait;
 
 /// A digest reads all data of a node.
 const DIGEST_PATIENCE: Duration = Duration::from_secs(305);
@@ -75,8 +76,8 @@ pub(super) fn init(args: &InitArgs) -> Result<ExitCode, Failure> {
         partition_count: args.partitions,
     };
     let client = args.node.client()?;
-    let until = Instant::now() + Duration::from_secs(args.wait_s);
-    let status = loop {
+    // `None`: the node has a cluster, which --if-unborn accepts.
+    let attempt = || -> Result<Option<Tried>, Failure> {
         let tried = match args.if_unborn && hears_no_seed(&client) {
             true => Tried::Not(Failure::unavailable(
                 "none of this node's seeds responds, and they may already form a cluster: start \
@@ -84,25 +85,21 @@ pub(super) fn init(args: &InitArgs) -> Result<ExitCode, Failure> {
             )),
             false => try_init(&client, &body)?,
         };
-        let is_late = Instant::now() >= until;
-        match tried {
-            Tried::Born(status) => break *status,
-            Tried::ThereIsOne(_) if args.if_unborn && (is_late || is_born(&client)) => {
-                return nothing_to_do(&client, args.node.json);
-            }
-            Tried::ThereIsOne(failure) if !args.if_unborn => return Err(failure),
-            Tried::Not(failure) => {
-                if args.if_unborn && is_born(&client) {
-                    return nothing_to_do(&client, args.node.json);
-                }
-                if failure.code() != Failure::unavailable("").code() || is_late {
-                    return Err(failure);
-                }
-            }
-            // This node is about to become part of it.
-            Tried::ThereIsOne(_) => {}
-        }
-        std::thread::sleep(INIT_PAUSE);
+        let exists = args.if_unborn && !matches!(tried, Tried::Born(_)) && is_born(&client);
+        Ok((!exists).then_some(tried))
+    };
+    let pauses = wait::every(INIT_PAUSE, Duration::from_secs(args.wait_s));
+    let tried = wait::until(pauses, attempt, |tried| match tried {
+        // This node is about to join the cluster that it has found.
+        Ok(Some(Tried::ThereIsOne(_))) => !args.if_unborn,
+        Ok(Some(Tried::Not(failure))) => failure.code() != Failure::unavailable("").code(),
+        _ => true,
+    });
+    let status = match tried? {
+        Some(Tried::Born(status)) => *status,
+        Some(Tried::Not(failure)) => return Err(failure),
+        Some(Tried::ThereIsOne(failure)) if !args.if_unborn => return Err(failure),
+        Some(Tried::ThereIsOne(_)) | None => return nothing_to_do(&client, args.node.json),
     };
     match args.node.json {
         true => output::json(&status)?,

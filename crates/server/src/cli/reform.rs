@@ -4,7 +4,7 @@
 
 use std::io::{BufRead, IsTerminal, Write};
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
 use ureq::http::Method;
@@ -13,6 +13,7 @@ use super::NodeArgs;
 use crate::client::{Call, Client};
 use crate::http::bodies::{ReformAskBody, ReformBody, StatusBody};
 use crate::output::{self, Failure};
+use crate::wait;
 
 /// How long the node begins again and finds a leader, at most, before one stops looking.
 const BEGIN_PATIENCE: Duration = Duration::from_secs(60);
@@ -76,16 +77,11 @@ fn form_anew(client: &Client, outlook: &ReformBody) -> Result<ReformBody, Failur
 
 /// The node starts again, so it is away for a moment.
 fn wait_until_led(client: &Client, cluster: &str) -> bool {
-    let until = Instant::now() + BEGIN_PATIENCE;
-    while Instant::now() < until {
-        let status: Result<StatusBody, Failure> = client.get("/v1/status");
-        let is_led = |status: StatusBody| status.cluster == cluster && status.raft.leader.is_some();
-        if status.is_ok_and(is_led) {
-            return true;
-        }
-        std::thread::sleep(LOOK_EVERY);
-    }
-    false
+    let is_led = || {
+        let status = client.get::<StatusBody>("/v1/status");
+        status.is_ok_and(|status| status.cluster == cluster && status.raft.leader.is_some())
+    };
+    wait::until(wait::every(LOOK_EVERY, BEGIN_PATIENCE), is_led, |&it| it)
 }
 
 fn is_agreed() -> Result<bool, Failure> {

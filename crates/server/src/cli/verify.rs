@@ -34,12 +34,13 @@ use super::members::{Silent, ask_node};
 use crate::client::Client;
 use crate::http::bodies::{EpochSetBody, MembersBody, RingBody};
 use crate::output::{self, Failure, good_or_bad};
+use crate::wait;
 
 /// How long one replica may take to answer: it may read the rows.
 const PATIENCE: Duration = Duration::from_secs(35);
 
 /// How often replicas that are seen on the move are asked, in all.
-const LOOKS_MAX: u32 = 10;
+const LOOKS_MAX: usize = 10;
 
 /// Pause before replicas that are seen on the move are asked again.
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
@@ -95,15 +96,11 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {
     let keyspace = args.keyspace.db.unwrap_or_default();
     let partition = partition_asked(&args.partition, keyspace, ring.partition_count)?;
     let members: MembersBody = client.get("/v1/members")?;
-    let mut looks = 1;
-    let found = loop {
-        let found = look(&client, &ring, &members, partition, args.epoch);
-        if !is_on_the_move(&found) || looks >= LOOKS_MAX {
-            break found;
-        }
-        looks += 1;
-        std::thread::sleep(LOOK_PAUSE);
-    };
+    let found = wait::until(
+        std::iter::repeat_n(LOOK_PAUSE, LOOKS_MAX - 1),
+        || look(&client, &ring, &members, partition, args.epoch),
+        |found| !is_on_the_move(found),
+    );
     match args.node.json {
         true => output::json(&found)?,
         false => show(&found)?,

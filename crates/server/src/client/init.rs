@@ -1,13 +1,14 @@
 //! Giving birth to a cluster.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ureq::http::{Method, StatusCode};
 
-use super::{Call, Client};
+use super::{Call, Client, Reply};
 use crate::database::RESTARTING_FOR_INIT;
 use crate::http::bodies::{InitBody, StatusBody};
 use crate::output::Failure;
+use crate::wait;
 
 /// `init` waits for nodes to be found and for Raft to agree.
 const INIT_PATIENCE: Duration = Duration::from_secs(65);
@@ -35,18 +36,15 @@ pub(crate) fn try_init(client: &Client, body: &InitBody) -> Result<Tried, Failur
     let call = Call::new(Method::POST, "/v1/init")
         .body(&body)
         .timeout(INIT_PATIENCE);
-    let mut restart = None;
-    let reply = loop {
-        let reply = client.call(&call);
-        let is_restarting = match &reply {
-            Ok(reply) => reply.error().error == RESTARTING_FOR_INIT,
-            Err(_) => restart.is_some(),
-        };
-        if !is_restarting || restart.get_or_insert_with(Instant::now).elapsed() > RESTART_PATIENCE {
-            break reply;
-        }
-        std::thread::sleep(RESTART_PAUSE);
-    };
+    let is_restarting = |reply: &Reply| reply.error().error == RESTARTING_FOR_INIT;
+    let mut reply = client.call(&call);
+    if reply.as_ref().is_ok_and(is_restarting) {
+        reply = wait::until(
+            wait::every(RESTART_PAUSE, RESTART_PATIENCE),
+            || client.call(&call),
+            |reply| reply.as_ref().is_ok_and(|reply| !is_restarting(reply)),
+        );
+    }
     let reply = match reply {
         Ok(reply) => reply,
         Err(error) => return Ok(Tried::Not(error.into())),

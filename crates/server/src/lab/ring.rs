@@ -1,7 +1,7 @@
 //! Nodes that come and go while the lab runs: each a change of the ring, followed to its end.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::act::{self, STOP_PATIENCE};
 use super::layout::{LabDir, NODES_MAX, Settings};
@@ -11,6 +11,7 @@ use crate::client::{Client, Waiting, change_ring};
 use crate::config::RingModeKind;
 use crate::http::bodies::{RingChangeBody, StatusBody, TransitionBody};
 use crate::output::{self, Failure};
+use crate::wait;
 
 /// How long a new node may take to become a member.
 const MEMBER_PATIENCE: Duration = Duration::from_secs(60);
@@ -163,11 +164,13 @@ fn wait_standing(
     let client = start::client(settings, node)?;
     wait_until(patience, || {
         let status: StatusBody = client.get("/v1/status")?;
-        let is_there = wanted.contains(&status.standing.as_str());
-        Ok((!is_there).then_some(format!(
-            "node {node} is {}: {}",
-            status.standing, status.reason
-        )))
+        match wanted.contains(&status.standing.as_str()) {
+            true => Ok(()),
+            false => Err(Failure::unavailable(format!(
+                "node {node} is {}: {}",
+                status.standing, status.reason
+            ))),
+        }
     })
 }
 
@@ -176,29 +179,19 @@ fn wait_settled(client: &Client) -> Result<(), Failure> {
     wait_until(SETTLE_PATIENCE, || {
         let now: TransitionBody = client.get("/v1/transition")?;
         let names: Vec<String> = now.blocked_by.into_iter().map(|one| one.name).collect();
-        Ok((!names.is_empty())
-            .then(|| format!("waiting for {} to acknowledge the ring", names.join(", "))))
+        match names.is_empty() {
+            true => Ok(()),
+            false => Err(Failure::unavailable(format!(
+                "waiting for {} to acknowledge the ring",
+                names.join(", ")
+            ))),
+        }
     })
 }
 
-/// Looks again and again until nothing is missing any more.
-fn wait_until(
-    patience: Duration,
-    mut missing: impl FnMut() -> Result<Option<String>, Failure>,
-) -> Result<(), Failure> {
-    let began = Instant::now();
-    loop {
-        let reason = match missing() {
-            Ok(None) => return Ok(()),
-            Ok(Some(reason)) => reason,
-            Err(failure) => failure.to_string(),
-        };
-        if began.elapsed() > patience {
-            let waited_s = patience.as_secs();
-            return Err(Failure::unavailable(format!(
-                "timed out after {waited_s} s: {reason}"
-            )));
-        }
-        std::thread::sleep(LOOK_PAUSE);
-    }
+/// Polls until `check` succeeds. A timeout names its last failure.
+fn wait_until(timeout: Duration, check: impl Fn() -> Result<(), Failure>) -> Result<(), Failure> {
+    wait::until(wait::every(LOOK_PAUSE, timeout), check, Result::is_ok).map_err(|reason| {
+        Failure::unavailable(format!("timed out after {} s: {reason}", timeout.as_secs()))
+    })
 }

@@ -1,13 +1,13 @@
 //! Finds out whether a data directory holds an unused cluster, by running its node without clients.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mds_storage::open_files::ClientShares;
 use tokio::sync::watch;
 
 use super::{ServeError, secrecy};
 use crate::config::Effective;
-use crate::memory;
+use crate::{memory, wait};
 
 /// A node that needs longer to start is taken to have data.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -22,11 +22,10 @@ pub(crate) fn is_unused(mut effective: Effective) -> Result<bool, ServeError> {
     let (_closed, may_open) = watch::channel(false);
     let clients = ClientShares { resp: 1, http: 1 };
     let node = super::start(config, true, clients, secrecy::open(config)?, may_open)?;
-    let (handle, until) = (node.handle(), Instant::now() + START_TIMEOUT);
+    let handle = node.handle();
     let has_failed = || node.has_failed() || handle.stopped().is_some();
-    while !handle.condition().is_ready() && !has_failed() && Instant::now() < until {
-        std::thread::sleep(POLL);
-    }
+    let is_over = || handle.condition().is_ready() || has_failed();
+    wait::until(wait::every(POLL, START_TIMEOUT), is_over, |&it| it);
     let is_unused = handle.is_unused();
     node.stop().map_err(|error| ServeError(error.to_string()))?;
     Ok(is_unused)

@@ -71,31 +71,38 @@ impl Node {
         })
     }
 
+    /// Sends a request once. An error says why it failed in a way that a retry may cure: without a
+    /// response, with a timeout, or with a server error.
+    pub(super) fn send(&self, call: &Call<'_>) -> std::result::Result<Reply, String> {
+        let reply = self.client.call(call).map_err(|error| error.to_string())?;
+        match reply.status {
+            StatusCode::REQUEST_TIMEOUT => Err(reply.error().error),
+            status if status.is_success() || status.is_client_error() => Ok(reply),
+            _ => Err(reply.error().error),
+        }
+    }
+
     pub(super) fn call(&self, call: &Call<'_>, on_conflict: fn(String) -> Error) -> Result<Reply> {
         let (call, mut attempt) = (call.clone().timeout(ANSWER_TIMEOUT), 0);
-        loop {
-            let why = match self.client.call(&call) {
-                Ok(reply) if reply.status.is_success() => {
-                    self.has_answered.store(true, Ordering::Relaxed);
-                    return Ok(reply);
-                }
-                Ok(reply) => match (reply.status, reply.error().error) {
-                    (StatusCode::CONFLICT, why) => return Err(on_conflict(why)),
-                    (StatusCode::NOT_FOUND, _) => {
-                        let why = format!("{} is too old for this command: upgrade it", reply.addr);
-                        return Err(Error::Refused(why));
-                    }
-                    (StatusCode::REQUEST_TIMEOUT, why) => why,
-                    (status, why) if status.is_client_error() => return Err(Error::Refused(why)),
-                    (_, why) => why,
-                },
-                Err(error) => error.to_string(),
-            };
+        let reply = loop {
             attempt += 1;
-            match self.has_answered.load(Ordering::Relaxed) {
-                true => back_off(attempt, &why)?,
-                false => return Err(Error::Unavailable(why)),
+            match self.send(&call) {
+                Ok(reply) => break reply,
+                Err(why) if self.has_answered.load(Ordering::Relaxed) => back_off(attempt, &why)?,
+                Err(why) => return Err(Error::Unavailable(why)),
             }
+        };
+        match reply.status {
+            status if status.is_success() => {
+                self.has_answered.store(true, Ordering::Relaxed);
+                Ok(reply)
+            }
+            StatusCode::CONFLICT => Err(on_conflict(reply.error().error)),
+            StatusCode::NOT_FOUND => Err(Error::Refused(format!(
+                "{} is too old for this command: upgrade it",
+                reply.addr
+            ))),
+            _ => Err(Error::Refused(reply.error().error)),
         }
     }
 

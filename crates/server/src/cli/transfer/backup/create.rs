@@ -40,15 +40,11 @@ impl Node {
     ) -> Result<std::result::Result<Reply, String>> {
         let (call, mut pauses_ms) = (call.timeout(CUT_TIMEOUT), pauses_ms.iter());
         loop {
-            let why = match self.client.call(&call) {
+            let why = match self.send(&call) {
                 Ok(reply) if reply.status.is_success() => return Ok(Ok(reply)),
-                Ok(reply) => match (reply.status, reply.error().error) {
-                    (StatusCode::GONE, why) => return Ok(Err(why)),
-                    (StatusCode::REQUEST_TIMEOUT, why) => why,
-                    (status, why) if status.is_client_error() => return Err(Error::Refused(why)),
-                    (_, why) => why,
-                },
-                Err(error) => error.to_string(),
+                Ok(gone) if gone.status == StatusCode::GONE => return Ok(Err(gone.error().error)),
+                Ok(refusal) => return Err(Error::Refused(refusal.error().error)),
+                Err(why) => why,
             };
             let Some(pause_ms) = pauses_ms.next() else {
                 return Ok(Err(why));
