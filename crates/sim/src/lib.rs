@@ -17,7 +17,6 @@ pub mod checkers;
 pub mod cores;
 pub mod coverage;
 pub mod faults;
-#[cfg(feature = "mutations")]
 pub mod mutations;
 pub mod play;
 pub mod rings;

@@ -4,16 +4,22 @@
 mod page;
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::fmt::Display;
+use std::fs;
 use std::num::NonZeroUsize;
+use std::ops::Range;
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Args as ClapArgs, Parser, Subcommand};
 use mds_sim::batch::{Stopwatch, cores as machine_cores, for_each_seed};
 use mds_sim::coverage::SEEDS_MIN;
 use mds_sim::faults::{Counts, LongFault, SECOND_NS};
+use mds_sim::mutations::{CARGO_RUN, Hunter, Recorded, named};
 use mds_sim::rings::RingConfig;
 use mds_sim::{Coverage, Detail, Report, Settings, Trial, cores, run, shrink};
+use mds_types::mutation::{ARE_PLANTED, Mutation, switch};
 use tracing_subscriber::EnvFilter;
 
 use page::{PageArgs, perform, write};
@@ -81,7 +87,7 @@ enum Command {
         /// Searches for a smaller fault schedule that fails in the same way, and replays that.
         #[arg(long)]
         shrink: bool,
-        /// Enables the planted bug of this name. Needs a build with the feature `mutations`.
+        /// Enables the planted bug of this name. Needs `--features mds-types/mutations`.
         #[arg(long)]
         bug: Option<String>,
         /// Also prints the nodes' logs, with a filter such as `info` or `mds_cluster=debug`.
@@ -99,8 +105,8 @@ enum Command {
         #[arg(default_value = "")]
         address: String,
     },
-    /// Runs the planted bugs and prints which seed caught each. Needs a build with the feature
-    /// `mutations`. Exits with 1 if one is not caught.
+    /// Runs the planted bugs and prints which seed caught each. Needs
+    /// `--features mds-types/mutations`. Exits with 1 if one is not caught.
     Mutations {
         /// Maximum number of seeds for each bug.
         #[arg(long, default_value_t = 1_000)]
@@ -111,6 +117,10 @@ enum Command {
         /// Runs only the bug of this name. May be repeated. Default: all bugs.
         #[arg(long)]
         bug: Vec<String>,
+        /// Writes the seeds to `crates/sim/planted_bugs.txt`, for the tests. Runs only the bugs in
+        /// that file by default, and tries their recorded seeds first.
+        #[arg(long)]
+        record: bool,
     },
     /// Runs one seed and prints a hash of all its events. Identical runs have the same hash.
     Trace {
@@ -190,8 +200,8 @@ impl ClusterArgs {
             (self.drawn, " --drawn"),
             (self.progress, " --progress"),
         ];
-        let features = bug.map_or("", |_| " --features mutations");
-        let mut command = format!("cargo run --release -p mds-sim{features} -- replay {seed}");
+        let cargo = bug.map_or("cargo run --release -p mds-sim", |_| CARGO_RUN);
+        let mut command = format!("{cargo} -- replay {seed}");
         command.extend(flags.iter().filter(|(is_set, _)| *is_set).map(|it| it.1));
         command.extend(self.nodes.map(|nodes| format!(" --nodes {nodes}")));
         command.extend(bug.map(|bug| format!(" --bug {bug}")));
@@ -210,7 +220,19 @@ fn main() -> ExitCode {
         Command::Cores { seeds, start, jobs } => run_cores(start, seeds, jobs),
         Command::Speed { seeds } => run_speed(seeds),
         Command::Play { address } => perform(&address),
-        Command::Mutations { seeds, start, bug } => run_mutations(start, seeds, &bug),
+        Command::Mutations {
+            seeds,
+            start,
+            bug,
+            record,
+        } => {
+            let caught = run_mutations(start..start + seeds, &bug, record);
+            exit_code(
+                caught
+                    .inspect_err(|error| println!("{error}"))
+                    .unwrap_or(false),
+            )
+        }
         Command::Replay {
             seed,
             messages,
@@ -221,11 +243,12 @@ fn main() -> ExitCode {
             page,
             cluster,
         } => {
-            if let Some(name) = &bug
-                && let Err(error) = plant(name)
-            {
-                println!("{error}");
-                return ExitCode::FAILURE;
+            match bug.as_deref().map(planted).transpose() {
+                Ok(bug) => switch(bug),
+                Err(error) => {
+                    println!("{error}");
+                    return ExitCode::FAILURE;
+                }
             }
             if let Some(filter) = logs {
                 let filter = EnvFilter::new(filter);
@@ -427,62 +450,64 @@ fn run_speed(seeds: u64) -> ExitCode {
     exit_code(failed == 0)
 }
 
-#[cfg(not(feature = "mutations"))]
-fn plant(_name: &str) -> Result<(), String> {
-    Err("this build has no planted bugs: build one with --features mutations".to_owned())
+/// The planted bug of this name, if this build has planted bugs.
+fn planted(name: &str) -> Result<Mutation, String> {
+    require_planted()?;
+    named(name)
 }
 
-/// Switches a bug on for as long as the process lives.
-#[cfg(feature = "mutations")]
-fn plant(name: &str) -> Result<(), String> {
-    use mds_types::mutation::{Mutation, switch};
-
-    let named = |mutation: &Mutation| format!("{mutation:?}") == name;
-    let Some(mutation) = Mutation::ALL.iter().copied().find(named) else {
-        let names: Vec<_> = Mutation::ALL.iter().map(|it| format!("{it:?}")).collect();
-        let names = names.join(", ");
-        return Err(format!("unknown planted bug {name}; choose from {names}"));
-    };
-    switch(Some(mutation));
-    Ok(())
-}
-
-#[cfg(not(feature = "mutations"))]
-fn run_mutations(_start: u64, _seeds: u64, _only: &[String]) -> ExitCode {
-    println!("this build has no planted bugs; build one that has:");
-    println!("  cargo run --release -p mds-sim --features mutations -- mutations");
-    ExitCode::FAILURE
-}
-
-#[cfg(feature = "mutations")]
-fn run_mutations(start: u64, seeds: u64, only: &[String]) -> ExitCode {
-    use mds_sim::mutations::{hunt, settings_for};
-    use mds_types::mutation::Mutation;
-
-    // A planted bug may panic, which is caught and counts; nobody needs to read it.
-    std::panic::set_hook(Box::new(|_| {}));
-    println!("{:<20} {:>6}  caught by", "planted bug", "seeds");
-    let name = |mutation: &Mutation| format!("{mutation:?}");
-    let is_asked_for = |mutation: &Mutation| match only.is_empty() {
-        true => mutation.shows_in_runs(),
-        false => only.contains(&name(mutation)),
-    };
-    let asked: Vec<Mutation> = Mutation::ALL.iter().copied().filter(is_asked_for).collect();
-    let mut caught = 0;
-    for &mutation in &asked {
-        let result = hunt(mutation, start, seeds, &settings_for(mutation));
-        let by = match result.by {
-            Some((seed, invariant)) => {
-                caught += 1;
-                format!("{invariant} (seed {seed})")
-            }
-            None => "NOT CAUGHT".to_owned(),
-        };
-        let name = name(&mutation);
-        println!("{name:<20} {:>6}  {by}", result.seeds);
+fn require_planted() -> Result<(), String> {
+    match ARE_PLANTED {
+        true => Ok(()),
+        false => Err(format!("this build has no planted bugs: use {CARGO_RUN}")),
     }
-    println!("{caught} of {} caught", asked.len());
-    exit_code(caught == asked.len() && caught > 0)
+}
+
+/// Returns whether all bugs were caught.
+fn run_mutations(
+    seeds: Range<u64>,
+    only: &[String],
+    records: bool,
+) -> Result<bool, Box<dyn Error>> {
+    require_planted()?;
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(Recorded::FILE);
+    let read =
+        || -> Result<_, Box<dyn Error>> { Ok(Recorded::parse(&fs::read_to_string(&path)?)?) };
+    let mut recorded = records.then(read).transpose()?;
+    let bugs: Vec<Mutation> = match (only, &recorded) {
+        ([], Some(recorded)) => recorded.bugs(),
+        ([], None) => (Mutation::ALL.iter().copied())
+            .filter(|bug| bug.shows_in_runs())
+            .collect(),
+        _ => only.iter().map(|it| named(it)).collect::<Result<_, _>>()?,
+    };
+    let seed_of = |bug: &Mutation| recorded.as_ref()?.seed(*bug);
+    let first: Vec<Option<u64>> = bugs.iter().map(seed_of).collect();
+
+    // A planted bug may panic. The run reports that as a violation.
+    std::panic::set_hook(Box::new(|_| {}));
+    println!("{:<26} {:>6}  caught by", "planted bug", "seeds");
+    let (hunter, mut caught, mut written) = (Hunter::default(), 0, Ok(()));
+    let hunt = |place: u64| {
+        let place = place as usize;
+        hunter.hunt(bugs[place], first[place].into_iter().chain(seeds.clone()))
+    };
+    for_each_seed(0..bugs.len() as u64, machine_cores(), hunt, |result| {
+        let name = format!("{:?}", result.mutation);
+        let Some((seed, invariant)) = result.by else {
+            return println!("{name:<26} {:>6}  NOT CAUGHT", result.seeds);
+        };
+        println!("{name:<26} {:>6}  {invariant} (seed {seed})", result.seeds);
+        caught += 1;
+        // After each bug, so that an interrupted search is not lost.
+        if let Some(recorded) = &mut recorded {
+            recorded.set(result.mutation, seed);
+            written = fs::write(&path, recorded.to_string());
+        }
+    });
+    written?;
+    println!("{caught} of {} caught", bugs.len());
+    Ok(caught == bugs.len())
 }
 
 fn print_counts(title: &str, counts: &BTreeMap<&str, impl Display>) {
@@ -548,7 +573,7 @@ mod tests {
             };
             let hint = ran.replay_command(7, Some("Bug"));
             let (cargo, arguments) = hint.split_once(" -- ").unwrap();
-            assert_eq!(cargo, "cargo run --release -p mds-sim --features mutations");
+            assert_eq!(cargo, CARGO_RUN);
             let Command::Replay {
                 seed, bug, cluster, ..
             } = parse(arguments)

@@ -2,11 +2,18 @@
 //!
 //! A seed counts only if it passes without the bug, so that nothing else is mistaken for it.
 
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::{Mutex, PoisonError};
+
 use mds_types::mutation::{Mutation, is_on, switch};
 
 use crate::faults::{Action, LongFault, SECOND_NS, Schedule, Traffic};
 use crate::rings::RingConfig;
 use crate::run::{Settings, run};
+
+/// The command that runs a simulator with planted bugs.
+pub const CARGO_RUN: &str = "cargo run --release -p mds-sim --features mds-types/mutations";
 
 /// What became of one planted bug.
 #[derive(Clone, Debug)]
@@ -19,13 +26,29 @@ pub struct Caught {
     pub seeds: u64,
 }
 
+/// The bug of this name.
+///
+/// # Errors
+/// There is none. The text lists all names.
+pub fn named(name: &str) -> Result<Mutation, String> {
+    let names: Vec<_> = Mutation::ALL.iter().map(|it| format!("{it:?}")).collect();
+    let place = names.iter().position(|it| it == name);
+    let unknown = || {
+        format!(
+            "unknown planted bug {name}; choose from {}",
+            names.join(", ")
+        )
+    };
+    place.map(|place| Mutation::ALL[place]).ok_or_else(unknown)
+}
+
 /// The bug that is switched on for this thread.
 pub(crate) fn switched_on() -> Option<Mutation> {
     Mutation::ALL.iter().copied().find(|it| is_on(*it))
 }
 
 /// How the runs of a bug are made. Those of the changes of the ring are drawn with such changes.
-pub fn settings_for(mutation: Mutation) -> Settings {
+fn settings_for(mutation: Mutation) -> Settings {
     let is_of_rings = matches!(
         mutation,
         Mutation::UnionQuorum
@@ -154,24 +177,121 @@ fn slow_clocks_out_of_sight() -> Schedule {
     (0..SLOW_CLOCKS).flat_map(episode).collect()
 }
 
-/// Looks for a seed that catches the bug, `seeds` of them from `start` on.
-pub fn hunt(mutation: Mutation, start: u64, seeds: u64, settings: &Settings) -> Caught {
-    let mut caught = Caught {
-        mutation,
-        by: None,
-        seeds: 0,
-    };
-    for seed in start..start + seeds {
-        switch(Some(mutation));
-        let report = run(seed, settings);
-        switch(None);
-        caught.seeds += 1;
-        if let Some(violation) = report.violations.first()
-            && run(seed, settings).violations.is_empty()
-        {
-            caught.by = Some((seed, violation.invariant));
-            break;
+/// Searches for seeds that catch bugs. Threads can share it.
+#[derive(Default)]
+pub struct Hunter {
+    /// Seeds that pass without a bug, with their settings as text. Many bugs share such a run.
+    passing: Mutex<BTreeSet<(u64, String)>>,
+}
+
+impl Hunter {
+    /// Tries these seeds in turn, until one catches the bug.
+    pub fn hunt(&self, mutation: Mutation, seeds: impl IntoIterator<Item = u64>) -> Caught {
+        let settings = settings_for(mutation);
+        let mut caught = Caught {
+            mutation,
+            by: None,
+            seeds: 0,
+        };
+        for seed in seeds {
+            switch(Some(mutation));
+            let report = run(seed, &settings);
+            switch(None);
+            caught.seeds += 1;
+            if let Some(violation) = report.violations.first()
+                && self.passes(seed, &settings)
+            {
+                caught.by = Some((seed, violation.invariant));
+                break;
+            }
+        }
+        caught
+    }
+
+    fn passes(&self, seed: u64, settings: &Settings) -> bool {
+        let passing = || self.passing.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = (seed, format!("{settings:?}"));
+        let is_known = passing().contains(&key);
+        let passes = is_known || run(seed, settings).violations.is_empty();
+        if passes {
+            passing().insert(key);
+        }
+        passes
+    }
+}
+
+/// The bugs that only the simulator catches, each with a seed that does.
+pub struct Recorded(Vec<(Mutation, Option<u64>)>);
+
+impl Recorded {
+    /// The file, from the directory of this crate.
+    pub const FILE: &str = "planted_bugs.txt";
+
+    /// Parses the file: on each line a name, and a seed once it is recorded.
+    ///
+    /// # Errors
+    /// A line names no bug, or its seed is no number.
+    pub fn parse(text: &str) -> Result<Recorded, String> {
+        let entry = |line: &str| {
+            let mut words = line.split_whitespace();
+            let bug = named(words.next().unwrap_or_default())?;
+            let seed = words.next().map(str::parse).transpose();
+            Ok((bug, seed.map_err(|error| format!("{line}: {error}"))?))
+        };
+        let lines = text.lines().filter(|line| !line.starts_with('#'));
+        lines.map(entry).collect::<Result<_, _>>().map(Recorded)
+    }
+
+    /// The bugs, in the order of the file.
+    pub fn bugs(&self) -> Vec<Mutation> {
+        self.0.iter().map(|(bug, _)| *bug).collect()
+    }
+
+    /// The recorded seed of a bug.
+    pub fn seed(&self, bug: Mutation) -> Option<u64> {
+        self.0.iter().find(|it| it.0 == bug)?.1
+    }
+
+    /// Records the seed of a bug, and adds the bug if it is new.
+    pub fn set(&mut self, bug: Mutation, seed: u64) {
+        match self.0.iter_mut().find(|it| it.0 == bug) {
+            Some(entry) => entry.1 = Some(seed),
+            None => self.0.push((bug, Some(seed))),
         }
     }
-    caught
+}
+
+impl fmt::Display for Recorded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "# The planted bugs without a targeted test, each with a seed that catches it."
+        )?;
+        writeln!(
+            f,
+            "# To record the seeds again, or to add a bug with --bug NAME:"
+        )?;
+        writeln!(f, "# {CARGO_RUN} -- mutations --record")?;
+        self.0.iter().try_for_each(|(bug, seed)| match seed {
+            Some(seed) => writeln!(f, "{bug:?} {seed}"),
+            None => writeln!(f, "{bug:?}"),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recorded_seeds_are_read_back() {
+        let mut recorded = Recorded::parse("# Seeds.\nHintCounts 3\nUnionQuorum\n").unwrap();
+        recorded.set(Mutation::HintCounts, 4);
+        recorded.set(Mutation::BatchTorn, 5);
+        let read = Recorded::parse(&recorded.to_string()).unwrap();
+        let seeds: Vec<_> = read.bugs().into_iter().map(|bug| read.seed(bug)).collect();
+        assert_eq!(seeds, [Some(4), None, Some(5)]);
+        assert!(Recorded::parse("NoSuchBug 1").is_err());
+        assert!(Recorded::parse("HintCounts x").is_err());
+    }
 }

@@ -1,5 +1,4 @@
-//! Planted bugs that a single store shows:
-//! `cargo test -p mds-storage --features mutations --test planted_bugs`.
+//! Planted bugs that a single store shows.
 
 #![allow(clippy::unwrap_used, reason = "this is a test")]
 

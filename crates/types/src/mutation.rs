@@ -1,9 +1,11 @@
 //! Planted bugs: how we know that the simulator would find real ones.
 //!
 //! Each [`Mutation`] is a well-known mistake of databases like this one, planted behind a switch
-//! where it would be made. Without the feature `mutations`, which the server never has, [`is_on`]
-//! is a constant false and nothing of them is compiled. With it, one mutation at a time can be
-//! switched on, for one thread, by the simulator's `mutations` command and by tests.
+//! where it would be made. Without the feature `mutations`, [`is_on`] is a constant false and
+//! nothing of them is compiled. Only dev-dependencies enable the feature, so `cargo test` has it
+//! and `cargo build` does not. With it, one mutation at a time can be switched on, for one thread.
+//!
+//! Each bug is caught by a targeted test, or by a seed in `crates/sim/planted_bugs.txt`.
 
 /// Declares the enum and the list of its variants.
 macro_rules! mutations {
@@ -423,22 +425,17 @@ impl Mutation {
     }
 }
 
-#[cfg(feature = "mutations")]
+/// Whether this build has the planted bugs.
+pub const ARE_PLANTED: bool = cfg!(feature = "mutations");
+
 thread_local! {
     static ON: std::cell::Cell<Option<Mutation>> = const { std::cell::Cell::new(None) };
 }
 
 /// Whether this bug is switched on.
-#[cfg(feature = "mutations")]
-pub fn is_on(mutation: Mutation) -> bool {
-    ON.get() == Some(mutation)
-}
-
-/// Never: planted bugs are not part of this build.
-#[cfg(not(feature = "mutations"))]
 #[inline(always)]
-pub const fn is_on(_mutation: Mutation) -> bool {
-    false
+pub fn is_on(mutation: Mutation) -> bool {
+    ARE_PLANTED && ON.get() == Some(mutation)
 }
 
 /// A place where a bug is planted. Reading the code, skip it: in a server it does nothing.
@@ -475,8 +472,7 @@ macro_rules! planted {
     };
 }
 
-/// Switches one bug on, for this thread, or all off.
-#[cfg(feature = "mutations")]
+/// Switches one bug on, for this thread, or all off. It has no effect unless [`ARE_PLANTED`].
 pub fn switch(mutation: Option<Mutation>) {
     ON.set(mutation);
 }

@@ -19,7 +19,6 @@ mod loading;
 mod memory;
 mod notices;
 mod pages;
-#[cfg(feature = "mutations")]
 mod planted;
 mod pubsub;
 mod renewals;

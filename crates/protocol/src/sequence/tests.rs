@@ -220,7 +220,6 @@ fn committed_batches_form_one_sequence_that_a_majority_holds() {
     assert!((0..20).map(|seed| run(seed).1).sum::<usize>() > 100);
 }
 
-#[cfg(feature = "mutations")]
 #[test]
 fn every_rule_is_needed() {
     use mds_types::mutation::{Mutation, assert_noticed};

@@ -11,7 +11,6 @@ mod memory;
 mod one_slot;
 mod pipeline_batches;
 mod pipelines;
-#[cfg(feature = "mutations")]
 mod planted;
 mod questions;
 mod replication;

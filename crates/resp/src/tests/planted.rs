@@ -1,5 +1,4 @@
-//! Planted bugs that only clients of this front-end can see:
-//! `cargo test -p mds-resp --features mutations --lib planted`.
+//! Planted bugs that only clients of this front-end can see.
 
 use mds_types::mutation::{Mutation, assert_noticed};
 

@@ -98,12 +98,10 @@ impl World {
                 moment: self.moment(),
             }),
         };
-        #[cfg(feature = "mutations")]
         let bug = crate::mutations::switched_on();
         let thread = thread::Builder::new()
             .stack_size(STACK_BYTES)
             .spawn(move || {
-                #[cfg(feature = "mutations")]
                 mds_types::mutation::switch(bug);
                 main(&link);
             });

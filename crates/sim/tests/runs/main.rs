@@ -9,6 +9,7 @@ mod drawn;
 mod experiments;
 mod health;
 mod long_faults;
+mod planted_bugs;
 mod plays;
 mod redis;
 mod regressions;

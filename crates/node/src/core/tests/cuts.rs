@@ -3,20 +3,12 @@
 use mds_exec::{Program, Transaction};
 use mds_storage::store::Settlement;
 use mds_types::database::{client_key, key_in};
-use mds_types::mutation::Mutation;
-#[cfg(feature = "mutations")]
-use mds_types::mutation::assert_noticed;
+use mds_types::mutation::{Mutation, assert_noticed};
 use mds_types::{Collection, Record, RingStage};
 
 use super::collections::{fill, knowing_all};
 use super::*;
 use crate::cut::{Cut, CutOp, CutOutcome, Token};
-
-/// Without planted bugs, only the correct code can be checked.
-#[cfg(not(feature = "mutations"))]
-fn assert_noticed(_: Mutation, harm: impl Fn() -> usize) {
-    assert_eq!(harm(), 0);
-}
 
 fn take_op(whatever_is_left: bool) -> Op {
     Op::Cut(Box::new(CutOp::Take {

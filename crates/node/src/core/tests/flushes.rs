@@ -109,7 +109,6 @@ fn no_diagnostic_shows_or_counts_a_flushed_key() {
     assert!(holdings.contains(&(id(first), Holding::Nothing)));
 }
 
-#[cfg(feature = "mutations")]
 #[test]
 fn planted_bugs_of_flushes_are_noticed() {
     use mds_types::mutation::{Mutation, assert_noticed};

@@ -1,5 +1,4 @@
-//! Planted bugs that take a certain order of messages, which hardly any run of the simulator has:
-//! `cargo test -p mds-node --features mutations --lib planted`.
+//! Planted bugs that take a certain order of messages, which hardly any run of the simulator has.
 
 use mds_commands::{Reply, Sweep, TreeName};
 use mds_exec::Maintenance;

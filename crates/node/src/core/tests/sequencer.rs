@@ -305,7 +305,6 @@ fn one_broken_link_causes_no_duel() {
     assert_eq!(takeovers_of_rivals(), 0);
 }
 
-#[cfg(feature = "mutations")]
 #[test]
 fn planted_bugs_of_the_sequencer_are_noticed() {
     use mds_types::mutation::{Mutation, assert_noticed};

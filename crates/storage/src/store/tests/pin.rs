@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-use mds_types::mutation::Mutation;
-#[cfg(feature = "mutations")]
-use mds_types::mutation::assert_noticed;
+use mds_types::mutation::{Mutation, assert_noticed};
 
 use super::*;
 use crate::engine::{EngineError, KeyRange, RunItem, Snapshot};
@@ -16,12 +14,6 @@ const ALL: [PartitionId; 4] = [
     PartitionId(2),
     PartitionId(3),
 ];
-
-/// Without planted bugs, only the correct code can be checked.
-#[cfg(not(feature = "mutations"))]
-fn assert_noticed(_: Mutation, harm: impl Fn() -> usize) {
-    assert_eq!(harm(), 0);
-}
 
 fn limit(records: usize) -> PageLimit {
     PageLimit {

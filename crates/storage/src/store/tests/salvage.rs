@@ -149,7 +149,6 @@ fn without_room_for_the_copy_nothing_is_given_up() {
     assert!(store.reader().get(b"key-0003").is_err(), "not absent");
 }
 
-#[cfg(feature = "mutations")]
 #[test]
 fn planted_bugs_of_the_salvage_are_noticed() {
     use mds_types::mutation::{Mutation, assert_noticed};

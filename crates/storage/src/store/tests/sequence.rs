@@ -117,7 +117,6 @@ fn the_acceptor_keeps_its_rules() {
     assert_eq!(complete_after_wipe(), 0);
 }
 
-#[cfg(feature = "mutations")]
 #[test]
 fn planted_bugs_of_the_acceptor_are_noticed() {
     use mds_types::mutation::{Mutation, assert_noticed};

@@ -281,7 +281,6 @@ fn a_lock_excludes_others_for_as_long_as_it_is_renewed() {
     create(false).unwrap();
 }
 
-#[cfg(feature = "mutations")]
 #[test]
 fn planted_bugs_are_noticed() {
     use mds_types::mutation::{Mutation, assert_noticed};

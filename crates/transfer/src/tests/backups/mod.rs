@@ -1,5 +1,4 @@
-//! Backups, with a store and cuts in memory. The planted bugs are tested by
-//! `cargo test -p mds-transfer --features mutations --lib planted`.
+//! Backups, with a store and cuts in memory.
 
 mod creating;
 mod damage;

@@ -267,7 +267,6 @@ fn a_replica_that_missed_a_collected_deletion_is_wiped_and_copied() {
     assert_eq!(deleted_values_after_an_exclusion(), 0);
 }
 
-#[cfg(feature = "mutations")]
 #[test]
 fn planted_a_full_repair_that_keeps_deleted_values_is_noticed() {
     use mds_types::mutation::{Mutation, assert_noticed};

@@ -206,7 +206,6 @@ fn a_refill_waits_for_a_batch_that_is_pending_at_its_source() {
     assert_eq!(pending_batches_missed(), 0);
 }
 
-#[cfg(feature = "mutations")]
 #[test]
 fn planted_bugs_of_the_refill_are_noticed() {
     use mds_types::mutation::{Mutation, assert_noticed};

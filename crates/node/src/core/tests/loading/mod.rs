@@ -286,7 +286,6 @@ fn each_command_takes_effect_once_although_nodes_and_the_loader_crash() {
     assert_eq!(loaded_wrongly(), 0);
 }
 
-#[cfg(feature = "mutations")]
 #[test]
 fn the_planted_bugs_of_loading_are_noticed() {
     use mds_types::mutation::{Mutation, assert_noticed};
