@@ -5,7 +5,8 @@
 //!
 //! **Spare descriptors.** A process that has no descriptor left could not begin a segment, or sync
 //! the directory of one that it has renamed. So a few are kept open for nothing, and closed when a
-//! file is to be opened and there is no other way.
+//! file is to be opened and there is no other way. Another thread may take the descriptor that is
+//! freed. A directory that then cannot be opened is synced with its whole file system.
 //!
 //! What it does not do: retry what has failed. A failed sync is reported once
 //! and means that the file must not be used any more (see the contract in the [crate]
@@ -13,7 +14,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -33,6 +34,8 @@ const SPARE_FILES: usize = 8;
 #[derive(Clone, Debug)]
 pub struct RealDisk {
     root: PathBuf,
+    /// The root directory, open for as long as the disk is used.
+    root_handle: Option<Arc<File>>,
     spares: Arc<Mutex<Vec<File>>>,
 }
 
@@ -40,6 +43,7 @@ impl RealDisk {
     /// Files below `root`, which must exist.
     pub fn new(root: PathBuf) -> RealDisk {
         let disk = RealDisk {
+            root_handle: File::open(&root).ok().map(Arc::new),
             root,
             spares: Arc::default(),
         };
@@ -74,6 +78,17 @@ impl RealDisk {
         {
             spares.push(spare);
         }
+    }
+
+    /// Syncs the file system of a directory without a new descriptor. None if that is impossible.
+    fn sync_file_system(&self, dir: &Path) -> Option<io::Result<()>> {
+        let root = self.root_handle.as_deref()?;
+        let is_same_device = root.metadata().ok()?.dev() == fs::metadata(dir).ok()?.dev();
+        #[cfg(target_os = "linux")]
+        let sync = || Some(rustix::fs::syncfs(root).map_err(io::Error::from));
+        #[cfg(not(target_os = "linux"))]
+        let sync = || None;
+        is_same_device.then(sync)?
     }
 
     /// The directory that all paths are relative to.
@@ -154,8 +169,14 @@ impl Disk for RealDisk {
 
     fn sync_dir(&self, dir: &str) -> io::Result<()> {
         let dir = self.path(dir)?;
-        let opened = self.opening(|| File::open(&dir));
-        named(opened.and_then(|file| file.sync_all()), &dir)
+        let synced = match self.opening(|| File::open(&dir)) {
+            Ok(file) => file.sync_all(),
+            Err(error) if Shortage::of(&error) == Some(Shortage::OpenFiles) => {
+                self.sync_file_system(&dir).unwrap_or(Err(error))
+            }
+            Err(error) => Err(error),
+        };
+        named(synced, &dir)
     }
 
     fn capacity(&self) -> Option<Capacity> {

@@ -7,9 +7,9 @@ use std::fs::File;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_disk::{RealDisk, Shortage};
+use mds_disk::{Disk, RealDisk, Shortage};
 use mds_storage::engine::{EngineKind, EngineOptions, open_with};
-use mds_storage::{Store, StoreError, StoreOptions};
+use mds_storage::{Flusher, Store, StoreError, StoreOptions};
 use mds_types::{Body, Epoch, Hlc, NodeId, Record, Version};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -32,6 +32,34 @@ fn record(number: u64) -> Record {
     }
 }
 
+/// Takes all free descriptors.
+fn take_all(hog: &mut Vec<File>) {
+    let refused = loop {
+        match File::open("/dev/null") {
+            Ok(file) => hog.push(file),
+            Err(error) => break error,
+        }
+    };
+    assert_eq!(Shortage::of(&refused), Some(Shortage::OpenFiles));
+}
+
+/// Flushes all frozen tables. A failure of background work is reported once more before the engine
+/// is opened again.
+fn flush_all(flusher: &Flusher) {
+    let mut attempts = 0;
+    loop {
+        match flusher.work() {
+            Ok(true) => {}
+            Ok(false) => break,
+            Err(error) => {
+                assert_eq!(error.shortage(), Some(Shortage::OpenFiles), "{error}");
+                attempts += 1;
+                assert!(attempts <= ATTEMPTS_MAX, "it does not go on: {error}");
+            }
+        }
+    }
+}
+
 #[test]
 fn a_store_without_files_to_open_goes_on_and_loses_nothing() {
     let limit = Rlimit {
@@ -47,7 +75,7 @@ fn a_store_without_files_to_open_goes_on_and_loses_nothing() {
         segment_bytes_max: 200_000,
         ..StoreOptions::default()
     };
-    let mut store = Store::open(disk, engine.clone(), options).unwrap();
+    let mut store = Store::open(disk.clone(), engine.clone(), options).unwrap();
     let flusher = store.flusher();
     let mut acked = 0;
     // Until segments have been cut and flushed.
@@ -58,15 +86,10 @@ fn a_store_without_files_to_open_goes_on_and_loses_nothing() {
     }
 
     let mut hog = Vec::new();
-    let refused = loop {
-        match File::open("/dev/null") {
-            Ok(file) => hog.push(file),
-            Err(error) => break error,
-        }
-    };
-    assert_eq!(Shortage::of(&refused), Some(Shortage::OpenFiles));
     let mut met = 0;
     for _ in 0..200 {
+        // The engine's threads close files at any time.
+        take_all(&mut hog);
         match store.merge(&[record(acked)]) {
             Ok(_) => acked += 1,
             Err(StoreError::Behind { .. }) => {}
@@ -81,23 +104,19 @@ fn a_store_without_files_to_open_goes_on_and_loses_nothing() {
     assert!(acked > 120, "the log goes on: {acked}");
     assert!(!store.reader().stats().poisoned);
 
-    drop(hog);
-    while flusher.work().is_ok_and(|is_more| is_more) {}
+    // A rename still becomes durable when the spare descriptors are gone too.
+    let spares: Vec<_> = (0..)
+        .map_while(|n| disk.create(&format!("spare-{n}")).ok())
+        .collect();
+    if cfg!(target_os = "linux") {
+        disk.sync_dir("").unwrap();
+    }
+
+    drop((hog, spares));
+    flush_all(&flusher);
     store.merge(&[record(acked)]).unwrap();
     store.freeze().unwrap();
-    // A failure of background work is told once more before the engine is opened anew.
-    let mut attempts = 0;
-    loop {
-        match flusher.work() {
-            Ok(true) => {}
-            Ok(false) => break,
-            Err(error) => {
-                assert_eq!(error.shortage(), Some(Shortage::OpenFiles), "{error}");
-                attempts += 1;
-                assert!(attempts <= ATTEMPTS_MAX, "it does not go on: {error}");
-            }
-        }
-    }
+    flush_all(&flusher);
     for number in 0..=acked {
         let found = store.reader().get(&record(number).key).unwrap();
         assert_eq!(found, Some(record(number)), "{number}");
