@@ -126,8 +126,8 @@ use pulse::Pulse;
 use readiness::Readiness;
 use rings::{Replicas, RingMap};
 use sequencer::Sequencers;
-use slab::Deadlines;
 pub use slab::Slab;
+use slab::{AnsweredWrites, Deadlines};
 use space::Disks;
 use survey::SurveyAnswer;
 use timekeeping::Timekeeping;
@@ -167,6 +167,7 @@ pub struct Core {
     pending: Slab<Pending>,
     pending_bytes: usize,
     deadlines: Deadlines,
+    answered_writes: AnsweredWrites,
     hedging: read::Hedging,
     /// Reads that ask another replica at the end of the turn, each with the replica's index.
     conditional_reads: Vec<(u64, usize)>,
@@ -220,6 +221,7 @@ impl Core {
             pending: Slab::default(),
             pending_bytes: 0,
             deadlines: Deadlines::default(),
+            answered_writes: AnsweredWrites::default(),
             hedging: read::Hedging::default(),
             conditional_reads: Vec::new(),
             local_requests: VecDeque::new(),

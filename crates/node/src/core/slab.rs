@@ -156,16 +156,6 @@ impl Deadlines {
         [first, other].into_iter().flatten().min()
     }
 
-    /// The number that came in order and is the oldest.
-    pub(crate) fn front(&self) -> Option<u64> {
-        self.in_order.front().map(|&(_, id)| id)
-    }
-
-    /// Forgets [`Deadlines::front`].
-    pub(crate) fn pop_front(&mut self) {
-        self.in_order.pop_front();
-    }
-
     /// Takes one that is due.
     pub(crate) fn pop_due(&mut self, now_ns: u64) -> Option<u64> {
         if self
@@ -193,6 +183,24 @@ impl Deadlines {
         while self.others.first().is_some_and(|&(_, id)| !is_live(id)) {
             self.others.pop_first();
         }
+    }
+}
+
+/// Writes that have been answered and only wait for the remaining replicas, oldest first. They are
+/// ended early when the table of operations fills up.
+#[derive(Debug, Default)]
+pub(crate) struct AnsweredWrites(VecDeque<u64>);
+
+impl AnsweredWrites {
+    /// Adds a write, and drops the oldest ones that `is_live` no longer knows.
+    pub(crate) fn push(&mut self, id: u64, is_live: impl Fn(u64) -> bool) {
+        while self.0.pop_front_if(|id| !is_live(*id)).is_some() {}
+        self.0.push_back(id);
+    }
+
+    /// Takes the oldest write. It may have ended already.
+    pub(crate) fn pop(&mut self) -> Option<u64> {
+        self.0.pop_front()
     }
 }
 

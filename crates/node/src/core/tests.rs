@@ -222,9 +222,16 @@ fn writes_that_are_answered_do_not_keep_new_ones_out() {
     trio.node(1).core.config.pending_max = 20;
     // Node 3 answers pings, but its disk takes for ever.
     trio.node(3).is_store_slow = true;
+    // The oldest operation still waits for it.
+    let all = RequestOptions {
+        write_quorum: Some(3),
+        ..RequestOptions::default()
+    };
+    let oldest = trio.submit(1, put("all", "v"), all);
     for number in 0..200 {
         trio.put(1, &format!("k{number}"), "v").unwrap();
     }
+    assert!(trio.answer(oldest).is_none());
     assert!(trio.node(1).core.stats().pending <= 20);
     assert!(
         trio.node(1).core.stats().hints_stored > 100,

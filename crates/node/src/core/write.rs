@@ -868,6 +868,9 @@ impl Core {
         if let Some((_, verdict)) = &answer {
             let at = (id, self.time.own_wall_us);
             self.traces.note_answer(at, verdict.is_ok(), None);
+            if !is_over {
+                (self.answered_writes).push(id, |it| self.pending.contains(it));
+            }
         }
         if let Some(record) = written {
             for event in self.keyspace.events.of_write(&record) {
@@ -925,15 +928,11 @@ impl Core {
     }
 
     /// Makes room by ending the oldest write that its client has heard of: a replica that takes its
-    /// time gets a hint instead. False if the oldest operation is still waited for.
+    /// time gets a hint instead. False if there is no such write.
     pub(super) fn end_oldest_answered_write(&mut self, now: Now) -> bool {
-        if let Some(id) = self.deadlines.front() {
-            let is_answered = |op: &Pending| matches!(op, Pending::Write(op) if op.is_answered);
-            if self.pending.get(id).is_none_or(is_answered) {
-                self.deadlines.pop_front();
-                self.end_waiting(now, id);
-                return true;
-            }
+        if let Some(id) = self.answered_writes.pop() {
+            self.end_waiting(now, id);
+            return true;
         }
         let (proposer, _, mut context) = self.consensus(now);
         proposer.end_oldest_committed(&mut context)

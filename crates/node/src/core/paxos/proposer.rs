@@ -88,8 +88,8 @@ impl Proposer {
     pub(super) fn put_back(&mut self, round: Box<Round>) {
         if let Phase::Ended = round.phase {
             self.table.remove(round.id);
-        } else if let Some(Entry::Round(slot)) = self.table.get_mut(round.id) {
-            *slot = Some(round);
+        } else {
+            self.table.put_back(round);
         }
     }
 
@@ -149,21 +149,18 @@ impl Proposer {
         }
     }
 
-    /// Makes room by ending the oldest operation, if that only waits for slow acceptors of a
-    /// committed key. They get hints instead. False if there is no such operation.
+    /// Makes room by ending the oldest round that only waits for slow acceptors of a committed key.
+    /// They get hints instead. False if there is no such round.
     pub(in crate::core) fn end_oldest_committed(&mut self, cx: &mut Context<'_>) -> bool {
-        let Some(id) = self.table.deadlines.front() else {
+        let Some(id) = self.table.committed.pop() else {
             return false;
         };
-        match self.table.get_mut(id) {
-            Some(Entry::Round(Some(round))) if round.is_like_answered_write() => {
-                round.end_with_hints(cx);
-                self.table.remove(id);
-            }
-            Some(_) => return false,
-            None => {}
+        if let Some(Entry::Round(Some(round))) = self.table.get_mut(id)
+            && round.is_like_answered_write()
+        {
+            round.end_with_hints(cx);
+            self.table.remove(id);
         }
-        self.table.deadlines.pop_front();
         true
     }
 

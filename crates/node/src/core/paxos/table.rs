@@ -9,7 +9,7 @@ use super::Operation;
 use super::round::Round;
 use super::routing::Forwarded;
 use crate::api::Tag;
-use crate::core::slab::{Deadlines, Slab};
+use crate::core::slab::{AnsweredWrites, Deadlines, Slab};
 
 /// Set in every id. It is the top bit of a slab's index, which no slab reaches.
 const ID_BIT: u64 = 1 << 31;
@@ -45,6 +45,8 @@ pub(super) struct Table {
     pub(super) deadlines: Deadlines,
     /// When rounds end a backoff, or stop waiting for slow nodes.
     pub(super) wakeups: Deadlines,
+    /// The rounds that are [like answered writes](Round::is_like_answered_write).
+    pub(super) committed: AnsweredWrites,
 }
 
 impl Table {
@@ -67,6 +69,16 @@ impl Table {
 
     pub(super) fn get_mut(&mut self, id: u64) -> Option<&mut Entry> {
         self.entries.get_mut(id ^ ID_BIT)
+    }
+
+    /// Returns a round that the proposer has worked on to its entry.
+    pub(super) fn put_back(&mut self, round: Box<Round>) {
+        if round.is_like_answered_write() {
+            (self.committed).push(round.id, |id| self.entries.contains(id ^ ID_BIT));
+        }
+        if let Some(Entry::Round(slot)) = self.get_mut(round.id) {
+            *slot = Some(round);
+        }
     }
 
     pub(super) fn remove(&mut self, id: u64) -> Option<Entry> {
