@@ -191,7 +191,7 @@ fn a_wrong_answer_is_found_and_named() {
 
 /// Every field has its place in the documentation.
 fn assert_is_described(report: &Value) {
-    let documentation = include_str!("../../../../docs/bench.md");
+    let documentation = include_str!("../../../../docs/reference/bench.md");
     match report {
         Value::Object(fields) => {
             for (name, value) in fields {
