@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Runs the examples of docs/clients against a lab, and fails if one of them does.
+"""Runs the examples of docs/clients.md against a lab, and fails if one of them does.
 
     python3 e2e/clients/examples.py BINARY [LANGUAGE...]
 
-The code of a page is one program. It needs what the page says, and leaves out languages that are not installed
-here, with a word. .NET is never tried.
+The code of a language's section is one program. It needs what the page says. Languages that are not installed are
+left out, with a message. .NET is never tried.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import time
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-PAGES = HERE.parents[1] / "docs" / "clients"
+PAGE = HERE.parents[1] / "docs" / "clients.md"
 #: So that a lab on the usual ports can run beside this one.
 OFFSET = 5_700
 CARGO = """
@@ -33,7 +33,7 @@ redis = { version = "1", features = ["cluster"] }
 INSTALL = ["npm", "install", "--no-audit", "--no-fund", "--no-package-lock", "--silent"]
 JARS = ["mvn", "-q", "dependency:copy-dependencies"]
 ASSERT = ["-d", "zend.assertions=1", "-d", "assert.exception=1"]
-#: By page: the mark of its code, the file that it is put in, and the commands that make it ready and run it.
+#: By language: the mark of its code, the file that it is put in, and the commands that make it ready and run it.
 LANGUAGES = {
     "python": ("python", "example.py", [[sys.executable, "example.py"]]),
     "node": ("js", "example.mjs", [INSTALL, ["node", "example.mjs"]]),
@@ -45,34 +45,38 @@ LANGUAGES = {
 }
 
 
-def program(page: str, mark: str) -> str:
-    """The code of a page, for the ports of this lab."""
-    blocks = re.findall(rf"```{mark}\n(.*?)```", (PAGES / f"{page}.md").read_text(), re.DOTALL)
+def program(mark: str) -> str:
+    """The example in one language, for the ports of this lab."""
+    # The blocks before this heading are fragments of settings.
+    _, libraries = PAGE.read_text().split("\n## Libraries\n")
+    blocks = re.findall(rf"```{mark}\n(.*?)```", libraries, re.DOTALL)
+    if not blocks:
+        sys.exit(f"{PAGE} has no example marked `{mark}`")
     return re.sub(r"\b[67]10\d\b", lambda port: str(int(port.group()) + OFFSET), "\n".join(blocks))
 
 
-def fails(page: str, work: Path) -> bool:
-    mark, file, commands = LANGUAGES[page]
+def fails(language: str, work: Path) -> bool:
+    mark, file, commands = LANGUAGES[language]
     missing = [command[0] for command in commands if shutil.which(command[0]) is None]
     if missing:
-        print(f"{page}: left out, there is no {missing[0]}", flush=True)
+        print(f"{language}: left out, there is no {missing[0]}", flush=True)
         return False
-    folder = work / page
+    folder = work / language
     # What a language's dependencies are is said beside its load generator.
     for manifest in ("package.json", "go.mod", "pom.xml"):
-        if (HERE / page / manifest).exists():
+        if (HERE / language / manifest).exists():
             folder.mkdir(exist_ok=True)
-            shutil.copy(HERE / page / manifest, folder)
+            shutil.copy(HERE / language / manifest, folder)
     (folder / file).parent.mkdir(parents=True, exist_ok=True)
-    (folder / file).write_text(program(page, mark))
-    if page == "rust":
+    (folder / file).write_text(program(mark))
+    if language == "rust":
         (folder / "Cargo.toml").write_text(CARGO)
     for command in commands:
         ended = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
         if ended.returncode:
-            print(f"{page}: FAILS\n{ended.stdout}{ended.stderr}", flush=True)
+            print(f"{language}: FAILS\n{ended.stdout}{ended.stderr}", flush=True)
             return True
-    print(f"{page}: runs", flush=True)
+    print(f"{language}: runs", flush=True)
     return False
 
 
@@ -91,7 +95,7 @@ def main() -> int:
                 if lab.poll() is not None:
                     sys.exit((work / "lab.log").read_text())
                 time.sleep(0.1)
-            failed = [page for page in options.language or LANGUAGES if fails(page, work)]
+            failed = [language for language in options.language or LANGUAGES if fails(language, work)]
         finally:
             lab.terminate()
             lab.wait()
