@@ -17,7 +17,7 @@ class Failed(Exception):
 
 
 def bench(targets, *arguments, binary=BINARY, prefix=(), patience_s=SPARE_S):
-    """Runs it to its end and returns its document (docs/bench.md describes the fields)."""
+    """Runs it to its end and returns its document (docs/reference/bench.md describes the fields)."""
     return finish(begin(targets, *arguments, binary=binary, prefix=prefix), patience_s)
 
 

@@ -1,4 +1,4 @@
-# Five nodes behind a load balancer, with metrics and dashboards. See docs/operations.md.
+# Five nodes behind a load balancer, with metrics and dashboards. See docs/install.md.
 #
 #   docker compose -f deploy/compose/compose.yaml up -d --wait
 #

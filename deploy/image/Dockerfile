@@ -30,5 +30,5 @@ VOLUME /data
 EXPOSE 6379 7101 8101 9101 9101/udp
 HEALTHCHECK --interval=5s --timeout=3s --start-period=30s CMD ["/mydatastore", "healthcheck"]
 ENTRYPOINT ["/mydatastore"]
-# With seeds, or on the volume of a cluster that `init` has created, `start` runs like `serve`: see docs/start.md.
+# With seeds, or on the volume of a cluster that `init` has created, `start` runs like `serve`: see docs/install.md.
 CMD ["start"]

@@ -1,4 +1,4 @@
-# docs/operations.md describes how to respond to each alert.
+# docs/monitoring.md describes how to respond to each alert.
 groups:
   - name: mydatastore
     rules:

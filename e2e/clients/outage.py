@@ -5,7 +5,7 @@
 
 Three nodes run in network namespaces that have no route to the outside. Each node in turn is killed, frozen, cut off
 from the other nodes, and cut off from everything, as if its host had lost power. The clients use the settings of
-docs/clients and docs/applications.md. Those marked `URL` connect to a virtual address, which moves to the next node a
+docs/clients.md. Those marked `URL` connect to a virtual address, which moves to the next node a
 second after the fault, as a Kubernetes Service does.
 
 The table shows the worst time from a fault to the end of a client's last failed or slow request. The exit code is 1 if

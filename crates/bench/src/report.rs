@@ -1,7 +1,7 @@
 //! What a run found, as one document: `--json` prints it, tables and plots are made of it.
 //! `assembly` fills it.
 //!
-//! The schema is described in `docs/bench.md`. Times are microseconds where a name ends with `_us`,
+//! `docs/reference/bench.md` has the schema. Times are microseconds where a name ends with `_us`,
 //! milliseconds with `_ms`, seconds with `_s`; rates are a second. Fields may be added; those that
 //! are there keep their meaning while `format` stays the same.
 

@@ -1,5 +1,5 @@
 //! What the units of work cost that grow with nodes, partitions and writes: the figures that
-//! `docs/scale.md` reckons with.
+//! `docs/scaling.md` estimates its limits from.
 //!
 //! ```sh
 //! cargo run --release -p mds-node --example unit_costs             # a few seconds

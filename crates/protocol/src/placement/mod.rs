@@ -140,7 +140,7 @@ impl Placement {
     /// weight above zero gives empty replica sets.
     ///
     /// Takes 0.2 ms for 3 members and 256 partitions, 8 ms for 100 and 1024, and more than a second
-    /// for 1000 and 16384 (`docs/scale.md`). Compute it once per topology version.
+    /// for 1000 and 16384 (`docs/scaling.md`). Compute it once per topology version.
     pub fn compute(topology: &Topology, config: &ClusterConfig) -> Placement {
         let ring = Ring::new(topology, config);
         let shares = fair::shares(&ring);

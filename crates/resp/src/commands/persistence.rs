@@ -15,7 +15,7 @@ const NOT_SYNCED: &str = "ERR this node does not sync writes to disk before it a
     and cannot do so on request: set fsync to `always`, with an engine other than `memory`";
 
 const OLD_DUMP: &str = "ERR this server writes no RDB file, so the dump.rdb in its data directory \
-    is out of date: remove it, and see docs/operations.md for backups. Acknowledged writes are on \
+    is out of date: remove it, and see docs/backups.md for backups. Acknowledged writes are on \
     disk";
 
 fn check_durable(call: &Call<'_>) -> Result<(), Cow<'static, str>> {
@@ -33,7 +33,7 @@ fn check_save(call: &mut Call<'_>) -> Result<(), Cow<'static, str>> {
     tracing::warn!(
         client = %call.conn.peer,
         "SAVE and BGSAVE write no RDB file, because acknowledged writes are already on disk: see \
-         docs/operations.md for backups"
+         docs/backups.md for backups"
     );
     Ok(())
 }

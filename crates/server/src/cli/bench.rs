@@ -23,7 +23,7 @@ Benchmark a server: measure throughput, latency and CPU time, and optionally ver
 The target is any Redis-protocol server, or the HTTP API of a node. In a closed loop (the \
 default), each connection sends its next request after the previous reply. This measures maximum \
 throughput. In an open loop (--rate), requests follow a fixed schedule, and latency is measured \
-from the scheduled time. This measures the latency that users see. See docs/bench.md for the \
+from the scheduled time. This is the latency that users see. See docs/reference/bench.md for the \
 method.";
 
 pub(super) const EXAMPLES: &str = "\
@@ -49,7 +49,7 @@ CPU per request (Linux only) covers the local processes that listen on the targe
 of their cluster: listening processes of the same program that are connected to them. --pid and \
 --servers add other processes.
 
-Ctrl-C ends the run early and prints the results so far. docs/bench.md describes the fields of \
+Ctrl-C ends the run early and prints the results so far. docs/reference/bench.md describes \
 --json.
 
 Exit codes: 0 measured (the report lists failed requests), 1 --verify found violations, 2 usage \

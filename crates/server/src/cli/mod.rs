@@ -365,7 +365,7 @@ Examples:
   mydatastore simulate 'acts=60.put.2.cart.milk,200.kill.3,400.get.1.cart'
   mydatastore simulate 'seed=7&r=1&w=1&acts=10.cut.1.2,20.put.1.cart.milk,99.get.2.cart'
 
-docs/internals/simulator-events.md lists the parameters, actions and events.")]
+docs/internals/testing.md lists the parameters, actions and events.")]
     Simulate(simulate::SimulateArgs),
     /// Show the keys and sizes of the databases on the single-Redis port, or set a size limit
     #[command(after_help = "\

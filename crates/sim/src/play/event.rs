@@ -180,7 +180,7 @@ pub struct Told {
 #[serde(tag = "kind", rename_all = "lowercase")]
 #[expect(
     missing_docs,
-    reason = "fields are named as docs/internals/simulator-events.md explains them"
+    reason = "fields are named as docs/internals/testing.md explains them"
 )]
 pub enum What {
     /// The first one: the cluster as it is when the play begins.

@@ -1,6 +1,6 @@
 //! Backups: their format, and the flows that write, check, prune and restore them.
 //!
-//! `docs/reference/backup-format.md` specifies the bytes.
+//! `docs/reference/formats.md` specifies the bytes.
 //!
 //! | Module | Content |
 //! |---|---|

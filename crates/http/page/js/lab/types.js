@@ -2,7 +2,7 @@
 
 /**
  * One event of a run, as `GET /v1/simulate` tells it: when, what, and the fields of its kind
- * (docs/internals/simulator-events.md).
+ * (docs/internals/testing.md).
  * @typedef {{at: number, kind: string, [field: string]: any}} Happening
  */
 
