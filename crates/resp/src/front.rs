@@ -20,41 +20,34 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use mds_cluster::state::Access;
 use mds_commands::Reply;
 use mds_node::activity::{Activity, Topic};
-use mds_node::api::{Now, Op, Outcome, Request, RequestError, RequestOptions, Submit, Tag};
+use mds_node::api::{Now, Op, Outcome, RequestError, Submit, Tag};
 use mds_node::front::{
     Caller, ChangeReport, Endpoint, Errand, ErrandDone, ErrandError, Frontend, Layout,
     LayoutParser, RdbOptions, Task, TaskResult, UnencodedOutput,
 };
-use mds_node::memory::{LARGE_BYTES, Memory, Pressure};
+use mds_node::memory::Memory;
 use mds_node::wire::{News, Publish};
-use mds_types::{NodeId, planted};
+use mds_types::NodeId;
 
 use crate::codec::Command;
 use crate::commands;
-use crate::commands::Call;
 use crate::connection::Conn;
 use crate::connection::admin_tasks::Running;
 use crate::connection::ids::ConnectionIds;
 use crate::connection::space::Space;
-use crate::jobs::Job;
 use crate::jobs::long_reads::LongReads;
 use crate::jobs::running::RunningJob;
-use crate::limits::memory::HARMLESS_BYTES;
 use crate::nodes::failover::SentinelSettings;
-use crate::pipeline::action::{Action, Then};
-use crate::pipeline::answer::Answer;
-use crate::pipeline::batch::{Joinable, PipelineBatch};
-use crate::pipeline::coalesce::{Coalescer, may_coalesce};
-use crate::pipeline::deferred::DeferredStep;
+use crate::pipeline::action::Then;
+use crate::pipeline::batch::PipelineBatch;
+use crate::pipeline::coalesce::Coalescer;
 use crate::pipeline::hazards::Access;
-use crate::pipeline::order;
+use crate::pipeline::{answer_later, version_of};
 use crate::settings::ClientSettings;
 use crate::shared::Shared;
 use crate::slab::{Key, Slab};
-use crate::stats::Begun;
 use crate::stats::usage::UsageGauge;
 
 /// Whoever has to log in has so much time for it. More than people need who type.
@@ -392,7 +385,7 @@ impl Frontend for RespFront {
         }
     }
 
-    fn on_users(&mut self, access: &Arc<Access>) {
+    fn on_users(&mut self, access: &Arc<mds_cluster::state::Access>) {
         self.take_users(access);
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mds_access::Users;
+use mds_cluster::state::Access;
 use mds_types::random::SplitMix64;
 
 use crate::commands::config::Config;
@@ -29,6 +30,8 @@ use crate::stats::last_reads::LastReads;
 pub(crate) struct Shared {
     pub(crate) config: Config,
     pub(crate) users: Arc<Users>,
+    /// What `users` was parsed from.
+    pub(crate) access: Arc<Access>,
     pub(crate) scripts: KnownScripts,
     pub(crate) pause: Pause,
     /// The IDs of the open connections.
@@ -60,6 +63,7 @@ impl Shared {
         Shared {
             config: Config::new(settings),
             users: Arc::default(),
+            access: Arc::default(),
             scripts: KnownScripts::default(),
             pause: Pause::default(),
             open_ids: BTreeSet::new(),

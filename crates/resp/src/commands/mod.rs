@@ -39,53 +39,25 @@ mod tracking;
 mod transactions;
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use mds_access::Users;
 use mds_cluster::ClusterView;
-use mds_cluster::state::Access;
 use mds_commands::{
     Args, Flags, NOT_AN_INTEGER, OUT_OF_MEMORY, Reply, SYNTAX_ERROR, Spec, all, find_public,
     wrong_number,
 };
 use mds_exec::Program;
-use mds_node::activity::HotKeySampler;
 use mds_node::api::{Change, Now, Op, Submit};
-use mds_node::front::KEEPALIVE;
-use mds_node::memory::{Memory, Pressure};
-use mds_node::wire::News;
-use mds_types::random::SplitMix64;
-use mds_types::{NodeId, TopologyVersion};
 
-use self::known_scripts::KnownScripts;
 use crate::codec::Command;
 use crate::connection::Conn;
-use crate::connection::clients::ClientCounts;
-use crate::connection::outbound::{OUTPUT_BYTES_PAUSE, OUTPUT_BYTES_PAUSE_CROWDED};
 use crate::jobs::{Gather, GatherKind, Job, Snapshot};
-use crate::limits::memory::HARMLESS_BYTES;
-use crate::limits::output::OutputLimits;
-use crate::limits::throttle::Throttle;
-use crate::nodes::failover::Failover;
-use crate::nodes::routing::Map;
-use crate::nodes::sync::RemoteSubscribers;
 use crate::pipeline::action::{Action, Then};
 use crate::pipeline::answer::Answer;
 use crate::pipeline::hazards::Access;
-use crate::pipeline::pause::Pause;
-use crate::pubsub::invalidations::Trackers;
-use crate::pubsub::monitor::Monitors;
-use crate::pubsub::subscriptions::Subscriptions;
-use crate::settings::ClientSettings;
 use crate::shared::Shared;
-use crate::stats::acl_log::{Refusal, Refusals};
-use crate::stats::key_counts::Keyspaces;
-use crate::stats::last_reads::LastReads;
-use crate::stats::usage::{Usage, UsageGauge};
-use crate::stats::{Begun, Rate, Statistics};
+use crate::stats::Begun;
 
 pub(crate) use acl::{refusal_of_words, wrong_password};
 pub(crate) use channels::{Listening, forget_listener, listen};

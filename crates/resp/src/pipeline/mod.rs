@@ -17,46 +17,29 @@ mod order;
 pub(crate) mod pause;
 
 use std::collections::VecDeque;
-use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use mds_cluster::state::Access;
 use mds_commands::Reply;
-use mds_node::activity::{Activity, Topic};
-use mds_node::api::{Now, Op, Outcome, Request, RequestError, RequestOptions, Submit, Tag};
-use mds_node::front::{
-    Caller, ChangeReport, Endpoint, Errand, ErrandDone, ErrandError, Frontend, Layout,
-    LayoutParser, RdbOptions, Task, TaskResult, UnencodedOutput,
-};
-use mds_node::memory::{LARGE_BYTES, Memory, Pressure};
-use mds_node::wire::{News, Publish};
-use mds_types::{NodeId, planted};
+use mds_node::api::{Now, Op, Outcome, Request, RequestError, RequestOptions, Submit};
+use mds_node::memory::LARGE_BYTES;
+use mds_types::planted;
 
 use self::action::{Action, Then};
 use self::answer::Answer;
-use self::batch::{Joinable, PipelineBatch};
-use self::coalesce::{Coalescer, may_coalesce};
+use self::batch::Joinable;
+use self::coalesce::may_coalesce;
 use self::deferred::DeferredStep;
 use self::hazards::Access;
-use crate::codec::Command;
 use crate::commands;
 use crate::commands::Call;
 use crate::connection::Conn;
-use crate::connection::admin_tasks::Running;
-use crate::connection::ids::ConnectionIds;
 use crate::connection::space::Space;
 use crate::front::{Pending, RespFront};
 use crate::jobs::Job;
-use crate::jobs::long_reads::LongReads;
 use crate::jobs::running::RunningJob;
-use crate::limits::memory::HARMLESS_BYTES;
-use crate::nodes::failover::SentinelSettings;
-use crate::settings::ClientSettings;
 use crate::shared::Shared;
-use crate::slab::{Key, Slab};
+use crate::slab::Key;
 use crate::stats::Begun;
-use crate::stats::usage::UsageGauge;
 
 impl RespFront {
     /// Runs a connection's commands until there are no more, or one has to wait.

@@ -12,7 +12,6 @@ mod settings;
 mod tuning;
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
