@@ -16,11 +16,11 @@ use super::super::signals::Signals;
 use super::{Chunk, Event, Order, Thread, Windows};
 
 /// A connection on an I/O thread. Its methods are those of a [`Socket`](super::super::socket).
-pub(in crate::shell) struct Remote {
+pub(crate) struct Remote {
     id: Cell<u64>,
     thread: Rc<Thread>,
     windows: Windows,
-    pub(in crate::shell) signals: Signals,
+    pub(crate) signals: Signals,
     input: RefCell<VecDeque<Chunk>>,
     has_all_input: Cell<bool>,
     consumed: Cell<u64>,
@@ -91,7 +91,7 @@ impl Remote {
     }
 
     /// Waits for input and appends it. `None` when the connection has ended or is to end.
-    pub(in crate::shell) async fn read(&self, input: &mut BytesMut) -> Option<Layout> {
+    pub(crate) async fn read(&self, input: &mut BytesMut) -> Option<Layout> {
         let next = poll_fn(|cx| {
             if self.signals.is_ended() {
                 return Poll::Ready(None);
@@ -116,13 +116,13 @@ impl Remote {
         Some(chunk.layout)
     }
 
-    pub(in crate::shell) fn push(&self, piece: Piece) {
+    pub(crate) fn push(&self, piece: Piece) {
         self.handed.set(self.handed.get() + piece.len() as u64);
         self.order(Order::Send(piece, self.consumed.get()));
     }
 
     /// Hands over the front of `out`, as far as the window allows.
-    pub(in crate::shell) fn write(&self, out: &mut BytesMut, again: impl FnOnce() + 'static) {
+    pub(crate) fn write(&self, out: &mut BytesMut, again: impl FnOnce() + 'static) {
         while !out.is_empty() && self.unsent() == 0 {
             let length = out.len().min(self.windows.output as usize);
             self.push(Piece::Bytes(out.split_to(length)));
@@ -133,13 +133,13 @@ impl Remote {
     }
 
     /// Calls `again` when the socket has taken more, if output is unsent.
-    pub(in crate::shell) fn send(&self, again: impl FnOnce() + 'static) {
+    pub(crate) fn send(&self, again: impl FnOnce() + 'static) {
         if self.unsent() > 0 && !self.signals.is_ended() {
             self.again.set(Some(Box::new(again)));
         }
     }
 
-    pub(in crate::shell) fn unsent(&self) -> usize {
+    pub(crate) fn unsent(&self) -> usize {
         let unsent = self.handed.get() - self.sent.get();
         match unsent > self.windows.output {
             true => unsent as usize,
@@ -147,19 +147,19 @@ impl Remote {
         }
     }
 
-    pub(in crate::shell) async fn taken_bytes(&self) -> u64 {
+    pub(crate) async fn taken_bytes(&self) -> u64 {
         let (sender, taken) = oneshot::channel();
         self.order(Order::Probe(sender));
         taken.await.unwrap_or_default()
     }
 
-    pub(in crate::shell) fn finish(&self) {
+    pub(crate) fn finish(&self) {
         if !self.is_finished.replace(true) {
             self.order(Order::Finish);
         }
     }
 
-    pub(in crate::shell) fn end(&self) {
+    pub(crate) fn end(&self) {
         self.order(Order::End);
         self.again.take();
         self.signals.end();
