@@ -59,6 +59,8 @@ pub(crate) struct Bench {
     pub(crate) level: Option<FeatureLevel>,
     /// The time since [`NOW_MS`].
     pub(crate) passed_ms: u64,
+    /// The commands of one round, if they are many. Each may need a page that the last one found.
+    pub(crate) commands: usize,
     votes: u64,
 }
 
@@ -121,7 +123,11 @@ impl Bench {
             }
             known.extend_from_slice(db.missing());
             rounds += 1;
-            assert!(rounds < 20, "it asks for ever: {:?}", db.missing());
+            assert!(
+                rounds < 20 + self.commands,
+                "it asks for ever: {:?}",
+                db.missing()
+            );
         }
     }
 

@@ -53,6 +53,7 @@ fn apply(bench: &mut Bench, template: &str, items: &[(usize, usize)], text_bytes
         line.split('|').map(split).collect::<Vec<_>>()
     });
     let commands: Vec<Vec<Bytes>> = commands.collect();
+    bench.commands = commands.len();
     let run_all = |db: &mut WorkingSet| commands.iter().filter_map(|it| db.run(it).err()).last();
     assert_eq!(bench.vote(run_all).0, None, "{template}");
 }
@@ -103,7 +104,6 @@ fn filled(add: &str, items: &[(usize, usize)], text_bytes: usize, sizes: Sizes) 
 }
 
 #[test]
-#[ignore = "fails: some removals fetch their pages in more than 20 rounds"]
 fn a_drained_collection_stores_a_small_multiple_of_what_is_left() {
     const ITEMS: usize = 1_200;
     for (seed, (add, remove)) in (0..).zip(WAYS.iter().flat_map(|way| [way; 2])) {
