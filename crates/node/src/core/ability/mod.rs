@@ -30,6 +30,7 @@ use super::links::Links;
 use super::rings::Replicas;
 use super::space::Disks;
 use crate::api::{FRONT_RESP, Tag};
+use crate::memory::Memory;
 use crate::wire::Pong;
 
 /// A request waits for slow disks this much longer than its timeout, at most.
@@ -270,12 +271,27 @@ impl Ranking<'_> {
         }
     }
 
-    /// The largest batch that enough of these replicas have memory for. This node checks its own
-    /// memory when it makes the batch.
-    pub(super) fn batch_bytes_max(&self, replicas: &Replicas, needs: Needs) -> usize {
-        let room = |node: &NodeId| match self.is_usable(*node) {
-            true => (self.report(*node).and_then(|it| it.batch_bytes_max)).unwrap_or(u64::MAX),
-            false => 0,
+    /// The largest batch that enough of these replicas have memory for. Impaired replicas count
+    /// only if every batch needs them, since all commands would wait for one large batch.
+    pub(super) fn batch_bytes_max(
+        &self,
+        replicas: &Replicas,
+        needs: Needs,
+        own_memory: &Memory,
+    ) -> usize {
+        let dispensable = self.dispensable(replicas, needs);
+        let is_dispensable = |node| {
+            replicas
+                .index_of(node)
+                .is_some_and(|it| dispensable.contains(it))
+        };
+        let room = |&node: &NodeId| {
+            let limit = match node {
+                _ if !self.is_usable(node) || is_dispensable(node) => Some(0),
+                _ if node == self.view.me => own_memory.batch_bytes_max().map(|it| it as u64),
+                _ => self.report(node).and_then(|it| it.batch_bytes_max),
+            };
+            limit.unwrap_or(u64::MAX)
         };
         let is_taken = |bytes: &u64| {
             let nodes = replicas.nodes().iter().enumerate();

@@ -218,6 +218,17 @@ fn a_replica_without_memory_for_a_batch_does_not_stop_the_database() {
 }
 
 #[test]
+fn a_sequencer_without_memory_for_a_batch_refuses_only_the_large_write() {
+    let (mut trio, [first, second, third]) = sequenced();
+    trio.kill(third);
+    trio.pass_ms(100);
+    trio.use_memory(&[first], 250, 0);
+    let reply = ask_within(&mut trio, second, set("large", 100_000), 100);
+    assert!(reply.contains("OutOfMemory"), "{reply}");
+    assert_eq!(ask(&mut trio, second, command("INCR k")), "1");
+}
+
+#[test]
 fn the_only_replica_reads_on_a_full_disk_without_a_term() {
     let (mut trio, only) = with_one_replica();
     assert_eq!(ask(&mut trio, only, command("INCR k")), "1");

@@ -79,6 +79,12 @@ pub(crate) fn suffer(world: &mut World, random: &Random, deployment: &Deployment
     }
     let mut random = random.part("sickness", 0);
     world.run_for(random.between(CALM_NS / 2, CALM_NS));
+    // An oversized value that is in flight when a node gets sick has no healthy majority if another
+    // node is short of memory. A batch cannot be withdrawn, so its database would wait.
+    if (0..world.machines.len()).any(|node| deployment.limits(node).is_short_of_memory) {
+        world.probes.oversized_from_ns = world.env.now_ns + 2 * WAIT_NS_MAX;
+        world.run_for(WAIT_NS_MAX);
+    }
     if !world.env.violations.is_empty() {
         return;
     }

@@ -81,6 +81,8 @@ pub(crate) struct Probes {
     is_stopped: bool,
     /// Keys that expire, and keys of the cache, are written until this time.
     pub(super) fills_until_ns: u64,
+    /// No oversized value is written before this time.
+    pub(super) oversized_from_ns: u64,
     /// Keys of the cache that were sent, and those that were acknowledged.
     cache_keys: u64,
     pub(super) cached_keys: u64,
@@ -96,6 +98,7 @@ impl Probes {
             all: Vec::new(),
             is_stopped: false,
             fills_until_ns: u64::MAX,
+            oversized_from_ns: 0,
             cache_keys: 0,
             cached_keys: 0,
             context: "before the faults".to_owned(),
@@ -215,6 +218,9 @@ impl Probes {
                 self.cache_keys += 1;
                 let (name, value) = cache::entry(cache, self.cache_keys);
                 (vec![format!("SET {name} {value}")], false)
+            }
+            Role::OversizedWriter if env.now_ns < self.oversized_from_ns => {
+                return self.pause(index, env);
             }
             Role::OversizedWriter => {
                 let value = "v".repeat(OVERSIZED_BYTES);
