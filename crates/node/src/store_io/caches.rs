@@ -6,7 +6,7 @@ use mds_commands::bytes_in_pages;
 use mds_protocol::sequence::is_key;
 use mds_storage::store::{Previous, StoreError, StoreReader};
 use mds_types::database::{database_of, prefix};
-use mds_types::{Hlc, Record, Version};
+use mds_types::{Hlc, Kind, Record, Version};
 
 use super::PAGE_BYTES_MAX;
 
@@ -56,7 +56,7 @@ pub struct CacheChange {
     pub key: Bytes,
     /// The timestamp of the merged record.
     pub stamp: Hlc,
-    /// What the key was before.
+    /// What the key was before. None also if its record could not be read.
     pub old: Option<KeyInfo>,
     /// What it is now.
     pub new: Option<KeyInfo>,
@@ -80,8 +80,10 @@ impl CacheWatch {
         if self.databases == 0 || self.databases & (1 << database_of(&new.key)?) == 0 {
             return None;
         }
+        // A record that could not be read is not reported, so a tombstone may have deleted one.
+        let may_delete = old.is_none() && new.kind() == Kind::Tombstone;
         let (old, info) = (old.and_then(KeyInfo::of_previous), KeyInfo::of(new));
-        (old.is_some() || info.is_some()).then(|| CacheChange {
+        (old.is_some() || info.is_some() || may_delete).then(|| CacheChange {
             key: new.key.clone(),
             stamp: new.version.hlc,
             old,

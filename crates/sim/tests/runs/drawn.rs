@@ -67,3 +67,10 @@ fn a_former_replica_forgets_its_write_intents() {
         &["n lowered", "all stores emptied"],
     );
 }
+
+/// An evictor that could not read its disk emptied the cache (2025). A sequencer that could not
+/// count its keys kept the role, and `DBSIZE` waited (2097).
+#[test]
+fn an_unreadable_disk_does_no_harm_to_the_other_nodes() {
+    check(Trial::OneSickNode, &[2025, 2097], &["disk unreadable"]);
+}

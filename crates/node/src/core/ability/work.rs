@@ -126,6 +126,11 @@ impl WorkMeter {
         }
     }
 
+    /// Work that fails is not completed, so it counts like a short delay.
+    pub(in crate::core) fn note_failed_read(&mut self, now_ns: u64) {
+        self.delayed_until_ns = self.delayed_until_ns.max(now_ns + DELAY_HOLD_NS_MIN);
+    }
+
     pub(in crate::core) fn on_store_done(&mut self) {
         self.store_steps += 1;
     }

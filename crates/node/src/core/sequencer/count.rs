@@ -39,6 +39,8 @@ pub(super) struct KeyCount {
     check_ns: u64,
     /// Counts that have found the number wrong, and were not reported yet.
     pub corrections: u64,
+    /// A step has failed, and that was not reported yet.
+    pub is_failure_new: bool,
 }
 
 impl KeyCount {
@@ -96,7 +98,7 @@ impl KeyCount {
     /// Takes the result of that step, or `None` if the store could not be read. Returns whether the
     /// number has changed.
     pub(super) fn end_step(&mut self, step: Option<Step>) -> bool {
-        self.has_failed = step.is_none();
+        (self.has_failed, self.is_failure_new) = (step.is_none(), step.is_none());
         let (Some(step), Some((_, keys))) = (step, self.partial.take()) else {
             self.is_asked_for = false;
             return false;

@@ -89,6 +89,8 @@ pub(super) enum Output {
     Flushed,
     /// A command has used these keys.
     Used(Arc<Command>),
+    /// The sequencer could not read its store to count the keys.
+    ReadFailed,
     /// A replica has closed this epoch.
     EpochClosed(NodeId, Epoch),
 }

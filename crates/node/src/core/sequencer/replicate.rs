@@ -144,7 +144,9 @@ impl Term {
             run.forbid_batch(RequestError::Overloaded(NO_MARK));
         }
         let majority = cx.rings.sequence_needs(&self.acceptors);
-        run.batch_bytes_max = cx.ranking().batch_bytes_max(&self.acceptors, majority);
+        run.batch_bytes_max =
+            cx.ranking()
+                .batch_bytes_max(&self.acceptors, majority, &cx.config.memory);
         let mut dropped = Vec::new();
         for mut entry in self.queue.drain(..self.queue.len().min(RUN_COMMANDS_MAX)) {
             cx.post.queued_bytes -= std::mem::take(&mut entry.bytes);
@@ -289,6 +291,9 @@ impl Term {
     pub(super) fn propose(&mut self, cx: &mut Scope<'_>, mut effects: Effects) {
         (self.overlay, self.count) = (effects.overlay, effects.count);
         cx.stats.sequencer_count_corrections += std::mem::take(&mut self.count.corrections);
+        if std::mem::take(&mut self.count.is_failure_new) {
+            cx.output(Output::ReadFailed);
+        }
         for entry in effects.rest.into_iter().rev() {
             self.queue.push_front(entry);
         }

@@ -92,6 +92,7 @@ impl Core {
                 self.unblock(now, |it| it.unblock_prefix(&prefix(database)));
                 self.with_keyspace(now, |it, cx| it.gc.note_flush(cx, database));
             }
+            Output::ReadFailed => self.abilities.work.note_failed_read(now.mono_ns),
             Output::Used(command) => {
                 for key in command.keys.iter().filter(|_| command.is_client_read()) {
                     self.keyspace.eviction.note_read(now, key);

@@ -144,7 +144,15 @@ impl Cache {
 
     pub(super) fn on_change(&mut self, now: Now, change: &CacheChange) {
         let is_live = |info: &KeyInfo| info.version.hlc >= self.flushed;
-        let (old, new) = (change.old.filter(is_live), change.new.filter(is_live));
+        // If the store could not read the old record, the pool may know it. Otherwise eviction
+        // would never lower the size. A sample can put a key there before its change is reported.
+        let in_pool = || {
+            self.pool
+                .get(&change.key)
+                .filter(|it| it.version.hlc < change.stamp)
+        };
+        let old = change.old.or_else(in_pool).filter(is_live);
+        let new = change.new.filter(is_live);
         self.newest = self.newest.max(change.stamp);
         self.size.on_change(&change.key, old, new);
         if let Some((_, read)) = &mut self.read {

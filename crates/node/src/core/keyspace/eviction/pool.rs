@@ -71,6 +71,10 @@ impl Pool {
         self.leaving_bytes
     }
 
+    pub(super) fn get(&self, key: &[u8]) -> Option<KeyInfo> {
+        self.items.get(key).map(|it| it.info)
+    }
+
     /// The least recently used key.
     pub(super) fn oldest(&self) -> Option<Victim> {
         let (used, key) = self.by_use.first()?.clone();

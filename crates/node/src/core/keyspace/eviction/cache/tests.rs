@@ -271,3 +271,13 @@ fn the_keys_of_a_failed_round_are_chosen_again() {
     assert_eq!(model.left(ascending, 1..11), 0);
     assert_eq!(model.stored_bytes(), 10 * KEY_BYTES);
 }
+
+#[test]
+fn deleting_a_record_that_cannot_be_read_lowers_the_size() {
+    let mut model = Model::new(usize::MAX);
+    model.stream(scattered, 0..10, 1_000);
+    let mut change = model.merge(scattered(0), None);
+    change.old = None;
+    model.cache.on_change(model.now, &change);
+    assert_eq!(model.cache.bytes(), Some(9 * KEY_BYTES));
+}
