@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mds_cluster::state::Blocker;
 use mds_cluster::{AdminReply, AdminRequest};
-use mds_cluster::{ClusterView, MemberState, RingRequest, TransitionView, control};
+use mds_cluster::{ClusterView, MemberState, RingRequest, TransitionView};
 use mds_node::activity::{Activity, Topic};
 use mds_node::api::{Outcome, Request, RequestError};
 use mds_node::core::{Condition, Copying};
@@ -286,21 +286,21 @@ async fn until_serving(handle: NodeHandle) {
 }
 
 /// What the refusal of the control part means to a client.
-impl From<control::AdminError> for AdminError {
-    fn from(error: control::AdminError) -> AdminError {
+impl From<mds_cluster::AdminError> for AdminError {
+    fn from(error: mds_cluster::AdminError) -> AdminError {
         let words = error.to_string();
         match error {
-            control::AdminError::AlreadyFormed(_)
-            | control::AdminError::ClusterInReach { .. }
-            | control::AdminError::NoCluster
-            | control::AdminError::Refused(_) => AdminError::Conflict(words),
-            control::AdminError::Invalid(_) => AdminError::BadRequest(words),
-            control::AdminError::TooFewNodes { .. }
-            | control::AdminError::StillForming(_)
-            | control::AdminError::Stopped(_)
-            | control::AdminError::NotYet(_)
-            | control::AdminError::Busy => AdminError::Unavailable(words),
-            control::AdminError::NoLeader => AdminError::Uncertain(words),
+            mds_cluster::AdminError::AlreadyFormed(_)
+            | mds_cluster::AdminError::ClusterInReach { .. }
+            | mds_cluster::AdminError::NoCluster
+            | mds_cluster::AdminError::Refused(_) => AdminError::Conflict(words),
+            mds_cluster::AdminError::Invalid(_) => AdminError::BadRequest(words),
+            mds_cluster::AdminError::TooFewNodes { .. }
+            | mds_cluster::AdminError::StillForming(_)
+            | mds_cluster::AdminError::Stopped(_)
+            | mds_cluster::AdminError::NotYet(_)
+            | mds_cluster::AdminError::Busy => AdminError::Unavailable(words),
+            mds_cluster::AdminError::NoLeader => AdminError::Uncertain(words),
         }
     }
 }
