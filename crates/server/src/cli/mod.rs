@@ -14,6 +14,7 @@ mod database;
 mod diagnostics;
 mod epochs;
 mod healthcheck;
+mod help;
 mod incr;
 mod keyspace;
 mod manual;
@@ -21,6 +22,8 @@ mod members;
 mod options;
 mod profile;
 mod redis;
+#[cfg(all(test, feature = "simulator"))]
+mod reference;
 mod reform;
 mod replicas;
 mod ring;
@@ -56,6 +59,7 @@ Start here:
   mydatastore status                   in a second terminal: show the cluster's health
   mydatastore lab                      or start three nodes on this machine, to try failures
   mydatastore lab kill-node 2          kill a node; the other two still form a quorum
+  mydatastore help COMMAND             show a command's options and examples
 
 Exit codes: 0 success, 1 not found or condition failed, 2 usage error, 3 unavailable, 4 write \
 outcome unknown.";
@@ -125,7 +129,9 @@ Examples:
   mydatastore put leader node-1 --if-absent          only one concurrent caller succeeds
   mydatastore put greeting hi --if-version 660ea9566460c000-d286dd933e7d2e38
 
-Exit code 4 means that the outcome is unknown: repeat the write with the printed --retry-token.")]
+Exit codes: 0 written, 1 the condition of --if-absent or --if-version failed, 2 usage error, 3 \
+unavailable, 4 the outcome is unknown. After 4, repeat the write with the printed --retry-token; a \
+conditional write takes no token, so read the key.")]
     Put(data::PutArgs),
     /// Write a key, as `put` does
     Set(data::PutArgs),
@@ -135,7 +141,10 @@ Exit code 4 means that the outcome is unknown: repeat the write with the printed
         after_help = "\
 Examples:
   mydatastore del greeting
-  mydatastore del greeting --if-version 660ea9566460c000-d286dd933e7d2e38"
+  mydatastore del greeting --if-version 660ea9566460c000-d286dd933e7d2e38
+
+Exit codes: 0 deleted, 1 the condition of --if-version failed, 2 usage error, 3 unavailable, 4 the \
+outcome is unknown."
     )]
     Del(data::DelArgs),
     /// Atomically add to a number and print the result
@@ -311,8 +320,10 @@ Example:
 Compare the contents of all replicas, partition by partition.
 
 Each replica hashes all its records in key order, including tombstones. Equal digests mean \
-identical data. Replicas can differ briefly while writes are in progress. The exit code is 1 if \
-any replicas differ, or if a replica could not be queried.")]
+identical data. Replicas can differ briefly while writes are in progress.
+
+Exit codes: 0 equal, 1 replicas differ or one could not be queried, 3 the node of --node is \
+unavailable.")]
     Digest(NodeArgs),
     /// Show the most used keys of the whole cluster
     #[command(after_help = "\
@@ -367,7 +378,7 @@ Examples:
 
 docs/internals/testing.md lists the parameters, actions and events.")]
     Simulate(simulate::SimulateArgs),
-    /// Show the keys and sizes of the databases on the single-Redis port, or set a size limit
+    /// Show the key counts and sizes of the 16 databases, or set a size limit
     #[command(after_help = "\
 A database with a size limit is a cache: above the limit, it evicts the least recently used keys \
 of any type. A database without a limit never evicts, so use one of those for queues and sessions.

@@ -10,7 +10,7 @@
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ErrorKind};
-use clap::{Command, CommandFactory, Parser};
+use clap::{Command, FromArgMatches};
 
 use super::Cli;
 
@@ -26,7 +26,7 @@ const TLS_OPTIONS: [&str; 3] = ["ca", "cert", "cert-key"];
 /// # Errors
 /// What is wrong with it; also help and version, as clap has them.
 pub(super) fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
-    let root = Cli::command();
+    let root = super::help::command();
     let (path, mut words) = behind_the_name(&root, words);
     if let [_, command] = path[..]
         && command.get_name() == "start"
@@ -42,7 +42,9 @@ pub(super) fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
     {
         words.insert(path.len(), format!("--db={database}").into());
     }
-    Cli::try_parse_from(words).map_err(|error| {
+    let matches = root.clone().try_get_matches_from(words);
+    let cli = matches.and_then(|matches| Cli::from_arg_matches(&matches));
+    cli.map_err(|error| {
         let message = refused_option(&error).and_then(|option| advice(&path, &option));
         let message = message.or_else(|| advice_for_word(&path, &error));
         message.map_or(error, |message| {

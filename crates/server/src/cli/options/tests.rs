@@ -1,3 +1,5 @@
+use clap::CommandFactory;
+
 use super::*;
 
 const LOGIN: [&str; 5] = ["user", "password-file", "ca", "cert", "cert-key"];

@@ -21,8 +21,7 @@ the Cluster port, is in it as it was at one instant. It also has the users, the 
 and the size limits of the databases.
 
 A location holds many backups. Each stores only what has changed since the one before, yet any of \
-them can be deleted. S3 is configured by AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and \
-AWS_ENDPOINT_URL.";
+them can be deleted.";
 
 pub(in crate::cli) const EXAMPLES: &str = "\
 Examples:
@@ -30,7 +29,21 @@ Examples:
   mydatastore backup create s3://bucket/mds --key-file backup.key
   mydatastore backup list /var/backups/mds
   mydatastore backup restore /var/backups/mds                     into a new cluster
-  mydatastore backup restore /var/backups/mds --keep-existing     undo a FLUSHALL";
+  mydatastore backup restore /var/backups/mds --keep-existing     undo a FLUSHALL
+
+Environment:
+  MYDATASTORE_BACKUP_LOCATION                 the location, if no argument names one
+  MYDATASTORE_BACKUP_KEY_FILE                 the default of --key-file
+  MYDATASTORE_BACKUP_KEEP                     the default of --keep
+  AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY    credentials for S3
+  AWS_REGION                                  the bucket's region
+  AWS_ENDPOINT_URL                            a server that is compatible with S3
+
+docs/backups.md lists the other variables for S3.
+
+Exit codes: 0 success; 1 `verify` or `list` found damage, `cat` found no key, or `abort` found no \
+restore; 2 usage error, wrong key, newer format, damaged backup, or a target that has keys; 3 the \
+cluster or the location is unavailable, so run the command again.";
 
 const CREATE_HELP: &str = "\
 The cluster keeps serving, and one node may be down. After an interruption, run the command again: \
