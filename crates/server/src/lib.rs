@@ -5,12 +5,14 @@
 //! command of the binary `mydatastore`; [`lab`] runs a whole cluster of real processes on one
 //! machine. Commands and labs ask nodes by the same HTTP as everybody (`client`).
 //!
-//! The modules stand in a line too, and use only those before them: `output` and `config`, `http`,
-//! `client`, `lab` and `serve`, `start`, `cli`. Nothing here decides about data.
+//! The modules stand in a line too, and use only those before them: `atomic_file`, `wait`,
+//! `output` and `config`, `http`, `client`, `lab` and `serve`, `start`, `cli`. Nothing here decides
+//! about data.
 //!
 //! The front-ends and the load generator are crates of their own; what they offer is found here as
 //! well, so that a program needs one dependency only.
 
+mod atomic_file;
 pub mod cli;
 mod client;
 pub mod config;

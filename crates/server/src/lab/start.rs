@@ -15,7 +15,8 @@ use mds_node::memory::LIMIT_BYTES_MIN;
 
 use super::layout::{LabDir, OWN_FIELDS, Settings};
 use super::process::{self, Process};
-use super::state::{Asked, State, node_arguments, write_whole};
+use super::state::{Asked, State, node_arguments};
+use crate::atomic_file;
 use crate::client::{Call, Client};
 use crate::config::{ENV_CONFIG_FILE, FIELDS};
 use crate::output::Failure;
@@ -59,7 +60,7 @@ pub(super) fn spawn(dir: &LabDir, settings: &Settings, node: u32) -> Result<(), 
         // All nodes are in one container.
         config.memory_max = (limit / u64::from(settings.nodes)).max(LIMIT_BYTES_MIN);
     }
-    write_whole(&dir.config(node), config.to_toml().as_bytes())
+    atomic_file::write(&dir.config(node), "new", &[config.to_toml()])
         .map_err(|error| cannot("write its configuration", error))?;
     let program = std::env::current_exe()
         .map_err(|error| cannot("find the mydatastore executable", error))?;

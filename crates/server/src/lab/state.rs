@@ -1,14 +1,13 @@
 //! `lab.json`: what a lab is made of, its processes, and what was last asked of each node.
 
 use std::fs::{File, TryLockError};
-use std::io::Write;
-use std::path::Path;
 
 use mds_types::format::NEWER;
 use serde::{Deserialize, Serialize};
 
 use super::layout::{LabDir, Settings};
 use super::process::{self, Process};
+use crate::atomic_file;
 use crate::output::Failure;
 
 /// The file's content.
@@ -111,7 +110,7 @@ impl State {
         let path = dir.state_file();
         let written = serde_json::to_vec_pretty(self)
             .map_err(std::io::Error::other)
-            .and_then(|text| write_whole(&path, &text));
+            .and_then(|text| atomic_file::write(&path, "new", &[text]));
         written.map_err(|error| {
             Failure::unavailable(format!("cannot write {}: {error}", path.display()))
         })
@@ -176,15 +175,6 @@ impl State {
 pub(super) fn node_arguments(dir: &LabDir, node: u32) -> [String; 3] {
     let config = dir.config(node).to_string_lossy().into_owned();
     ["serve".to_owned(), "--config".to_owned(), config]
-}
-
-/// Writes a file so that it is there completely or not at all.
-pub(super) fn write_whole(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
-    let new = path.with_added_extension("new");
-    let mut file = File::create(&new)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    std::fs::rename(&new, path)
 }
 
 fn lock(dir: &LabDir) -> Result<File, Failure> {

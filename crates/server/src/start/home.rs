@@ -6,10 +6,7 @@
 //! 1. The token is durable before the node first uses the network, and only its owner can read it.
 //! 2. A node that was told to join has that on disk before its token. It never creates a cluster.
 
-use std::fs::File;
-use std::io::Write;
 use std::net::IpAddr;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -20,6 +17,8 @@ use mds_runtime::random_bytes;
 use mds_tls::Token;
 use mds_types::{IncarnationId, NodeId};
 use serde::{Deserialize, Serialize};
+
+use crate::atomic_file;
 
 /// The join tokens, one per line.
 pub(super) const TOKEN_FILE: &str = "token";
@@ -141,17 +140,7 @@ fn replace(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), String> {
     if contents(dir, name)?.as_deref() == Some(bytes) {
         return Ok(());
     }
-    let write = || {
-        let temporary = dir.join(format!("{name}.new"));
-        let mut options = File::options();
-        let options = options.write(true).create(true).truncate(true).mode(0o600);
-        let mut file = options.open(&temporary)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(temporary, dir.join(name))?;
-        File::open(dir)?.sync_all()
-    };
-    write().map_err(|error| failed(dir, name, error))
+    atomic_file::write(&dir.join(name), "new", &[bytes]).map_err(|error| failed(dir, name, error))
 }
 
 fn failed(dir: &Path, name: &str, error: impl std::fmt::Display) -> String {

@@ -1,8 +1,7 @@
 //! `export`: writes the keys to a file or to a running server.
 
-use std::fs::{self, File, OpenOptions};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::fs::{self, File};
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
@@ -14,12 +13,12 @@ use mds_transfer::{Cluster, Error, Mapping, Result, Sink, json_lines, rdb};
 use serde_json::json;
 
 use super::args::database_in_url;
-use super::in_file;
 use super::node::Node;
 use super::progress::Progress;
 use super::redis::{RedisArgs, Server};
 use super::snapshot::{Snapshot, read_cut, read_live};
 use super::summary::counted;
+use crate::atomic_file;
 use crate::cli::NodeArgs;
 use crate::output::{self, Failure};
 
@@ -213,32 +212,13 @@ fn to_file(args: &ExportArgs, export: &Export<'_>, path: &Path) -> Result<(Expor
         Ok(_) if !args.replace => return refuse("the file exists: add --replace to overwrite it"),
         _ => {}
     }
-    let partial = PathBuf::from(format!("{}.{}.partial", path.display(), std::process::id()));
-    let mut options = OpenOptions::new();
-    let file = options
-        .read(true)
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&partial);
-    let file = file.map_err(in_file(path))?;
-    let written = write(args, export, format, file).and_then(|(file, done, remark)| {
-        let directory = path
-            .parent()
-            .filter(|it| it != &Path::new(""))
-            .unwrap_or(Path::new("."));
-        let renamed = file.sync_all().and_then(|()| fs::rename(&partial, path));
-        renamed.and_then(|()| File::open(directory)?.sync_all())?;
-        Ok((done, remark))
-    });
-    written.map_err(|error| {
-        let _ = fs::remove_file(&partial);
-        match error {
-            Error::Unavailable(why) => {
-                Error::Unavailable(format!("{} was not written: {why}", path.display()))
-            }
-            error => error,
+    let suffix = format!("{}.partial", std::process::id());
+    let written = atomic_file::create(path, &suffix, |file| write(args, export, format, file));
+    written.map_err(|error| match error {
+        Error::Unavailable(why) => {
+            Error::Unavailable(format!("{} was not written: {why}", path.display()))
         }
+        error => error,
     })
 }
 
@@ -247,11 +227,11 @@ fn write(
     export: &Export<'_>,
     format: Format,
     file: File,
-) -> Result<(File, Exported, String)> {
+) -> Result<(Exported, String)> {
     if format == Format::Jsonl {
         let mut writer = json_lines::Writer::new(file);
         let done = run(export, &mut writer)?;
-        return Ok((writer.finish()?, done, String::new()));
+        return writer.finish().map(|_| (done, String::new()));
     }
     let dialect = match args.reader {
         Reader::Redis => Dialect::Redis,
@@ -260,5 +240,5 @@ fn write(
     let mut writer = rdb::Writer::new(file, dialect);
     let done = run(export, &mut writer)?;
     let remark = format!(", which can be loaded by {}", writer.readers());
-    Ok((writer.finish()?, done, remark))
+    writer.finish().map(|_| (done, remark))
 }

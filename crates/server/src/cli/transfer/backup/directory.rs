@@ -1,16 +1,17 @@
 //! A directory as the location of backups. Only its owner can read the files.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, BufWriter, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use mds_transfer::backup::Store;
 use mds_transfer::{Error, Result};
 
+use crate::atomic_file::{self, sync_parent};
 use crate::cli::transfer::in_file;
 
 /// A listing goes this many directories down: `data/ID/`.
@@ -35,11 +36,6 @@ fn unless_absent<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-fn sync_parent(path: &Path) -> io::Result<()> {
-    let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
-    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
-}
-
 /// Creates the directories above a file, durably.
 fn create_parents(path: &Path) -> io::Result<()> {
     let is_missing = |it: &&Path| !it.as_os_str().is_empty() && !it.exists();
@@ -50,14 +46,6 @@ fn create_parents(path: &Path) -> io::Result<()> {
         sync_parent(directory)?;
     }
     Ok(())
-}
-
-fn write(path: &Path, parts: &[Bytes]) -> io::Result<()> {
-    let mut options = OpenOptions::new();
-    let options = options.write(true).create(true).truncate(true).mode(0o600);
-    let mut file = BufWriter::new(options.open(path)?);
-    parts.iter().try_for_each(|part| file.write_all(part))?;
-    file.into_inner()?.sync_all()
 }
 
 impl Directory {
@@ -92,12 +80,9 @@ impl Directory {
 
 impl Store for Directory {
     fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<()> {
-        let (path, partial) = (self.0.join(name), self.0.join(format!("{name}.partial")));
-        let stored = create_parents(&path)
-            .and_then(|()| write(&partial, &parts))
-            .and_then(|()| fs::rename(&partial, &path))
-            .and_then(|()| sync_parent(&path));
-        let stored = stored.inspect_err(|_| _ = fs::remove_file(&partial));
+        let path = self.0.join(name);
+        let stored =
+            create_parents(&path).and_then(|()| atomic_file::write(&path, "partial", &parts));
         stored.map_err(in_file(&path))
     }
 
