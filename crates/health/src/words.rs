@@ -44,21 +44,11 @@ pub(crate) fn capital(text: &str) -> String {
     first.chain(letters).collect()
 }
 
-/// A duration, in its largest sensible unit.
+/// A duration, with tenths of a second while it is short, as a clock offset is.
 pub(crate) fn duration(ms: u64) -> String {
-    match ms / 1_000 {
-        0..10 => format!("{}.{} s", ms / 1_000, ms % 1_000 / 100),
-        seconds @ 10..120 => format!("{seconds} s"),
-        seconds @ 120..7_200 => format!("{} min", seconds / 60),
-        seconds => format!("{} h", seconds / 3_600),
-    }
-}
-
-/// A size, in its largest sensible unit.
-pub(crate) fn size(bytes: u64) -> String {
-    match bytes {
-        0..1_000_000_000 => format!("{} MB", bytes / 1_000_000),
-        _ => format!("{:.1} GB", bytes as f64 / 1e9),
+    match ms {
+        0..10_000 => format!("{}.{} s", ms / 1_000, ms % 1_000 / 100),
+        _ => mds_units::duration_text(ms),
     }
 }
 

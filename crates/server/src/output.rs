@@ -137,33 +137,16 @@ pub(crate) fn columns() -> Option<u16> {
 /// whoever noted it.
 pub(crate) fn ago(moment_ms: u64) -> String {
     let now_ms = mds_runtime::now().wall_ms();
-    format!("{} ago", for_long(now_ms.saturating_sub(moment_ms)))
+    format!(
+        "{} ago",
+        mds_units::duration_text(now_ms.saturating_sub(moment_ms))
+    )
 }
 
 /// A key that sorts `node-2` before `node-10`.
 pub(crate) fn name_order(name: &str) -> (&str, usize, &str) {
     let stem = name.trim_end_matches(|letter: char| letter.is_ascii_digit());
     (stem, name.len(), name)
-}
-
-/// A span of time in words.
-pub(crate) fn for_long(span_ms: u64) -> String {
-    match span_ms / 1_000 {
-        seconds @ 0..120 => format!("{seconds} s"),
-        seconds => format!("{} min", seconds / 60),
-    }
-}
-
-/// A number of bytes in words.
-pub(crate) fn bytes(count: u64) -> String {
-    let units = [("GiB", 1u64 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
-    match units.iter().find(|(_, size)| count >= *size) {
-        Some((unit, size)) => {
-            let tenths = u128::from(count) * 10 / u128::from(*size);
-            format!("{}.{} {unit}", tenths / 10, tenths % 10)
-        }
-        None => format!("{count} B"),
-    }
 }
 
 /// Stand around a word that is to be green or red. They take no room, so that tables stay straight;
@@ -276,14 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_and_spans_are_said_in_words() {
-        assert_eq!(bytes(0), "0 B");
-        assert_eq!(bytes(1_023), "1023 B");
-        assert_eq!(bytes(1_536), "1.5 KiB");
-        assert_eq!(bytes(3 << 30), "3.0 GiB");
-        assert!(bytes(u64::MAX).ends_with("GiB"));
-        assert_eq!(for_long(1_999), "1 s");
-        assert_eq!(for_long(150_000), "2 min");
+    fn a_moment_in_the_future_has_just_passed() {
         assert_eq!(ago(u64::MAX), "0 s ago", "clocks differ");
     }
 }

@@ -1,4 +1,4 @@
-//! Sizes and durations with units, for all settings and options.
+//! Sizes and durations with units, as settings and options take them and as messages show them.
 //!
 //! A number without a unit has the unit that its setting or option is named for.
 
@@ -88,6 +88,27 @@ pub fn with_units(text: &str) -> Option<u64> {
     total
 }
 
+/// A size for a message, rounded down, such as `1.5 GiB`.
+pub fn size_text(bytes: u64) -> String {
+    let units = [("GiB", 1u64 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
+    match units.iter().find(|(_, size)| bytes >= *size) {
+        Some((unit, size)) => {
+            let tenths = u128::from(bytes) * 10 / u128::from(*size);
+            format!("{}.{} {unit}", tenths / 10, tenths % 10)
+        }
+        None => format!("{bytes} B"),
+    }
+}
+
+/// A duration for a message, rounded down, such as `90 s` or `3 h`.
+pub fn duration_text(ms: u64) -> String {
+    match ms / 1_000 {
+        seconds @ 0..120 => format!("{seconds} s"),
+        seconds @ 120..7_200 => format!("{} min", seconds / 60),
+        seconds => format!("{} h", seconds / 3_600),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -111,6 +132,15 @@ mod tests {
         assert_eq!((seconds("2.5"), seconds("500ms")), (Ok(2.5), Ok(0.5)));
         assert_eq!(whole_seconds("2m"), Ok(120));
         assert!(whole_seconds("500ms").is_err());
+    }
+
+    #[test]
+    fn messages_round_down_to_a_readable_unit() {
+        let sizes = [0, 1_023, 1_536, 3 << 30].map(size_text);
+        assert_eq!(sizes, ["0 B", "1023 B", "1.5 KiB", "3.0 GiB"]);
+        assert!(size_text(u64::MAX).ends_with("GiB"));
+        let durations = [1_999, 150_000, 7_200_000].map(duration_text);
+        assert_eq!(durations, ["1 s", "2 min", "2 h"]);
     }
 
     #[test]

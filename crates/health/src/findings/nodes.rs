@@ -1,12 +1,13 @@
 //! Findings about single nodes: their readiness, connections, disks and clocks.
 
 use mds_types::FeatureLevel;
+use mds_units::size_text;
 
 use super::Draft;
 use crate::cluster::{Cluster, Node};
 use crate::health::{Level, NodeState};
 use crate::report::{Disk, Report};
-use crate::words::{capital, duration, list, names, size, subject};
+use crate::words::{capital, duration, list, names, subject};
 
 /// A clock needs attention if it is off by this much, milliseconds.
 const CLOCK_OFFSET_MS_MAX: u64 = 500;
@@ -184,7 +185,7 @@ pub(super) fn disk_space(cluster: &Cluster) -> Option<Draft> {
     let nodes = cluster.reporting(|it| it.writes() && it.disk.is_some_and(is_short));
     let spaces = nodes.iter().filter_map(|node| {
         let disk = node.report()?.disk?;
-        let (free, total) = (size(disk.free_bytes), size(disk.total_bytes));
+        let (free, total) = (size_text(disk.free_bytes), size_text(disk.total_bytes));
         Some(format!("{free} of {total} on {}", node.label))
     });
     let why = format!(

@@ -82,13 +82,13 @@ pub(super) fn database(args: &DatabaseArgs) -> Result<ExitCode, Failure> {
     let mut table = output::table(&["database", "keys", "size", "size limit", "evicts"]);
     for Row { limit, keys, bytes } in rows {
         let (bound, evicts) = match limit.bytes_max {
-            Some(bytes) => (output::bytes(bytes), "least recently used"),
+            Some(bytes) => (mds_units::size_text(bytes), "least recently used"),
             None => ("none".to_owned(), "nothing"),
         };
         table.add_row([
             limit.database.to_string(),
             keys.map_or("?".to_owned(), |keys| keys.to_string()),
-            bytes.map_or("?".to_owned(), output::bytes),
+            bytes.map_or("?".to_owned(), mds_units::size_text),
             bound,
             evicts.to_owned(),
         ]);

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use mds_units::{duration_text, size_text};
 use serde::Serialize;
 
 use super::NodeArgs;
@@ -197,7 +198,7 @@ fn show_tables(whole: &ClusterEpochs) -> Result<(), Failure> {
             epoch.closed_at_ms.map(output::ago).unwrap_or_default(),
             share(epoch.settled),
             share(epoch.collected),
-            output::bytes(epoch.index_bytes),
+            size_text(epoch.index_bytes),
         ]);
     }
     output::line(table)?;
@@ -245,7 +246,7 @@ fn in_words(whole: &ClusterEpochs) -> String {
         (Some(verified), _) => format!(
             "epoch {epoch}; {asked} have verified every epoch up to {verified}; the next one has \
             been closed for {}",
-            output::for_long(whole.lag_ms)
+            duration_text(whole.lag_ms)
         ),
     }
 }
@@ -253,8 +254,8 @@ fn in_words(whole: &ClusterEpochs) -> String {
 fn lag(node: &EpochsBody) -> String {
     match node.lag_epochs {
         0 => "none".to_owned(),
-        1 => format!("1 epoch, {}", output::for_long(node.lag_ms)),
-        epochs => format!("{epochs} epochs, {}", output::for_long(node.lag_ms)),
+        1 => format!("1 epoch, {}", duration_text(node.lag_ms)),
+        epochs => format!("{epochs} epochs, {}", duration_text(node.lag_ms)),
     }
 }
 
@@ -265,7 +266,7 @@ fn awaited(member: &AwaitedBody) -> String {
     };
     let dead = if member.alive { "" } else { " (dead)" };
     let waited_ms = mds_runtime::now().wall_ms().saturating_sub(member.since_ms);
-    format!("{name} for {}{dead}", output::for_long(waited_ms))
+    format!("{name} for {}{dead}", duration_text(waited_ms))
 }
 
 /// A share in per cent, never rounded up: 100% is all.

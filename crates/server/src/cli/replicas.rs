@@ -116,7 +116,7 @@ fn content(one: &ReplicaBody) -> String {
     let text = shown(one.value.as_deref().unwrap_or_default());
     match text.char_indices().nth(VALUE_LETTERS_MAX) {
         Some((end, _)) => {
-            let bytes = output::bytes(one.value_bytes.unwrap_or(0));
+            let bytes = mds_units::size_text(one.value_bytes.unwrap_or(0));
             format!("{}... ({bytes})", &text[..end])
         }
         None => text,

@@ -70,7 +70,7 @@ pub(super) fn status(StatusArgs { wide, node: args }: &StatusArgs) -> Result<Exi
             last.name,
             last.location,
             last.keys,
-            output::bytes(last.bytes)
+            mds_units::size_text(last.bytes)
         ))?;
     }
     let health = health.ok();

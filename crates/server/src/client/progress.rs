@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
+use mds_units::{duration_text, size_text};
 use ureq::http::Method;
 
 use super::ring::fate_in;
@@ -269,14 +270,14 @@ pub(crate) fn missing(blocker: &BlockerBody, left_s: Option<u64>) -> String {
         let soon = left_s.map_or(String::new(), |left_s| {
             format!(
                 ", about {} remaining",
-                output::for_long(left_s.saturating_mul(1_000))
+                duration_text(left_s.saturating_mul(1_000))
             )
         });
         return format!(
             "copying: {} of {} partitions left, {} done{soon}",
             copying.left,
             copying.partitions,
-            output::bytes(copying.bytes)
+            size_text(copying.bytes)
         );
     }
     match (copying.unverified, copying.bytes) {
@@ -284,7 +285,7 @@ pub(crate) fn missing(blocker: &BlockerBody, left_s: Option<u64>) -> String {
         (unverified, 0) => format!("verifying: {unverified} partitions left"),
         (unverified, bytes) => format!(
             "verifying: {unverified} partitions left, {} copied",
-            output::bytes(bytes)
+            size_text(bytes)
         ),
     }
 }

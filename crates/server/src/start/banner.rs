@@ -10,7 +10,6 @@ use super::addresses::{host_of, host_port, is_loopback};
 use super::translation::REDIS_PORT;
 use crate::client::reachable;
 use crate::config::{NodeConfig, ProtectedMode, TlsMode};
-use crate::output;
 
 /// How to reach a node that is ready. The password is a placeholder.
 pub(super) fn ready(config: &NodeConfig, view: &ClusterView) -> String {
@@ -57,7 +56,7 @@ pub(super) fn ready(config: &NodeConfig, view: &ClusterView) -> String {
     let dir = std::path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone());
     line("Data:      ", dir.display().to_string());
     if let Some(smallest) = view.bounds.values().min() {
-        let (count, size) = (view.bounds.len(), output::bytes(*smallest));
+        let (count, size) = (view.bounds.len(), mds_units::size_text(*smallest));
         let limits = format!("in {count} databases, from {size} (see `mydatastore database`)");
         line("Eviction:  ", limits);
     }

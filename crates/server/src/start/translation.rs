@@ -19,7 +19,6 @@ use super::ignored;
 use super::redis_conf::Directive;
 use super::setup::ClusterSetup;
 use crate::config::{ConfigValue, Effective, Origin, TlsMode, units};
-use crate::output;
 
 /// The directives that have a meaning here.
 const USED: [&str; 29] = [
@@ -330,7 +329,7 @@ impl<'a> Translator<'a> {
         let raised = if limit > bytes { ", its minimum" } else { "" };
         let eviction = if evicts {
             self.result.setup.database_bytes_max = Some(Some(bytes));
-            let bound = output::bytes(bytes);
+            let bound = mds_units::size_text(bytes);
             format!("Each database evicts its least recently used keys above {bound}")
         } else if policy.starts_with("volatile") {
             format!(
@@ -342,7 +341,7 @@ impl<'a> Translator<'a> {
         };
         self.notes.push(format!(
             "maxmemory limits the node's memory to {}{raised}. {eviction}",
-            output::bytes(limit)
+            mds_units::size_text(limit)
         ));
         Ok(())
     }

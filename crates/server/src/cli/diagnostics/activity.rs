@@ -31,7 +31,7 @@ pub(in crate::cli) fn hot_keys(args: &KeyListArgs) -> Result<ExitCode, Failure> 
 }
 
 fn print_hot_keys(body: &HotKeysBody) -> Result<(), Failure> {
-    let window = output::for_long(body.window_ms);
+    let window = mds_units::duration_text(body.window_ms);
     if body.keys.is_empty() {
         return output::line(format!("no key was used in the last {window}"));
     }
@@ -124,7 +124,7 @@ fn print_clients(body: &ClientsBody) -> Result<(), Failure> {
             name.escape_debug().to_string(),
             it.user.clone().unwrap_or_default(),
             database_name(it.database),
-            output::for_long(it.idle_s.saturating_mul(1_000)),
+            mds_units::duration_text(it.idle_s.saturating_mul(1_000)),
             it.command.clone().unwrap_or_default(),
         ]
     });

@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use mds_http::diagnostics::{BigKeysBody, CountBody, DiskBody, MissingBody, NodeDiskBody};
+use mds_units::size_text;
 use serde::de::DeserializeOwned;
 
 use super::{KeyListArgs, database_name, exit_code, get, key_name, print_table};
 use crate::cli::NodeArgs;
 use crate::client::Client;
-use crate::output::{self, Failure, bytes};
+use crate::output::{self, Failure};
 
 /// Without a terminal, a line of progress is printed this often.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
@@ -124,7 +125,7 @@ pub(in crate::cli) fn big_keys(args: &BigKeysArgs) -> Result<ExitCode, Failure> 
     })?;
     let rows = body.keys.iter().map(|key| {
         let (database, name) = (database_name(key.name.database), key_name(&key.name));
-        vec![database, name, key.type_name.clone(), bytes(key.bytes)]
+        vec![database, name, key.type_name.clone(), size_text(key.bytes)]
     });
     match node.json {
         true => output::json(&body)?,
@@ -153,7 +154,7 @@ pub(in crate::cli) fn disk(args: &DiskArgs) -> Result<ExitCode, Failure> {
 }
 
 fn print_disk(body: &DiskBody) -> Result<(), Failure> {
-    let known = |size: Option<u64>| size.map_or("?".to_owned(), bytes);
+    let known = |size: Option<u64>| size.map_or("?".to_owned(), size_text);
     let table = |heads: &[&str], cells: &dyn Fn(&NodeDiskBody) -> Vec<String>| {
         let rows = body.nodes.iter();
         let rows = rows.map(|it| [vec![it.node.clone()], cells(it)].concat());
@@ -184,7 +185,7 @@ fn print_disk(body: &DiskBody) -> Result<(), Failure> {
                 files.epoch_index,
                 files.other,
             ];
-            sizes.map(bytes).into()
+            sizes.map(size_text).into()
         },
     )?;
     output::line("one copy of each database, uncompressed:")?;
@@ -198,9 +199,9 @@ fn print_disk(body: &DiskBody) -> Result<(), Failure> {
             vec![
                 name,
                 keys,
-                bytes(it.bytes),
+                size_text(it.bytes),
                 tombstones,
-                bytes(it.tombstone_bytes),
+                size_text(it.tombstone_bytes),
             ]
         });
     let heads = ["db", "keys", "size", "tombstones", "tombstone size"];

@@ -235,7 +235,7 @@ fn watch(
             )
         };
         let lag = followers.iter().filter_map(lag).sum();
-        progress.show(|| format!("following {source}: {} behind", output::bytes(lag)));
+        progress.show(|| format!("following {source}: {} behind", mds_units::size_text(lag)));
     }
 }
 

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal, Read, Write};
 use std::time::{Duration, Instant};
 
-use crate::output;
+use mds_units::{duration_text, size_text};
 
 const BAR_COLUMNS: u64 = 30;
 const REDRAW_EVERY: Duration = Duration::from_millis(200);
@@ -49,8 +49,8 @@ impl Progress {
 
     fn show_bytes(&mut self, label: &str, done: u64, total: Option<u64>) {
         match total {
-            Some(total) => self.show_bar(label, (done, total), &output::bytes),
-            None => self.show(|| format!("{label}: {}", output::bytes(done))),
+            Some(total) => self.show_bar(label, (done, total), &size_text),
+            None => self.show(|| format!("{label}: {}", size_text(done))),
         }
     }
 
@@ -67,7 +67,7 @@ impl Progress {
             let bar = "#".repeat(full) + &"-".repeat(BAR_COLUMNS as usize - full);
             let left =
                 started.elapsed().as_millis() * u128::from(total - done) / u128::from(done.max(1));
-            let (share, left) = (done * 100 / total, output::for_long(left as u64));
+            let (share, left) = (done * 100 / total, duration_text(left as u64));
             format!(
                 "{label} [{bar}] {share} % of {}, {left} left",
                 in_words(total)

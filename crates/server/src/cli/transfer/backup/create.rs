@@ -154,8 +154,8 @@ pub(super) fn create(args: &CreateArgs) -> std::result::Result<ExitCode, Failure
         manifest.id,
         started.elapsed().as_secs_f64(),
         counted(manifest.key_count(), "key", "keys"),
-        output::bytes(manifest.bytes()),
-        output::bytes(manifest.added_bytes()),
+        mds_units::size_text(manifest.bytes()),
+        mds_units::size_text(manifest.added_bytes()),
     );
     let mut document = document(manifest);
     document["resumed"] = created.is_resumed.into();
@@ -178,7 +178,7 @@ fn summary(pruned: &Pruned, verb: &str) -> String {
     format!(
         "{verb} {} and {} of files; {} kept",
         counted(pruned.deleted.len() as u64, "backup", "backups"),
-        output::bytes(pruned.freed_bytes),
+        mds_units::size_text(pruned.freed_bytes),
         counted(pruned.kept.len() as u64, "backup is", "backups are"),
     )
 }

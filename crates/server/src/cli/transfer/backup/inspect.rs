@@ -30,8 +30,8 @@ fn row(manifest: &Manifest) -> Vec<String> {
         manifest.id.clone(),
         age,
         manifest.key_count().to_string(),
-        output::bytes(manifest.bytes()),
-        output::bytes(manifest.added_bytes()),
+        mds_units::size_text(manifest.bytes()),
+        mds_units::size_text(manifest.added_bytes()),
         state.to_owned(),
         manifest.cluster.clone(),
     ]

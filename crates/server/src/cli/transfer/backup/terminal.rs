@@ -58,7 +58,7 @@ impl Host for Terminal {
         shown.take_if(|(label, _)| label != work);
         let (_, bar) = shown.get_or_insert_with(|| (work.to_owned(), Progress::new()));
         bar.show_bar(work, (done, total), &|total| match unit {
-            "bytes" => output::bytes(total),
+            "bytes" => mds_units::size_text(total),
             _ => format!("{total} {unit}"),
         });
         check_interrupt()
