@@ -1,7 +1,7 @@
 # syntax=docker/dockerfile:1
 # Builds the node image from source, which needs internet access. Run from the repository root:
 #
-#   docker build -f deploy/image/Dockerfile -t mydatastore:dev .
+#   docker build -f deploy/image/Dockerfile -t mydatastore:dev --build-arg MDS_COMMIT=$(git rev-parse --short=8 HEAD) .
 #
 # To use a binary built on the host, see Dockerfile.scratch.
 FROM rust:1.95-alpine AS build
@@ -11,6 +11,8 @@ COPY Cargo.toml Cargo.lock ./
 COPY crates crates
 # Keep symbols and frame pointers for `mydatastore profile`. Strip debug information, which is most of the binary.
 ENV CARGO_PROFILE_RELEASE_STRIP=debuginfo RUSTFLAGS="-C force-frame-pointers=yes"
+# The commit for `mydatastore --version`. It is optional; the build context has no .git.
+ARG MDS_COMMIT
 # --no-default-features omits the simulator, which a production node does not need.
 RUN cargo build --release --locked --no-default-features --features s3 -p mydatastore && mkdir -p /root-of-image/data && \
     cp target/release/mydatastore /root-of-image/

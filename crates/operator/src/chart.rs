@@ -23,10 +23,13 @@ spec: {{ toJson $spec }}
 ";
 
 /// What the values begin with.
-const IMAGE: &str = "\
+const IMAGE: &str = concat!(
+    "\
 # The values are the spec of a MyDataStore resource: see `kubectl explain mydatastore.spec`.
-image: mydatastore:0.1.0
-";
+image: mydatastore:",
+    env!("CARGO_PKG_VERSION"),
+    "\n"
+);
 
 /// The schema of the values: that of the resource's `spec`, with Helm's own field.
 fn schema() -> Value {

@@ -11,7 +11,7 @@ use crate::crd::MyDataStore;
 
 const NAME: &str = "mds-operator";
 const NAMESPACE: &str = "mydatastore-system";
-const IMAGE: &str = "mydatastore-operator:0.1.0";
+const IMAGE: &str = concat!("mydatastore-operator:", env!("CARGO_PKG_VERSION"));
 
 /// What the operator's chart lets one choose: the value, its JSON type, and its place in the
 /// Deployment's `spec`.
@@ -155,7 +155,7 @@ fn objects(namespace: &str, image: &str) -> Vec<Value> {
 fn description_of(name: &str, description: &str) -> String {
     yaml(&json!({
         "apiVersion": "v2", "name": name, "type": "application", "description": description,
-        "version": "0.1.0", "appVersion": "0.1.0",
+        "version": env!("CARGO_PKG_VERSION"), "appVersion": env!("CARGO_PKG_VERSION"),
     }))
 }
 

@@ -1,5 +1,5 @@
 affinity: {}
-image: mydatastore-operator:0.1.0
+image: mydatastore-operator:0.4.0
 imagePullSecrets: []
 nodeSelector: {}
 podAnnotations: {}

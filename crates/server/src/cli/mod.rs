@@ -68,7 +68,7 @@ outcome unknown.";
 #[derive(Parser, Debug)]
 #[command(
     name = "mydatastore",
-    version,
+    version = env!("MDS_VERSION"),
     about = "A leaderless replicated key-value database",
     long_about = LONG_ABOUT,
     after_help = EXAMPLES,
