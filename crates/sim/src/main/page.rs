@@ -7,9 +7,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-
-use crate::faults::MILLISECOND_NS;
-use crate::play::{self, Event, Focus, Layer, Play};
+use mds_sim::faults::MILLISECOND_NS;
+use mds_sim::play::{self, Event, Focus, Layer, Play};
 
 /// A page shows so much of a run, at most, milliseconds: it keeps all of it.
 const PAGE_MS_MAX: u64 = 60_000;
