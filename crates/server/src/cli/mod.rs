@@ -22,7 +22,9 @@ mod members;
 mod options;
 mod profile;
 mod redis;
-#[cfg(all(test, feature = "simulator"))]
+// The page describes the default build.
+#[cfg(test)]
+#[cfg(feature = "simulator")]
 mod reference;
 mod reform;
 mod replicas;
