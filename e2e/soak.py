@@ -28,7 +28,7 @@ from pathlib import Path
 
 from harness import CLUSTER_OFFSET, Client, Command, Node, ReplyError, start_cluster, wait
 
-EPOCH_MS = 100
+STEP_MS = 100
 PERIODS = 10
 RESTARTED_AFTER = (1, 2, 3, PERIODS)
 GROWTH_MAX = 1.3
@@ -36,7 +36,7 @@ LONG_RUN_EPOCHS = 10_000
 SAMPLE_EVERY_S = 0.5
 MIB = 1 << 20
 
-#: Each part of the load adds and removes this many items in a step. A step is due with each epoch.
+#: Each part of the load adds and removes this many items in a step.
 ITEMS = 4
 #: The items that stay in the queue, in the stream, and in each pair of collections.
 BACKLOG = 400
@@ -180,8 +180,8 @@ class Soak:
         with contextlib.ExitStack() as stack:
             clients = self.clients(node, stack)
             while True:
-                for _ in range(round(SAMPLE_EVERY_S * 1000 / EPOCH_MS)):
-                    due = time.monotonic() + EPOCH_MS / 1000
+                for _ in range(round(SAMPLE_EVERY_S * 1000 / STEP_MS)):
+                    due = time.monotonic() + STEP_MS / 1000
                     self.load.step(*clients)
                     time.sleep(max(0.0, due - time.monotonic()))
                 samples.append(self.sample())
@@ -234,6 +234,7 @@ def main() -> None:
     parser.add_argument("binary", type=Path)
     parser.add_argument("--nodes", type=int, choices=(1, 3), default=1, help="default: %(default)s")
     parser.add_argument("--epochs", type=int, default=35_000, help="default: %(default)s")
+    parser.add_argument("--epoch-ms", type=int, default=100, help="more on a slow machine; default: %(default)s")
     parser.add_argument("--port", type=int, default=16_379, help="of the first node; default: %(default)s")
     parser.add_argument("--seed", type=int, default=1, help="of the values; default: %(default)s")
     options = parser.parse_args()
@@ -241,7 +242,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="mds-soak-") as folder, contextlib.ExitStack() as stack:
         home = Path(folder)
         # The record cache is a ring buffer. At its default size, it would still be filling at the end of a short run.
-        flags = ["--epoch-interval-ms", str(EPOCH_MS), "--cache-bytes-max", "2MiB"]
+        flags = ["--epoch-interval-ms", str(options.epoch_ms), "--cache-bytes-max", "2MiB"]
         try:
             nodes = start_cluster(options.binary.resolve(), home, options.port, options.nodes, flags, stack)
             run(Soak(nodes, home / "backups", options.seed), options.epochs)

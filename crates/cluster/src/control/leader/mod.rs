@@ -17,6 +17,7 @@ use openraft_rt::AsyncRuntime;
 
 use self::liveness::Liveness;
 use self::tasks::{LeaderTask, Situation};
+use super::TICK_NS;
 use super::clocks::Clocks;
 use super::local::LocalNode;
 use super::local::consensus::{PROPOSAL_TIMEOUT, propose};
@@ -55,10 +56,8 @@ impl EpochClock {
                 let lasted_ns = now_ns.saturating_sub(since_ns);
                 lasted_ns >= interval_ns || self.wanted > epoch && lasted_ns >= WANTED_EPOCH_NS_MIN
             }
-            _ => {
-                self.running = Some((epoch, now_ns));
-                false
-            }
+            // The leader sees its own new epoch one tick after it has proposed it.
+            _ => self.running.replace((epoch, now_ns)).is_some() && interval_ns <= TICK_NS,
         }
     }
 }
@@ -184,5 +183,19 @@ async fn change(raft: Raft, change: ChangeMembers<NodeId, EmptyNode>) {
         Ok(Ok(_)) => tracing::info!(change = text, "Raft membership changed"),
         Ok(Err(error)) => tracing::info!(change = text, %error, "Raft membership change failed"),
         Err(_) => tracing::info!(change = text, "Raft membership change is still pending"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shortest_interval_gives_an_epoch_in_each_tick() {
+        let (mut clock, mut epoch) = (EpochClock::new(Some(100)), Epoch(1));
+        for tick in 0..=10 {
+            epoch.0 += u64::from(clock.is_due(tick * TICK_NS, true, epoch));
+        }
+        assert_eq!(epoch, Epoch(11));
     }
 }
