@@ -212,7 +212,7 @@ pub enum MergeResult {
 /// What became of a [`StoreBatch`].
 #[derive(Debug, Default)]
 pub struct StoreDone {
-    /// One for each ticket.
+    /// One for each ticket, in their order. Those that the disk had no room for come first.
     pub merges: Vec<(Ticket, MergeResult)>,
     /// One for each question of a vote; none if the store could not answer.
     pub asked: Vec<(Ticket, Option<PrepareReply>)>,

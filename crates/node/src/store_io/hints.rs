@@ -1,6 +1,7 @@
 //! Hints, for which nobody waits: kept, read for delivery, dropped, and synced now and then.
 
 use mds_storage::hints::HintToken;
+use mds_storage::store::Purpose;
 use mds_types::{NodeId, Record};
 
 use super::{StoreBatch, StoreDone, StoreIo};
@@ -59,7 +60,7 @@ impl StoreIo {
     ) {
         let mut by_target: std::collections::BTreeMap<NodeId, Vec<Record>> = Default::default();
         for (target, record) in hints {
-            match self.has_room_for_hint(&record) {
+            match self.has_room_for(Purpose::Hint, &record) {
                 true => by_target.entry(target).or_default().push(record),
                 false => done.hints_dropped += 1,
             }

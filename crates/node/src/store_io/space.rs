@@ -99,9 +99,9 @@ impl StoreIo {
         records.all(|record| admits(self.space.level, Purpose::Batch, record))
     }
 
-    /// Whether a hint for another node is kept on this disk.
-    pub(super) fn has_room_for_hint(&self, record: &Record) -> bool {
-        admits(self.space.level, Purpose::Hint, record)
+    /// Whether a record that comes for this purpose is kept on this disk.
+    pub fn has_room_for(&self, purpose: Purpose, record: &Record) -> bool {
+        admits(self.space.level, purpose, record)
     }
 
     fn measure(&mut self, group: &StoreBatch, done: &mut StoreDone) {

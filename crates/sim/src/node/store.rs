@@ -330,7 +330,11 @@ impl Process {
         let mut recorded = env.tape.as_ref().map(|tape| tape.group(&group));
         let mut merged = records_of_batches(&group, reader);
         let batched: BTreeSet<Bytes> = merged.iter().map(|it| it.key.clone()).collect();
+        let by_ticket = arrivals::by_ticket(&group);
         let mut begun = lane.begin(group, env);
+        let fits = |(purpose, record): &(_, Record)| lane.io.has_room_for(*purpose, record);
+        let has_room: Vec<bool> = by_ticket.iter().map(|it| it.iter().all(fits)).collect();
+        arrivals::after_disk_check(&mut arrivals, &has_room);
         if !merged.is_empty() && !arrivals.is_empty() {
             let pending = pending_records(&lane.reader);
             merged.retain(|record| !pending.contains(record));

@@ -87,6 +87,29 @@ pub(crate) fn after_batches(arrivals: &mut [Arrival], merged: &[Record]) {
     }
 }
 
+/// The records behind each ticket of a group.
+pub(crate) fn by_ticket(group: &StoreBatch) -> Vec<Vec<(Purpose, Record)>> {
+    let merges = group.merges.iter().map(|merge| vec![merge.clone()]);
+    let joints = group.joints.iter().map(|(_, _, records)| records.clone());
+    merges.chain(joints).collect()
+}
+
+/// Corrects the places: the store answers first the tickets for which the disk has no room.
+pub(crate) fn after_disk_check(arrivals: &mut [Arrival], has_room: &[bool]) {
+    let (mut refused, mut kept) = (0.., has_room.iter().filter(|it| !**it).count()..);
+    let next = |has_room: &bool| {
+        if *has_room {
+            kept.next()
+        } else {
+            refused.next()
+        }
+    };
+    let places: Vec<usize> = has_room.iter().filter_map(next).collect();
+    for arrival in arrivals {
+        arrival.place = places[arrival.place];
+    }
+}
+
 /// Takes down what became of the group.
 pub(crate) fn after(arrivals: &mut [Arrival], done: &StoreDone) {
     for arrival in arrivals {
