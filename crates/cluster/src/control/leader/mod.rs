@@ -45,6 +45,10 @@ impl EpochClock {
         }
     }
 
+    fn is_due_in_every_tick(&self) -> bool {
+        self.interval_ns.is_some_and(|it| it <= TICK_NS)
+    }
+
     /// Whether the leader has to advance the epoch. A new leader gives the epoch a whole interval.
     fn is_due(&mut self, now_ns: u64, leads: bool, epoch: Epoch) -> bool {
         let (Some(interval_ns), true) = (self.interval_ns, leads && epoch > Epoch(0)) else {
@@ -57,7 +61,7 @@ impl EpochClock {
                 lasted_ns >= interval_ns || self.wanted > epoch && lasted_ns >= WANTED_EPOCH_NS_MIN
             }
             // The leader sees its own new epoch one tick after it has proposed it.
-            _ => self.running.replace((epoch, now_ns)).is_some() && interval_ns <= TICK_NS,
+            _ => self.running.replace((epoch, now_ns)).is_some() && self.is_due_in_every_tick(),
         }
     }
 }
@@ -107,7 +111,7 @@ impl Leader {
         let (now_ns, mode) = (local.now_ns, local.config.ring_mode);
         let peers = local.gossip.peers();
         let long_dead = self.liveness.look(now_ns, local.me, &state, peers, mode);
-        let task = tasks::next(&Situation {
+        let situation = Situation {
             me: local.me,
             state: &state,
             plan,
@@ -125,7 +129,15 @@ impl Leader {
             joiners_settled: self.liveness.joiners_settled(now_ns),
             request: RequestId(local.rng.next_u128()),
             known_to_all: levels.of_all(local.me, &state),
-        });
+        };
+        // An epoch that is due in every tick would starve all other tasks.
+        let without_epoch = Situation {
+            epoch_due: epoch_due && !self.epoch.is_due_in_every_tick(),
+            ..situation
+        };
+        let is_postponed = epoch_due != without_epoch.epoch_due;
+        let task = tasks::next(&without_epoch)
+            .or_else(|| is_postponed.then(|| tasks::next(&situation))?);
         // A more urgent task, such as an epoch that is always due at the same time, must not starve
         // the check of the ring.
         if task.as_ref().is_none_or(LeaderTask::comes_after_ring) {

@@ -583,3 +583,19 @@ fn copy_in_use(disk: &FaultyDisk) -> FaultyDisk {
     }
     copy
 }
+
+#[test]
+fn an_epoch_in_every_tick_does_not_keep_a_new_node_out() {
+    let mut world = World::new(411, 3);
+    world.epoch_interval_ms = Some(100);
+    for node in 0..3 {
+        world.restart(node);
+    }
+    gather(&mut world);
+    world.init(0, 3);
+    world.run_until(20 * SECOND, |world| world.view(1).epoch >= Epoch(50));
+    let joiner = world.add_node();
+    world.run_until(20 * SECOND, |world| {
+        world.standing_is(&MemberState::Waiting, &[joiner])
+    });
+}
