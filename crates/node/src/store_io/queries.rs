@@ -135,8 +135,8 @@ impl ReadAnswer {
 }
 
 /// The keys that have a value in the store or in the pending batch. `None` if the database is too
-/// large, or cannot be read.
-fn list_keys(reader: &StoreReader, database: u8) -> Option<Vec<Bytes>> {
+/// large.
+fn list_keys(reader: &StoreReader, database: u8) -> Result<Option<Vec<Bytes>>, StoreError> {
     let key_of = |record: &Record| is_key(record).then(|| Bytes::copy_from_slice(&record.key));
     // The batch comes first, because the store may merge it meanwhile.
     let acceptor = reader.acceptors().remove(&slot_of_database(database));
@@ -149,13 +149,14 @@ fn list_keys(reader: &StoreReader, database: u8) -> Option<Vec<Bytes>> {
         count += records.len();
         bytes += records.iter().map(Record::encoded_len).sum::<usize>();
         if count > LISTED_RECORDS_MAX || bytes > LISTED_BYTES_MAX {
-            return None;
+            return Ok(None);
         }
         keys.extend(records.iter().filter_map(key_of));
-        let Some(from) = after else { return Some(keys) };
+        let Some(from) = after else {
+            return Ok(Some(keys));
+        };
         let partition = reader.partition_of(&prefix);
-        let page = reader.scan_page(partition, Some(&from), 1_024, PAGE_BYTES_MAX);
-        let (page, has_more) = page.ok()?;
+        let (page, has_more) = reader.scan_page(partition, Some(&from), 1_024, PAGE_BYTES_MAX)?;
         let last = page.last().filter(|_| has_more).map(|it| it.key.clone());
         after = last.filter(|key| key.starts_with(&prefix) || key[..] < prefix[..]);
         records = page;
@@ -193,7 +194,10 @@ pub fn read(
             let settled = settled_of(reader, &prefix(*database));
             let sequence = (slot_of_database(*database), commits);
             let records = reader.get_committed(sequence, keys, *bytes_max)?;
-            let listed = lists_keys.then(|| list_keys(reader, *database)).flatten();
+            let listed = match lists_keys {
+                true => list_keys(reader, *database)?,
+                false => None,
+            };
             Ok(ReadAnswer::Records {
                 records,
                 listed,
